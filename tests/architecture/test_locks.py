@@ -1,0 +1,27 @@
+"""The lock files can be installed with every Python that `make setup` accepts for them."""
+
+import re
+from importlib.metadata import requires
+
+import pytest
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
+
+from architecture.repository import ROOT
+
+
+@pytest.mark.parametrize("lock", ["requirements.lock", "requirements-runtime.lock"])
+@pytest.mark.parametrize("python", ["3.11.0", "3.11.2", "3.11.99"])
+def test_a_lock_has_all_that_its_packages_need(lock, python):
+    names = re.findall(r"^([\w.-]+)==", (ROOT / lock).read_text(), re.MULTILINE)
+    environment = {"python_version": "3.11", "python_full_version": python, "extra": ""}
+
+    needed = {
+        canonicalize_name(requirement.name)
+        for name in names
+        for requirement in map(Requirement, requires(name) or [])
+        if requirement.marker is None or requirement.marker.evaluate(environment)
+    }
+
+    assert needed
+    assert needed - set(map(canonicalize_name, names)) == set()
