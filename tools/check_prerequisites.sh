@@ -16,8 +16,19 @@ is_new_enough() {
     "$1" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null
 }
 
+is_complete() {
+    "$1" -c 'import ensurepip, os, sysconfig, venv
+os.stat(os.path.join(sysconfig.get_path("include"), "Python.h"))' 2>/dev/null
+}
+
 find_python() {
     local candidate
+    # Distributions optimise their Python with profiles, and pyenv does not by default:
+    # Debian's needs a fifth less time.
+    if [[ -z "${PYTHON:-}" ]] && is_complete /usr/bin/python3.11; then
+        echo /usr/bin/python3.11
+        return
+    fi
     # 3.11 first: requirements.lock was resolved with it.
     for candidate in ${PYTHON:-python3.11 python3 python3.12 python3.13}; do
         if command -v "$candidate" >/dev/null && is_new_enough "$candidate"; then
