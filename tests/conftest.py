@@ -56,6 +56,8 @@ def pytest_collection() -> Generator[None, Any, Any]:
         return (yield)
     finally:
         gc.freeze()
+        # By default, Python looks for garbage after every 700 new objects.
+        gc.set_threshold(20_000)
         gc.enable()
 
 

@@ -3,8 +3,9 @@
 Collecting takes 10 s of a core: it loads our code with all that this uses, and makes some
 thousand tests. So it is done once, and one worker more costs next to nothing.
 
-Each has a stretch of the files, and those who are done help the others from the end: tests
-that share what takes long to make are in one file, or in files beside each other.
+The files wait in one queue, from those that mostly wait for processes to those that only
+compute. One worker takes from its end and the others from its front, so the cores stay busy,
+and no long wait is left for last. Tests that share what takes long to make are in one file.
 """
 
 import os
@@ -27,6 +28,16 @@ import pytest
 
 END_S: Final = 30
 """Longest wait for workers that are to end what they do, in seconds."""
+
+FOLDERS: Final = (
+    "e2e",
+    "processes",
+    "interop",
+    "integration",
+    "architecture",
+    "contract",
+)
+"""The folders whose files are first in the queue, in this order."""
 
 _FORKING: Final = get_context("fork")
 
@@ -55,8 +66,7 @@ File = list[int]
 @dataclass
 class _Worker:
     process: BaseProcess
-    stretch: deque[File]
-    """What it is to do, unless others come first."""
+    takes_from_end: bool
 
     left: deque[int] = field(default_factory=deque)
     """What it was given, from the test on that it began last."""
@@ -68,7 +78,7 @@ class _Run:
     def __init__(self, session: pytest.Session) -> None:
         self._session = session
         self._config = session.config
-        self._stretches = _stretches(session.items, self._config.option.workers)
+        self._queue = _queue(session.items)
         self._workers: dict[Connection, _Worker] = {}
 
     def finish(self) -> None:
@@ -86,8 +96,8 @@ class _Run:
         # Whoever needs it first clears it away if it is there: not one after another.
         self._config._tmp_path_factory.getbasetemp()
         try:
-            for stretch in self._stretches:
-                self._start(stretch)
+            for number in range(min(self._config.option.workers, len(self._queue))):
+                self._start(takes_from_end=number == 1)
             while self._workers:
                 for connection in wait(self._workers):
                     self._hear(connection)
@@ -102,7 +112,7 @@ class _Run:
                 worker.process.join(max(0, until_s - monotonic()))
                 worker.process.kill()
 
-    def _start(self, stretch: deque[File]) -> None:
+    def _start(self, *, takes_from_end: bool) -> None:
         ours, theirs = _FORKING.Pipe()
         of_others = [ours, *self._workers]
         sys.stdout.flush()
@@ -114,7 +124,7 @@ class _Run:
             )
             process.start()
         theirs.close()
-        self._workers[ours] = _Worker(process, stretch)
+        self._workers[ours] = _Worker(process, takes_from_end)
 
     def _hear(self, connection: Connection) -> None:
         worker = self._workers[connection]
@@ -126,7 +136,7 @@ class _Run:
             self._bury(worker)
             return
         if event == "next":
-            file = self._next(worker.stretch)
+            file = self._next(worker)
             worker.left += file
             # If it died as it asked, the end of the connection tells.
             with suppress(ConnectionError):
@@ -144,11 +154,10 @@ class _Run:
             )
         getattr(self._config.hook, event)(**facts)
 
-    def _next(self, stretch: deque[File]) -> File:
-        if stretch:
-            return stretch.popleft()
-        longest = max(self._stretches, key=len)
-        return longest.pop() if longest else []
+    def _next(self, worker: _Worker) -> File:
+        if not self._queue:
+            return []
+        return self._queue.pop() if worker.takes_from_end else self._queue.popleft()
 
     def _bury(self, worker: _Worker) -> None:
         """Blame the test that a worker died in; somebody else does the rest."""
@@ -166,8 +175,8 @@ class _Run:
             )
             self._config.hook.pytest_runtest_logreport(report=report)
             if worker.left:
-                worker.stretch.appendleft(list(worker.left))
-            self._start(worker.stretch)
+                self._queue.appendleft(list(worker.left))
+            self._start(takes_from_end=worker.takes_from_end)
         elif code:
             raise RuntimeError(f"a worker without a test ended with exit code {code}")
 
@@ -219,14 +228,13 @@ class _Telling:
             self._connection.send((event, facts))
 
 
-def _stretches(tests: list[pytest.Item], count: int) -> list[deque[File]]:
-    """Share out the files, about as many tests to each worker."""
-    stretches: list[deque[File]] = [deque() for _ in range(count)]
+def _queue(tests: list[pytest.Item]) -> deque[File]:
+    def rank(file: File) -> int:
+        folder = tests[file[0]].nodeid.removeprefix("tests/").partition("/")[0]
+        return FOLDERS.index(folder) if folder in FOLDERS else len(FOLDERS)
+
     by_file = groupby(range(len(tests)), lambda place: _file_of(tests[place]))
-    for _, places in by_file:
-        file = list(places)
-        stretches[file[0] * count // len(tests)].append(file)
-    return [stretch for stretch in stretches if stretch]
+    return deque(sorted((list(places) for _, places in by_file), key=rank))
 
 
 def _file_of(test: pytest.Item) -> Path:

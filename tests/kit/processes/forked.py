@@ -5,7 +5,6 @@ forks those that are to run a command. Each of them is a real process, with file
 and an end of its own.
 """
 
-import gc
 import multiprocessing
 import os
 import signal
@@ -15,6 +14,7 @@ import tempfile
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from functools import cache
 from multiprocessing import forkserver
 from multiprocessing.connection import Connection
 from pathlib import Path
@@ -22,26 +22,19 @@ from typing import IO, Final, NoReturn, Self
 
 import pytest
 
-from zerostate.cli.demo.network import LOADED_LATER
 from zerostate.node.process import die_with_parent
 
 Main = Callable[[], int | None]
 """What a process runs; it finds its arguments in ``sys.argv``."""
 
 _FORKING: Final = multiprocessing.get_context("forkserver")
-_FORKING.set_forkserver_preload(
-    [
-        "zerostate.cli.main",
-        "zerostate.node.app",
-        "kit.processes.shared_nursery",
-        *(module for modules in LOADED_LATER.values() for module in modules),
-    ]
-)
+_FORKING.set_forkserver_preload(["kit.processes.preloaded"])
 
 # Each process would load our main program first, which is pytest.
 sys.modules["__main__"].__file__ = None
 
 
+@cache
 def start_loading() -> None:
     """Load our code now, once for this process and all its forks."""
     with pytest.MonkeyPatch.context() as patch:
@@ -73,6 +66,7 @@ class ForkedProcess:
         env: Mapping[str, str] | None = None,
         stderr: IO[bytes] | None = None,
     ) -> None:
+        start_loading()
         self._errors = tempfile.TemporaryFile()  # noqa: SIM115  # closed by __exit__
         told = os.dup((stderr or self._errors).fileno())
         reader, writer = _FORKING.Pipe(duplex=False)
@@ -144,8 +138,6 @@ def _run(
     output: Connection,
     errors: Connection,
 ) -> NoReturn:
-    # Looking for garbage in what was loaded before would copy all of it.
-    gc.freeze()
     # The server ends when nobody holds this any more, and we end with the server.
     os.close(forkserver._forkserver._forkserver_alive_fd)
     die_with_parent(os.getppid())
