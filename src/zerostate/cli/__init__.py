@@ -5,15 +5,24 @@ ready lines, the node's control socket and the stack's query API. Nothing heavy 
 imported here or by ``zerostate --help``.
 """
 
+import gc
 import sys
 
 _ENVIRONMENT_EXIT = 3
 """Exit code of a missing prerequisite; the table is in `zerostate.cli.failures`."""
 
+GC_THRESHOLD = 50_000
+"""New objects between two garbage collections (Python's own default is 700).
+
+A command begins by loading many objects that all stay; looking among them for garbage
+again and again would be a tenth of its start.
+"""
+
 
 def entry_point() -> None:
     """Run the ``zerostate`` command and end the process with its exit code."""
     arguments = sys.argv[1:]
+    gc.set_threshold(GC_THRESHOLD)
     try:
         from zerostate.cli.main import main  # noqa: PLC0415  # may be missing
     except ModuleNotFoundError as exc:
@@ -26,4 +35,7 @@ def entry_point() -> None:
         sys.exit(_ENVIRONMENT_EXIT)
     except KeyboardInterrupt:
         sys.exit(130)
-    sys.exit(main(arguments))
+    code = main(arguments)
+    # Python would look for garbage in all that was loaded before it ends.
+    gc.freeze()
+    sys.exit(code)
