@@ -205,9 +205,8 @@ def questions(
         async def ask() -> object:
             query = MetricsQuery(service=SERVICES[n % 5], step_minutes=step_minutes)
             return [
-                one.durations.quantile_ns(ratio)
+                one.durations.quantiles_ns((0.5, 0.95, 0.99))
                 for one in await reader.operation_metrics(query)
-                for ratio in (0.5, 0.95, 0.99)
             ]
 
         return ask()

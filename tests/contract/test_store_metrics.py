@@ -42,7 +42,7 @@ def test_spans_are_added_up_by_minute_operation_kind_and_status(ask_store):
     assert quick.slowest == Exemplar(101 * MS_NS, trace_id(101), span_id(101))
     for percent in (1, 50, 95, 100):
         exact_ns = (percent + 1) * MS_NS
-        assert quick.durations.quantile_ns(percent / 100) == pytest.approx(
+        assert quick.durations.quantiles_ns([percent / 100])[0] == pytest.approx(
             exact_ns, rel=0.01
         )
     assert failed.key == (minute, "a", "x", SpanKind.INTERNAL, 2)
@@ -243,4 +243,4 @@ def _check(durations, expected_ns):
     assert durations.total_ns == sum(expected_ns)
     for ratio in (0.5, 0.95, 0.99):
         exact_ns = expected_ns[math.ceil(ratio * len(expected_ns)) - 1]
-        assert durations.quantile_ns(ratio) == pytest.approx(exact_ns, rel=0.01)
+        assert durations.quantiles_ns([ratio])[0] == pytest.approx(exact_ns, rel=0.01)

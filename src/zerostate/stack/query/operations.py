@@ -114,9 +114,10 @@ def sums(calls: Durations, errors: int, minutes: int) -> dict[str, object]:
 
 def quantiles(durations: Durations) -> dict[str, float]:
     """Return the percentiles that answers have, in microseconds."""
+    found_ns = durations.quantiles_ns(QUANTILES.values())
     return {
-        name: round(durations.quantile_ns(ratio) / NS_PER_US, 3)
-        for name, ratio in QUANTILES.items()
+        name: round(one_ns / NS_PER_US, 3)
+        for name, one_ns in zip(QUANTILES, found_ns, strict=True)
     }
 
 

@@ -81,13 +81,14 @@ class Durations:
             tuple(counts[bucket] for bucket in sorted(counts)),
         )
 
-    def quantile_ns(self, ratio: float) -> float:
-        """Return a duration that this part of the spans did not exceed; 0 without spans."""
+    def quantiles_ns(self, ratios: Iterable[float]) -> list[float]:
+        """Return what each part of the spans did not exceed; 0 without spans."""
         if not self.counts:
-            return 0.0
+            return [0.0 for _ in ratios]
         ranks = list(accumulate(self.counts))
-        at = bisect_left(ranks, ratio * ranks[-1])
-        return bucket_begin_ns(self.buckets[min(at, len(ranks) - 1)] + 0.5)
+        last = len(ranks) - 1
+        places = (bisect_left(ranks, ratio * ranks[-1], hi=last) for ratio in ratios)
+        return [bucket_begin_ns(self.buckets[at] + 0.5) for at in places]
 
     def up_to(self, bounds_ns: Iterable[int]) -> list[int]:
         """Return how many spans took no longer than each bound, to the bucket."""

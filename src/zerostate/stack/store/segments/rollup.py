@@ -27,7 +27,6 @@ Series: TypeAlias = tuple[str, str, int, int]
 _MANTISSA_BITS: Final = 52
 _EXPONENT_OF_ONE: Final = 1023
 _PLACE_BITS: Final = BUCKETS_AN_OCTAVE.bit_length() - 1
-_BUCKETS: Final = _MANTISSA_BITS * BUCKETS_AN_OCTAVE + BUCKETS_AN_OCTAVE
 SLOWEST: Final = "V24"
 """How `Rollup.slowest` names a span: the id of its trace, and its own."""
 
@@ -35,6 +34,9 @@ _IDS: Final = {"trace_id": 16, "span_id": 8}
 
 _MAX_SERIES: Final = 1_000
 """Series up to which each has rows of its own. Some senders put an id into each name."""
+
+_DENSE: Final = 8
+"""Up to so many possible keys for each given one, counting is faster than sorting."""
 
 _RECURRING: Final = 10
 """Spans with which a series has rows all the same."""
@@ -207,8 +209,13 @@ def _added_up(given: Rollup) -> Rollup:
     candidates = np.flatnonzero(given.slowest_ns == slowest_ns[row_of])
     slowest_at[row_of[candidates]] = candidates
 
-    cells = np.repeat(row_of, given.sizes) * _BUCKETS + given.buckets
-    cell_keys, counts = _sums(cells, given.counts, len(begins) * _BUCKETS)
+    # Few of all buckets are in use, and a narrow table of them stays in the cache.
+    lowest = int(given.buckets.min())
+    width = int(given.buckets.max()) - lowest + 1
+    cells = np.repeat(row_of * width - lowest, given.sizes)
+    cells += given.buckets
+    cell_keys, counts = _sums(cells, given.counts, len(begins) * width)
+    cell_rows, places = np.divmod(cell_keys, width)
     return Rollup(
         series=given.series,
         of=found // len(minutes),
@@ -216,15 +223,15 @@ def _added_up(given: Rollup) -> Rollup:
         totals_ns=np.add.reduceat(given.totals_ns[order], begins),
         slowest_ns=slowest_ns,
         slowest=given.slowest[slowest_at],
-        sizes=np.bincount(cell_keys // _BUCKETS, minlength=len(begins)),
-        buckets=cell_keys % _BUCKETS,
+        sizes=np.bincount(cell_rows, minlength=len(begins)),
+        buckets=places + lowest,
         counts=counts,
     )
 
 
 def _sums(keys: Numbers, counts: Numbers, end: int) -> tuple[Numbers, Numbers]:
     """Return the different keys below `end`, sorted, and the sum of each one's counts."""
-    if end <= len(keys):
+    if end <= _DENSE * len(keys):
         sums = np.bincount(keys, counts)
         found = np.flatnonzero(sums)
         return found, sums[found].astype(np.int64)
