@@ -97,6 +97,13 @@ class Blocks:
         self.time_s = max(self.time_s, self.newest.timestamp_s) + seconds
         self.mine()
 
+    def fork(self, number: int) -> list[Block]:
+        """Drop the blocks from `number` on, and return them; new ones will differ."""
+        dropped = self.chain[number:]
+        del self.chain[number:]
+        self.forks += 1
+        return dropped
+
     def reorganise(self, depth: int, *, forget: bool = False) -> None:
         """Drop the newest `depth` blocks, and make one more than that in their place.
 
@@ -105,9 +112,7 @@ class Blocks:
         depth = min(depth, len(self.chain) - 1)
         if not depth:
             return
-        dropped = self.chain[-depth:]
-        del self.chain[-depth:]
-        self.forks += 1
+        dropped = self.fork(len(self.chain) - depth)
         if not forget:
             lost = {tx: self.calls[tx] for one in dropped for tx in one.receipts}
             self.pool = lost | self.pool

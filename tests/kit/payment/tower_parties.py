@@ -100,7 +100,11 @@ class Ground:
         self.calls += 1
 
     async def open(
-        self, signers: Signers = SIGNERS, *, terms: ChannelTerms | None = None
+        self,
+        signers: Signers = SIGNERS,
+        *,
+        terms: ChannelTerms | None = None,
+        window_s: int = WINDOW_S,
     ) -> ChannelTerms:
         """Open a channel to the payee of `SIGNERS`, whoever signs for it."""
         terms = terms or signers.terms()
@@ -110,7 +114,7 @@ class Ground:
             payee_peer_hash=peer_hash(terms.payee),
             deposit=terms.deposit,
             salt=terms.salt,
-            window_s=WINDOW_S,
+            window_s=window_s,
         )
         return terms
 

@@ -7,8 +7,12 @@ from kit.payment.memory_chain import CHAIN_ID, CONTRACT
 from kit.payment.tower_parties import SIGNERS, WINDOW_S, Ground, Signers
 from kit.payment.towers import tower, until
 from zerostate.evidence.ethereum import EthKey
+from zerostate.payment.chain.follower import STEP_BLOCKS
 from zerostate.payment.watchtower.intake import Refusal
 from zerostate.semconv import attributes as attr
+
+LONG_WINDOW_S = 86_400
+"""Outlasts the deepest reorganisation here, in which each block takes a second."""
 
 
 @pytest.fixture
@@ -20,6 +24,15 @@ async def a_while(ground):
     """Wait until the tower has looked at the chain again and again."""
     calls = ground.calls
     await until(lambda: ground.calls > calls + 30)
+
+
+def mine(ground, blocks):
+    for _ in range(blocks):
+        ground.blocks.mine()
+
+
+def has_followed(ours, ground):
+    return ours.watcher.counts.followed_block == ground.blocks.newest.ref.number
 
 
 async def test_a_close_by_an_old_state_is_answered_by_the_newest_once(tmp_path, ground):
@@ -153,6 +166,29 @@ async def test_open_channels_are_read_when_no_known_block_is_left(tmp_path, grou
         await ground.close(terms, 1)
         ground.blocks.reorganise(len(ground.blocks.chain))
         await until(lambda: ground.answers == [5])
+
+
+async def test_a_stale_close_below_all_remembered_blocks_is_answered(tmp_path, ground):
+    terms = await ground.open(window_s=LONG_WINDOW_S)
+    fork_number = len(ground.blocks.chain)
+    mine(ground, 2 * STEP_BLOCKS)
+    async with tower(ground, tmp_path) as ours:
+        await ours.take(SIGNERS.state(terms, 5))
+        # Each of these blocks is remembered, so that several rewinds are needed.
+        for _ in range(5):
+            ground.blocks.mine()
+            await until(lambda: has_followed(ours, ground))
+        await a_while(ground)
+
+        dropped = ground.blocks.fork(fork_number)
+        await ground.close(terms, 1)
+        mine(ground, len(dropped))
+        await until(lambda: ours.watcher.counts.answered)
+        await until(lambda: has_followed(ours, ground))
+
+        counts = ours.watcher.counts
+        assert (ground.answers, ground.now(terms).nonce) == ([5], 5)
+        assert (counts.reorganisations, counts.missed, counts.failures) == (1, 0, 0)
 
 
 async def test_a_close_that_is_seen_too_late_is_counted_once(tmp_path, ground):
