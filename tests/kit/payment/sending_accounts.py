@@ -12,7 +12,7 @@ from zerostate.payment.chain import ChainConfig
 from zerostate.payment.chain.config import JOURNAL_FILE
 from zerostate.payment.chain.confirmation import Confirmer
 from zerostate.payment.chain.journal import Journal
-from zerostate.payment.chain.sender import TransactionSender
+from zerostate.payment.chain.sender import ChainParts, TransactionSender
 from zerostate.payment.chain.transactions import TxRequest
 
 KEY = EthKey(b"\x0b" * 32)
@@ -73,11 +73,10 @@ async def account(node, folder, **changes):
     journal = Journal.open(
         folder / JOURNAL_FILE, chain="31337:0xfeed", sender=KEY.address
     )
-    sender = TransactionSender(node, journal, KEY, chain_id=31337, config=settings)
+    parts = ChainParts(node, journal, KEY, 31337, settings)
+    sender = TransactionSender(parts)
     try:
-        yield Account(
-            node, journal, sender, Confirmer(node, journal, sender, KEY, settings)
-        )
+        yield Account(node, journal, sender, Confirmer(parts, sender))
     finally:
         journal.close()
 

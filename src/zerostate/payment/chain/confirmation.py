@@ -14,12 +14,9 @@ from zerostate.errors import (
     ReorganisedError,
     TransactionRevertedError,
 )
-from zerostate.evidence.ethereum import EthKey
-from zerostate.payment.chain.config import ChainConfig
-from zerostate.payment.chain.journal import Journal, SentTx, TxStatus
+from zerostate.payment.chain.journal import SentTx, TxStatus
 from zerostate.payment.chain.model import Head, TxHash, TxReceipt
-from zerostate.payment.chain.node import Node
-from zerostate.payment.chain.sender import TransactionSender, refusal_reason
+from zerostate.payment.chain.sender import ChainParts, TransactionSender, refusal_reason
 
 WATCHED_BLOCKS: Final = 256
 """Confirmed transactions are checked again for this many blocks: an hour of
@@ -46,19 +43,12 @@ class _Wait:
 class Confirmer:
     """Waits for the transactions of one sender."""
 
-    def __init__(
-        self,
-        node: Node,
-        journal: Journal,
-        sender: TransactionSender,
-        key: EthKey,
-        config: ChainConfig,
-    ) -> None:
-        self._node = node
-        self._journal = journal
+    def __init__(self, parts: ChainParts, sender: TransactionSender) -> None:
+        self._node = parts.node
+        self._journal = parts.journal
+        self._key = parts.key
+        self._config = parts.config
         self._sender = sender
-        self._key = key
-        self._config = config
         self._waits: Counter[TxHash] = Counter()
         self._unwaited: dict[TxHash, float] = {}
         """Transactions that no call waits for, and when each was last sent with a new

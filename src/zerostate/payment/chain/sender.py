@@ -7,6 +7,7 @@ is in the journal. It knows nothing about the contract.
 import logging
 import math
 from collections.abc import Callable
+from dataclasses import dataclass, replace
 from typing import Final, TypeVar, final
 
 import trio
@@ -40,6 +41,19 @@ _log: Final = logging.getLogger(__name__)
 _T = TypeVar("_T")
 
 
+@dataclass(frozen=True, slots=True)
+class ChainParts:
+    """What sending and confirming the transactions of one account need."""
+
+    node: Node
+    journal: Journal
+    key: EthKey
+    chain_id: int
+    """As the node reports it."""
+
+    config: ChainConfig
+
+
 @final
 class TransactionSender:
     """Signs and sends one account's transactions.
@@ -48,20 +62,12 @@ class TransactionSender:
         drops: How often a confirmed transaction was found to be in no block.
     """
 
-    def __init__(
-        self,
-        node: Node,
-        journal: Journal,
-        key: EthKey,
-        *,
-        chain_id: int,
-        config: ChainConfig,
-    ) -> None:
-        self._node = node
-        self._journal = journal
-        self._key = key
-        self._chain_id = chain_id
-        self._config = config
+    def __init__(self, parts: ChainParts) -> None:
+        self._node = parts.node
+        self._journal = parts.journal
+        self._key = parts.key
+        self._chain_id = parts.chain_id
+        self._config = parts.config
         self._sending = trio.Lock()
         self._noting = trio.Lock()
         # No more than the journal keeps.
@@ -166,13 +172,11 @@ class TransactionSender:
             )
             if fees is None:
                 return None
-            raw, tx_hash = self._signed(sent.request, sent.nonce, sent.gas, fees)
-            new = SentTx(
-                tx_hash, sent.first_hash, sent.nonce, sent.request, sent.gas, fees, raw
-            )
+            new = self._sign(sent.request, sent.nonce, sent.gas, fees)
+            new = replace(new, first_hash=sent.first_hash)
             await self.noted(self._journal.add, new)
         _log.info(
-            "%s is stuck; %s replaces it with a higher fee", sent.tx_hash, tx_hash
+            "%s is stuck; %s replaces it with a higher fee", sent.tx_hash, new.tx_hash
         )
         await self.send_again(new)
         return new
@@ -349,20 +353,10 @@ class TransactionSender:
             )
 
     def _sign(self, request: TxRequest, nonce: int, gas: int, fees: Fees) -> SentTx:
-        raw, tx_hash = self._signed(request, nonce, gas, fees)
-        return SentTx(tx_hash, tx_hash, nonce, request, gas, fees, raw)
-
-    def _signed(
-        self, request: TxRequest, nonce: int, gas: int, fees: Fees
-    ) -> tuple[bytes, TxHash]:
-        return sign_transaction(
-            self._key,
-            request,
-            chain_id=self._chain_id,
-            nonce=nonce,
-            gas=gas,
-            fees=fees,
+        raw, tx_hash = sign_transaction(
+            self._key, request, chain_id=self._chain_id, nonce=nonce, gas=gas, fees=fees
         )
+        return SentTx(tx_hash, tx_hash, nonce, request, gas, fees, raw)
 
 
 async def refusal_reason(node: Node, key: EthKey, request: TxRequest) -> str:

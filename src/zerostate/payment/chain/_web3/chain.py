@@ -25,8 +25,8 @@ from zerostate.payment.chain.model import (
     TxHash,
     TxReceipt,
 )
-from zerostate.payment.chain.node import LogReader, Node
-from zerostate.payment.chain.sender import TransactionSender
+from zerostate.payment.chain.node import LogReader
+from zerostate.payment.chain.sender import ChainParts, TransactionSender
 from zerostate.payment.chain.transactions import TxRequest
 from zerostate.payment.contract import (
     CosignedState,
@@ -47,26 +47,16 @@ _log: Final = logging.getLogger(__name__)
 class NodeChain:
     """The connection of one account to one chain; implements `Chain`."""
 
-    def __init__(
-        self,
-        node: Node,
-        journal: Journal,
-        key: EthKey,
-        *,
-        chain_id: int,
-        config: ChainConfig,
-    ) -> None:
-        self._node = node
-        self._config = config
+    def __init__(self, parts: ChainParts) -> None:
+        self._node = parts.node
+        self._config = parts.config
         self._abi = ContractAbi()
-        self._logs = LogReader(node)
+        self._logs = LogReader(parts.node)
         self._contract = ZERO_ADDRESS
-        self._sender = TransactionSender(
-            node, journal, key, chain_id=chain_id, config=config
-        )
-        self._confirmer = Confirmer(node, journal, self._sender, key, config)
-        self.chain_id: Final = chain_id
-        self.address: Final = key.address
+        self._sender = TransactionSender(parts)
+        self._confirmer = Confirmer(parts, self._sender)
+        self.chain_id: Final = parts.chain_id
+        self.address: Final = parts.key.address
 
     @property
     def contract(self) -> EthAddress:
@@ -321,7 +311,7 @@ async def open_node_chain(config: ChainConfig, key: EthKey) -> AsyncIterator[Cha
             _open_journal, config, f"{chain_id}:{await _genesis(node)}", key
         )
         try:
-            chain = NodeChain(node, journal, key, chain_id=chain_id, config=config)
+            chain = NodeChain(ChainParts(node, journal, key, chain_id, config))
             await chain.recover()
             if config.contract != ZERO_ADDRESS:
                 await chain.use_contract(config.contract)
