@@ -56,7 +56,7 @@ class ChannelManager(ChannelHandlers):
         )
         self._party: Final = parts.party
         self._ledger: Final = parts.ledger
-        self._opener: Final = Opener(parts, self._funder, self._payer.queue)
+        self._opener: Final = Opener(parts, self._operations.funder, self._payer.queue)
 
     @property
     def address(self) -> EthAddress:
@@ -196,7 +196,7 @@ class ChannelManager(ChannelHandlers):
                 any more; call again to continue.
             StoreError: The disk failed.
         """
-        return await self._closer.close(channel_id, force=force, wait=wait)
+        return await self._operations.closer.close(channel_id, force=force, wait=wait)
 
     async def settle(self, channel_id: ChannelId) -> Settlement:
         """Settle a unilateral close after its window, and claim our share.
@@ -205,7 +205,7 @@ class ChannelManager(ChannelHandlers):
             PaymentError: The channel is not being closed, or the window is still open.
             ChainError: The chain failed or refused.
         """
-        return await self._settler.after_window(channel_id)
+        return await self._operations.settler.after_window(channel_id)
 
     async def dispute(self, channel_id: ChannelId) -> TxReceipt | None:
         """Answer a close that uses an older state than our newest.
@@ -219,7 +219,7 @@ class ChannelManager(ChannelHandlers):
             ChannelNotFoundError: There is no such funded channel.
             ChainError: The chain failed or refused.
         """
-        return await self._disputer.dispute(channel_id)
+        return await self._operations.disputer.dispute(channel_id)
 
     async def withdraw(
         self,
@@ -244,7 +244,7 @@ class ChannelManager(ChannelHandlers):
                 `watch` continues.
             ChainError: The chain failed or refused; `watch` continues.
         """
-        return await self._withdrawer.withdraw(
+        return await self._operations.withdrawer.withdraw(
             channel_id, to_payer=to_payer, to_payee=to_payee
         )
 

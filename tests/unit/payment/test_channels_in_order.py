@@ -123,12 +123,12 @@ async def test_a_withdrawal_is_done_with_only_when_it_is_deep(deep_world):
         with unconfirmed(pair.chains["payer"], "withdraw"):
             await pair.payer.withdraw(channel_id, to_payee=Minor(250))
         for end in (pair.payer, pair.payee):
-            await end._withdrawer.seen(channel_id)
+            await end._operations.withdrawer.seen(channel_id)
             row = await end._ledger.store.channel(channel_id)
             assert isinstance(row.life.pending, SignedWithdrawal)
         deep_world.blocks.mine()
         deep_world.blocks.mine()
         for end in (pair.payer, pair.payee):
-            await end._withdrawer.seen(channel_id)
+            await end._operations.withdrawer.seen(channel_id)
             row = await end._ledger.store.channel(channel_id)
             assert row.life.pending is None

@@ -38,7 +38,7 @@ async def test_a_payee_that_sees_no_chain_takes_no_payment(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         async with pair.watching("payee"):
-            follower = pair.payee._funder._follower
+            follower = pair.payee._watcher._follower
             await pair.eventually(lambda: follower.looked_ns is not None)
         pair.chains["payee"].is_reachable = False
         await pair.pay(channel_id, 10)

@@ -1,6 +1,5 @@
 """Opens channels: finds or proposes one, and funds it on the chain."""
 
-import logging
 import secrets
 from collections.abc import Callable
 from typing import Final, final
@@ -44,25 +43,24 @@ WINDOW_PARTS: Final = 4
 """Without news from the chain, payments are accepted for this fraction of a channel's
 challenge window. The rest is needed to answer a close."""
 
-Seen = Callable[[PeerId], None]
-"""Called with the payer of a channel whose deposit is confirmed."""
-
-_log: Final = logging.getLogger(__name__)
-
 
 @final
 class Funder:
     """Funds channels: the payer deposits, and the payee verifies that.
 
-    Attributes:
-        seen: Called as the payee when a channel's deposit is confirmed and this is
-            saved.
+    Args:
+        parts: What all operations need.
+        follower: Started before the first deposit.
+        on_funded: Called with the payer when we have saved, as the payee, that its
+            deposit is confirmed.
     """
 
-    def __init__(self, parts: Parts, follower: Follower) -> None:
-        self.seen: Seen = _ignore
+    def __init__(
+        self, parts: Parts, follower: Follower, on_funded: Callable[[PeerId], None]
+    ) -> None:
         self._parts = parts
         self._follower = follower
+        self._on_funded = on_funded
 
     def new_life(self, deposit_payee: Minor, ttl_s: int | None) -> Life | None:
         """Return the `Life` of a channel that we are about to propose.
@@ -144,7 +142,7 @@ class Funder:
                 await self._follower.start(self._parts.chain)
                 await self.check_funded(held)
                 await held.apply(Fund())
-                self.seen(author)
+                self._on_funded(author)
         return wire.encode_funded_seen(channel_id)
 
     async def check_funded(self, held: Held) -> None:
@@ -374,10 +372,6 @@ class Opener:
 
 
 _USABLE: Final = frozenset({Phase.OPENING, Phase.OPEN})
-
-
-def _ignore(_peer_id: PeerId) -> None:
-    pass
 
 
 def _exists(channel: OnChainChannel) -> bool:

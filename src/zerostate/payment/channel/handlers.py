@@ -8,7 +8,7 @@ from zerostate.payment.chain.follower import Follower
 from zerostate.payment.channel.closure import Closer
 from zerostate.payment.channel.dispute import Disputer
 from zerostate.payment.channel.funding import Funder
-from zerostate.payment.channel.maintenance import Maintenance
+from zerostate.payment.channel.maintenance import Operations
 from zerostate.payment.channel.parts import Parts
 from zerostate.payment.channel.payee import Payee
 from zerostate.payment.channel.payer import Payer
@@ -40,26 +40,19 @@ class ChannelHandlers:
         follower = Follower(
             StoredPosition(parts.ledger.store), parts.clock.monotonic_ns
         )
-        self._funder: Final = Funder(parts, follower)
-        self._payer: Final = Payer(parts)
-        self._funder.seen = self._funded
+        funder, settler = Funder(parts, follower, self._funded), Settler(parts)
         self._parts: Final = parts
-        self._payee: Final = Payee(parts, self._funder)
-        self._settler: Final = Settler(parts)
-        self._closer: Final = Closer(parts, self._payer, self._settler)
-        self._withdrawer: Final = Withdrawer(parts, self._payer, self._settler)
-        self._disputer: Final = Disputer(parts)
-        self._synchroniser: Final = Synchroniser(parts, self._payer.finish_in_flight)
-        maintenance = Maintenance(
-            parts,
-            self._funder,
-            self._closer,
-            self._withdrawer,
-            self._disputer,
-            self._settler,
+        self._payer: Final = Payer(parts)
+        self._operations: Final = Operations(
+            funder=funder,
+            closer=Closer(parts, self._payer, settler),
+            withdrawer=Withdrawer(parts, self._payer, settler),
+            disputer=Disputer(parts),
+            settler=settler,
         )
-        self._watcher: Final = Watcher(parts, follower, maintenance)
-        self._payee.exposed = self._watcher.withdraw_soon
+        self._watcher: Final = Watcher(parts, follower, self._operations)
+        self._payee: Final = Payee(parts, funder, self._watcher.withdraw_soon)
+        self._synchroniser: Final = Synchroniser(parts, self._payer.finish_in_flight)
         self.opened: OnOpened = _ignore
 
     @property
@@ -143,7 +136,7 @@ class ChannelHandlers:
             PaymentError: The channel on the chain has other terms.
             ChainError: The chain does not answer.
         """
-        return await self._funder.on_channel_funded(author, body)
+        return await self._operations.funder.on_channel_funded(author, body)
 
     async def on_channel_close(self, author: PeerId, body: bytes) -> bytes:
         """Handle ``channel_close``: countersign a final state, the last signature.
@@ -155,7 +148,7 @@ class ChannelHandlers:
             ChannelFrozenError: Another final state was signed already.
             SignatureError: The payer did not sign it.
         """
-        return await self._closer.on_channel_close(author, body)
+        return await self._operations.closer.on_channel_close(author, body)
 
     async def on_channel_withdraw(self, author: PeerId, body: bytes) -> bytes:
         """Handle ``channel_withdraw``: countersign a partial withdrawal.
@@ -169,7 +162,7 @@ class ChannelHandlers:
             ChannelFrozenError: The channel is not open.
             SignatureError: The payer did not sign it.
         """
-        return await self._withdrawer.on_channel_withdraw(author, body)
+        return await self._operations.withdrawer.on_channel_withdraw(author, body)
 
     async def on_channel_request(self, author: PeerId, body: bytes) -> bytes:
         """Handle ``channel_request``: accept a payee's request. `watch` carries it out.

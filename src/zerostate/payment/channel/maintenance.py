@@ -1,6 +1,7 @@
 """What the background loop does for channels: finish, expire, dispute, settle."""
 
 import logging
+from dataclasses import dataclass
 from typing import Final, final
 
 import trio
@@ -19,7 +20,7 @@ from zerostate.payment.channel.dispute import Disputer
 from zerostate.payment.channel.funding import Funder
 from zerostate.payment.channel.parts import Held, Parts
 from zerostate.payment.channel.payee import EXPIRY_GRACE_S
-from zerostate.payment.channel.settlement import Rechecker, Settler
+from zerostate.payment.channel.settlement import Settler
 from zerostate.payment.channel.withdrawal import Withdrawer
 from zerostate.payment.lifecycle import (
     Dispute,
@@ -40,6 +41,17 @@ MAX_PAUSE_S: Final = 3600.0
 _log: Final = logging.getLogger(__name__)
 
 
+@dataclass(frozen=True, slots=True)
+class Operations:
+    """The operations on funded channels, for callers and for the background loop."""
+
+    funder: Funder
+    closer: Closer
+    withdrawer: Withdrawer
+    disputer: Disputer
+    settler: Settler
+
+
 @final
 class Maintenance:
     """Does what is due for a channel, and no more.
@@ -48,23 +60,13 @@ class Maintenance:
     continues.
     """
 
-    def __init__(  # noqa: PLR0917  # one for each operation
-        self,
-        parts: Parts,
-        funder: Funder,
-        closer: Closer,
-        withdrawer: Withdrawer,
-        disputer: Disputer,
-        settler: Settler,
-    ) -> None:
+    def __init__(self, parts: Parts, operations: Operations) -> None:
         self._parts: Final = parts
-        self._funder: Final = funder
-        self._closer: Final = closer
-        self._withdrawer: Final = withdrawer
-        self._disputer: Final = disputer
-        self._settler: Final = settler
-        self._rechecker: Final = Rechecker(parts, settler)
-        self._inspector: Final = Inspector(parts)
+        self._funder: Final = operations.funder
+        self._closer: Final = operations.closer
+        self._withdrawer: Final = operations.withdrawer
+        self._disputer: Final = operations.disputer
+        self._settler: Final = operations.settler
 
     async def maintain(self, channel_id: ChannelId) -> None:
         """Do what is due for a channel in its phase."""
@@ -103,18 +105,6 @@ class Maintenance:
             await self._withdrawer.withdraw(
                 channel_id, to_payer=Minor(0), to_payee=owed
             )
-
-    async def claim_rest(self) -> None:
-        """Claim what could not be claimed when its channel was settled."""
-        await self._settler.claim_rest()
-
-    async def recheck(self) -> None:
-        """Send transactions again that a reorganisation dropped."""
-        await self._rechecker.check()
-
-    async def inspect(self) -> None:
-        """Read open channels from the contract, in case an event was missed."""
-        await self._inspector.inspect()
 
     async def _opening(self, held: Held) -> None:
         found = await self._parts.contract_state(held.channel_id)
@@ -196,29 +186,22 @@ class Inspector:
         self._pause_s: Final = min(window_s / LOOKS_PER_WINDOW, MAX_PAUSE_S)
         self._left: list[ChannelId] = []
         self._next_s = float("-inf")
-        self._is_running = False
 
     async def inspect(self) -> None:
-        """Inspect the channels that are due, unless another call is doing it.
+        """Inspect the channels that are due. Only one call at a time.
 
-        A channel that somebody is closing becomes `Phase.DISPUTED`, and is maintained.
+        A channel that a party is closing becomes `Phase.DISPUTED`, and is maintained.
 
         Raises:
             ChainError: The node failed; the next call continues.
             StoreError: The channels cannot be read or written.
         """
-        if self._is_running:
-            return
-        self._is_running = True
-        try:
-            if not self._left and trio.current_time() >= self._next_s:
-                self._left += await self._parts.ledger.store.read(open_ones)
-                self._next_s = trio.current_time() + self._pause_s
-            while self._left:
-                await self._inspect(self._left[-1])
-                self._left.pop()
-        finally:
-            self._is_running = False
+        if not self._left and trio.current_time() >= self._next_s:
+            self._left += await self._parts.ledger.store.read(open_ones)
+            self._next_s = trio.current_time() + self._pause_s
+        while self._left:
+            await self._inspect(self._left[-1])
+            self._left.pop()
 
     async def _inspect(self, channel_id: ChannelId) -> None:
         found = await self._parts.contract_state(channel_id)

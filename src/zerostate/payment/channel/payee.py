@@ -60,25 +60,17 @@ def _expect_nothing(_task_id: TaskId) -> None:
     """Expect no payment."""
 
 
-def _ignore(_channel_id: ChannelId) -> None:
-    pass
-
-
 @final
 class Payee:
     """Checks proposals, and countersigns the valid ones."""
 
-    def __init__(
-        self,
-        parts: Parts,
-        funder: Funder,
-        *,
-        expects: Expects = _expect_nothing,
-        expects_stream: ExpectsStream = _expect_nothing,
-    ) -> None:
-        self.expects = expects
-        self.expects_stream = expects_stream
-        self.exposed: Exposed = _ignore
+    expects: Expects
+    expects_stream: ExpectsStream
+
+    def __init__(self, parts: Parts, funder: Funder, exposed: Exposed) -> None:
+        self.expects = _expect_nothing
+        self.expects_stream = _expect_nothing
+        self.exposed = exposed
         """Called with a channel that owes us more than half of what we allow."""
 
         self._parts: Final = parts

@@ -281,26 +281,16 @@ class Rechecker:
     def __init__(self, parts: Parts, settler: Settler) -> None:
         self._parts: Final = parts
         self._settler: Final = settler
-        self._is_looking = False
         self._dropped_at = 0
         self._final_settlement: int | None = None
 
     async def check(self) -> None:
-        """Check once, unless another check is running or there is no need.
+        """Check once, unless there is no need. Only one call at a time.
 
         Raises:
             ChainError: The chain failed or refused.
             StoreError: The channels cannot be read.
         """
-        if self._is_looking:
-            return
-        self._is_looking = True
-        try:
-            await self._check()
-        finally:
-            self._is_looking = False
-
-    async def _check(self) -> None:
         store = self._parts.ledger.store
         settled_at = await store.read(_newest_settlement)
         if not await store.read(any_live) and settled_at in {

@@ -3,6 +3,7 @@
 import logging
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from typing import Final, final
 
 import trio
@@ -17,8 +18,9 @@ from zerostate.ids import ChannelId, PeerId
 from zerostate.payment import wire
 from zerostate.payment.chain import ChainEvent, Challenged, Claimed, Closing, Settled
 from zerostate.payment.chain.follower import Follower
-from zerostate.payment.channel.maintenance import Maintenance
+from zerostate.payment.channel.maintenance import Inspector, Maintenance, Operations
 from zerostate.payment.channel.parts import Parts
+from zerostate.payment.channel.settlement import Rechecker
 from zerostate.payment.lifecycle import Dispute, LifeChange, NoteTransaction
 from zerostate.payment.store.rows import Role, any_live, due_channels
 
@@ -45,6 +47,9 @@ PATIENCE_S: Final = 1.0
 """How long an event may hold up the loop, in seconds. An operation that waits for the
 chain can lock its channel for minutes."""
 
+Work = Callable[[], Awaitable[object]]
+"""Something that the loop starts."""
+
 _log: Final = logging.getLogger(__name__)
 
 
@@ -57,16 +62,21 @@ class Watcher:
     """
 
     def __init__(
-        self, parts: Parts, follower: Follower, maintenance: Maintenance
+        self, parts: Parts, follower: Follower, operations: Operations
     ) -> None:
         self.failures: Final[Counter[str]] = Counter()
         self._parts: Final = parts
         self._follower: Final = follower
-        self._maintenance: Final = maintenance
+        self._settler: Final = operations.settler
+        self._maintenance: Final = Maintenance(parts, operations)
+        self._rechecker: Final = Rechecker(parts, operations.settler)
+        self._inspector: Final = Inspector(parts)
         self._requests: dict[ChannelId, wire.ChannelRequest] = {}
         self._granting: set[ChannelId] = set()
         self._exposed: set[ChannelId] = set()
-        self._paying_out: set[ChannelId] = set()
+        self._started: set[tuple[str, ChannelId | None]] = set()
+        """The work of `_start_once` that has not ended."""
+
         self._recording: set[ChannelId] = set()
         """Channels of which an event is being saved."""
 
@@ -132,17 +142,17 @@ class Watcher:
             self._exposed.add(channel_id)
 
     async def _turn(self, nursery: trio.Nursery) -> None:
-        store, work = self._parts.ledger.store, self._maintenance
+        store = self._parts.ledger.store
         if self._turns % CLAIM_TURNS == 0:
-            self._start(nursery, "claiming", work.claim_rest)
+            self._start(nursery, "claiming", self._settler.claim_rest)
         self._turns += 1
         if self._turns % RECHECK_TURNS == 0:
-            self._start(nursery, "checking confirmations", work.recheck)
+            self._start_once(nursery, "checking confirmations", self._rechecker.check)
         self._is_behind = False
         if not await store.read(any_live):
             return
         await self._follow(nursery)
-        self._start(nursery, "inspecting open channels", work.inspect)
+        self._start_once(nursery, "inspecting open channels", self._inspector.inspect)
         while self._exposed:
             self._withdraw(nursery, self._exposed.pop())
         self._grant_some(nursery)
@@ -258,27 +268,35 @@ class Watcher:
         self._start(nursery, f"a request to {request.kind.name.lower()}", grant)
 
     def _withdraw(self, nursery: trio.Nursery, channel_id: ChannelId) -> None:
-        if channel_id in self._paying_out:
-            return  # each payment asks for a withdrawal, and each of those costs gas
-        self._paying_out.add(channel_id)
+        # Each payment asks for a withdrawal, and each of those would cost gas.
+        withdraw = partial(self._maintenance.withdraw_owed, channel_id)
+        self._start_once(nursery, "a withdrawal", withdraw, channel_id)
 
-        async def withdraw() -> None:
-            try:
-                await self._maintenance.withdraw_owed(channel_id)
-            finally:
-                self._paying_out.discard(channel_id)
-
-        self._start(nursery, "a withdrawal", withdraw)
-
-    def _start(
+    def _start_once(
         self,
         nursery: trio.Nursery,
         what: str,
-        work: Callable[[], Awaitable[object]],
+        work: Work,
+        channel_id: ChannelId | None = None,
     ) -> None:
+        """Start `work`, unless the same is still running for that channel."""
+        key = what, channel_id
+        if key in self._started:
+            return
+        self._started.add(key)
+
+        async def run() -> None:
+            try:
+                await self._guarded(what, work)
+            finally:
+                self._started.discard(key)
+
+        nursery.start_soon(run)
+
+    def _start(self, nursery: trio.Nursery, what: str, work: Work) -> None:
         nursery.start_soon(self._guarded, what, work)
 
-    async def _guarded(self, what: str, work: Callable[[], Awaitable[object]]) -> bool:
+    async def _guarded(self, what: str, work: Work) -> bool:
         """Return whether `work` succeeded. Errors are logged and counted."""
         try:
             await work()
