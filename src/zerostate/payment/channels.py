@@ -7,12 +7,14 @@ both cases, anyone can verify what was signed (`zerostate.evidence.channel`).
 """
 
 from collections import Counter
+from contextlib import suppress
 from typing import Final, final
 
-from zerostate.errors import ChannelNotFoundError, EvidenceError
+from zerostate.errors import EvidenceError
 from zerostate.evidence.channel import decode_state
+from zerostate.evidence.channel_update import TaskPayment
 from zerostate.evidence.ethereum import EthAddress
-from zerostate.evidence.receipt import Receipt
+from zerostate.evidence.receipt import Receipt, receipt_sha256
 from zerostate.ids import ChannelId, PeerId, TaskId
 from zerostate.payment.chain import TxReceipt
 from zerostate.payment.channel.dispute import WatchtowerFeed
@@ -150,9 +152,8 @@ class ChannelManager(ChannelHandlers):
                 withdrawal is in progress.
             StoreError: The disk failed.
         """
-        return await self._payer.pay(
-            channel_id, amount, task_id=task_id, receipt=receipt
-        )
+        due = TaskPayment(task_id, receipt_sha256(receipt), amount)
+        return await self._payer.pay(channel_id, due)
 
     def stream(
         self, channel_id: ChannelId, *, task_id: TaskId, manifest_sha256: str
@@ -323,26 +324,28 @@ class ChannelManager(ChannelHandlers):
         verdict = PaymentVerdict(
             receipt_verified=False, payment_verified=False, problems=()
         )
-        try:
-            with tracer.trace_verification(payment.channel_id, payment.task_id) as span:
-                with tracer.trace_signature_verification(payment.channel_id):
-                    opened = open_evidence(payment, receipt, said)
-                verdict = judge(
-                    payment,
-                    receipt,
-                    opened,
-                    payer=self._party.peer_id,
-                    max_total=max_total,
-                    price=price,
-                )
-                tracer.record_verdict(
-                    span,
-                    payment_verified=verdict.payment_verified,
-                    receipt_verified=verdict.receipt_verified,
-                )
-                _raise_problems(verdict)
-        except EvidenceError:
-            return verdict
+        # Problems are raised only so that the span ends as ERROR.
+        with (
+            suppress(EvidenceError),
+            tracer.trace_verification(payment.channel_id, payment.task_id) as span,
+        ):
+            with tracer.trace_signature_verification(payment.channel_id):
+                opened = open_evidence(payment, receipt, said)
+            verdict = judge(
+                payment,
+                receipt,
+                opened,
+                payer=self._party.peer_id,
+                max_total=max_total,
+                price=price,
+            )
+            tracer.record_verdict(
+                span,
+                payment_verified=verdict.payment_verified,
+                receipt_verified=verdict.receipt_verified,
+            )
+            if verdict.problems:
+                raise EvidenceError("; ".join(verdict.problems))
         return verdict
 
     async def is_paid(self, task_id: TaskId, receipt_sha256: str) -> bool:
@@ -373,10 +376,7 @@ class ChannelManager(ChannelHandlers):
             ChannelNotFoundError: There is none.
             StoreError: It cannot be read, or its signatures are wrong.
         """
-        row = await self._ledger.store.channel(channel_id)
-        if row is None:
-            raise ChannelNotFoundError(f"no channel {channel_id}")
-        return view_of(row)
+        return view_of(await self._ledger.stored(channel_id))
 
     async def views(self) -> tuple[ChannelView, ...]:
         """Return all channels as this peer knows them, oldest first."""
@@ -390,10 +390,7 @@ class ChannelManager(ChannelHandlers):
             ChannelNotFoundError: There is none.
             StoreError: It cannot be read, or its signatures are wrong.
         """
-        row = await self._ledger.store.channel(channel_id)
-        if row is None:
-            raise ChannelNotFoundError(f"no channel {channel_id}")
-        return restored(row)
+        return restored(await self._ledger.stored(channel_id))
 
     async def list(self) -> tuple[ChannelState, ...]:
         """Return the states of all channels, in either role, oldest first."""
@@ -436,8 +433,3 @@ def view_of(row: ChannelRow) -> ChannelView:
         else none,
         is_compared=not state.unsynced,
     )
-
-
-def _raise_problems(verdict: PaymentVerdict) -> None:
-    if verdict.problems:
-        raise EvidenceError("; ".join(verdict.problems))

@@ -97,6 +97,17 @@ class Ledger:
             )
         return kept.state
 
+    async def stored(self, channel_id: ChannelId) -> ChannelRow:
+        """Return a channel as it is on disk, in either role and not verified.
+
+        Raises:
+            ChannelNotFoundError: There is none.
+        """
+        row = await self.store.channel(channel_id)
+        if row is None:
+            raise ChannelNotFoundError(f"no channel {channel_id}")
+        return row
+
     def forget(self, channel_id: ChannelId) -> None:
         """Remove a channel from the cache."""
         self._forget(channel_id)

@@ -182,9 +182,7 @@ class Parts:
         self, channel_id: ChannelId, *, peer_id: PeerId | None = None
     ) -> "Held":
         """Return a funded channel without locking it; it may change at any time."""
-        row = await self.ledger.store.channel(channel_id)
-        if row is None:
-            raise ChannelNotFoundError(f"no channel {channel_id}")
+        row = await self.ledger.stored(channel_id)
         state = await self.ledger.load(channel_id, row.role, peer_id=peer_id)
         if state.life is None:
             raise PaymentError(f"{channel_id} is an unfunded channel")

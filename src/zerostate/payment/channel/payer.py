@@ -17,7 +17,6 @@ from zerostate.errors import (
 )
 from zerostate.evidence.channel import decode_state
 from zerostate.evidence.channel_update import OPENING, ChannelUpdate, TaskPayment
-from zerostate.evidence.receipt import receipt_sha256
 from zerostate.ids import ChannelId, TaskId
 from zerostate.payment import wire
 from zerostate.payment.channel.ledger import TraceContexts
@@ -50,34 +49,19 @@ class Payer:
         self.queue: Final = PaymentQueue()
 
     async def pay(
-        self, channel_id: ChannelId, amount: Minor, *, task_id: TaskId, receipt: bytes
+        self, channel_id: ChannelId, due: TaskPayment, *, interim: bool = False
     ) -> Payment:
-        """See `ChannelManager.pay`."""
-        names = receipt_sha256(receipt)
-        return await self.pay_for(channel_id, amount, task_id=task_id, names=names)
-
-    async def pay_for(
-        self,
-        channel_id: ChannelId,
-        amount: Minor,
-        *,
-        task_id: TaskId,
-        names: str,
-        interim: bool = False,
-    ) -> Payment:
-        """Pay until a task has been paid `amount` in total.
+        """Pay until a task has been paid the amount of `due` in total.
 
         Args:
             channel_id: Where to pay, if nothing was paid for the task yet.
-            amount: The total.
-            task_id: The task.
-            names: SHA-256 of its receipt, or of its manifest while it is running.
+            due: Names the task's receipt, or its manifest while it is running.
             interim: The task is still running, and more may be paid for it.
 
         Raises:
             As `ChannelManager.pay`.
         """
-        due = TaskPayment(task_id, names, amount)
+        task_id = due.task_id
         locks = self._ledger.locks
         async with locks.hold(task_id):
             # Before the store: another payment may be taking this one along and saving
@@ -86,7 +70,7 @@ class Payer:
             begun = await self._ledger.store.payment(task_id)
             begun_on = begun.channel_id if begun else taken_on
             channel_id = begun_on or channel_id
-            if begun_on is None and not interim and amount > 0:
+            if begun_on is None and not interim and due.amount > 0:
                 return await self._pay_shared(channel_id, due)
             async with locks.hold(channel_id):
                 return await self._pay_held(channel_id, due, interim=interim)
@@ -119,14 +103,14 @@ class Payer:
         interim: bool = False,
     ) -> Payment:
         """Pay while the channel is locked; with `mine`, take waiting payments along."""
-        task_id, names, amount = due.task_id, due.receipt_sha256, due.amount
+        task_id, amount = due.task_id, due.amount
         state = await self._ledger.load(channel_id, Role.PAYER)
         state = await self._without_overtaken(state)
         state = await self._not_ending(state)
         # Another task's payment may have finished this one in the meantime.
         begun = await self._ledger.store.payment(task_id)
         if begun is not None:
-            done = await self._finish(state, begun, amount, names, span)
+            done = await self._finish(state, begun, due, span)
             if done is not None:
                 return done
             begun = await self._ledger.store.payment(task_id)
@@ -145,7 +129,7 @@ class Payer:
                 state,
                 amount,
                 task_id=task_id,
-                receipt_sha256=names,
+                receipt_sha256=due.receipt_sha256,
                 paid=paid,
                 others=tuple(other.payment for other in others),
             )
@@ -220,13 +204,11 @@ class Payer:
         self,
         state: ChannelState,
         begun: PaymentRow,
-        amount: Minor,
-        names: str,
+        due: TaskPayment,
         span: PaymentSpan | None,
     ) -> Payment | None:
         """Finish an interrupted payment and return it; None if another must follow."""
         update = decode_state(begun.state).update
-        due = TaskPayment(begun.task_id, names, amount)
         paid = update.payment_of(begun.task_id)
         same = paid == due
         in_flight = state.proposed is not None and state.proposed.update == update
@@ -235,7 +217,7 @@ class Payer:
                 f"{_already_paid(begun.task_id, paid)}; nothing was paid again"
             )
         if begun.status is PaymentStatus.AGREED:
-            return self._signed_before(begun, amount, span) if same else None
+            return self._signed_before(begun, due.amount, span) if same else None
         if not in_flight:
             return None  # a withdrawal has ended it: it is worth nothing any more
         if same:

@@ -6,6 +6,7 @@ from typing import Final, final
 import trio
 
 from zerostate.errors import ZeroStateError
+from zerostate.evidence.channel_update import TaskPayment
 from zerostate.evidence.receipt import receipt_sha256
 from zerostate.ids import ChannelId, TaskId
 from zerostate.payment.channel.payer import Payer
@@ -81,13 +82,8 @@ class PaymentStream:
         return newest
 
     async def _pay(self, total: Minor) -> Payment:
-        return await self._payer.pay_for(
-            self.channel_id,
-            total,
-            task_id=self.task_id,
-            names=self._manifest_sha256,
-            interim=True,
-        )
+        due = TaskPayment(self.task_id, self._manifest_sha256, total)
+        return await self._payer.pay(self.channel_id, due, interim=True)
 
     async def finish(self, total: Minor, receipt: bytes) -> Payment:
         """Pay the rest of `total` for the sealed `receipt`. This is the last payment.
@@ -97,8 +93,6 @@ class PaymentStream:
                 another amount or receipt.
             ZeroStateError: As `ChannelManager.pay`.
         """
-        names = receipt_sha256(receipt)
+        due = TaskPayment(self.task_id, receipt_sha256(receipt), total)
         async with self._turn:
-            return await self._payer.pay_for(
-                self.channel_id, total, task_id=self.task_id, names=names
-            )
+            return await self._payer.pay(self.channel_id, due)
