@@ -12,6 +12,7 @@ from zerostate.evidence.channel import MAX_STATE_BYTES
 from zerostate.evidence.channel_update import MAX_AMOUNT, MAX_SHARED
 from zerostate.ids import ChannelId
 from zerostate.payment import messages_pb2 as pb
+from zerostate.payment.contract.signing import channel_id_bytes
 from zerostate.payment.lifecycle import (
     SignedFinal,
     SignedWithdrawal,
@@ -163,7 +164,7 @@ def decode_payment_accepted(body: bytes) -> bytes:
 
 def encode_channel_funded(channel_id: ChannelId) -> bytes:
     """Return the body of ``channel_funded``."""
-    return pb.ChannelFunded(channel_id=_raw(channel_id)).SerializeToString()
+    return pb.ChannelFunded(channel_id=channel_id_bytes(channel_id)).SerializeToString()
 
 
 def decode_channel_funded(body: bytes) -> ChannelId:
@@ -173,7 +174,9 @@ def decode_channel_funded(body: bytes) -> ChannelId:
 
 def encode_funded_seen(channel_id: ChannelId) -> bytes:
     """Return the body of the reply to ``channel_funded``."""
-    return pb.ChannelFundedSeen(channel_id=_raw(channel_id)).SerializeToString()
+    return pb.ChannelFundedSeen(
+        channel_id=channel_id_bytes(channel_id)
+    ).SerializeToString()
 
 
 def decode_funded_seen(body: bytes) -> ChannelId:
@@ -184,7 +187,7 @@ def decode_funded_seen(body: bytes) -> ChannelId:
 def encode_channel_close(channel_id: ChannelId, proposal: SignedFinal) -> bytes:
     """Return the body of ``channel_close``."""
     return pb.ChannelClose(
-        channel_id=_raw(channel_id), proposal=final_message(proposal)
+        channel_id=channel_id_bytes(channel_id), proposal=final_message(proposal)
     ).SerializeToString()
 
 
@@ -209,7 +212,7 @@ def decode_channel_closed(body: bytes) -> SignedFinal:
 def encode_channel_withdraw(channel_id: ChannelId, part: SignedWithdrawal) -> bytes:
     """Return the body of ``channel_withdraw``."""
     return pb.ChannelWithdraw(
-        channel_id=_raw(channel_id), proposal=withdrawal_message(part)
+        channel_id=channel_id_bytes(channel_id), proposal=withdrawal_message(part)
     ).SerializeToString()
 
 
@@ -235,7 +238,7 @@ def decode_channel_withdrawn(body: bytes) -> SignedWithdrawal:
 def encode_channel_request(request: ChannelRequest) -> bytes:
     """Return the body of ``channel_request``."""
     return pb.ChannelRequest(
-        channel_id=_raw(request.channel_id),
+        channel_id=channel_id_bytes(request.channel_id),
         wish=_REQUEST_KINDS[request.kind],
         to_payer=request.to_payer,
         to_payee=request.to_payee,
@@ -259,12 +262,16 @@ def decode_channel_request(body: bytes) -> ChannelRequest:
 
 def encode_channel_requested(channel_id: ChannelId) -> bytes:
     """Return the body of the reply to ``channel_request``."""
-    return pb.ChannelRequested(channel_id=_raw(channel_id)).SerializeToString()
+    return pb.ChannelRequested(
+        channel_id=channel_id_bytes(channel_id)
+    ).SerializeToString()
 
 
 def encode_channel_sync(channel_id: ChannelId, state: bytes) -> bytes:
     """Return the body of ``channel_sync``."""
-    return pb.ChannelSync(channel_id=_raw(channel_id), state=state).SerializeToString()
+    return pb.ChannelSync(
+        channel_id=channel_id_bytes(channel_id), state=state
+    ).SerializeToString()
 
 
 def decode_channel_sync(body: bytes) -> tuple[ChannelId, bytes]:
@@ -288,10 +295,6 @@ def _check_nonce(nonce: int) -> None:
     # The contract has 64 bits for it, and the store and spans have 63.
     if nonce > MAX_AMOUNT:
         raise WireError(f"nonce {nonce}; the highest is {MAX_AMOUNT}")
-
-
-def _raw(channel_id: ChannelId) -> bytes:
-    return bytes.fromhex(channel_id[2:])
 
 
 def _channel_id(raw: bytes) -> ChannelId:

@@ -8,10 +8,7 @@ from typing import Final, Protocol, final
 import trio
 
 from zerostate.errors import ChainError, ChainUnreachableError, ReorganisedError
-from zerostate.payment.chain.model import BlockRef, Chain, ChainEvent
-
-NEWEST: Final = 1
-"""Confirmations of the newest block: events in it are a hint, and may be reorganised."""
+from zerostate.payment.chain.model import NEWEST, BlockRef, Chain, ChainEvent
 
 STEP_BLOCKS: Final = 256
 """How far to go back when the chain has dropped all blocks that are remembered. No chain

@@ -2,12 +2,16 @@
 
 from dataclasses import dataclass
 from enum import Enum
-from typing import NewType, Protocol
+from typing import Final, NewType, Protocol
 
 from zerostate.evidence.ethereum import EthAddress
 from zerostate.ids import ChannelId
 from zerostate.payment.contract import CosignedState, FinalState, Withdrawal
 from zerostate.units import Minor
+
+NEWEST: Final = 1
+"""Confirmations of the newest block: enough to notice a close early, not to rely on
+it."""
 
 TxHash = NewType("TxHash", str)
 """``0x`` and 64 lower-case hex digits: a transaction on a chain."""

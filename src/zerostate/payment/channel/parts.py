@@ -25,6 +25,7 @@ from zerostate.evidence.identity import Identity
 from zerostate.ids import ChannelId, PeerId
 from zerostate.payment.chain import Chain, OnChainChannel, TxReceipt
 from zerostate.payment.chain.account import Account
+from zerostate.payment.chain.model import NEWEST
 from zerostate.payment.channel.ledger import Ledger
 from zerostate.payment.config import PaymentConfig
 from zerostate.payment.lifecycle import Life, LifeChange, Settle
@@ -33,10 +34,6 @@ from zerostate.payment.state import ChannelState, apply
 from zerostate.payment.store.rows import Role
 from zerostate.payment.tracing import PaymentTracer
 from zerostate.units import Minor
-
-NEWEST: Final = 1
-"""Confirmations of the newest block: enough to notice a close early, not to rely on
-it."""
 
 DEFAULT_POLL_S: Final = 1.0
 """Time between two requests while waiting for the chain, in seconds, by default."""

@@ -90,6 +90,11 @@ class CosignedState:
         return cls(nonce, net, NO_PAYMENT, b"", b"")
 
 
+def channel_id_bytes(channel_id: ChannelId) -> bytes:
+    """Return the 32 bytes of a channel's id, as the contract and messages have them."""
+    return bytes.fromhex(channel_id[2:])
+
+
 def peer_hash(peer_id: PeerId) -> bytes:
     """Return the 32-byte hash that represents a peer in the id of a channel."""
     return keccak256(peer_id.encode())
@@ -99,7 +104,12 @@ def close_digest(
     chain_id: int, contract: EthAddress, channel_id: ChannelId, final: FinalState
 ) -> bytes:
     """Return the 32-byte EIP-712 digest of a final state."""
-    struct = _CLOSE_TYPE + _id(channel_id) + _word(final.nonce) + _word(final.net)
+    struct = (
+        _CLOSE_TYPE
+        + channel_id_bytes(channel_id)
+        + _word(final.nonce)
+        + _word(final.net)
+    )
     return _digest(chain_id, contract, struct)
 
 
@@ -113,7 +123,9 @@ def withdrawal_digest(
         withdrawal.total_payer,
         withdrawal.total_payee,
     )
-    struct = _WITHDRAWAL_TYPE + _id(channel_id) + b"".join(map(_word, numbers))
+    struct = (
+        _WITHDRAWAL_TYPE + channel_id_bytes(channel_id) + b"".join(map(_word, numbers))
+    )
     return _digest(chain_id, contract, struct)
 
 
@@ -126,10 +138,6 @@ def _digest(chain_id: int, contract: EthAddress, struct: bytes) -> bytes:
         _word(int(contract, 16)),
     )
     return keccak256(b"\x19\x01" + keccak256(b"".join(domain)) + keccak256(struct))
-
-
-def _id(channel_id: ChannelId) -> bytes:
-    return bytes.fromhex(channel_id[2:])
 
 
 def _word(number: int) -> bytes:

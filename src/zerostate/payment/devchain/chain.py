@@ -6,14 +6,18 @@ one is open, empty blocks are added.
 
 import hashlib
 import json
+import re
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, Final, final
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, TypeVar, final
 
 from eth.abc import (
     BlockAPI,
     BlockHeaderAPI,
+    LogAPI,
     ReceiptAPI,
     SignedTransactionAPI,
     StateAPI,
@@ -27,34 +31,20 @@ from eth_typing import Address, BlockNumber, Hash32
 
 from zerostate.clock import Clock
 from zerostate.errors import ConfigError
-from zerostate.evidence.ethereum import address_bytes
+from zerostate.evidence.ethereum import EthAddress, address_bytes, keccak256
+from zerostate.payment.chain.config import LOCAL_CHAIN_ID, MAX_CHAIN_ID
+from zerostate.payment.config import MAX_WINDOW_S
 from zerostate.payment.devchain.keyvalue import KeyValueFile
+from zerostate.settings_file import read_settings
 from zerostate.units import NS_PER_S
 
 if TYPE_CHECKING:
     from eth.typing import AccountDetails, HeaderParams
 
-import re
-from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
-from pathlib import Path
-from typing import TypeVar
-
-from eth.abc import LogAPI
-
-from zerostate.evidence.ethereum import EthAddress, keccak256
-from zerostate.settings_file import read_settings
-
 GAS_LIMIT: Final = 30_000_000
 """Gas limit of a block, and so of a transaction."""
 
 _GENESIS_META: Final = "genesis"
-
-DEFAULT_CHAIN_ID: Final = 31337
-"""The id of local development chains (anvil's and hardhat's default)."""
-
-MAX_CHAIN_ID: Final = 2**53 - 1
-"""Largest chain id: JSON numbers are exact up to here in every language."""
 
 MAX_ACCOUNTS: Final = 10_000
 """Most accounts with an initial balance."""
@@ -79,10 +69,6 @@ CLOSING_TOPIC: Final = keccak256(b"Closing(bytes32,address,uint64,int256,uint64)
 SETTLED_TOPIC: Final = keccak256(b"Settled(bytes32,uint64,int256,uint256,uint256,bool)")
 """Event: a channel is settled."""
 
-MAX_WINDOW_S: Final = 30 * 86_400
-"""The contract's longest window. Later deadlines come from other contracts and are
-ignored."""
-
 _WORD_BYTES: Final = 32
 _CLOSING_DATA_BYTES: Final = 3 * _WORD_BYTES
 _TOPICS: Final = 2
@@ -92,7 +78,7 @@ _TOPICS: Final = 2
 class Genesis:
     """The initial state of a chain."""
 
-    chain_id: int = DEFAULT_CHAIN_ID
+    chain_id: int = LOCAL_CHAIN_ID
     """Part of every signature, so that it is invalid on other chains."""
 
     balances: dict[EthAddress, int] = field(default_factory=dict)
@@ -124,7 +110,7 @@ def parse_genesis(content: Any, where: str) -> Genesis:  # noqa: ANN401  # JSON 
         raise ConfigError(f"{where}: not an object")
     unknown = sorted(set(content) - _FIELDS)
     problems = [f"{where}: {name}: unknown; remove it" for name in unknown]
-    chain_id = content.get("chain_id", DEFAULT_CHAIN_ID)
+    chain_id = content.get("chain_id", LOCAL_CHAIN_ID)
     if type(chain_id) is not int or not 0 < chain_id <= MAX_CHAIN_ID:
         problems.append(f"{where}: chain_id: {chain_id!r} is not a positive number")
     balances, wrong = _accounts(
@@ -313,6 +299,7 @@ def note_windows(db: KeyValueFile, logs: Iterable[LogAPI], time_s: int) -> None:
             db.drop_window(contract, channel)
         elif topics[0] == CLOSING_TOPIC and len(log.data) == _CLOSING_DATA_BYTES:
             deadline_s = int.from_bytes(log.data[-_WORD_BYTES:])
+            # Later deadlines come from other contracts.
             if deadline_s <= time_s + MAX_WINDOW_S:
                 db.set_window(contract, channel, deadline_s)
     db.drop_windows_until(time_s)

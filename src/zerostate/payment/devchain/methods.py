@@ -54,7 +54,6 @@ MAX_CHOICES: Final = 100
 
 _MAX_TOPICS: Final = 4
 _TOPIC_BYTES: Final = 32
-_NAMED: Final = ("latest", "pending", "safe", "finalized")
 
 
 def answer(chain: DevChain, method: str, params: Sequence[Any]) -> Any:  # noqa: ANN401  # JSON
@@ -278,7 +277,7 @@ def _parse(wanted: object, head: int) -> LogFilter:
 
 
 def _number(tag: object, head: int) -> int:
-    if tag is None or tag in _NAMED:
+    if tag is None or tag in _LATEST:
         return head
     return 0 if tag == "earliest" else parse_quantity(tag)
 

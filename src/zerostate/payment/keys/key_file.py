@@ -158,7 +158,7 @@ def encrypt_key(data_dir: Path, passphrase: Passphrase) -> KeyFacts:
         facts = look_at_key(data_dir)
         raise ConfigError(f"{facts.path}: is encrypted already") from exc
     try:
-        if not (sealed.is_symlink() or sealed.exists()):
+        if not _exists(sealed):
             create_private(sealed, seal_key(key, passphrase))
         opened = load_sealed(sealed, passphrase)
         if opened.address != key.address:
@@ -214,7 +214,7 @@ def restore_key(source: Path, data_dir: Path, passphrase: Passphrase) -> KeyFact
     target = data_dir / KEYSTORE_FILE
     for name in (KEYSTORE_FILE, KEY_FILE):
         path = data_dir / name
-        if not (path.is_symlink() or path.exists()):
+        if not _exists(path):
             continue
         facts = look_at_key(data_dir)
         if facts.address == key.address:

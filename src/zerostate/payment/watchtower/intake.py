@@ -8,12 +8,17 @@ A state is accepted if both parties signed it and the contract knows the channel
 does not matter who submits it, and there are no accounts.
 """
 
+import json
 import logging
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import TYPE_CHECKING, Final, final
+from http import HTTPStatus
+from typing import TYPE_CHECKING, ClassVar, Final, final
+
+import trio
+from typing_extensions import override
 
 from zerostate.errors import ChainError, EvidenceError, PaymentError, StoreError
 from zerostate.evidence.channel import (
@@ -23,22 +28,15 @@ from zerostate.evidence.channel import (
 )
 from zerostate.evidence.ethereum import EthAddress
 from zerostate.ids import ChannelId
+from zerostate.loopback_http import LoopbackHandler, LoopbackServer
 from zerostate.payment.chain import Chain, ChannelStatus, OnChainChannel
+from zerostate.payment.chain.model import NEWEST
 from zerostate.payment.queues import KeyedLocks
 from zerostate.payment.watchtower.store import Kept, Phase, Room, TowerStore
 
 if TYPE_CHECKING:
     # Every peer imports this to submit its states, and needs no watchtower settings.
     from zerostate.payment.watchtower.config import WatchtowerConfig
-
-import json
-from http import HTTPStatus
-from typing import ClassVar
-
-import trio
-from typing_extensions import override
-
-from zerostate.loopback_http import LoopbackHandler, LoopbackServer
 
 _log: Final = logging.getLogger(__name__)
 
@@ -104,8 +102,6 @@ STATUS_OF: Final = {
     Refusal.OWNER_FULL: HTTPStatus.INSUFFICIENT_STORAGE,
     Refusal.UNAVAILABLE: HTTPStatus.SERVICE_UNAVAILABLE,
 }
-
-
 """HTTP status of each refusal."""
 
 
@@ -169,10 +165,8 @@ class Intake:
         try:
             async with self._locks.hold(evidence.channel_id):
                 return await self._keep(evidence, data)
-        except (ChainError, StoreError) as exc:
-            return Answer(Refusal.UNAVAILABLE, str(exc))
-        except PaymentError as exc:
-            # Too many submissions wait for this channel.
+        except (ChainError, StoreError, PaymentError) as exc:
+            # PaymentError: too many submissions wait for this channel.
             return Answer(Refusal.UNAVAILABLE, str(exc))
 
     async def _keep(self, evidence: ChannelStateEvidence, data: bytes) -> Answer:
@@ -180,7 +174,7 @@ class Intake:
         known = await self._store.get(channel_id)
         if known is None:
             refusal = _of_chain(
-                evidence, await self._chain.channel(channel_id, depth=1)
+                evidence, await self._chain.channel(channel_id, depth=NEWEST)
             )
             if refusal is not None:
                 return refusal

@@ -112,8 +112,14 @@ class TowerStore:
 
     async def get(self, channel_id: ChannelId) -> Kept | None:
         """Return the newest state of a channel, if there is one."""
-        rows = await self._kept("channel_id = ?", channel_id)
-        return rows[0] if rows else None
+        query = (
+            "SELECT channel_id, payer, payee, nonce, state, phase FROM channels "
+            "WHERE channel_id = ?"
+        )
+        row = await self._run(
+            lambda conn: conn.execute(query, (channel_id,)).fetchone()
+        )
+        return None if row is None else _row(row)
 
     async def in_phases(self, *phases: Phase) -> tuple[ChannelId, ...]:
         """Return the channels in one of `phases`."""
@@ -148,11 +154,6 @@ class TowerStore:
             lambda conn: _keep(conn, kept, max_channels, max_per_owner)
         )
 
-    async def set_phase(self, channel_id: ChannelId, phase: Phase) -> None:
-        """Save the status of a channel on the chain."""
-        query = "UPDATE channels SET phase = ? WHERE channel_id = ?"
-        await self._run(lambda conn: conn.execute(query, (phase, channel_id)))
-
     async def forget(self, channel_id: ChannelId) -> None:
         """Stop watching a channel."""
         query = "DELETE FROM channels WHERE channel_id = ?"
@@ -184,14 +185,6 @@ class TowerStore:
             "(SELECT number FROM blocks ORDER BY number DESC LIMIT ?)"
         )
         await self._run(lambda conn: conn.execute(query, (blocks,)))
-
-    async def _kept(self, where: str, *values: str) -> tuple[Kept, ...]:
-        query = (
-            "SELECT channel_id, payer, payee, nonce, state, phase "  # noqa: S608  # constants of this module
-            f"FROM channels WHERE {where}"
-        )
-        rows = await self._run(lambda conn: conn.execute(query, values).fetchall())
-        return tuple(map(_row, rows))
 
     async def _run(self, work: Callable[[sqlite3.Connection], T]) -> T:
         def locked() -> T:

@@ -25,6 +25,7 @@ from zerostate.payment.chain import (
 )
 from zerostate.payment.chain.account import Account
 from zerostate.payment.chain.follower import Follower
+from zerostate.payment.chain.model import NEWEST
 from zerostate.payment.contract import CosignedState
 from zerostate.payment.tracing import PaymentTracer
 from zerostate.payment.watchtower.store import Kept, Phase, TowerStore
@@ -242,12 +243,12 @@ class Watcher:
     async def _newest(self, kept: Kept) -> OnChainChannel:
         """Return a channel as the contract knows it; ask again if events disagree."""
         for pause_s in BEHIND_PAUSES_S:
-            on_chain = await self._chain.channel(kept.channel_id, depth=1)
+            on_chain = await self._chain.channel(kept.channel_id, depth=NEWEST)
             is_open = on_chain.status is ChannelStatus.OPEN
             if not (is_open and kept.phase is Phase.CLOSING):
                 return on_chain
             await trio.sleep(pause_s)
-        return await self._chain.channel(kept.channel_id, depth=1)
+        return await self._chain.channel(kept.channel_id, depth=NEWEST)
 
     async def _answer(self, kept: Kept, on_chain: OnChainChannel) -> None:
         head = await self._chain.head()
@@ -270,7 +271,7 @@ class Watcher:
 
     async def _note(self, kept: Kept, phase: Phase) -> None:
         if kept.phase is not phase:
-            await self._store.set_phase(kept.channel_id, phase)
+            await self._store.set_phases([(kept.channel_id, phase)])
 
     def _too_late(self, kept: Kept, on_chain: OnChainChannel) -> None:
         if kept.channel_id in self._missed:

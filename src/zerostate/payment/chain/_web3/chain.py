@@ -34,6 +34,7 @@ from zerostate.payment.contract import (
     Withdrawal,
     channel_contract,
 )
+from zerostate.payment.contract.signing import channel_id_bytes
 from zerostate.units import Minor
 
 BEHIND_PAUSES_S: Final = (0.2, 0.6, 1.8)
@@ -94,7 +95,7 @@ class NodeChain:
     ) -> OnChainChannel:
         """Return a channel as the contract knows it."""
         contract = self._required()
-        data = self._abi.call("channels", _raw(channel_id))
+        data = self._abi.call("channels", channel_id_bytes(channel_id))
         block = await self._block_at(depth)
         output = await self._node.call(contract, data, block)
         # An empty answer is correct for blocks before the contract was deployed.
@@ -152,7 +153,7 @@ class NodeChain:
     ) -> TxHash:
         """Open a channel as its payer."""
         data = self._abi.call(
-            "open", _raw(channel_id), payee, payee_peer_hash, salt, window_s
+            "open", channel_id_bytes(channel_id), payee, payee_peer_hash, salt, window_s
         )
         request = TxRequest(self._required(), deposit, data)
         return await self._submit(request, may_use_reserve=False)
@@ -161,7 +162,7 @@ class NodeChain:
         self, channel_id: ChannelId, amount: Minor, *, total: Minor
     ) -> TxHash:
         """Add `amount` to this account's deposit, which must then be `total`."""
-        data = self._abi.call("deposit", _raw(channel_id), total)
+        data = self._abi.call("deposit", channel_id_bytes(channel_id), total)
         request = TxRequest(self._required(), amount, data)
         return await self._submit(request, may_use_reserve=False)
 
@@ -261,7 +262,7 @@ class NodeChain:
         *values: object,
         may_use_reserve: bool = True,
     ) -> TxHash:
-        data = self._abi.call(name, _raw(channel_id), *values)
+        data = self._abi.call(name, channel_id_bytes(channel_id), *values)
         request = TxRequest(self._required(), data=data)
         return await self._submit(request, may_use_reserve=may_use_reserve)
 
@@ -283,10 +284,6 @@ class NodeChain:
         if self._contract == ZERO_ADDRESS:
             raise ChainError("there is no channel contract yet: deploy or use one")
         return self._contract
-
-
-def _raw(channel_id: ChannelId) -> bytes:
-    return bytes.fromhex(channel_id[2:])
 
 
 def _state(state: CosignedState) -> tuple[object, ...]:
