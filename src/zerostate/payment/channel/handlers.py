@@ -17,7 +17,7 @@ from zerostate.payment.channel.sync import Synchroniser
 from zerostate.payment.channel.watcher import Watcher
 from zerostate.payment.channel.withdrawal import Withdrawer
 from zerostate.payment.model import Expects, ExpectsStream
-from zerostate.payment.store.position import StoredPosition
+from zerostate.payment.store.payment_store import StoredPosition
 
 OnOpened = Callable[[PeerId], None]
 """Called with the counterparty of a channel that is open."""

@@ -1,4 +1,4 @@
-"""Channels and payments on disk, in SQLite.
+"""Channels, payments and the position in the chain on disk, in SQLite.
 
 Each `save` is on disk when it returns. After a crash, the store has the state before it
 or after it, never a mix. The database is locked while it is open: two processes could
@@ -22,6 +22,8 @@ import trio
 from zerostate.errors import ChannelFrozenError, InternalError
 from zerostate.group_commit import Change, Committer
 from zerostate.ids import ChannelId, PeerId, TaskId
+from zerostate.payment.chain import BlockHash, BlockRef
+from zerostate.payment.chain.follower import STEP_BLOCKS
 from zerostate.payment.store.index import InFlight, Seen, needs_no_row, traceparents
 from zerostate.payment.store.rows import (
     CHANNELS,
@@ -42,6 +44,8 @@ from zerostate.sqlite import mapped_errors, open_database
 MAX_RECENT: Final = 2048
 """Payments that are cached, at about 1.5 KB each. While a task runs, each of its
 payments reads the one before."""
+
+_CURSORS: Final = ("head", "older", "oldest")
 
 T = TypeVar("T")
 
@@ -295,6 +299,45 @@ class PaymentStore:
         return await trio.to_thread.run_sync(locked)
 
 
+@final
+class StoredPosition:
+    """Implements `zerostate.payment.chain.follower.Position` in the channel store."""
+
+    def __init__(self, store: PaymentStore) -> None:
+        self._store: Final = store
+
+    async def newest(self) -> BlockRef | None:
+        """Return the newest block whose events were handled, if any."""
+        blocks = await self._store.read(_load_cursors)
+        return blocks[0] if blocks else None
+
+    async def advance(self, block: BlockRef) -> None:
+        """Add `block`, which becomes the newest."""
+
+        def add(connection: sqlite3.Connection) -> None:
+            blocks = _load_cursors(connection)
+            if not blocks:
+                _save_cursors(connection, [block] * len(_CURSORS))
+            elif block.number - blocks[1].number >= STEP_BLOCKS:
+                _save_cursors(connection, [block, blocks[0], blocks[1]])
+            else:
+                _save_cursors(connection, [block, *blocks[1:]])
+
+        await self._store.write(add)
+
+    async def rewind(self, _blocks: int, /) -> None:
+        """Forget one block: the next is `STEP_BLOCKS` before it."""
+
+        def forget(connection: sqlite3.Connection) -> None:
+            newest, *earlier = _load_cursors(connection)
+            left = [block for block in earlier if block != newest]
+            connection.execute("DELETE FROM cursors")
+            if left:
+                _save_cursors(connection, [left[0], left[0], left[-1]])
+
+        await self._store.write(forget)
+
+
 def _thaw(connection: sqlite3.Connection, channel: ChannelRow) -> None:
     """Delete the life of a frozen channel, so that its states can be written."""
     connection.execute(
@@ -308,3 +351,21 @@ def _with_context(payment: PaymentRow, before: PaymentRow | None) -> PaymentRow:
     if payment.trace_context is not None or kept is None:
         return payment
     return replace(payment, trace_context=kept)
+
+
+def _load_cursors(connection: sqlite3.Connection) -> list[BlockRef]:
+    rows = {
+        name: BlockRef(number, BlockHash(block_hash))
+        for name, number, block_hash in connection.execute("SELECT * FROM cursors")
+    }
+    return [rows[name] for name in _CURSORS if name in rows]
+
+
+def _save_cursors(connection: sqlite3.Connection, blocks: list[BlockRef]) -> None:
+    connection.executemany(
+        "INSERT OR REPLACE INTO cursors VALUES (?, ?, ?)",
+        [
+            (name, block.number, block.hash)
+            for name, block in zip(_CURSORS, blocks, strict=True)
+        ],
+    )
