@@ -133,13 +133,13 @@ class PaymentQueue:
         Raises:
             PaymentError: `MAX_WAITING` payments are waiting for the channel.
         """
-        line = self._waiting.setdefault(channel_id, [])
-        if len(line) >= MAX_WAITING:
+        queue = self._waiting.setdefault(channel_id, [])
+        if len(queue) >= MAX_WAITING:
             raise PaymentError(
-                f"{len(line)} payments wait for {channel_id}; retry later"
+                f"{len(queue)} payments wait for {channel_id}; retry later"
             )
-        line.append(waiting)
-        line[0].awake.set()
+        queue.append(waiting)
+        queue[0].awake.set()
 
     def leave(self, channel_id: ChannelId, waiting: QueuedPayment) -> None:
         """Remove `waiting` from the queue, if it is still there."""
@@ -196,8 +196,8 @@ class PaymentQueue:
             one.awake.set()
 
     def _leave(self, channel_id: ChannelId, leaving: Collection[QueuedPayment]) -> None:
-        line = self._waiting.pop(channel_id, [])
-        if left := [one for one in line if one not in leaving]:
+        queue = self._waiting.pop(channel_id, [])
+        if left := [one for one in queue if one not in leaving]:
             self._waiting[channel_id] = left
             left[0].awake.set()
 

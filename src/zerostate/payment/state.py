@@ -331,7 +331,7 @@ def _bind_payee(state: ChannelState, change: BindPayee) -> ChannelState:
     if state.terms.payee_address is not None:
         raise PaymentError(f"the payee's address on {state.channel_id} is fixed")
     if change.terms.channel_id != state.channel_id:
-        raise PaymentError(f"terms of another channel than {state.channel_id}")
+        raise PaymentError(f"the terms are not those of {state.channel_id}")
     return replace(state, terms=change.terms)
 
 
@@ -376,6 +376,6 @@ def _check_signature(
     address: EthAddress,
 ) -> None:
     if signature.digest != state_digest(state.terms, update):
-        raise SignatureError(f"the {role} signed something else than this update")
+        raise SignatureError(f"the {role} signed something other than this update")
     if signature.signer != address:
         raise SignatureError(f"signed by {signature.signer}; the {role} is {address}")

@@ -10,7 +10,7 @@ import trio.testing
 
 from zerostate.errors import InternalError, StoreUnavailableError, ZeroStateError
 from zerostate.group_commit import MAX_GATHERED, Committer
-from zerostate.payment.store.index import Seen
+from zerostate.payment.store.index import BloomFilter
 from zerostate.sqlite import Schema, open_database
 
 NUMBERS = Schema(
@@ -183,7 +183,7 @@ async def test_a_closed_store_refuses_writes(disk):
 
 
 def test_what_was_added_is_never_forgotten_and_little_else_is_known():
-    seen = Seen()
+    seen = BloomFilter()
     for number in range(1000):
         seen.add(f"task-{number}")
     assert all(seen.maybe(f"task-{number}") for number in range(1000))

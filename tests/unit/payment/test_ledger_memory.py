@@ -109,7 +109,7 @@ async def test_channels_in_memory_are_bounded_and_others_are_read(tmp_path):
         for channel_id in opened * 2:
             state = await ledger.load(channel_id, Role.PAYER)
             assert state == await on_disk(pair.payer, channel_id)
-            assert len(ledger._kept) <= 2
+            assert len(ledger._cache) <= 2
 
 
 async def test_a_channel_of_another_role_or_peer_is_not_found_in_memory_either(

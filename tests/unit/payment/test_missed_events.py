@@ -8,7 +8,7 @@ from kit.payment.towers import tower, until
 from zerostate.errors import ChainError
 from zerostate.payment.channel.maintenance import LOOKS_PER_WINDOW
 from zerostate.payment.contract import CosignedState
-from zerostate.payment.watchtower.watcher import BEHIND_PAUSES_S, OPEN_AT_ONCE
+from zerostate.payment.watchtower.watcher import BEHIND_PAUSES_S, OPEN_PER_TURN
 
 
 def without_events(chain):
@@ -74,7 +74,7 @@ async def test_a_tower_answers_all_the_same(tmp_path, fault):
 
 async def test_a_tower_looks_at_each_of_many_channels_once(tmp_path):
     ground = Ground()
-    terms = [await ground.open() for _ in range(2 * OPEN_AT_ONCE + 1)]
+    terms = [await ground.open() for _ in range(2 * OPEN_PER_TURN + 1)]
     async with tower(ground, tmp_path) as ours:
         for each in terms:
             await ours.take(SIGNERS.state(each, 7))

@@ -97,7 +97,9 @@ class Confirmer:
         """Return vanished transactions, as `Chain.vanished` describes."""
         head = await self._node.head()
         first = max(0, head.block.number - WATCHED_BLOCKS)
-        confirmed = await self._sender.noted(self._journal.confirmed_since, first)
+        confirmed = await self._sender.with_journal(
+            self._journal.confirmed_since, first
+        )
         gone = [sent for sent in confirmed if await self._is_gone(sent)]
         for sent in gone:
             await self._restore(sent)
@@ -106,7 +108,7 @@ class Confirmer:
 
     async def _maintain_others(self, head: Head) -> None:
         """Do what `confirm` does, for transactions that no call waits for."""
-        pending = await self._sender.noted(self._journal.pending)
+        pending = await self._sender.with_journal(self._journal.pending)
         left = [sent for sent in pending if sent.first_hash not in self._waits]
         now_s = trio.current_time()
         self._unwaited = {
@@ -118,13 +120,13 @@ class Confirmer:
         used = await self._node.nonce(self._key.address, pending=False)
         for sent in left:
             if sent.nonce < used:
-                await self._note_if_confirmed(sent.first_hash, head)
+                await self._save_if_confirmed(sent.first_hash, head)
             elif now_s - self._unwaited[sent.first_hash] >= self._config.stuck_after_s:
                 self._unwaited[sent.first_hash] = now_s
-                await self._offer_more(sent)
+                await self._raise_fee(sent)
 
-    async def _note_if_confirmed(self, first_hash: TxHash, head: Head) -> None:
-        family = await self._sender.noted(self._journal.family, first_hash)
+    async def _save_if_confirmed(self, first_hash: TxHash, head: Head) -> None:
+        family = await self._sender.with_journal(self._journal.family, first_hash)
         receipt = await self._receipt(family)
         if receipt is None or not await self._is_confirmed(
             receipt, head, self._config.confirmations
@@ -132,7 +134,7 @@ class Confirmer:
             return
         # A waiting call would take confirmed and missing for a reorganisation.
         if first_hash not in self._waits:
-            await self._note(family, receipt)
+            await self._save_confirmed(family, receipt)
 
     async def _look(
         self, family: tuple[SentTx, ...], wait: _Wait, depth: int
@@ -154,7 +156,7 @@ class Confirmer:
         wait.seen, wait.missing = receipt, 0
         if not await self._is_confirmed(receipt, head, depth):
             return None
-        await self._note(family, receipt)
+        await self._save_confirmed(family, receipt)
         return receipt
 
     async def _is_confirmed(self, receipt: TxReceipt, head: Head, depth: int) -> bool:
@@ -163,9 +165,11 @@ class Confirmer:
             return False
         return await self._node.block_hash(number) == receipt.block.hash
 
-    async def _note(self, family: tuple[SentTx, ...], receipt: TxReceipt) -> None:
+    async def _save_confirmed(
+        self, family: tuple[SentTx, ...], receipt: TxReceipt
+    ) -> None:
         (sent,) = (sent for sent in family if sent.tx_hash == receipt.tx_hash)
-        await self._sender.noted(self._journal.confirmed, sent, receipt.block)
+        await self._sender.with_journal(self._journal.confirmed, sent, receipt.block)
 
     async def _pursue(self, family: tuple[SentTx, ...], wait: _Wait) -> None:
         newest = family[-1]
@@ -180,28 +184,28 @@ class Confirmer:
         if used > newest.nonce:
             wait.missing += 1
             if wait.missing >= MISSING_SIGHTINGS:
-                await self._sender.noted(self._journal.lost, newest.first_hash)
+                await self._sender.with_journal(self._journal.lost, newest.first_hash)
                 raise ChainError(
                     f"{newest.first_hash}: another transaction with nonce "
                     f"{newest.nonce} took its place"
                 )
             return
-        await self._sender.make_sure(newest)
+        await self._sender.send_if_unanswered(newest)
         if trio.current_time() - wait.sent_s < self._config.stuck_after_s:
             return
         wait.sent_s = trio.current_time()
         if await self._sender.fill_below(newest):
             return
-        pending = await self._sender.noted(self._journal.pending)
+        pending = await self._sender.with_journal(self._journal.pending)
         below = [sent for sent in pending if used <= sent.nonce < newest.nonce]
         # Until those are in a block, no fee gets this one into a block.
         for sent in below or [newest]:
             if sent is newest or sent.first_hash not in self._waits:
-                await self._offer_more(sent)
+                await self._raise_fee(sent)
 
-    async def _offer_more(self, sent: SentTx) -> None:
+    async def _raise_fee(self, sent: SentTx) -> None:
         """Raise the fee of a stuck transaction, or send it again at the limit."""
-        family = await self._sender.noted(self._journal.family, sent.first_hash)
+        family = await self._sender.with_journal(self._journal.family, sent.first_hash)
         may_rise = len(family) <= self._config.max_replacements
         if not (may_rise and await self._sender.replace(sent)):
             await self._sender.send_again(sent)
@@ -223,7 +227,7 @@ class Confirmer:
         return None
 
     async def _family(self, tx_hash: TxHash) -> tuple[SentTx, ...]:
-        family = await self._sender.noted(self._journal.of, tx_hash)
+        family = await self._sender.with_journal(self._journal.of, tx_hash)
         if not family:
             raise ChainError(f"{tx_hash} was not sent from here")
         return family
@@ -234,7 +238,9 @@ class Confirmer:
             return True
         if receipt.block != sent.block:
             # It was dropped and is in another block now, which is fine.
-            await self._sender.noted(self._journal.confirmed, sent, receipt.block)
+            await self._sender.with_journal(
+                self._journal.confirmed, sent, receipt.block
+            )
         return False
 
     async def _restore(self, sent: SentTx) -> None:

@@ -152,10 +152,8 @@ class Follower:
             self.losses += 1
 
 
-async def find_event(
-    chain: Chain, is_wanted: Callable[[ChainEvent], bool]
-) -> ChainEvent:
-    """Return the newest event that `is_wanted`, searching back from the newest block.
+async def find_event(chain: Chain, matches: Callable[[ChainEvent], bool]) -> ChainEvent:
+    """Return the newest event that `matches`, searching back from the newest block.
 
     Raises:
         ChainError: There is none in the last `SEARCHED_BLOCKS` blocks.
@@ -171,11 +169,11 @@ async def find_event(
         while since.number < until:
             page = await chain.events(since, depth=NEWEST)
             for event in page.events:
-                found = event if is_wanted(event) else found
+                found = event if matches(event) else found
             if page.until == since:
                 break
             since = page.until
         if found is not None:
             return found
         until = first
-    raise ChainError(f"no event in {newest - least} blocks is the one wanted")
+    raise ChainError(f"no such event in the last {newest - least} blocks")

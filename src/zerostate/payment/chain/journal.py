@@ -272,5 +272,5 @@ def _sent(row: tuple[object, ...]) -> SentTx:
 
 def _bytes(value: object) -> bytes:
     if not isinstance(value, bytes):
-        raise StoreCorruptError("the journal of transactions holds no bytes")
+        raise StoreCorruptError("a value in the journal is not a byte string")
     return value

@@ -38,7 +38,7 @@ class SendOutcome(Enum):
     """A transaction with that nonce, maybe this one, is in a block."""
 
     UNDERPRICED = "underpriced"
-    """The node has another one with that nonce, and this one's fee is not higher
+    """The node has another one with that nonce, and this one's fee is not high
     enough."""
 
     TOO_CHEAP = "too_cheap"
@@ -129,7 +129,7 @@ class Node(Protocol):
 class LogReader:
     """Reads the log of one contract in ranges that the node accepts.
 
-    Providers return 5 to 10,000 blocks at once, and refuse more with different texts
+    Providers return 5 to 10,000 blocks per request, and refuse more with different texts
     and codes. So a range that is refused twice is halved, and the length that worked is
     remembered.
     """
@@ -177,7 +177,7 @@ class LogReader:
                     continue
                 if blocks == 1:
                     raise
-                _log.info("%d blocks at once were refused: %s", blocks, exc)
+                _log.info("a range of %d blocks was refused: %s", blocks, exc)
                 self._refused, self._blocks, self._answers = blocks, blocks // 2, 0
             else:
                 self._grow(blocks)

@@ -69,7 +69,7 @@ class TransactionSender:
         self._chain_id = parts.chain_id
         self._config = parts.config
         self._sending = trio.Lock()
-        self._noting = trio.Lock()
+        self._journal_lock = trio.Lock()
         # No more than the journal keeps.
         self._dropped: dict[TxHash, None] = {}
         self._unanswered: set[TxHash] = set()
@@ -83,7 +83,7 @@ class TransactionSender:
         """Sign, save and send a transaction; return its hash.
 
         If the node does not answer after it was saved, this is not an error:
-        `make_sure` sends it again.
+        `send_if_unanswered` sends it again.
 
         Args:
             request: What it does.
@@ -98,14 +98,14 @@ class TransactionSender:
             ChainError: The node refuses it, or gas is too expensive; nothing was sent.
             StoreUnavailableError: It could not be saved; nothing was sent.
         """
-        if once and (same := await self._on_its_way(request)) is not None:
+        if once and (same := await self._pending_hash(request)) is not None:
             return same
         needed = await self._node.estimate_gas(self._key.address, request)
         gas = math.ceil(needed * self._config.gas_margin_ratio)
         if gas > MAX_GAS:
-            raise ChainError(f"it would take {gas} gas; the most is {MAX_GAS}")
+            raise ChainError(f"it would take {gas} gas; the limit is {MAX_GAS}")
         async with self._sending:
-            if once and (same := await self._on_its_way(request)) is not None:
+            if once and (same := await self._pending_hash(request)) is not None:
                 return same
             head = await self._node.head()
             fees = first_fees(
@@ -114,7 +114,7 @@ class TransactionSender:
             await self._check_balance(request, gas, fees, may_use_reserve)
             for _ in range(MAX_NONCE_TRIES):
                 sent = self._sign(request, await self._next_nonce(), gas, fees)
-                await self.noted(self._journal.add, sent)
+                await self.with_journal(self._journal.add, sent)
                 outcome = await self._send_saved(sent)
                 if outcome is SendOutcome.ACCEPTED:
                     return sent.tx_hash
@@ -138,7 +138,7 @@ class TransactionSender:
         else:
             _log.info("%s was sent again: %s", sent.tx_hash, outcome.value)
 
-    async def make_sure(self, sent: SentTx) -> None:
+    async def send_if_unanswered(self, sent: SentTx) -> None:
         """Submit `sent` again if the node never said whether it accepted it.
 
         Raises:
@@ -162,7 +162,7 @@ class TransactionSender:
             StoreUnavailableError: The replacement could not be saved; nothing was sent.
         """
         async with self._sending:
-            *_, newest = await self.noted(self._journal.family, sent.first_hash)
+            *_, newest = await self.with_journal(self._journal.family, sent.first_hash)
             if newest.tx_hash != sent.tx_hash:
                 return newest
             fees = raised_fees(
@@ -174,7 +174,7 @@ class TransactionSender:
                 return None
             new = self._sign(sent.request, sent.nonce, sent.gas, fees)
             new = replace(new, first_hash=sent.first_hash)
-            await self.noted(self._journal.add, new)
+            await self.with_journal(self._journal.add, new)
         _log.info(
             "%s is stuck; %s replaces it with a higher fee", sent.tx_hash, new.tx_hash
         )
@@ -187,7 +187,7 @@ class TransactionSender:
         The caller must submit it again.
         """
         _log.warning("%s was confirmed, and has vanished", sent.tx_hash)
-        await self.noted(self._journal.pending_again, sent.first_hash)
+        await self.with_journal(self._journal.pending_again, sent.first_hash)
         self.drops += 1
         self._dropped[sent.first_hash] = None
 
@@ -230,18 +230,18 @@ class TransactionSender:
 
     async def recover(self) -> int:
         """Send again what an earlier process left; return the number of transactions."""
-        pending = await self.noted(self._journal.pending)
+        pending = await self.with_journal(self._journal.pending)
         for sent in pending:
             await self.send_again(sent)
         return len(pending)
 
-    async def noted(self, work: Callable[..., _T], *arguments: object) -> _T:
+    async def with_journal(self, work: Callable[..., _T], *arguments: object) -> _T:
         """Call a method of the journal in another thread, one at a time."""
-        async with self._noting:
+        async with self._journal_lock:
             return await trio.to_thread.run_sync(work, *arguments)
 
-    async def _on_its_way(self, request: TxRequest) -> TxHash | None:
-        highest = await self.noted(self._journal.highest_nonce, request)
+    async def _pending_hash(self, request: TxRequest) -> TxHash | None:
+        highest = await self.with_journal(self._journal.highest_nonce, request)
         if highest is None:
             return None
         # A transaction in a block counts as pending until a call has waited for it.
@@ -278,17 +278,17 @@ class TransactionSender:
             self._unanswered.add(sent.tx_hash)
             return SendOutcome.ACCEPTED
         except ChainError as exc:
-            if await self._may_be_there(sent):
+            if await self._may_be_known(sent):
                 _log.warning("%s was accepted despite an error: %s", sent.tx_hash, exc)
                 return SendOutcome.ACCEPTED
-            await self.noted(self._journal.forget, sent.tx_hash)
+            await self.with_journal(self._journal.forget, sent.tx_hash)
             raise
-        if outcome is SendOutcome.ACCEPTED or await self._may_be_there(sent):
+        if outcome is SendOutcome.ACCEPTED or await self._may_be_known(sent):
             return SendOutcome.ACCEPTED
-        await self.noted(self._journal.forget, sent.tx_hash)
+        await self.with_journal(self._journal.forget, sent.tx_hash)
         return outcome
 
-    async def _may_be_there(self, sent: SentTx) -> bool:
+    async def _may_be_known(self, sent: SentTx) -> bool:
         """Whether a refused transaction is, or may be, known to the node."""
         try:
             return await self._node.has(sent.tx_hash)
@@ -302,7 +302,7 @@ class TransactionSender:
             await self.send_again(sent)
         return max(
             await self._nonce(pending=True),
-            await self.noted(self._journal.next_nonce),
+            await self.with_journal(self._journal.next_nonce),
         )
 
     async def _missing(self) -> list[SentTx]:
@@ -325,7 +325,7 @@ class TransactionSender:
         Dropped ones are saved as pending, but have their old status here.
         """
         unused = []
-        for sent in await self.noted(self._journal.signed_from, nonce):
+        for sent in await self.with_journal(self._journal.signed_from, nonce):
             if sent.status is TxStatus.CONFIRMED:
                 if await self._node.receipt(sent.tx_hash) is not None:
                     continue  # in a block that came since the node was asked
@@ -349,7 +349,7 @@ class TransactionSender:
         if balance < cost + reserve:
             raise InsufficientGasError(
                 f"{self._key.address} has {balance} wei; this takes up to {cost}, and "
-                f"{reserve} stay for a challenge: send it {cost + reserve - balance}"
+                f"{reserve} is reserved for a challenge: send it {cost + reserve - balance}"
             )
 
     def _sign(self, request: TxRequest, nonce: int, gas: int, fees: Fees) -> SentTx:

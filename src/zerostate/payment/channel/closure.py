@@ -151,7 +151,7 @@ class Closer:
                 return await self._proposed(held.channel_id)
             return await self._requested_from_payer(held)
         except (P2PError, PaymentError, EvidenceError, WireError) as exc:
-            _log.warning("%s cannot be closed together: %s", held.channel_id, exc)
+            _log.warning("%s cannot be closed cooperatively: %s", held.channel_id, exc)
             return None
 
     async def _proposed(self, channel_id: ChannelId) -> SignedFinal:

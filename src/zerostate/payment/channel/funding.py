@@ -162,7 +162,9 @@ class Funder:
             raise PaymentError(f"{held.channel_id} is being closed already")
         wrong = _differences(held.state, held.life, confirmed)
         if wrong:
-            raise PaymentError(f"{held.channel_id} on the chain has another {wrong}")
+            raise PaymentError(
+                f"{held.channel_id} on the chain has a different {wrong}"
+            )
 
     async def check_seen(self, channel_id: ChannelId, life: Life) -> None:
         """Check that the channel is not being closed without our knowledge.

@@ -68,7 +68,7 @@ class Ledger:
         raise."""
 
         self._clock = clock
-        self._kept: OrderedDict[ChannelId, _Kept] = OrderedDict()
+        self._cache: OrderedDict[ChannelId, _Cached] = OrderedDict()
         self._max_in_memory = max_in_memory
         self._writes = 0
 
@@ -81,21 +81,21 @@ class Ledger:
             ChannelNotFoundError: There is none in this role (with `peer_id`).
             StoreCorruptError: Its signatures are wrong.
         """
-        kept = self._kept.get(channel_id)
-        if kept is None:
-            kept = await self._read(channel_id)
+        cached = self._cache.get(channel_id)
+        if cached is None:
+            cached = await self._read(channel_id)
         else:
-            self._kept.move_to_end(channel_id)
+            self._cache.move_to_end(channel_id)
         if (
-            kept is None
-            or kept.row.role is not role
-            or peer_id not in {None, kept.row.peer_id}
+            cached is None
+            or cached.row.role is not role
+            or peer_id not in {None, cached.row.peer_id}
         ):
             whom = f" with {peer_id}" if peer_id else ""
             raise ChannelNotFoundError(
                 f"no channel {channel_id}{whom} in which we are the {role}"
             )
-        return kept.state
+        return cached.state
 
     async def stored(self, channel_id: ChannelId) -> ChannelRow:
         """Return a channel as it is on disk, in either role and not verified.
@@ -207,21 +207,21 @@ class Ledger:
 
     def agreed(self, state: ChannelState) -> bytes:
         """Return the newest co-signed state of an open channel, as bytes."""
-        kept = self._kept.get(state.channel_id)
-        if kept is not None and kept.state is state and kept.row.agreed:
-            return kept.row.agreed
+        cached = self._cache.get(state.channel_id)
+        if cached is not None and cached.state is state and cached.row.agreed:
+            return cached.row.agreed
         return agreed_bytes(state)
 
-    async def _read(self, channel_id: ChannelId) -> "_Kept | None":
+    async def _read(self, channel_id: ChannelId) -> "_Cached | None":
         writes = self._writes
         row = await self.store.channel(channel_id)
-        if channel_id in self._kept:
-            return self._kept[channel_id]
+        if channel_id in self._cache:
+            return self._cache[channel_id]
         if row is None:
             return None
         # The caller may not hold the lock: what was read may be outdated.
         if writes != self._writes:
-            return _Kept(restored(row), row)
+            return _Cached(restored(row), row)
         return self._remember(restored(row), row)
 
     async def _write(
@@ -247,28 +247,28 @@ class Ledger:
         self._remember(state, row)
         self.on_saved(state, row)
 
-    def _forget(self, channel_id: ChannelId) -> "_Kept | None":
+    def _forget(self, channel_id: ChannelId) -> "_Cached | None":
         self._writes += 1
-        return self._kept.pop(channel_id, None)
+        return self._cache.pop(channel_id, None)
 
-    def _remember(self, state: ChannelState, row: ChannelRow) -> "_Kept":
-        kept = self._kept[state.channel_id] = _Kept(state, row)
-        if len(self._kept) > self._max_in_memory:
-            self._kept.popitem(last=False)
-        return kept
+    def _remember(self, state: ChannelState, row: ChannelRow) -> "_Cached":
+        cached = self._cache[state.channel_id] = _Cached(state, row)
+        if len(self._cache) > self._max_in_memory:
+            self._cache.popitem(last=False)
+        return cached
 
     def _row(self, state: ChannelState, role: Role) -> ChannelRow:
         """Return the row to save; unchanged parts are not encoded again."""
         terms, agreed, proposed = state.terms, state.agreed, state.proposed
-        kept = self._kept.get(state.channel_id)
-        same = kept is not None and kept.state.terms is terms
-        terms_bytes = kept.row.terms if kept and same else encode_terms(terms)
-        if kept and same and kept.state.agreed is agreed:
-            agreed_row = kept.row.agreed
+        cached = self._cache.get(state.channel_id)
+        same = cached is not None and cached.state.terms is terms
+        terms_bytes = cached.row.terms if cached and same else encode_terms(terms)
+        if cached and same and cached.state.agreed is agreed:
+            agreed_row = cached.row.agreed
         else:
             agreed_row = _agreed_bytes(terms_bytes, agreed) if agreed else None
-        if kept and same and kept.state.proposed is proposed:
-            proposed_row = kept.row.proposed
+        if cached and same and cached.state.proposed is proposed:
+            proposed_row = cached.row.proposed
         else:
             proposed_row = _proposed_bytes(terms_bytes, proposed) if proposed else None
         return ChannelRow(
@@ -284,7 +284,7 @@ class Ledger:
 
 
 @dataclass(frozen=True, slots=True)
-class _Kept:
+class _Cached:
     state: ChannelState
     row: ChannelRow
 

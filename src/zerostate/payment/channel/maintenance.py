@@ -29,7 +29,7 @@ from zerostate.payment.lifecycle import (
     SignedFinal,
     SignedWithdrawal,
 )
-from zerostate.payment.store.rows import Role, open_ones
+from zerostate.payment.store.rows import Role, open_channel_ids
 from zerostate.units import Minor
 
 LOOKS_PER_WINDOW: Final = 8
@@ -197,7 +197,7 @@ class Inspector:
             StoreError: The channels cannot be read or written.
         """
         if not self._left and trio.current_time() >= self._next_s:
-            self._left += await self._parts.ledger.store.read(open_ones)
+            self._left += await self._parts.ledger.store.read(open_channel_ids)
             self._next_s = trio.current_time() + self._pause_s
         while self._left:
             await self._inspect(self._left[-1])

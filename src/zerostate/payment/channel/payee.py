@@ -180,8 +180,8 @@ class Payee:
         answer = await self._accept(
             state, proposal, contexts, paid=paid, interim=interim
         )
-        most = self._party.config.max_exposure
-        if most is not None and 2 * (state.exposure + update.total - paid) > most:
+        limit = self._party.config.max_exposure
+        if limit is not None and 2 * (state.exposure + update.total - paid) > limit:
             self.exposed(state.channel_id)
         return answer
 
@@ -248,9 +248,9 @@ class Payee:
         if expected is None:
             if stream is None:
                 raise PriceError(f"no receipt of ours for {task_id} is to be paid")
-            raise PriceError(f"names another manifest for {task_id} than ours")
+            raise PriceError(f"names another manifest for {task_id}, not ours")
         if names != expected.receipt_sha256:
-            raise PriceError(f"names another receipt for {task_id} than ours")
+            raise PriceError(f"names another receipt for {task_id}, not ours")
         if payment.amount != expected.price:
             raise PriceError(f"{payment.amount} for a price of {expected.price}")
         return False
@@ -258,12 +258,12 @@ class Payee:
     def _check_limits(
         self, state: ChannelState, update: ChannelUpdate, more: Minor
     ) -> None:
-        life, most = state.life, self._party.config.max_exposure
-        if most is not None and self._is_too_much(state, update, more, most):
+        life, limit = state.life, self._party.config.max_exposure
+        if limit is not None and self._is_too_much(state, update, more, limit):
             self.exposed(state.channel_id)
             raise ExposureError(
-                f"{state.channel_id} owes {state.exposure} already, and at most {most} "
-                "is taken on one channel; withdraw a part, or open another one"
+                f"{state.channel_id} owes {state.exposure} already, and at most {limit} "
+                "is accepted on one channel; withdraw a part, or open another one"
             )
         if (
             life is not None
@@ -273,7 +273,7 @@ class Payee:
 
     @staticmethod
     def _is_too_much(
-        state: ChannelState, update: ChannelUpdate, more: Minor, most: Minor
+        state: ChannelState, update: ChannelUpdate, more: Minor, limit: Minor
     ) -> bool:
         """Whether a channel would owe us more than we allow.
 
@@ -281,8 +281,8 @@ class Payee:
         several tasks. Then it is enough that each payment alone is allowed.
         """
         if state.exposure == 0 and update.others:
-            return any(one.amount > most for one in update.payments)
-        return state.exposure + more > most
+            return any(one.amount > limit for one in update.payments)
+        return state.exposure + more > limit
 
     async def _accept(
         self,

@@ -133,10 +133,10 @@ class Settler:
                 for first in range(MAX_LINKS, len(paid), MAX_LINKS):
                     batch = paid[first : first + MAX_LINKS]
                     with tracer.trace_settled_batch(channel_id, batch):
-                        await self._mark(batch)
-                await self._mark(paid[:MAX_LINKS])
+                        await self._mark_settled(batch)
+                await self._mark_settled(paid[:MAX_LINKS])
                 settlement = _settlement(channel_id, end, await self._claimed())
-                await self._note(channel_id, settlement, end.nonce)
+                await self._save(channel_id, settlement, end.nonce)
         return settlement
 
     async def _ended(
@@ -178,14 +178,14 @@ class Settler:
         )
 
     async def _event(
-        self, channel_id: ChannelId, is_wanted: Callable[[ChainFact], bool]
+        self, channel_id: ChannelId, matches: Callable[[ChainFact], bool]
     ) -> ChainEvent:
-        def is_it(event: ChainEvent) -> bool:
+        def is_match(event: ChainEvent) -> bool:
             fact = event.fact
             is_ours = not isinstance(fact, Claimed) and fact.channel_id == channel_id
-            return is_ours and is_wanted(fact)
+            return is_ours and matches(fact)
 
-        return await find_event(self._parts.chain, is_it)
+        return await find_event(self._parts.chain, is_match)
 
     async def _claimed(self) -> Minor:
         """Claim if possible; the channel is settled in any case."""
@@ -237,7 +237,7 @@ class Settler:
                     raise
             return amount
 
-    async def _mark(self, paid: tuple[PaidTask, ...]) -> None:
+    async def _mark_settled(self, paid: tuple[PaidTask, ...]) -> None:
         now_ns = self._parts.clock.wall_ns()
         rows = [(now_ns, task.task_id) for task in paid]
         await self._parts.ledger.store.write(
@@ -246,7 +246,7 @@ class Settler:
             )
         )
 
-    async def _note(
+    async def _save(
         self, channel_id: ChannelId, settlement: Settlement, nonce: int
     ) -> None:
         async with self._parts.held(channel_id) as held:

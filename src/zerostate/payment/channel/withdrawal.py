@@ -82,7 +82,7 @@ class Withdrawer:
         held = await self._parts.look(channel_id)
         with tracer.trace_withdrawal(channel_id, held.peer_id) as span:
             async with self._parts.held(channel_id) as held:
-                nonce = await self._propose(held, Minor(0), to_payee, is_asked=True)
+                nonce = await self._propose(held, Minor(0), to_payee, is_requested=True)
                 tracer.record_nonce(span, nonce)
                 await self._signed_by_both(held)
 
@@ -130,7 +130,7 @@ class Withdrawer:
             ChainError: The chain does not answer.
         """
         async with self._parts.held(channel_id) as held:
-            await self._note(held)
+            await self._save_confirmed(held)
         await self._settler.claim()
 
     async def _countersigned(
@@ -177,7 +177,12 @@ class Withdrawer:
         return 2 * (part.total_payee - found.withdrawn_payee) > most
 
     async def _propose(
-        self, held: Held, to_payer: Minor, to_payee: Minor, *, is_asked: bool = False
+        self,
+        held: Held,
+        to_payer: Minor,
+        to_payee: Minor,
+        *,
+        is_requested: bool = False,
     ) -> int:
         """Sign a withdrawal as the payer and save it; return its nonce."""
         held.require_synced()
@@ -202,7 +207,7 @@ class Withdrawer:
         signed = replace(signed, payer_signature=signatures.sign(held, signed))
         # We never send a withdrawal that the payee asked for: the channel is closed
         # then.
-        send_unix_s = life.expires_unix_s if is_asked else None
+        send_unix_s = life.expires_unix_s if is_requested else None
         await held.apply(SignPending(signed, send_unix_s))
         return part.nonce
 
@@ -218,7 +223,7 @@ class Withdrawer:
         signed = await self._signed_by_both(held)
         receipt = await self._on_chain(held.channel_id, signed)
         await held.apply(NoteTransaction(receipt.tx_hash))
-        await self._note(held)
+        await self._save_confirmed(held)
         await self._settler.claim()
         return receipt
 
@@ -286,7 +291,7 @@ class Withdrawer:
             raise NotConfirmedError(f"{event.tx_hash} is not in a block any more")
         return receipt
 
-    async def _note(self, held: Held) -> None:
+    async def _save_confirmed(self, held: Held) -> None:
         found = await self._parts.contract_state(held.channel_id, confirmed=True)
         part = None
         if found.status is ChannelStatus.OPEN:

@@ -245,7 +245,7 @@ class DevChain:
         elif noted != digest:
             raise ConfigError(
                 "the chain's database began with another genesis (chain id, "
-                "balances or code); take that one, or another file"
+                "balances or code); use that one, or another file"
             )
         return self._reopen()
 

@@ -61,38 +61,38 @@ def parse_call(value: object) -> Call:
     )
 
 
-def call(chain: DevChain, wanted: Call, header: BlockHeaderAPI) -> bytes:
-    """Return the result of `wanted` after `header`'s block, without changing anything.
+def call(chain: DevChain, request: Call, header: BlockHeaderAPI) -> bytes:
+    """Return the result of `request` after `header`'s block, without changing anything.
 
     Raises:
         RpcError: It reverts, or cannot be run.
     """
     with chain.held():
-        _, computation = _run(chain, wanted, header, wanted.gas)
+        _, computation = _run(chain, request, header, request.gas)
         return bytes(computation.output)
 
 
-def estimate_gas(chain: DevChain, wanted: Call) -> int:
-    """Return a gas limit that is enough for `wanted` in the next block.
+def estimate_gas(chain: DevChain, request: Call) -> int:
+    """Return a gas limit that is enough for `request` in the next block.
 
     Raises:
         RpcError: It reverts, or needs more than a block has.
     """
     with chain.held():
         header = chain.head()
-        tx, computation = _run(chain, wanted, header, wanted.gas)
+        tx, computation = _run(chain, request, header, request.gas)
         used = int(tx.intrinsic_gas) + computation.get_gas_used()
         # A call passes on 63/64 of its gas at most (EIP-150), and gas that is refunded
         # must be available first. So higher limits are tried.
         limit = used * 64 // 63 + 1
-        while limit < wanted.gas and not _suffices(chain, wanted, header, limit):
+        while limit < request.gas and not _suffices(chain, request, header, limit):
             limit += limit // 8
-        return min(limit, wanted.gas)
+        return min(limit, request.gas)
 
 
-def _suffices(chain: DevChain, wanted: Call, header: BlockHeaderAPI, gas: int) -> bool:
+def _suffices(chain: DevChain, request: Call, header: BlockHeaderAPI, gas: int) -> bool:
     try:
-        _run(chain, wanted, header, gas)
+        _run(chain, request, header, gas)
     except RpcError:
         return False
     return True
@@ -124,7 +124,7 @@ def _decode(raw: bytes) -> SignedTransactionAPI:
     except (RLPException, ValidationError, ValueError, TypeError) as exc:
         raise RpcError(SERVER_ERROR, f"not a signed transaction: {exc}") from exc
     if (tx.type_id or 0) not in _KINDS:
-        raise RpcError(SERVER_ERROR, f"transaction type {tx.type_id} is not taken")
+        raise RpcError(SERVER_ERROR, f"transaction type {tx.type_id} is not supported")
     return tx
 
 
@@ -155,17 +155,17 @@ def _check(chain: DevChain, tx: SignedTransactionAPI) -> None:
 
 
 def _run(
-    chain: DevChain, wanted: Call, header: BlockHeaderAPI, gas: int
+    chain: DevChain, request: Call, header: BlockHeaderAPI, gas: int
 ) -> tuple[SpoofTransaction, ComputationAPI]:
     state = chain.state(header)
-    sender = Address(wanted.sender)
+    sender = Address(request.sender)
     unsigned = CancunVM.create_unsigned_transaction(
         nonce=state.get_nonce(sender),
         gas_price=0,
         gas=gas,
-        to=Address(wanted.to),
-        value=wanted.value,
-        data=wanted.data,
+        to=Address(request.to),
+        value=request.value,
+        data=request.data,
     )
     tx = SpoofTransaction(unsigned, from_=sender)
     try:

@@ -214,9 +214,9 @@ class LogFilter:
         """Whether the block's bloom filter allows a match."""
         bloom = BloomFilter(header.bloom)
         sets = (self.addresses, *self.topics)
-        return all(any(item in bloom for item in wanted) for wanted in sets if wanted)
+        return all(any(item in bloom for item in items) for items in sets if items)
 
-    def takes(self, log: LogAPI) -> bool:
+    def matches(self, log: LogAPI) -> bool:
         """Whether `log` matches."""
         if self.addresses and log.address not in self.addresses:
             return False
@@ -224,19 +224,19 @@ class LogFilter:
             return False
         found = [topic.to_bytes(_TOPIC_BYTES) for topic in log.topics]
         return all(
-            not wanted or topic in wanted
-            for wanted, topic in zip(self.topics, found, strict=False)
+            not choices or topic in choices
+            for choices, topic in zip(self.topics, found, strict=False)
         )
 
 
-def find_logs(chain: DevChain, wanted: object) -> list[dict[str, Any]]:
-    """Return the log entries that match the JSON object `wanted`, oldest first.
+def find_logs(chain: DevChain, query: object) -> list[dict[str, Any]]:
+    """Return the log entries that match the JSON object `query`, oldest first.
 
     Raises:
         RpcError: It is not a valid search, or finds too many.
     """
     with chain.held() as evm:
-        logs = _parse(wanted, chain.head().block_number)
+        logs = _parse(query, chain.head().block_number)
         found: list[dict[str, Any]] = []
         for number in range(logs.first, logs.last + 1):
             header = chain.header(number)
@@ -249,7 +249,7 @@ def find_logs(chain: DevChain, wanted: object) -> list[dict[str, Any]]:
                 log_json(header, tx, log, index)
                 for tx, receipt in zip(block.transactions, receipts, strict=True)
                 for index, log in enumerate(receipt.logs)
-                if logs.takes(log)
+                if logs.matches(log)
             )
             if len(found) > MAX_LOGS:
                 raise RpcError(
@@ -258,20 +258,20 @@ def find_logs(chain: DevChain, wanted: object) -> list[dict[str, Any]]:
         return found
 
 
-def _parse(wanted: object, head: int) -> LogFilter:
-    if not isinstance(wanted, dict) or "blockHash" in wanted:
+def _parse(query: object, head: int) -> LogFilter:
+    if not isinstance(query, dict) or "blockHash" in query:
         raise RpcError(INVALID_PARAMS, "the filter is an object with block numbers")
-    first = _number(wanted.get("fromBlock"), head)
-    last = min(_number(wanted.get("toBlock"), head), head)
+    first = _number(query.get("fromBlock"), head)
+    last = min(_number(query.get("toBlock"), head), head)
     if last - first >= MAX_LOG_BLOCKS:
         raise RpcError(LIMIT_EXCEEDED, f"over {MAX_LOG_BLOCKS} blocks; ask for fewer")
-    topics = wanted.get("topics") or []
+    topics = query.get("topics") or []
     if not isinstance(topics, list) or len(topics) > _MAX_TOPICS:
         raise RpcError(INVALID_PARAMS, f"topics: at most {_MAX_TOPICS}")
     return LogFilter(
         first=first,
         last=last,
-        addresses=frozenset(map(parse_address, _choices(wanted.get("address")))),
+        addresses=frozenset(map(parse_address, _choices(query.get("address")))),
         topics=tuple(frozenset(map(parse_hash, _choices(t))) for t in topics),
     )
 

@@ -99,7 +99,7 @@ class DevChainServer(LoopbackServer):
 class _Handler(LoopbackHandler):
     body_type: ClassVar[str] = "application/json"
     max_body_bytes: ClassVar[int] = MAX_REQUEST_BYTES
-    server: DevChainServer  # type: ignore[mutable-override]  # http.server hands on the one that accepted
+    server: DevChainServer  # type: ignore[mutable-override]  # http.server passes the server that accepted
 
     def do_POST(self) -> None:  # noqa: N802  # the name that http.server looks for
         refusal = self.refusal()

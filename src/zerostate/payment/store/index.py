@@ -26,8 +26,8 @@ _SHIFT: Final = 24
 
 
 @final
-class Seen:
-    """A set of strings in constant memory: a Bloom filter.
+class BloomFilter:
+    """A set of strings in constant memory.
 
     A negative answer is always right. A positive one may be wrong.
     """

@@ -24,7 +24,12 @@ from zerostate.group_commit import Change, Committer
 from zerostate.ids import ChannelId, PeerId, TaskId
 from zerostate.payment.chain import BlockHash, BlockRef
 from zerostate.payment.chain.follower import STEP_BLOCKS
-from zerostate.payment.store.index import InFlight, Seen, needs_no_row, traceparents
+from zerostate.payment.store.index import (
+    BloomFilter,
+    InFlight,
+    needs_no_row,
+    traceparents,
+)
 from zerostate.payment.store.rows import (
     CHANNELS,
     PAYMENTS,
@@ -66,7 +71,7 @@ class PaymentStore:
         self._committer = Committer(
             connection, self._lock, SCHEMA.name, make_all, rows_of
         )
-        self._tasks = Seen()
+        self._tasks = BloomFilter()
         """All tasks with payments, and possibly more."""
 
         self._recent: OrderedDict[TaskId, PaymentRow] = OrderedDict()

@@ -162,7 +162,7 @@ def due_channels(
     return tuple(ChannelId(channel_id) for (channel_id,) in rows)
 
 
-def open_ones(connection: sqlite3.Connection) -> tuple[ChannelId, ...]:
+def open_channel_ids(connection: sqlite3.Connection) -> tuple[ChannelId, ...]:
     """Return the funded channels that are not being closed, as far as we know."""
     rows = connection.execute(
         "SELECT channel_id FROM lifecycle WHERE phase IN ('opening', 'open')"

@@ -40,7 +40,7 @@ MAX_ANSWER_BYTES: Final = 1 << 16
 """Largest part of an answer that is read."""
 
 _log: Final = logging.getLogger(__name__)
-_AGAIN: Final = frozenset(
+_RETRIED: Final = frozenset(
     {
         HTTPStatus.NOT_FOUND,
         HTTPStatus.INSUFFICIENT_STORAGE,
@@ -68,7 +68,7 @@ class SubmissionCounts:
 
 
 @dataclass(slots=True)
-class _Parcel:
+class _Submission:
     state: bytes
     attempts: int = 0
     not_before_s: float = 0.0
@@ -84,36 +84,36 @@ class WatchtowerClient:
     """
 
     def __init__(self, urls: Sequence[str]) -> None:
-        self._lines: Final = tuple(_Line(urlsplit(url)) for url in urls)
+        self._submitters: Final = tuple(_Submitter(urlsplit(url)) for url in urls)
 
     @property
     def counts(self) -> tuple[SubmissionCounts, ...]:
         """How many states each watchtower accepted and refused."""
-        return tuple(line.counts for line in self._lines)
+        return tuple(submitter.counts for submitter in self._submitters)
 
     def submit(self, channel_id: ChannelId, state: bytes) -> None:
         """Submit a co-signed state to every watchtower in the background; never raises.
 
         Must be called in the event loop of `run`.
         """
-        for line in self._lines:
-            line.put(channel_id, state)
+        for submitter in self._submitters:
+            submitter.put(channel_id, state)
 
     async def run(self) -> None:
         """Submit states until cancelled; the last one may or may not have arrived."""
         async with trio.open_nursery() as nursery:
-            for line in self._lines:
-                nursery.start_soon(line.run)
+            for submitter in self._submitters:
+                nursery.start_soon(submitter.run)
 
 
 @final
-class _Line:
+class _Submitter:
     """The connection to one watchtower."""
 
     def __init__(self, url: SplitResult) -> None:
         self.counts: Final = SubmissionCounts()
         self._url = url
-        self._waiting: dict[ChannelId, _Parcel] = {}
+        self._waiting: dict[ChannelId, _Submission] = {}
         self._woken = trio.Event()
         self._pause_s = ROUND_S
 
@@ -121,7 +121,7 @@ class _Line:
         if channel_id not in self._waiting and len(self._waiting) >= MAX_WAITING:
             self.counts.dropped += 1
             return
-        self._waiting[channel_id] = _Parcel(state)
+        self._waiting[channel_id] = _Submission(state)
         self._woken.set()
 
     async def run(self) -> None:
@@ -145,9 +145,9 @@ class _Line:
         """Submit what is due; after an error it waits again, unless there is news."""
         now_s = trio.current_time()
         due = {
-            channel_id: parcel
-            for channel_id, parcel in self._waiting.items()
-            if parcel.not_before_s <= now_s
+            channel_id: submission
+            for channel_id, submission in self._waiting.items()
+            if submission.not_before_s <= now_s
         }
         for channel_id in due:
             del self._waiting[channel_id]
@@ -163,22 +163,22 @@ class _Line:
                 )
                 self._handle_answer(channel_id, due.pop(channel_id), status, reason)
         finally:
-            for channel_id, parcel in due.items():
-                self._waiting.setdefault(channel_id, parcel)
+            for channel_id, submission in due.items():
+                self._waiting.setdefault(channel_id, submission)
             connection.close()
 
     def _handle_answer(
-        self, channel_id: ChannelId, parcel: _Parcel, status: int, reason: str
+        self, channel_id: ChannelId, submission: _Submission, status: int, reason: str
     ) -> None:
         if status == HTTPStatus.OK:
             self.counts.submitted += 1
             return
         self.counts.refused[reason] += 1
-        if status not in _AGAIN:
+        if status not in _RETRIED:
             _log.info("watchtower %s: %s: %s", self._url.netloc, channel_id, reason)
             return
-        parcel.attempts += 1
-        if parcel.attempts >= MAX_ATTEMPTS:
+        submission.attempts += 1
+        if submission.attempts >= MAX_ATTEMPTS:
             self.counts.dropped += 1
             _log.warning(
                 "watchtower %s refuses %s: %s",
@@ -187,9 +187,9 @@ class _Line:
                 reason,
             )
             return
-        pause_s = min(ROUND_S * 2 ** min(parcel.attempts, 8), MAX_PAUSE_S)
-        parcel.not_before_s = trio.current_time() + pause_s
-        self._waiting.setdefault(channel_id, parcel)
+        pause_s = min(ROUND_S * 2 ** min(submission.attempts, 8), MAX_PAUSE_S)
+        submission.not_before_s = trio.current_time() + pause_s
+        self._waiting.setdefault(channel_id, submission)
 
 
 def _connection(url: SplitResult) -> http.client.HTTPConnection:

@@ -32,7 +32,12 @@ from zerostate.loopback_http import LoopbackHandler, LoopbackServer
 from zerostate.payment.chain import Chain, ChannelStatus, OnChainChannel
 from zerostate.payment.chain.model import NEWEST
 from zerostate.payment.queues import KeyedLocks
-from zerostate.payment.watchtower.store import Kept, Phase, Room, TowerStore
+from zerostate.payment.watchtower.store import (
+    Admission,
+    Phase,
+    TowerStore,
+    WatchedChannel,
+)
 
 if TYPE_CHECKING:
     # Every peer imports this to submit its states, and needs no watchtower settings.
@@ -182,8 +187,8 @@ class Intake:
             if known.state == data:
                 return Answer(None, channel_id=channel_id, nonce=nonce)
             return Answer(Refusal.STALE, f"state {known.nonce} is known already")
-        room = await self._store.keep(
-            Kept(
+        admission = await self._store.keep(
+            WatchedChannel(
                 channel_id,
                 evidence.terms.payer_address,
                 _payee(evidence),
@@ -194,14 +199,14 @@ class Intake:
             max_channels=self._config.max_channels,
             max_per_owner=self._config.max_channels_per_owner,
         )
-        if room is not Room.THERE_WAS:
-            return self._no_room(room)
+        if admission is not Admission.ADMITTED:
+            return self._over_limit(admission)
         self.kept += 1
         self._on_kept(channel_id)
         return Answer(None, channel_id=channel_id, nonce=nonce)
 
-    def _no_room(self, room: Room) -> Answer:
-        if room is Room.FULL:
+    def _over_limit(self, admission: Admission) -> Answer:
+        if admission is Admission.FULL:
             return Answer(
                 Refusal.FULL,
                 f"{self._config.max_channels} channels are watched already",
@@ -251,7 +256,7 @@ class TowerServer(LoopbackServer):
 class _Handler(LoopbackHandler):
     body_type: ClassVar[str] = STATE_TYPE
     max_body_bytes: ClassVar[int] = MAX_STATE_BYTES
-    server: TowerServer  # type: ignore[mutable-override]  # http.server hands on the one that accepted
+    server: TowerServer  # type: ignore[mutable-override]  # http.server passes the server that accepted
 
     def do_POST(self) -> None:  # noqa: N802  # the name that http.server looks for
         if self.path != STATES_PATH:

@@ -59,16 +59,16 @@ class Phase(StrEnum):
     SETTLED = "settled"
 
 
-class Room(StrEnum):
-    """Whether there was room for another channel."""
+class Admission(StrEnum):
+    """Whether a channel is watched, or which limit prevents it."""
 
-    THERE_WAS = "there_was"
+    ADMITTED = "admitted"
     FULL = "full"
     OWNER_FULL = "owner_full"
 
 
 @dataclass(frozen=True, slots=True)
-class Kept:
+class WatchedChannel:
     """The newest state of one channel."""
 
     channel_id: ChannelId
@@ -110,7 +110,7 @@ class TowerStore:
         with trio.CancelScope(shield=True):
             await self._run(lambda connection: connection.close())
 
-    async def get(self, channel_id: ChannelId) -> Kept | None:
+    async def get(self, channel_id: ChannelId) -> WatchedChannel | None:
         """Return the newest state of a channel, if there is one."""
         query = (
             "SELECT channel_id, payer, payee, nonce, state, phase FROM channels "
@@ -145,13 +145,15 @@ class TowerStore:
         query = "SELECT count(*) FROM channels"
         return int(await self._run(lambda conn: conn.execute(query).fetchone()[0]))
 
-    async def keep(self, kept: Kept, *, max_channels: int, max_per_owner: int) -> Room:
+    async def keep(
+        self, watched: WatchedChannel, *, max_channels: int, max_per_owner: int
+    ) -> Admission:
         """Save a state, which replaces an older one of its channel.
 
         The limits apply to new channels, and are checked in the same transaction.
         """
         return await self._run(
-            lambda conn: _keep(conn, kept, max_channels, max_per_owner)
+            lambda conn: _keep(conn, watched, max_channels, max_per_owner)
         )
 
     async def forget(self, channel_id: ChannelId) -> None:
@@ -195,42 +197,45 @@ class TowerStore:
 
 
 def _keep(
-    connection: sqlite3.Connection, kept: Kept, max_channels: int, max_per_owner: int
-) -> Room:
+    connection: sqlite3.Connection,
+    watched: WatchedChannel,
+    max_channels: int,
+    max_per_owner: int,
+) -> Admission:
     with transaction(connection):
         done = connection.execute(
             "UPDATE channels SET nonce = ?, state = ? "
             "WHERE channel_id = ? AND nonce < ?",
-            (kept.nonce, kept.state, kept.channel_id, kept.nonce),
+            (watched.nonce, watched.state, watched.channel_id, watched.nonce),
         )
         known = connection.execute(
-            "SELECT 1 FROM channels WHERE channel_id = ?", (kept.channel_id,)
+            "SELECT 1 FROM channels WHERE channel_id = ?", (watched.channel_id,)
         )
         if done.rowcount or known.fetchone():
-            return Room.THERE_WAS
+            return Admission.ADMITTED
         ((in_all,),) = connection.execute("SELECT count(*) FROM channels")
         if in_all >= max_channels:
-            return Room.FULL
-        for owner in (kept.payer, kept.payee):
+            return Admission.FULL
+        for owner in (watched.payer, watched.payee):
             ((count,),) = connection.execute(
                 "SELECT (SELECT count(*) FROM channels WHERE payer = ?1) "
                 "+ (SELECT count(*) FROM channels WHERE payee = ?1)",
                 (owner,),
             )
             if count >= max_per_owner:
-                return Room.OWNER_FULL
+                return Admission.OWNER_FULL
         connection.execute(
             "INSERT INTO channels VALUES (?, ?, ?, ?, ?, ?)",
             (
-                kept.channel_id,
-                kept.payer,
-                kept.payee,
-                kept.nonce,
-                kept.state,
-                kept.phase,
+                watched.channel_id,
+                watched.payer,
+                watched.payee,
+                watched.nonce,
+                watched.state,
+                watched.phase,
             ),
         )
-    return Room.THERE_WAS
+    return Admission.ADMITTED
 
 
 def _set_phases(
@@ -257,11 +262,13 @@ def _advance(connection: sqlite3.Connection, block: BlockRef) -> None:
         )
 
 
-def _row(row: tuple[object, ...]) -> Kept:
+def _row(row: tuple[object, ...]) -> WatchedChannel:
     channel_id, payer, payee, nonce, state, phase = row
     if not isinstance(state, bytes):
-        raise StoreCorruptError("a state in the watchtower's store is no bytes")
-    return Kept(
+        raise StoreCorruptError(
+            "a state in the watchtower's store is not a byte string"
+        )
+    return WatchedChannel(
         ChannelId(str(channel_id)),
         EthAddress(str(payer)),
         EthAddress(str(payee)),

@@ -28,9 +28,9 @@ from zerostate.payment.chain.follower import Follower
 from zerostate.payment.chain.model import NEWEST
 from zerostate.payment.contract import CosignedState
 from zerostate.payment.tracing import PaymentTracer
-from zerostate.payment.watchtower.store import Kept, Phase, TowerStore
+from zerostate.payment.watchtower.store import Phase, TowerStore, WatchedChannel
 
-MAX_AT_ONCE: Final = 256
+MAX_CONCURRENT: Final = 256
 """Channels that are read, and answers that wait for their confirmation,
 concurrently."""
 
@@ -42,7 +42,7 @@ LOOK_AT_OPEN_S: Final = 600.0
 """Shortest time between two checks of an open channel without news, in seconds. A node
 may omit an event, and challenge windows take hours."""
 
-OPEN_AT_ONCE: Final = 32
+OPEN_PER_TURN: Final = 32
 """Most such channels in one turn, so that news does not wait for them."""
 
 FIRST_PAUSE_S: Final = 1.0
@@ -108,14 +108,14 @@ class Watcher:
     ) -> None:
         self.counts: Final = WatchCounts()
         self._chain = chain
-        self._on_chain = Account(chain, tracer)
+        self._account = Account(chain, tracer)
         self._store = store
         self._tracer = tracer
         self._poll_s = poll_s
         self._due: dict[ChannelId, Due] = {}
         self._looking: set[ChannelId] = set()
         self._missed: set[ChannelId] = set()
-        self._is_blind = False
+        self._is_failing = False
         self._follower: Final = Follower(store)
         self._recovered = self._recovered_losses = 0
         self._closing_at_s = self._open_at_s = float("-inf")
@@ -138,14 +138,14 @@ class Watcher:
                     await self._look_again()
                     is_behind = await self._follow()
                 except (ChainError, StoreUnavailableError) as exc:
-                    self._lost_sight(exc)
+                    self._follow_failed(exc)
                 else:
-                    self._is_blind = False
-                if not self._is_blind or await self._is_answered():
+                    self._is_failing = False
+                if not self._is_failing or await self._is_node_reachable():
                     self._start(nursery)
                 await trio.sleep(0 if is_behind else self._poll_s)
 
-    async def _is_answered(self) -> bool:
+    async def _is_node_reachable(self) -> bool:
         """Whether the node answers at all; it may only refuse to return events."""
         try:
             await self._chain.head()
@@ -156,8 +156,8 @@ class Watcher:
     async def _look_again(self) -> None:
         """Look at the channels that are due regardless of events."""
         now_s = trio.current_time()
-        if now_s >= self._open_at_s and len(self._due) < OPEN_AT_ONCE:
-            some = await self._store.open_after(self._last_open, limit=OPEN_AT_ONCE)
+        if now_s >= self._open_at_s and len(self._due) < OPEN_PER_TURN:
+            some = await self._store.open_after(self._last_open, limit=OPEN_PER_TURN)
             for channel_id in some:
                 self._due.setdefault(channel_id, Due(now_s))
             self._last_open = some[-1] if some else ChannelId("")
@@ -182,7 +182,7 @@ class Watcher:
         return not is_newest
 
     async def _handle(self, events: Sequence[ChainEvent]) -> bool:
-        for channel_id in await self._store.set_phases(_news(events)):
+        for channel_id in await self._store.set_phases(_phase_changes(events)):
             self.look_at(channel_id)
         return True
 
@@ -202,7 +202,7 @@ class Watcher:
     def _start(self, nursery: trio.Nursery) -> None:
         now_s = trio.current_time()
         for channel_id, due in list(self._due.items()):
-            if len(self._looking) >= MAX_AT_ONCE:
+            if len(self._looking) >= MAX_CONCURRENT:
                 return
             if due.at_s <= now_s and channel_id not in self._looking:
                 del self._due[channel_id]
@@ -223,77 +223,77 @@ class Watcher:
             self._looking.discard(channel_id)
 
     async def _look_once(self, channel_id: ChannelId) -> None:
-        kept = await self._store.get(channel_id)
-        if kept is None:
+        watched = await self._store.get(channel_id)
+        if watched is None:
             return
-        on_chain = await self._newest(kept)
+        on_chain = await self._newest(watched)
         if on_chain.status is ChannelStatus.CLOSING:
-            await self._note(kept, Phase.CLOSING)
-            if on_chain.nonce < kept.nonce:
-                await self._answer(kept, on_chain)
+            await self._save_phase(watched, Phase.CLOSING)
+            if on_chain.nonce < watched.nonce:
+                await self._answer(watched, on_chain)
         elif on_chain.status is ChannelStatus.SETTLED:
-            await self._note(kept, Phase.SETTLED)
-            deep = await self._chain.channel(channel_id)
-            if deep.status is ChannelStatus.SETTLED:
+            await self._save_phase(watched, Phase.SETTLED)
+            confirmed = await self._chain.channel(channel_id)
+            if confirmed.status is ChannelStatus.SETTLED:
                 await self._store.forget(channel_id)
                 self._missed.discard(channel_id)
         else:
-            await self._note(kept, Phase.OPEN)
+            await self._save_phase(watched, Phase.OPEN)
 
-    async def _newest(self, kept: Kept) -> OnChainChannel:
+    async def _newest(self, watched: WatchedChannel) -> OnChainChannel:
         """Return a channel as the contract knows it; ask again if events disagree."""
         for pause_s in BEHIND_PAUSES_S:
-            on_chain = await self._chain.channel(kept.channel_id, depth=NEWEST)
+            on_chain = await self._chain.channel(watched.channel_id, depth=NEWEST)
             is_open = on_chain.status is ChannelStatus.OPEN
-            if not (is_open and kept.phase is Phase.CLOSING):
+            if not (is_open and watched.phase is Phase.CLOSING):
                 return on_chain
             await trio.sleep(pause_s)
-        return await self._chain.channel(kept.channel_id, depth=NEWEST)
+        return await self._chain.channel(watched.channel_id, depth=NEWEST)
 
-    async def _answer(self, kept: Kept, on_chain: OnChainChannel) -> None:
+    async def _answer(self, watched: WatchedChannel, on_chain: OnChainChannel) -> None:
         head = await self._chain.head()
         if head.timestamp_s >= on_chain.deadline_s:
-            self._too_late(kept, on_chain)
+            self._too_late(watched, on_chain)
             return
         with self._tracer.trace_dispute(
-            kept.channel_id, closing_nonce=on_chain.nonce, nonce=kept.nonce
+            watched.channel_id, closing_nonce=on_chain.nonce, nonce=watched.nonce
         ):
-            state = CosignedState.of(decode_state(kept.state))
-            receipt = await self._on_chain.challenge(kept.channel_id, state)
+            state = CosignedState.of(decode_state(watched.state))
+            receipt = await self._account.challenge(watched.channel_id, state)
         self.counts.answered += 1
         _log.warning(
             "%s: the close by state %d was answered by state %d in %s",
-            kept.channel_id,
+            watched.channel_id,
             on_chain.nonce,
-            kept.nonce,
+            watched.nonce,
             receipt.tx_hash,
         )
 
-    async def _note(self, kept: Kept, phase: Phase) -> None:
-        if kept.phase is not phase:
-            await self._store.set_phases([(kept.channel_id, phase)])
+    async def _save_phase(self, watched: WatchedChannel, phase: Phase) -> None:
+        if watched.phase is not phase:
+            await self._store.set_phases([(watched.channel_id, phase)])
 
-    def _too_late(self, kept: Kept, on_chain: OnChainChannel) -> None:
-        if kept.channel_id in self._missed:
+    def _too_late(self, watched: WatchedChannel, on_chain: OnChainChannel) -> None:
+        if watched.channel_id in self._missed:
             return
-        self._missed.add(kept.channel_id)
+        self._missed.add(watched.channel_id)
         self.counts.missed += 1
         _log.error(
             "%s: closed by state %d; state %d is too late, the window ended at %d",
-            kept.channel_id,
+            watched.channel_id,
             on_chain.nonce,
-            kept.nonce,
+            watched.nonce,
             on_chain.deadline_s,
         )
 
-    def _lost_sight(self, exc: Exception) -> None:
+    def _follow_failed(self, exc: Exception) -> None:
         self.counts.failures += 1
-        if not self._is_blind:
+        if not self._is_failing:
             _log.warning("the chain cannot be followed now: %s", exc)
-        self._is_blind = True
+        self._is_failing = True
 
 
-def _news(events: Sequence[ChainEvent]) -> Iterator[tuple[ChannelId, Phase]]:
+def _phase_changes(events: Sequence[ChainEvent]) -> Iterator[tuple[ChannelId, Phase]]:
     for event in events:
         match event.fact:
             case Closing(channel_id=channel_id) | Challenged(channel_id=channel_id):

@@ -65,7 +65,7 @@ _TOO_FAST: Final = (
     "throughput",
 )
 _NOT_YET: Final = ("header not found", "indexing is in progress")
-_NOT_NOW: Final = (
+_TEMPORARY: Final = (
     *_TOO_FAST,
     *_NOT_YET,
     "limit exceeded",
@@ -85,7 +85,7 @@ def send_outcome(error: object) -> SendOutcome | None:
     return None
 
 
-def is_for_now(method: str, error: object) -> bool:
+def is_temporary(method: str, error: object) -> bool:
     """Whether the same request may succeed a moment later.
 
     Args:
@@ -101,7 +101,7 @@ def is_for_now(method: str, error: object) -> bool:
         return False
     if send_outcome(error) is not None:
         return False
-    return code in _BUSY_CODES or any(word in text for word in _NOT_NOW)
+    return code in _BUSY_CODES or any(word in text for word in _TEMPORARY)
 
 
 def is_revert(error: object) -> bool:
@@ -130,7 +130,7 @@ class Provider(HTTPProvider):
         except requests.HTTPError as exc:
             response = _refusal(method, exc)
         error = _error_in(response)
-        if error and is_for_now(method, error):
+        if error and is_temporary(method, error):
             raise BusyError(f"the node refuses temporarily: {text_of(error)}")
         has_text = isinstance(error, dict) and isinstance(error.get("data", ""), str)
         if isinstance(error, dict) and not has_text and not is_revert(error):
