@@ -61,7 +61,8 @@ class Ledger:
     ) -> None:
         self.store: Final = store
         self.locks: Final = KeyedLocks()
-        """By channel, task or peer. Lock the peer or task before the channel."""
+        """By channel, task, peer or operation. While a channel is locked, take no
+        other key but the one for claims."""
 
         self.on_saved: OnSaved = _ignore
         """Called with each channel whose new state was saved. Must be fast and not
