@@ -16,8 +16,9 @@ HEARTBEAT_S = 4.0
 EVICTED_WITHIN_S = 2.5 * HEARTBEAT_S + 1.5
 """On a busy machine."""
 
-FOUND_WITHIN_S = 6.5
-"""As in `test_killed_peers`: until a frozen peer is missed."""
+FOUND_WITHIN_S = 35.0
+"""Until a peer that gets too little of a core misses a frozen one, see `Watchdog`. That it
+otherwise takes 5 s is tested in `test_killed_peers`."""
 
 BACK_WITHIN_S = 15.0
 """Until two peers that had lost each other are connected again, and have talked."""
