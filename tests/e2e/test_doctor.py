@@ -49,6 +49,47 @@ def test_it_sends_a_span_and_finds_it_again(tmp_path):
     assert done.stdout.endswith("\nAll is well: a span sent from here arrives.\n")
 
 
+TAIL_SAMPLING = """
+receivers:
+  otlp:
+processors:
+  tail_sampling:
+    decision_wait: {wait}
+    policies:
+      - {{name: errors, type: status_code, status_code: {{status_codes: [ERROR]}}}}
+exporters:
+  zerostate:
+service:
+  pipelines:
+    traces:
+      receivers: [otlp]
+      processors: [tail_sampling]
+      exporters: [zerostate]
+"""
+
+
+@pytest.mark.parametrize(
+    ("wait", "finding"),
+    [
+        (
+            "1s",
+            "ok   pipelines: the stack received the span, and tail_sampling sampled",
+        ),
+        ("300s", "-    found again: not stored yet: the pipeline traces holds spans"),
+    ],
+    ids=["sampled out", "held back"],
+)
+def test_tail_sampling_is_no_fault(tmp_path, wait, finding):
+    config = tmp_path / "pipelines.yaml"
+    config.write_text(TAIL_SAMPLING.format(wait=wait))
+    with StackProcess(tmp_path / "data", "--config", str(config)) as stack:
+        page, endpoint = stack.ready["ui"], stack.ready["otlp_http"]
+        done = doctor("--url", page, OTEL_EXPORTER_OTLP_ENDPOINT=endpoint)
+
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert finding in done.stdout
+
+
 def test_it_tells_what_keeps_a_module_in_and_that_is_no_matter_of_spans():
     done = doctor(OTEL_EXPORTER_OTLP_ENDPOINT=f"http://{NOBODY}")
 

@@ -14,9 +14,9 @@ from zerostate import __version__
 from zerostate.cli.failures import EXIT_ENVIRONMENT, EXIT_OK, one_line
 from zerostate.cli.options import DEFAULT_UI_URL
 from zerostate.cli.output import print_lines
-from zerostate.cli.query import open_query
+from zerostate.cli.query import QueryClient, open_query
 from zerostate.compiled.finder import why_plain
-from zerostate.errors import ConfigError, QueryError
+from zerostate.errors import ConfigError, QueryError, TraceNotFoundError
 
 if TYPE_CHECKING:
     from zerostate.telemetry.effective import EffectiveConfig
@@ -317,25 +317,81 @@ def _send_test_span(config: "EffectiveConfig") -> tuple[Check, str]:
     return Check("test span", is_good=False, finding=f"not delivered: {why}"), trace_id
 
 
-async def _find(wanted_url: str | None, trace_id: str) -> Check:
-    url = wanted_url or DEFAULT_UI_URL
+async def _find(named_url: str | None, trace_id: str) -> Check:
     try:
-        async with open_query(url) as query:
-            _, is_whole = await query.whole_trace(trace_id, timeout_s=FIND_TIMEOUT_S)
-            page = query.page_url(trace_id)
+        async with open_query(named_url or DEFAULT_UI_URL) as query:
+            return await find_test_span(query, trace_id)
     except QueryError as exc:
         # Another backend than ours has no such page; that is for --url to insist on.
-        is_good = None if wanted_url is None else False
+        is_good = None if named_url is None else False
         finding = f"{exc}; --url names the page of a stack elsewhere"
         return Check("found again", is_good=is_good, finding=finding)
-    if not is_whole:
+
+
+async def find_test_span(
+    query: QueryClient, trace_id: str, *, timeout_s: float = FIND_TIMEOUT_S
+) -> Check:
+    """Return what became of the test span: stored, sampled out, held back or lost.
+
+    Raises:
+        QueryError: No stack answers.
+    """
+    page = query.page_url(trace_id)
+    found = Check("found again", is_good=True, finding=page)
+    if (await query.whole_trace(trace_id, timeout_s=timeout_s))[1]:
+        return found
+    # In the order of a span's way, so that one which moves on meanwhile is not missed.
+    holding = await _holding_pipelines(query)
+    if dropped := await _dropped_by(query, trace_id):
+        component, reason = dropped
+        is_intended = reason == "sampled_out"
+        what = "sampled it out" if is_intended else f"lost it: {reason}"
+        finding = f"the stack received the span, and {component} {what}"
+        return Check("pipelines", is_good=is_intended, finding=finding)
+    if (await query.whole_trace(trace_id, timeout_s=0))[1]:
+        return found
+    if holding:
         finding = (
-            f"not at {url} within {FIND_TIMEOUT_S:.0f} s; if that is the page of another"
-            " stack, name the right one with --url; if the stack has pipelines, they may have"
-            " left the span out or still wait for its trace, which its “About” view shows"
+            f"not stored yet: the pipeline {holding[0]} holds spans back until tail"
+            f" sampling has decided; if it keeps this one, it will be at {page}"
         )
-        return Check("found again", is_good=False, finding=finding)
-    return Check("found again", is_good=True, finding=page)
+        return Check("found again", is_good=None, finding=finding)
+    finding = (
+        f"not at {query.base_url} within {timeout_s:.0f} s; if that is the page of"
+        " another stack, name the right one with --url; its “About” view shows what"
+        " became of the spans that it received"
+    )
+    return Check("found again", is_good=False, finding=finding)
+
+
+async def _holding_pipelines(query: QueryClient) -> list[str]:
+    """Return the names of the pipelines in which spans wait."""
+    match await _ask_if_known(query, "/api/zs/ledger"):
+        case {"pipelines": dict(pipelines)}:
+            return [
+                name
+                for name, counts in pipelines.items()
+                if isinstance(counts, dict) and counts.get("queuedSpans")
+            ]
+    return []
+
+
+async def _dropped_by(query: QueryClient, trace_id: str) -> tuple[str, str] | None:
+    """Return which component has dropped a span of the trace, and why."""
+    match await _ask_if_known(query, "/api/zs/dropped-spans"):
+        case {"spans": list(spans)}:
+            for span in spans:
+                if isinstance(span, dict) and span.get("traceId") == trace_id:
+                    return str(span.get("component")), str(span.get("reason"))
+    return None
+
+
+async def _ask_if_known(query: QueryClient, path: str) -> object:
+    """Return an answer; None from Jaeger or an older stack, which lack the route."""
+    try:
+        return await query.ask(path)
+    except (QueryError, TraceNotFoundError):
+        return None
 
 
 def _hot_paths() -> str:

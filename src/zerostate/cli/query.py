@@ -64,7 +64,8 @@ class QueryClient:
 
     def __init__(self, client: "httpx.AsyncClient", base_url: str) -> None:
         self._client = client
-        self._base_url = base_url
+        self.base_url: Final = base_url
+        """Address of the stack's page, without a token."""
 
     async def ask(
         self,
@@ -160,7 +161,7 @@ class QueryClient:
 
     def page_url(self, trace_id: str) -> str:
         """Return the address of the page that shows the trace."""
-        return f"{self._base_url}/trace/{trace_id}"
+        return f"{self.base_url}/trace/{trace_id}"
 
     async def _get(
         self,
@@ -183,43 +184,43 @@ class QueryClient:
             async with asking as response:
                 body = await _read_bounded(response, max_bytes)
         except (httpx.ConnectError, httpx.ConnectTimeout) as exc:
-            problem = distrust(self._base_url, exc)
+            problem = distrust(self.base_url, exc)
             raise QueryError(
-                problem or f"no tracing stack answers at {self._base_url}"
+                problem or f"no tracing stack answers at {self.base_url}"
             ) from exc
         except httpx.HTTPError as exc:
             reason = str(exc) or type(exc).__name__
-            if isinstance(exc, httpx.RemoteProtocolError) and self._base_url.startswith(
+            if isinstance(exc, httpx.RemoteProtocolError) and self.base_url.startswith(
                 "http:"
             ):
                 reason += " If the stack is encrypted, its address begins with https://"
-            raise QueryError(f"{self._base_url} does not answer: {reason}") from exc
+            raise QueryError(f"{self.base_url} does not answer: {reason}") from exc
         return response.status_code, body
 
     def _document(self, status: int, body: bytes) -> object:
         if status == _NOT_FOUND:
             raise QueryError(
-                f"{self._base_url} is no query API: name the page's address, as the "
+                f"{self.base_url} is no query API: name the page's address, as the "
                 "stack printed it"
             )
         if status == _UNAUTHORIZED:
             raise InvalidQueryError(
-                f"{self._base_url} needs a token: set {TOKEN_VARIABLE} to one that may read; "
+                f"{self.base_url} needs a token: set {TOKEN_VARIABLE} to one that may read; "
                 "`zerostate token add NAME --read` on the stack's machine makes one"
             )
         said = one_line(body[:200].decode("utf-8", "replace").strip())
         if status == _FORBIDDEN:
-            raise InvalidQueryError(f"{self._base_url} refuses: {said}")
+            raise InvalidQueryError(f"{self.base_url} refuses: {said}")
         if status != _OK:
-            raise QueryError(f"{self._base_url} said {status}: {said}")
+            raise QueryError(f"{self.base_url} said {status}: {said}")
         try:
             answer: object = json.loads(body)
         except (RecursionError, ValueError) as exc:
-            raise QueryError(f"{self._base_url} is not a tracing stack") from exc
+            raise QueryError(f"{self.base_url} is not a tracing stack") from exc
         return answer
 
     def _no_trace(self, trace_id: str) -> str:
-        return f"the stack at {self._base_url} has no trace {trace_id}"
+        return f"the stack at {self.base_url} has no trace {trace_id}"
 
 
 def trace_prefix(trace_id: str) -> str:

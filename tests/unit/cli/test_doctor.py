@@ -1,10 +1,13 @@
-"""cli.doctor: what it says of a peer's settings."""
+"""cli.doctor: what it says of a peer's settings, and of its test span."""
 
+import asyncio
 import json
 
+import httpx
 import pytest
 
-from zerostate.cli.doctor import installed, peer_checks
+from zerostate.cli.doctor import find_test_span, installed, peer_checks
+from zerostate.cli.query import QueryClient
 
 CHAIN = {"url": "http://127.0.0.1:8545", "contract": f"0x{'1' * 40}"}
 
@@ -51,3 +54,46 @@ def test_what_is_missing_is_told_with_its_use_and_how_to_install_it():
 
 def test_nothing_is_said_to_be_missing_where_all_is_installed():
     assert "Not installed, and needed for this only" not in installed(lambda _: "1")
+
+
+TRACE_ID = "ab" * 16
+
+
+def dropped(reason, trace_id=TRACE_ID):
+    span = {"traceId": trace_id, "component": "tail_sampling", "reason": reason}
+    return {"/api/zs/dropped-spans": {"spans": [span]}}
+
+
+def queued(count):
+    return {"/api/zs/ledger": {"pipelines": {"traces": {"queuedSpans": count}}}}
+
+
+@pytest.mark.parametrize(
+    ("answers", "is_good", "finding"),
+    [
+        (dropped("sampled_out") | queued(9), True, "tail_sampling sampled it out"),
+        (dropped("disk_full") | queued(9), False, "tail_sampling lost it: disk_full"),
+        (queued(1), None, f"it will be at http://stack/trace/{TRACE_ID}"),
+        (dropped("sampled_out", "cd" * 16) | queued(0), False, "not at http://stack"),
+        ({}, False, "not at http://stack"),
+    ],
+    ids=["sampled out", "lost", "held back", "never received", "older stack"],
+)
+def test_a_span_that_is_not_stored_is_bad_only_if_it_is_lost(answers, is_good, finding):
+    def answer(request):
+        if request.url.path in answers:
+            return httpx.Response(200, json=answers[request.url.path])
+        return httpx.Response(404, json={"error": {"message": "not found"}})
+
+    async def find():
+        transport = httpx.MockTransport(answer)
+        async with httpx.AsyncClient(
+            transport=transport, base_url="http://stack"
+        ) as to:
+            query = QueryClient(to, "http://stack")
+            return await find_test_span(query, TRACE_ID, timeout_s=0)
+
+    check = asyncio.run(find())
+
+    assert check.is_good is is_good
+    assert finding in check.finding
