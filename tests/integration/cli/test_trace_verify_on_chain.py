@@ -212,6 +212,17 @@ def test_an_open_channel_with_its_deposit_is_verified_and_not_settled(ended):
     assert "settled_net" not in rows(found)
 
 
+def test_an_open_channel_is_reported_with_its_deposit_and_how_to_settle_it(ended):
+    channel = ended("left open")
+
+    *_, state, advice = (
+        line for line, _ in channel.story.verify(chain=channel.url).lines()
+    )
+
+    assert f"still open on the chain, with a deposit of {DEPOSIT}" in state
+    assert advice.endswith(f"zerostate channel close {channel.story.terms.channel_id}")
+
+
 def test_a_channel_that_was_settled_by_an_older_state_differs(ended):
     channel = ended("stale")
 
@@ -276,6 +287,16 @@ def test_a_chain_that_does_not_answer_is_no_verdict(ended):
 
     with pytest.raises(ChainUnreachableError):
         channel.story.verify(chain=f"http://{NOBODY}")
+
+
+def test_an_unreachable_chain_is_named_with_its_port_and_without_secrets(ended):
+    channel = ended("left open")
+
+    with pytest.raises(ChainUnreachableError) as caught:
+        channel.story.verify(chain=f"http://ann:secret@{NOBODY}/secret?key=secret")
+
+    assert str(caught.value).startswith(f"--chain: http://{NOBODY}: ")
+    assert "secret" not in str(caught.value)
 
 
 def test_the_channel_of_another_chain_is_not_looked_for_here(ended):

@@ -7,6 +7,7 @@ from dataclasses import asdict, dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
+from urllib.parse import urlsplit
 
 from zerostate.cli.failures import (
     EXIT_CONFLICTING,
@@ -18,7 +19,11 @@ from zerostate.cli.failures import (
     one_line,
 )
 from zerostate.cli.query import QueryClient, open_query, trace_prefix
-from zerostate.errors import InvalidQueryError, TraceNotFoundError
+from zerostate.errors import (
+    ChainUnreachableError,
+    InvalidQueryError,
+    TraceNotFoundError,
+)
 from zerostate.evidence.channel import ChannelStateEvidence, ChannelTerms
 from zerostate.evidence.ethereum import ZERO_ADDRESS, EthKey
 from zerostate.ids import ChannelId
@@ -113,6 +118,9 @@ class VerifiedTrace:
                 "What it claims of the chain was not asked there (--chain URL).",
                 False,
             )
+        elif settlement and settlement.answer and found.payment:
+            for line in _unsettled(settlement.answer, found.payment.channel_id):
+                yield line, False
 
 
 def verify_trace(trace_id: str, *, url: str, chain: str | None = None) -> VerifiedTrace:
@@ -195,7 +203,14 @@ def ask_chain(url: str, terms: ChannelTerms, tx_hashes: tuple[str, ...]) -> Chai
                 await chain.use_contract(terms.contract)
                 return await _answer(chain, terms.channel_id, tx_hashes)
 
-    return trio.run(ask)
+    try:
+        return trio.run(ask)
+    except ChainUnreachableError as exc:
+        parts = urlsplit(url)
+        # Without user, path and query, which may be secret.
+        address = f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}"
+        reason = str(exc).rpartition(": ")[2]
+        raise ChainUnreachableError(f"--chain: {address}: {reason}") from exc
 
 
 async def _settlements(query: QueryClient, trace_id: str) -> AsyncIterator[Trace]:
@@ -218,9 +233,19 @@ async def _read(trace_id: str, url: str) -> StoredStory:
 def _asked(
     url: str, payment: ChannelStateEvidence, settlement: Settlement
 ) -> Settlement:
-
     answer = ask_chain(url, payment.terms, settlement.tx_hashes)
     return replace(settlement, answer=answer)
+
+
+def _unsettled(answer: ChainAnswer, channel_id: ChannelId) -> Iterator[str]:
+    """Yield what the chain says of a channel that has not paid out yet."""
+    if answer.status == "open":
+        yield (
+            f"The channel is still open on the chain, with a deposit of {answer.deposit}."
+        )
+        yield f"It pays out when it is settled: zerostate channel close {channel_id}"
+    elif answer.status == "closing":
+        yield "The channel is closing on the chain, and pays out after its dispute window."
 
 
 def _payment_json(found: TraceVerdict) -> dict[str, object] | None:
