@@ -67,6 +67,8 @@ def short_lines(answer: Answer) -> Iterator[Line]:
         yield task_id, False
     elif outcome == "ok":
         yield f"{task_id}  done", False
+    elif outcome == "cancelled":
+        yield f"{task_id}  cancelled", False
     else:
         yield f"{task_id}  failed: {one_line(str(outcome))}", True
     if task.get("executor") is not None:

@@ -98,6 +98,14 @@ def test_of_a_task_that_nobody_knows_only_the_error_is_shown(node, tmp_path, cap
     assert "no task task-9" in told.err
 
 
+def test_a_cancelled_task_is_not_called_failed(node, tmp_path, capsys):
+    data = {"task": {"id": "task-1", "outcome": "cancelled"}}
+    node.ending = {"error": {"code": "cancelled", "message": "it is", "data": data}}
+
+    assert main(["task", "result", "task-1", "--node", str(tmp_path)]) == 1
+    assert capsys.readouterr().out == "task-1  cancelled\n"
+
+
 def test_a_detached_task_is_told_by_its_id_alone(node, tmp_path, capsys):
     words = ["task", "submit", "m.wasm", "--input", "i", "--node", str(tmp_path)]
 
