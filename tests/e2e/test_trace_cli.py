@@ -32,6 +32,19 @@ def stack(tmp_path_factory):
         yield running
 
 
+def test_traces_are_imported_into_the_stack_that_the_variable_names(
+    tmp_path, monkeypatch
+):
+    sent = batch(of_service("shop", span(0xABC, 1, "page")))
+    path = tmp_path / "trace.json"
+    path.write_text(json.dumps(resource_spans_to_json(sent.resource_spans)))
+    with StackProcess(tmp_path / "data") as named:
+        monkeypatch.setenv("ZEROSTATE_URL", named.ready["ui"])
+
+        assert main(["trace", "import", str(path)]) == 0
+        assert main(["trace", "show", _ID]) == 0
+
+
 def test_an_imported_trace_is_found_shown_and_exported(stack, tmp_path, capsys):
     url = ["--url", stack.ready["ui"]]
 

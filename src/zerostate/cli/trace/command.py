@@ -86,9 +86,14 @@ def trace_import(
     ],
     *,
     endpoint: Annotated[
-        str,
-        typer.Option(metavar="URL", help="Where the stack receives OTLP over HTTP."),
-    ] = DEFAULT_OTLP_URL,
+        str | None,
+        typer.Option(
+            metavar="URL",
+            help="Receiver of OTLP over HTTP. Default: that of the stack at --url, or"
+            f" {DEFAULT_OTLP_URL}.",
+        ),
+    ] = None,
+    url: StackUrl = "",
     as_json: Json = False,
     verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
 ) -> int:
@@ -97,9 +102,11 @@ def trace_import(
     Takes OTLP as JSON or protobuf, files of the OpenTelemetry Collector, and the JSON of
     Jaeger and Zipkin (version 2), packed with gzip, zstd or not.
     """
-    from zerostate.cli.trace.importer import import_files
+    from zerostate.cli.trace.importer import import_files, receiver_of
 
     with failing_as_json(as_json=as_json):
+        if endpoint is None:
+            endpoint = receiver_of(url) if url else DEFAULT_OTLP_URL
         return import_files(files, endpoint=endpoint, as_json=as_json)
 
 

@@ -1,5 +1,6 @@
 """``zerostate trace import``: files with traces, sent to a stack."""
 
+import asyncio
 import sys
 import time
 from collections import Counter
@@ -16,9 +17,11 @@ from zerostate.cli.failures import EXIT_OK, Failure, failure_of, one_line
 from zerostate.cli.options import DEFAULT_OTLP_URL
 from zerostate.cli.output import print_json, print_lines, print_notes
 from zerostate.cli.progress import Progress
+from zerostate.cli.query import open_query
 from zerostate.cli.secure_connection import distrust
 from zerostate.cli.text import counted
-from zerostate.errors import ConfigError, InputFileError, QueryError
+from zerostate.errors import ConfigError, InputFileError, QueryError, TraceNotFoundError
+from zerostate.loopback import is_loopback
 from zerostate.stack.otlp import TraceBatch, read_export_response, read_status
 from zerostate.stack.trace_files import Portion, read_trace_file, requests_of
 from zerostate.telemetry import TelemetryConfig
@@ -187,6 +190,45 @@ def open_sender(endpoint: str) -> Iterator[SpanSender]:
         trust_env=False,
     ) as client:
         yield SpanSender(client, base + _PATH)
+
+
+def receiver_of(url: str) -> str:
+    """Return where the stack whose page is at `url` receives OTLP over HTTP.
+
+    Raises:
+        ConfigError: `url` is no URL.
+        InvalidQueryError: The stack asks for a token that may read.
+        QueryError: No stack answers there, or it has no such receiver.
+    """
+
+    async def ask() -> str:
+        async with open_query(url) as query:
+            try:
+                about = await query.ask("/api/zs/about")
+            except TraceNotFoundError:
+                about = None
+            return receiver_in(about, query.base_url)
+
+    return asyncio.run(ask())
+
+
+def receiver_in(about: object, page: str) -> str:
+    """Return the receiver that a stack names in ``/api/zs/about``, as it is reached here.
+
+    Raises:
+        QueryError: It names none.
+    """
+    match about:
+        case {"otlpHttp": str(endpoint)} if endpoint:
+            host = urlsplit(page).hostname or ""
+            if is_loopback(host):
+                return endpoint
+            # A stack does not know by which name other machines reach it.
+            own = urlsplit(endpoint)
+            return f"{own.scheme}://{f'[{host}]' if ':' in host else host}:{own.port}"
+    raise QueryError(
+        f"the stack at {page} names no receiver of OTLP over HTTP; give --endpoint"
+    )
 
 
 def import_files(files: Sequence[Path], *, endpoint: str, as_json: bool) -> int:

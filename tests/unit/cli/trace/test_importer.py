@@ -15,7 +15,9 @@ from zerostate.cli.trace.importer import (
     ImportedFile,
     SpanSender,
     import_file,
+    receiver_in,
 )
+from zerostate.errors import QueryError
 from zerostate.stack.otlp import (
     decode_protobuf,
     export_response_protobuf,
@@ -153,3 +155,28 @@ def test_the_answer_in_json_has_all_of_it(tmp_path, capsys):
 def test_an_endpoint_that_is_no_address_is_refused(endpoint, capsys):
     assert main(["trace", "import", "-", "--endpoint", endpoint]) == 2
     assert "is not a URL like http://127.0.0.1:4318" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("page", "receiver"),
+    [
+        ("https://localhost:26686", "https://127.0.0.1:5318"),
+        ("https://traces.example:26686", "https://traces.example:5318"),
+        ("https://[2001:db8::1]:26686", "https://[2001:db8::1]:5318"),
+    ],
+)
+def test_the_receiver_of_a_stack_is_on_the_host_of_its_page(page, receiver):
+    assert receiver_in({"otlpHttp": "https://127.0.0.1:5318"}, page) == receiver
+
+
+@pytest.mark.parametrize("about", [{"otlpHttp": ""}, None])
+def test_a_stack_that_names_no_receiver_needs_an_endpoint(about):
+    with pytest.raises(QueryError, match="give --endpoint"):
+        receiver_in(about, "http://stack")
+
+
+def test_an_endpoint_counts_for_more_than_the_variable(monkeypatch, nowhere, capsys):
+    monkeypatch.setenv("ZEROSTATE_URL", nowhere)
+
+    assert main(["trace", "import", "-", "--endpoint", "ftp://x"]) == 2
+    assert "--endpoint: 'ftp://x'" in capsys.readouterr().err
