@@ -22,13 +22,13 @@ from kit.processes.nodes import (
     running,
     zerostate,
 )
-from zerostate.cli.demo.launcher import run_chain
 from zerostate.cli.demo.plan import CONTRACT
 from zerostate.evidence.channel import decode_state
 from zerostate.evidence.ethereum import EthAddress
 from zerostate.payment.chain.account import open_chain
 from zerostate.payment.config import KEY_FILE, KEYSTORE_FILE, STORE_FILE
 from zerostate.payment.contract import CosignedState
+from zerostate.payment.devchain.__main__ import main as run_chain
 from zerostate.payment.keys.key_file import load_plain, load_sealed
 from zerostate.payment.keys.keystore import Passphrase
 from zerostate.payment.store.payment_store import PaymentStore

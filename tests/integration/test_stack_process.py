@@ -1,5 +1,6 @@
 """The stack as a real process: what it acknowledged, it keeps and shows."""
 
+import os
 import signal
 import socket
 import threading
@@ -174,6 +175,15 @@ def test_a_port_in_use_is_told_with_port_and_option(tmp_path, option):
     assert f"port {port} of 127.0.0.1 is in use" in errors
     assert option in errors
     assert "Traceback" not in errors
+
+
+def test_a_supervised_stack_ignores_variables_and_reports_its_failure(tmp_path):
+    env = {**os.environ, "ZEROSTATE_KEEP": "never"}
+
+    with StackProcess(tmp_path, "--supervised", env=env) as stack:
+        assert stack.ready["event"] == "ready"
+        with StackProcess(tmp_path, "--supervised") as second:
+            assert second.ready["error"]["code"] == "store_locked"
 
 
 def test_a_second_stack_on_the_same_data_is_refused(tmp_path):

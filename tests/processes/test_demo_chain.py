@@ -8,7 +8,6 @@ import pytest
 import trio
 
 from kit.processes.held_ports import held_ports
-from zerostate.cli.demo.launcher import FUNDS_WEI
 from zerostate.cli.demo.nursery import nursery
 from zerostate.cli.demo.plan import CHAIN_PROGRAM, WINDOW_S, chain_settings, chain_spec
 from zerostate.cli.demo.processes import Supervisor
@@ -20,6 +19,7 @@ from zerostate.payment.chain.account import defer_chain
 from zerostate.payment.chain.config import chain_config, chain_id
 from zerostate.payment.config import KEY_FILE
 from zerostate.payment.contract import peer_hash
+from zerostate.payment.devchain.__main__ import FUNDS_WEI
 from zerostate.payment.keys.key_file import load_or_create_key
 from zerostate.units import Minor
 

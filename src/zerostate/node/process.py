@@ -9,12 +9,14 @@ from typing import Final
 
 import trio
 
+from zerostate.errors import ZeroStateError
 from zerostate.node import app
 from zerostate.node.config import NodeConfig
 from zerostate.node.signals import cancel_on_signal
 from zerostate.p2p.logs import quiet_libp2p_logs
 from zerostate.telemetry.logs import configure_stdlib_logs
 from zerostate.telemetry.sanitising import build_sanitiser
+from zerostate.telemetry.spans import first_failure
 
 _PR_SET_PDEATHSIG: Final = 1
 """prctl(2): the signal to get when the parent dies."""
@@ -29,10 +31,9 @@ def run_until_signalled(
 ) -> None:
     """Run one peer until SIGTERM or SIGINT; must be called in the main thread.
 
-    Log lines have its `service_name` from its settings.
-
-    Further ones change nothing, not even after the return: the process is then to end
-    by itself, and `zerostate.node.signals.DRAIN_S` after the first signal it is gone in any case.
+    Log lines have the `service_name` of its settings. Further signals change nothing,
+    not even after the return: the process is then to end by itself, and is gone in any
+    case `zerostate.node.signals.DRAIN_S` after the first.
 
     Args:
         path: The file with its settings.
@@ -42,7 +43,7 @@ def run_until_signalled(
 
     Raises:
         ConfigError: The settings cannot be used; carries every problem.
-        ZeroStateError: It cannot start, or cannot continue; possibly in a group.
+        ZeroStateError: It cannot start, or cannot continue.
     """
     config = NodeConfig.load(path)
     configure_stdlib_logs(service=config.service_name, sanitise=build_sanitiser())
@@ -50,7 +51,13 @@ def run_until_signalled(
         quiet_libp2p_logs()
     if config.die_with_parent:
         die_with_parent(parent_pid)
-    trio.run(_run, config, on_ready)
+    try:
+        trio.run(_run, config, on_ready)
+    except BaseExceptionGroup as group:
+        failure = first_failure(group)
+        if isinstance(failure, ZeroStateError):
+            raise failure from None
+        raise
 
 
 def die_with_parent(parent_pid: int) -> None:
@@ -82,8 +89,8 @@ def ready_facts(config: NodeConfig, ready: app.Ready) -> dict[str, object]:
 async def _run(
     config: NodeConfig, on_ready: Callable[[NodeConfig, app.Ready], None]
 ) -> None:
-    async def tell_ready(ready: app.Ready) -> None:
+    async def report_ready(ready: app.Ready) -> None:
         on_ready(config, ready)
 
     with trio.CancelScope() as scope, cancel_on_signal(scope):
-        await app.run(config, tell_ready)
+        await app.run(config, report_ready)

@@ -1,13 +1,12 @@
 """``python -m zerostate.stack``: one stack, without the command line's comforts."""
 
 import argparse
-import json
 import os
 import sys
+from collections.abc import Mapping
 from pathlib import Path
-from typing import Final
 
-from zerostate.errors import ZeroStateError
+from zerostate.launcher import launch, report_ready
 from zerostate.stack.access.tls_files import tls_files
 from zerostate.stack.access.variables import (
     OPEN_OTLP_VARIABLE,
@@ -18,6 +17,7 @@ from zerostate.stack.access.variables import (
     is_on,
     path_of,
 )
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.config import (
     ALERTS_VARIABLE,
     CONFIG_VARIABLE,
@@ -36,58 +36,58 @@ from zerostate.stack.retention import (
 )
 from zerostate.stack.store_address import STORE_VARIABLE, StoreAddress
 
-_EXIT_FAILED: Final = 1
-
 
 def main(arguments: list[str] | None = None) -> int:
     """Run a stack until it is told to stop, and return the exit code."""
     options = _parser().parse_args(arguments)
-    show = _show_json if options.ready_json else _show_text
-    try:
-        data_dir = options.data or default_data_dir()
-        store = os.environ.get(STORE_VARIABLE)
-        alerts = options.alerts or os.environ.get(ALERTS_VARIABLE)
-        pipelines = options.config or os.environ.get(CONFIG_VARIABLE)
-        config = StackConfig(
-            data_dir=data_dir,
-            host=options.host,
-            otlp_http_port=options.otlp_http,
-            otlp_grpc_port=options.otlp_grpc,
-            ui_port=options.ui,
-            cors_origins=split_origins(
-                options.cors_origin or [os.environ.get(ORIGINS_VARIABLE, "")]
-            ),
-            bounds=store_bounds(
-                data_dir,
-                keep=os.environ.get(KEEP_VARIABLE, ""),
-                max_disk=os.environ.get(MAX_DISK_VARIABLE, ""),
-                max_log_disk=os.environ.get(MAX_LOG_DISK_VARIABLE, ""),
-                max_spans=os.environ.get(MAX_SPANS_VARIABLE, ""),
-            ),
-            store=StoreAddress.parse(store) if store else None,
-            alerts=Path(alerts) if alerts else None,
-            pipelines=Path(pipelines) if pipelines else None,
-            tls=tls_files(
-                *(
-                    path_of(os.environ, name)
-                    for name in (
-                        TLS_CERT_VARIABLE,
-                        TLS_KEY_VARIABLE,
-                        TLS_CLIENT_CA_VARIABLE,
-                    )
-                )
-            ),
-            requires_tokens=is_on(os.environ, REQUIRE_TOKENS_VARIABLE),
-            open_otlp=is_on(os.environ, OPEN_OTLP_VARIABLE),
-        )
+
+    def serve() -> None:
+        config = _config(options, {} if options.supervised else os.environ)
         # Imported late: the servers take 0.3 s, which a wrong option need not wait for.
         from zerostate.stack.app import run  # noqa: PLC0415 - see above
 
-        run(config, on_ready=show)
-    except ZeroStateError as error:
-        sys.stderr.write(f"zerostate: {error}\n")
-        return _EXIT_FAILED
-    return 0
+        as_json = options.ready_json or options.supervised
+        run(config, on_ready=_show_json if as_json else _show_text)
+
+    return launch(
+        serve,
+        log=lambda error: sys.stderr.write(f"zerostate: {error}\n"),
+        reports_failure=options.supervised,
+    )
+
+
+def _config(options: argparse.Namespace, environ: Mapping[str, str]) -> StackConfig:
+    data_dir = options.data or default_data_dir()
+    store = environ.get(STORE_VARIABLE)
+    alerts = options.alerts or environ.get(ALERTS_VARIABLE)
+    pipelines = options.config or environ.get(CONFIG_VARIABLE)
+    tls_variables = (TLS_CERT_VARIABLE, TLS_KEY_VARIABLE, TLS_CLIENT_CA_VARIABLE)
+    bounds = StoreBounds()
+    if not options.supervised:
+        bounds = store_bounds(
+            data_dir,
+            keep=environ.get(KEEP_VARIABLE, ""),
+            max_disk=environ.get(MAX_DISK_VARIABLE, ""),
+            max_log_disk=environ.get(MAX_LOG_DISK_VARIABLE, ""),
+            max_spans=environ.get(MAX_SPANS_VARIABLE, ""),
+        )
+    return StackConfig(
+        data_dir=data_dir,
+        host=options.host,
+        otlp_http_port=options.otlp_http,
+        otlp_grpc_port=options.otlp_grpc,
+        ui_port=options.ui,
+        cors_origins=split_origins(
+            options.cors_origin or [environ.get(ORIGINS_VARIABLE, "")]
+        ),
+        bounds=bounds,
+        store=StoreAddress.parse(store) if store else None,
+        alerts=Path(alerts) if alerts else None,
+        pipelines=Path(pipelines) if pipelines else None,
+        tls=tls_files(*(path_of(environ, name) for name in tls_variables)),
+        requires_tokens=is_on(environ, REQUIRE_TOKENS_VARIABLE),
+        open_otlp=is_on(environ, OPEN_OTLP_VARIABLE),
+    )
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -124,20 +124,18 @@ def _parser() -> argparse.ArgumentParser:
         action="store_true",
         help="when ready, print one line of JSON instead of text",
     )
+    parser.add_argument(
+        "--supervised",
+        action="store_true",
+        help="for a program that starts it: report readiness or failure as a line of"
+        " JSON, and take no settings from the environment",
+    )
     return parser
 
 
 def _show_json(urls: StackUrls) -> None:
-    ready = {
-        "event": "ready",
-        "pid": os.getpid(),
-        "otlp_http": urls.otlp_http,
-        "otlp_grpc": urls.otlp_grpc,
-        "ui": urls.ui,
-        "token": urls.token,
-    }
-    sys.stdout.write(json.dumps(ready) + "\n")
-    sys.stdout.flush()
+    addresses = {"otlp_http": urls.otlp_http, "otlp_grpc": urls.otlp_grpc}
+    report_ready({**addresses, "ui": urls.ui, "token": urls.token})
 
 
 def _show_text(urls: StackUrls) -> None:

@@ -10,9 +10,9 @@ from typing import Final
 from zerostate.cli.demo.nursery import Nursery, nursery
 from zerostate.cli.demo.plan import (
     CHAIN,
-    CHAIN_PROGRAM,
     MIN_PEERS,
     PEER_PROGRAM,
+    STACK,
     STACK_PROGRAM,
     DemoPorts,
     NetworkPlan,
@@ -23,6 +23,7 @@ from zerostate.cli.demo.plan import (
     make_identity,
     peer_spec,
     roles,
+    stack_spec,
 )
 from zerostate.cli.demo.processes import (
     START_TIMEOUT_S,
@@ -46,7 +47,6 @@ LOADED_LATER: Final[Mapping[str, tuple[str, ...]]] = {
         "zerostate.payment.chain._web3",
         "zerostate.node.ops.server",
     ),
-    CHAIN_PROGRAM: ("zerostate.payment.devchain",),
     STACK_PROGRAM: ("zerostate.stack.app",),
 }
 """Modules that programs load only when they need them, and those of a demo always do."""
@@ -59,8 +59,6 @@ START_TIMEOUT_PER_PEER_S: Final = 4.0
 
 CONNECT_TIMEOUT_S: Final = 10.0
 """Longest wait for one peer to connect to another, in seconds."""
-
-_STACK: Final = "stack"
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,7 +107,7 @@ class Network:
         return (
             *peers,
             ProcessEntry(CHAIN, CHAIN, self.chain.pid, None),
-            ProcessEntry(_STACK, _STACK, self.stack.pid, None),
+            ProcessEntry(STACK, STACK, self.stack.pid, None),
         )
 
     def ended(self) -> list[str]:
@@ -218,7 +216,7 @@ async def _start_stack(
 ) -> tuple[ManagedProcess, Path]:
     data_dir = plan.data_dir
     try:
-        stack = await supervisor.start(_stack_spec(plan, data_dir, ports))
+        stack = await supervisor.start(stack_spec(plan, data_dir, ports))
     except ReportedError as exc:
         if exc.reported.code != StoreLockedError.code or plan.data_dir_is_named:
             raise
@@ -227,7 +225,7 @@ async def _start_stack(
             "temporary directory and end with it"
         )
         data_dir = plan.run_dir / "traces"
-        stack = await supervisor.start(_stack_spec(plan, data_dir, ports))
+        stack = await supervisor.start(stack_spec(plan, data_dir, ports))
     progress.step(f"stack is ready (pid {stack.pid}, {stack.ready.get('ui')})")
     return stack, data_dir
 
@@ -244,23 +242,6 @@ async def _start_chain(
     chain = await supervisor.start(spec)
     progress.step(f"chain is ready (pid {chain.pid}, {chain.ready.get('url')})")
     return chain
-
-
-def _stack_spec(plan: NetworkPlan, data_dir: Path, ports: DemoPorts) -> ProcessSpec:
-    options = {
-        "--data": data_dir,
-        "--otlp-http": ports.otlp_http,
-        "--otlp-grpc": ports.otlp_grpc,
-        "--ui": ports.ui,
-    }
-    pairs = (str(part) for option in options.items() for part in option)
-    return ProcessSpec(
-        name=_STACK,
-        program=plan.programs.stack,
-        arguments=tuple(pairs),
-        log_path=plan.run_dir / "stack.log",
-        serves_others=True,
-    )
 
 
 async def _start_peer(

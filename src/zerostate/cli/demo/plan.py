@@ -7,11 +7,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from zerostate.cli.demo.launcher import LOOPBACK
 from zerostate.cli.demo.processes import ProcessSpec
 from zerostate.errors import PortInUseError
 from zerostate.ids import PeerId
 from zerostate.node.storage.identity import load_or_create
+
+LOOPBACK: Final = "127.0.0.1"
+"""The only address the demo listens on."""
 
 MIN_PEERS: Final = 3
 """Requester, executor and one member more: the least that makes a guild of strangers."""
@@ -21,14 +23,17 @@ MAX_PEERS: Final = 12
 
 EXPORT_DELAY_S: Final = 0.2
 """Longest wait of a peer before it exports ended spans, in seconds: what a killed peer
-has not exported by then is lost (design, section 3)."""
+has not exported by then is lost."""
 
 CHAIN: Final = "chain"
 """What people call the chain's process."""
 
+STACK: Final = "stack"
+"""What people call the stack's process."""
+
 PEER_PROGRAM: Final = "zerostate.node.__main__"
-CHAIN_PROGRAM: Final = "zerostate.cli.demo.launcher:run_chain"
-STACK_PROGRAM: Final = "zerostate.cli.demo.launcher:run_stack"
+CHAIN_PROGRAM: Final = "zerostate.payment.devchain.__main__"
+STACK_PROGRAM: Final = "zerostate.stack.__main__"
 
 CONTRACT: Final = "0x5a65726f5374617465204368616e6e656c202031"
 """Where the channel contract lies in the demo's genesis; "ZeroState Channel  1" in
@@ -175,6 +180,25 @@ def choose_ports(preferred: DemoPorts = DEFAULT_PORTS) -> DemoPorts:
             each.close()
 
 
+def stack_spec(plan: NetworkPlan, data_dir: Path, ports: DemoPorts) -> ProcessSpec:
+    """Return the process of a stack that keeps its traces in `data_dir`."""
+    options = {
+        "--data": data_dir,
+        "--host": LOOPBACK,
+        "--otlp-http": ports.otlp_http,
+        "--otlp-grpc": ports.otlp_grpc,
+        "--ui": ports.ui,
+    }
+    pairs = (str(part) for option in options.items() for part in option)
+    return ProcessSpec(
+        name=STACK,
+        program=plan.programs.stack,
+        arguments=(*pairs, "--supervised"),
+        log_path=plan.run_dir / "stack.log",
+        serves_others=True,
+    )
+
+
 def chain_spec(
     run_dir: Path, port: int, funded: Iterable[Path], *, program: str = CHAIN_PROGRAM
 ) -> ProcessSpec:
@@ -187,6 +211,7 @@ def chain_spec(
         program: What the process runs.
     """
     options = (
+        "--supervised",
         *("--db", str(run_dir / "chain.db")),
         *("--port", str(port)),
         *("--contract", CONTRACT),
