@@ -12,6 +12,7 @@ from trio.testing import wait_all_tasks_blocked
 
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
 from zerostate.evidence.identity import Identity
+from zerostate.node.storage.disk import replace_file
 from zerostate.node.storage.history import (
     MAX_COUNTED_TASKS,
     MAX_EXECUTORS,
@@ -20,7 +21,6 @@ from zerostate.node.storage.history import (
     ExecutorHistory,
     Record,
     open_history,
-    replace_file,
 )
 
 ANN, BEN = (Identity(bytes([number]) * 32).peer_id for number in (1, 2))

@@ -12,6 +12,7 @@ import trio
 from zerostate.errors import StoreCorruptError, StoreError, TaskNotFoundError
 from zerostate.ids import TaskId
 from zerostate.node.storage.archive import RECORD_NAME, TaskArchive
+from zerostate.node.storage.disk import load_json
 
 MAX_STAGES: Final = 100
 """Stages of one task that are remembered; there are about ten."""
@@ -105,11 +106,7 @@ class TaskRecord:
         Raises:
             StoreCorruptError: `as_bytes` has not written that.
         """
-        try:
-            document = json.loads(data)
-        except (ValueError, RecursionError) as exc:
-            raise StoreCorruptError(f"not a task's record: {exc}") from exc
-        match document:
+        match load_json(data, "a task's record"):
             case {
                 "version": 1,
                 "stages": list(stages),

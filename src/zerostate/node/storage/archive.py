@@ -15,7 +15,12 @@ import trio
 from zerostate.errors import ConfigError, StoreCorruptError, StoreUnavailableError
 from zerostate.files import write_new, write_over
 from zerostate.ids import TaskId, parse_task_id
-from zerostate.node.storage.disk import SPARE_NAMES, SpareFiles
+from zerostate.node.storage.disk import (
+    DIRECTORY_MODE,
+    DRAFT_SUFFIX,
+    SPARE_NAMES,
+    SpareFiles,
+)
 
 MAX_TASKS: Final = 1_000
 """Tasks that are kept; the oldest goes first, of those that are not still to be paid."""
@@ -60,9 +65,7 @@ MAX_FILE_BYTES: Final = 1 << 20
 """Largest file that is read, in bytes: a record with a hundred stages takes some 20 KB,
 a manifest or a receipt at most as much."""
 
-_DRAFT: Final = ".new"
 _ASIDE: Final = ".old"
-_DIRECTORY_MODE: Final = 0o700
 
 _logger: Final = logging.getLogger("zerostate.node")
 
@@ -100,7 +103,7 @@ class TaskArchive:
         self._spare = SpareFiles(self._directory / SHARED_NAME)
         self._one_at_a_time = trio.CapacityLimiter(1)
         try:
-            self._directory.mkdir(mode=_DIRECTORY_MODE, parents=True, exist_ok=True)
+            self._directory.mkdir(mode=DIRECTORY_MODE, parents=True, exist_ok=True)
             _remove_drafts(self._directory)
             self._sizes = OrderedDict(_found(self._directory))
             self._spare.restore(self._directory / one for one in self._sizes)
@@ -208,11 +211,11 @@ class TaskArchive:
     ) -> Path | None:
         size = sum(map(len, files.values()))
         place = self._directory / task_id
-        draft = self._directory / (task_id + _DRAFT)
+        draft = self._directory / (task_id + DRAFT_SUFFIX)
         aside = self._directory / (task_id + _ASIDE)
         has_room = self._make_room(size, spare)
         try:
-            draft.mkdir(mode=_DIRECTORY_MODE)
+            draft.mkdir(mode=DIRECTORY_MODE)
             for name, data in files.items():
                 write_new(draft / name, data)
             if has_room:
@@ -319,7 +322,7 @@ def _remove_drafts(directory: Path) -> None:
         if not aside.with_suffix("").exists():
             aside.rename(aside.with_suffix(""))
         shutil.rmtree(aside, ignore_errors=True)
-    for draft in directory.glob(f"*{_DRAFT}"):
+    for draft in directory.glob(f"*{DRAFT_SUFFIX}"):
         shutil.rmtree(draft, ignore_errors=True)
 
 

@@ -12,7 +12,7 @@ from zerostate.clock import Clock
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
 from zerostate.evidence.identity import parse_peer_id
 from zerostate.ids import PeerId
-from zerostate.node.storage.history import replace_file
+from zerostate.node.storage.disk import replace_file
 from zerostate.p2p.trust import AccessList
 from zerostate.units import NS_PER_S
 

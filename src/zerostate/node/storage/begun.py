@@ -23,10 +23,13 @@ from zerostate.execution.manifest import load_manifest
 from zerostate.files import write_new, write_over
 from zerostate.ids import GuildId, PeerId, TaskId, parse_task_id
 from zerostate.node.storage.disk import (
+    DIRECTORY_MODE,
+    DRAFT_SUFFIX,
     INPUT_NAME,
     MIN_FREE_BYTES,
     MODULE_NAME,
     SpareFiles,
+    load_json,
     require_room,
 )
 from zerostate.node.submission import TaskFiles, TaskSubmission
@@ -42,8 +45,6 @@ _VERSION: Final = 1
 _SUBMISSION_VERSION: Final = 1
 _SUBMISSION_NAME: Final = "order"
 _SHARED_NAME: Final = "shared"
-_DRAFT: Final = ".new"
-_DIRECTORY_MODE: Final = 0o700
 
 _logger: Final = logging.getLogger("zerostate.node")
 
@@ -100,11 +101,7 @@ class Begun:
         Raises:
             StoreCorruptError: It has not written that.
         """
-        try:
-            document = json.loads(data)
-        except (ValueError, RecursionError) as exc:
-            raise StoreCorruptError(f"not a begun task: {exc}") from exc
-        match document:
+        match load_json(data, "a begun task"):
             case {
                 "version": 1,
                 "since_unix_ns": int(since_unix_ns),
@@ -135,7 +132,7 @@ class BegunTasks:
         self._min_free_bytes: Final = min_free_bytes
         self._one_at_a_time: Final = trio.CapacityLimiter(1)
         try:
-            directory.mkdir(mode=_DIRECTORY_MODE, parents=True, exist_ok=True)
+            directory.mkdir(mode=DIRECTORY_MODE, parents=True, exist_ok=True)
             self._tasks: Final = _found(directory)
             self._submissions: Final = Submissions(
                 directory / SUBMISSIONS_NAME, self._tasks
@@ -294,7 +291,7 @@ class Submissions:
     def __init__(self, directory: Path, known: Container[str]) -> None:
         self._directory: Final = directory
         self._shared: Final = SpareFiles(directory / _SHARED_NAME)
-        directory.mkdir(mode=_DIRECTORY_MODE, parents=True, exist_ok=True)
+        directory.mkdir(mode=DIRECTORY_MODE, parents=True, exist_ok=True)
         places = [one for one in directory.iterdir() if one.name != _SHARED_NAME]
         for place in places:
             if place.name not in known:
@@ -308,12 +305,12 @@ class Submissions:
 
         Without it, the task can be run all the same, and the log says why it is not kept.
         """
-        draft = self._directory / (task_id + _DRAFT)
+        draft = self._directory / (task_id + DRAFT_SUFFIX)
         place = self._directory / task_id
         try:
             needed_bytes = MIN_FREE_BYTES + files.size_bytes
             require_room(self._directory, min_free_bytes=needed_bytes)
-            draft.mkdir(mode=_DIRECTORY_MODE)
+            draft.mkdir(mode=DIRECTORY_MODE)
             write_new(draft / _SUBMISSION_NAME, _submission_document(submission, files))
             parts = {MODULE_NAME: files.module, INPUT_NAME: files.input}
             self._shared.link(draft, parts)

@@ -1,6 +1,7 @@
-"""Room on the disk for tasks, and what they can be run again from, which is there once."""
+"""What the stores of a node share: room on the disk, files, and modules and inputs."""
 
 import hashlib
+import json
 import shutil
 from collections import Counter, OrderedDict
 from collections.abc import Iterable, Mapping
@@ -8,8 +9,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, final
 
-from zerostate.errors import StoreUnavailableError
-from zerostate.files import write_new
+from zerostate.errors import StoreCorruptError, StoreUnavailableError
+from zerostate.files import write_new, write_over
 
 MODULE_NAME: Final = "module"
 """File with the module that a task ran."""
@@ -24,8 +25,12 @@ MIN_FREE_BYTES: Final = 64 << 20
 """Least room on the disk with which a task is begun, in bytes: for what proves and pays it,
 many times over, since others write to the disk, too."""
 
-_DRAFT: Final = ".new"
-_DIRECTORY_MODE: Final = 0o700
+DRAFT_SUFFIX: Final = ".new"
+"""Of a file or directory that is not complete yet."""
+
+DIRECTORY_MODE: Final = 0o700
+"""Only the node's user may look at what it keeps."""
+
 # A change to one task's file would change it for all others.
 _SHARED_MODE: Final = 0o400
 
@@ -45,6 +50,31 @@ def require_room(directory: Path, *, min_free_bytes: int = MIN_FREE_BYTES) -> No
             f"{directory}: {free_bytes >> 20} MiB are free on this disk, and tasks are "
             f"only taken and submitted with {min_free_bytes >> 20} MiB"
         )
+
+
+def replace_file(path: Path, data: bytes) -> None:
+    """Write `data` to the file `path`, which has either all of it or what it had.
+
+    Raises:
+        StoreUnavailableError: It cannot be written; it has what it had.
+    """
+    try:
+        write_over(path, data)
+    except OSError as exc:
+        raise StoreUnavailableError(f"{path}: {exc.strerror}") from exc
+
+
+def load_json(data: bytes, what: str) -> object:
+    """Return the JSON in a stored file; `what` it should be goes into the error.
+
+    Raises:
+        StoreCorruptError: It is no JSON.
+    """
+    try:
+        document: object = json.loads(data)
+    except (ValueError, RecursionError) as exc:
+        raise StoreCorruptError(f"not {what}: {exc}") from exc
+    return document
 
 
 @final
@@ -120,11 +150,11 @@ class SpareFiles:
         """
         if not files:
             return
-        self._directory.mkdir(mode=_DIRECTORY_MODE, exist_ok=True)
+        self._directory.mkdir(mode=DIRECTORY_MODE, exist_ok=True)
         for name, data in files.items():
             shared = self._directory / _sha256(data)
             if not shared.exists():
-                draft = shared.with_suffix(_DRAFT)
+                draft = shared.with_suffix(DRAFT_SUFFIX)
                 draft.unlink(missing_ok=True)
                 write_new(draft, data, mode=_SHARED_MODE)
                 draft.replace(shared)

@@ -14,8 +14,8 @@ import trio
 
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
 from zerostate.evidence.identity import parse_peer_id
-from zerostate.files import write_over
 from zerostate.ids import PeerId
+from zerostate.node.storage.disk import replace_file
 from zerostate.p2p.background import open_background, start_clean
 
 MAX_EXECUTORS: Final = 1024
@@ -205,18 +205,6 @@ class _Keeper:
             self._write_file(self._path, data)
         except StoreUnavailableError as exc:
             _logger.warning("how executors did is not kept: %s", exc)
-
-
-def replace_file(path: Path, data: bytes) -> None:
-    """Write `data` to the file `path`, which has either all of it or what it had.
-
-    Raises:
-        StoreUnavailableError: It cannot be written; it has what it had.
-    """
-    try:
-        write_over(path, data)
-    except OSError as exc:
-        raise StoreUnavailableError(f"{path}: {exc.strerror}") from exc
 
 
 def _load(path: Path) -> ExecutorHistory:

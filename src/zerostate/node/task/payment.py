@@ -28,6 +28,7 @@ from zerostate.node.storage.archive import (
     RECEIPT_NAME,
     TaskArchive,
 )
+from zerostate.node.storage.disk import load_json
 from zerostate.node.storage.earnings import MAX_AGE_S
 from zerostate.node.task.report import Owed, PaymentReport
 from zerostate.node.task.transfer import reach
@@ -164,11 +165,7 @@ class Debt:
         Raises:
             StoreCorruptError: It has not written that.
         """
-        try:
-            document = json.loads(data)
-        except (ValueError, RecursionError) as exc:
-            raise StoreCorruptError(f"not a task's debt: {exc}") from exc
-        match document:
+        match load_json(data, "a task's debt"):
             case {
                 "version": 1,
                 "since_unix_ns": int(since_unix_ns),

@@ -24,7 +24,11 @@ from zerostate.evidence.receipt import open_receipt, receipt_sha256
 from zerostate.files import write_over
 from zerostate.ids import PeerId, TaskId, parse_task_id
 from zerostate.node import messages_pb2 as pb
-from zerostate.node.storage.disk import MIN_FREE_BYTES, require_room
+from zerostate.node.storage.disk import (
+    DIRECTORY_MODE,
+    MIN_FREE_BYTES,
+    require_room,
+)
 from zerostate.node.storage.earnings import UNPAID_FOR_S, Earned, Earnings
 from zerostate.node.task.transfer import split_result
 from zerostate.p2p import PeerNode
@@ -54,7 +58,6 @@ RESULT_TIMEOUT_S: Final = 36.0
 """Longest that all attempts take together, in seconds, and that one waits for a requester
 that went away."""
 
-_DIRECTORY_MODE: Final = 0o700
 
 Send = Callable[[PeerId, pb.TaskResult], Awaitable[bool]]
 """Sends a result until its requester has taken it; returns whether it was wanted, and
@@ -96,7 +99,7 @@ class Results:
         self._sending: Final[set[TaskId]] = set()
         self._not_before_s: Final[dict[TaskId, tuple[float, float]]] = {}
         try:
-            directory.mkdir(mode=_DIRECTORY_MODE, parents=True, exist_ok=True)
+            directory.mkdir(mode=DIRECTORY_MODE, parents=True, exist_ok=True)
             self._sizes: Final = _found(directory)
         except OSError as exc:
             raise ConfigError(f"data_dir: {directory}: {exc.strerror}") from exc
