@@ -331,12 +331,9 @@ def _execution_config(config: NodeConfig) -> ExecutionConfig:
 
 
 def _executor_terms(config: NodeConfig, execution: ExecutionConfig) -> ExecutorTerms:
-    price = None
-    if config.price_base is not None and config.price_per_gigafuel is not None:
-        price = Price(config.price_base, config.price_per_gigafuel)
     return ExecutorTerms(
         capabilities=config.capabilities,
-        price=price,
+        price=Price.if_named(config.price_base, config.price_per_gigafuel),
         max_module_bytes=execution.max_module_bytes,
         max_input_bytes=execution.max_input_bytes,
         max_wall_s=execution.max_task_wall_s,

@@ -9,7 +9,13 @@ import trio
 from zerostate.errors import InvalidQueryError
 from zerostate.evidence.channel_update import MAX_AMOUNT
 from zerostate.ids import ChannelId, parse_channel_id
-from zerostate.node.control.server import Method, Params, flag, text, whole_number
+from zerostate.node.control.server import (
+    Method,
+    Params,
+    flag,
+    identifier,
+    whole_number,
+)
 from zerostate.node.progress import Progress
 from zerostate.p2p.background import open_background, start_clean
 from zerostate.payment import ChannelManager
@@ -126,10 +132,7 @@ class ChannelCommands:
 
 
 def _channel_id(params: Params) -> ChannelId:
-    try:
-        return parse_channel_id(text(params, "channel_id"))
-    except ValueError as exc:
-        raise InvalidQueryError(f"channel_id: {exc}") from exc
+    return identifier(params, "channel_id", parse_channel_id)
 
 
 def _transaction(receipt: TxReceipt) -> Mapping[str, object]:

@@ -7,7 +7,13 @@ from typing import Final, final
 from zerostate.errors import GuildNotFoundError, InvalidQueryError, P2PError
 from zerostate.guild import MAX_CAPABILITIES, MAX_CAPABILITY_CHARS, GuildService
 from zerostate.ids import GuildId, PeerId, parse_guild_id
-from zerostate.node.control.server import Method, Params, number, text, whole_number
+from zerostate.node.control.server import (
+    Method,
+    Params,
+    identifier,
+    number,
+    whole_number,
+)
 from zerostate.node.progress import Progress
 
 MAX_FORMING_S: Final = 600.0
@@ -85,10 +91,7 @@ class GuildCommands:
 
 
 def _guild_id(params: Params) -> GuildId:
-    try:
-        return parse_guild_id(text(params, "guild_id"))
-    except ValueError as exc:
-        raise InvalidQueryError(f"guild_id: {exc}") from exc
+    return identifier(params, "guild_id", parse_guild_id)
 
 
 def _wanted(params: Params) -> tuple[str, ...]:

@@ -7,7 +7,7 @@ from typing import Final, final
 from zerostate.errors import InvalidQueryError
 from zerostate.evidence.identity import parse_peer_id
 from zerostate.ids import PeerId
-from zerostate.node.control.server import Method, Params, number, text
+from zerostate.node.control.server import Method, Params, identifier, number
 from zerostate.node.progress import Progress
 from zerostate.node.storage.bans import Bans
 from zerostate.p2p import PeerNode
@@ -85,7 +85,4 @@ class PeerCommands:
 
 
 def _peer_id(params: Params) -> PeerId:
-    try:
-        return parse_peer_id(text(params, "peer_id"))
-    except ValueError as exc:
-        raise InvalidQueryError(f"peer_id: {exc}") from exc
+    return identifier(params, "peer_id", parse_peer_id)

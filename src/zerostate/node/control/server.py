@@ -23,7 +23,7 @@ from collections.abc import (
 from contextlib import aclosing, suppress
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, final
+from typing import TYPE_CHECKING, Final, TypeVar, final
 
 import trio
 
@@ -67,6 +67,8 @@ _SOCKET_MODE: Final = 0o600
 Params = Mapping[str, object]
 Method = Callable[[Params, Progress], Awaitable[Mapping[str, object]]]
 """Answers one request; an error of ours becomes an error reply."""
+
+_Id = TypeVar("_Id")
 
 _logger: Final = logging.getLogger("zerostate.node.control")
 
@@ -303,6 +305,18 @@ def text(params: Params, name: str) -> str:
     if not isinstance(value, str) or not value or "\0" in value:
         raise InvalidQueryError(f"{name}: missing, or not a text")
     return value
+
+
+def identifier(params: Params, name: str, parse: Callable[[str], _Id]) -> _Id:
+    """Return an id, as `parse` reads it.
+
+    Raises:
+        InvalidQueryError: There is none under `name`, or `parse` refuses it.
+    """
+    try:
+        return parse(text(params, name))
+    except ValueError as exc:
+        raise InvalidQueryError(f"{name}: {exc}") from exc
 
 
 def number(

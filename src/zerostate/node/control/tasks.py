@@ -34,6 +34,7 @@ from zerostate.node.control.server import (
     CommandError,
     Method,
     Params,
+    identifier,
     number,
     text,
     whole_number,
@@ -383,10 +384,7 @@ class TaskCommands:
         return {"trace_id": report.trace_id, "trace_url": url}
 
     async def _find(self, params: Params) -> tuple[TaskId, TaskRecord]:
-        try:
-            task_id = parse_task_id(text(params, "task_id"))
-        except ValueError as exc:
-            raise InvalidQueryError(f"task_id: {exc}") from exc
+        task_id = identifier(params, "task_id", parse_task_id)
         task = await self._records.find(task_id)
         if task is None:
             raise TaskNotFoundError(f"no task {task_id} was submitted here of late")

@@ -6,7 +6,6 @@ from dataclasses import dataclass, field, replace
 from typing import Final, final
 
 import trio
-from google.protobuf.message import DecodeError
 
 from zerostate.errors import (
     ExecutorBusyError,
@@ -17,7 +16,6 @@ from zerostate.errors import (
     PeerLostError,
     StoreUnavailableError,
     TaskDeadlineError,
-    WireError,
     ZeroStateError,
 )
 from zerostate.execution.signed_manifest import seal_manifest
@@ -29,7 +27,7 @@ from zerostate.node.submission import TaskFiles
 from zerostate.node.task.bids import Bid, Choice, agreed
 from zerostate.node.task.parts import Parts
 from zerostate.node.task.report import TaskReport, failure_of, is_silence
-from zerostate.node.task.transfer import OutputPieces, input_for, is_back
+from zerostate.node.task.transfer import OutputPieces, input_for, is_back, parse
 from zerostate.node.tracing import TaskNotes
 from zerostate.p2p import Message
 from zerostate.units import NS_PER_S
@@ -315,7 +313,7 @@ class Assignments:
             self._parts.history.note(bid.executor, "declined")
 
     async def _on_accept(self, message: Message) -> bytes:
-        accept = _parse_accept(message)
+        accept = parse(pb.TaskAccept, message.body)
         assignment = self._of(accept.task_id, message.author)
         # Of two that have the task, the first to bring the result would be paid.
         self._away.pop(assignment.asked.task_id, None)
@@ -341,7 +339,7 @@ class Assignments:
         return piece.SerializeToString()
 
     async def _on_result(self, message: Message) -> bytes:
-        result = _parse_result(message)
+        result = parse(pb.TaskResult, message.body)
         assignment = self._awaiting(result, message.author)
         if assignment is None:
             away = self._away.get(TaskId(result.task_id))
@@ -408,17 +406,3 @@ def _request(
         trace_id=report.trace_id,
         asks_again=True,
     )
-
-
-def _parse_accept(message: Message) -> pb.TaskAccept:
-    try:
-        return pb.TaskAccept.FromString(message.body)
-    except DecodeError as exc:
-        raise WireError("not a TaskAccept message") from exc
-
-
-def _parse_result(message: Message) -> pb.TaskResult:
-    try:
-        return pb.TaskResult.FromString(message.body)
-    except DecodeError as exc:
-        raise WireError("not a TaskResult message") from exc

@@ -29,6 +29,11 @@ class Price:
     per_gigafuel: int
     """For each thousand million units of fuel, and pro rata."""
 
+    @classmethod
+    def if_named(cls, base: int | None, per_gigafuel: int | None) -> Self | None:
+        """Return the price; None unless both of its parts are named."""
+        return None if base is None or per_gigafuel is None else cls(base, per_gigafuel)
+
 
 @final
 @dataclass(frozen=True, slots=True)
@@ -107,9 +112,7 @@ def standing_bid(member: Member, manifest: Manifest) -> Bid:
 
     Who named no price takes what the task offers.
     """
-    price = None
-    if member.price_base is not None and member.price_per_gigafuel is not None:
-        price = Price(member.price_base, member.price_per_gigafuel)
+    price = Price.if_named(member.price_base, member.price_per_gigafuel)
     terms = BidTerms.asked(price, manifest)
     return Bid(member.peer_id, terms, member.capabilities)
 

@@ -3,7 +3,7 @@
 import hashlib
 import logging
 from collections import OrderedDict
-from typing import Final, final
+from typing import Final, TypeVar, final
 
 import trio
 from google.protobuf.message import DecodeError
@@ -34,7 +34,7 @@ from zerostate.node import messages_pb2 as pb
 from zerostate.node.storage.earnings import Earnings
 from zerostate.node.task.admission import Credit, ExecutorTerms, Turns
 from zerostate.node.task.results import Results, bring
-from zerostate.node.task.transfer import fetch_input
+from zerostate.node.task.transfer import fetch_input, parse
 from zerostate.node.tracing import TaskTraces
 from zerostate.p2p import Message, PeerNode
 from zerostate.payment import ExpectedStream
@@ -54,6 +54,8 @@ seconds."""
 MAX_ENDED: Final = 1_024
 """Tasks that have ended for which what was paid meanwhile may still arrive; the oldest is
 forgotten first. Many times what runs concurrently."""
+
+_Task = TypeVar("_Task", pb.TaskOffer, pb.TaskRequest)
 
 _logger: Final = logging.getLogger("zerostate.node")
 
@@ -101,7 +103,7 @@ class Executor:
         return self._under_way.get(task_id) or self._ended.get(task_id)
 
     async def _on_offer(self, guild_id: GuildId, message: Message) -> None:
-        offer = _parse_offer(message, guild_id)
+        offer = _parse_task(pb.TaskOffer, message, guild_id)
         await self._credit.look(message.author)
         bid = self._bid(offer, message.author)
         await self._peers.request(
@@ -395,25 +397,19 @@ def _failure(task_id: TaskId, failure: ZeroStateError) -> pb.TaskResult:
     return result
 
 
-def _parse_offer(message: Message, guild_id: GuildId) -> pb.TaskOffer:
+def _parse_task(kind: type[_Task], message: Message, guild_id: GuildId) -> _Task:
+    task = parse(kind, message.body)
     try:
-        offer = pb.TaskOffer.FromString(message.body)
-        parse_task_id(offer.task_id)
-    except (DecodeError, ValueError) as exc:
-        raise WireError("not a TaskOffer message") from exc
-    if offer.guild_id != guild_id:
-        raise WireError(f"names guild {offer.guild_id[:80]!r}, came on {guild_id}")
-    return offer
+        parse_task_id(task.task_id)
+    except ValueError as exc:
+        raise WireError(f"not a {kind.__name__} message") from exc
+    if task.guild_id != guild_id:
+        raise WireError(f"names guild {task.guild_id[:80]!r}, came on {guild_id}")
+    return task
 
 
 def _parse_request(message: Message, guild_id: GuildId) -> pb.TaskRequest:
-    try:
-        request = pb.TaskRequest.FromString(message.body)
-        parse_task_id(request.task_id)
-    except (DecodeError, ValueError) as exc:
-        raise WireError("not a TaskRequest message") from exc
-    if request.guild_id != guild_id:
-        raise WireError(f"names guild {request.guild_id[:80]!r}, came on {guild_id}")
+    request = _parse_task(pb.TaskRequest, message, guild_id)
     carried = message.carrier.trace_id
     if carried and carried != request.trace_id:
         raise EvidenceError("names another trace than the one that it came in")

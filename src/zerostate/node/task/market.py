@@ -7,7 +7,6 @@ from dataclasses import dataclass, field
 from typing import Final, final
 
 import trio
-from google.protobuf.message import DecodeError
 
 from zerostate.errors import (
     ExecutorBusyError,
@@ -33,6 +32,7 @@ from zerostate.node.task.bids import (
 )
 from zerostate.node.task.parts import Parts
 from zerostate.node.task.report import known_code
+from zerostate.node.task.transfer import parse
 from zerostate.p2p import Message, Published
 from zerostate.units import NS_PER_MS
 
@@ -227,10 +227,7 @@ class Market:
 
 
 def _parse_bid(message: Message) -> pb.TaskBid:
-    try:
-        body = pb.TaskBid.FromString(message.body)
-    except DecodeError as exc:
-        raise WireError("not a TaskBid message") from exc
+    body = parse(pb.TaskBid, message.body)
     if not body.price_base <= body.price_max_total <= MAX_AMOUNT:
         raise WireError("the bid's base is above its maximum, or that above 2**63 - 1")
     return body

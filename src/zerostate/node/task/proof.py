@@ -5,15 +5,12 @@ from collections import OrderedDict
 from collections.abc import Mapping
 from typing import Final, final
 
-from google.protobuf.message import DecodeError
-
 from zerostate.clock import Clock
 from zerostate.errors import (
     EvidenceError,
     GuildNotFoundError,
     NotAMemberError,
     SignatureError,
-    WireError,
     ZeroStateError,
 )
 from zerostate.evidence.identity import Identity
@@ -36,6 +33,7 @@ from zerostate.node.storage.archive import (
 from zerostate.node.storage.begun import ExpectedTask
 from zerostate.node.task.payment import Debts
 from zerostate.node.task.report import Owed, TaskReport, failure_of
+from zerostate.node.task.transfer import parse
 from zerostate.p2p import Message, PeerNode
 from zerostate.telemetry import TraceCarrier
 
@@ -218,7 +216,7 @@ class Witness:
         peers.handle("receipt_witness", self._on_receipt)
 
     async def _on_receipt(self, message: Message) -> bytes:
-        sealed = _parse_shown(message)
+        sealed = parse(pb.ReceiptShown, message.body).receipt
         receipt = open_receipt(sealed)
         self._check_guild(receipt.guild_id, message.author)
         if message.author != receipt.requester:
@@ -272,18 +270,8 @@ async def _ask(
     reply = await peers.request(
         witness, "receipt_witness", body, timeout_s=WITNESS_TIMEOUT_S
     )
-    try:
-        statement = pb.ReceiptSeen.FromString(reply).statement
-    except DecodeError as exc:
-        raise WireError("not a ReceiptSeen message") from exc
+    statement = parse(pb.ReceiptSeen, reply).statement
     found = open_witness(statement, receipt=receipt)
     if found.witness != witness:
         raise EvidenceError(f"{witness} answers with a statement of {found.witness}")
     return statement, found
-
-
-def _parse_shown(message: Message) -> bytes:
-    try:
-        return pb.ReceiptShown.FromString(message.body).receipt
-    except DecodeError as exc:
-        raise WireError("not a ReceiptShown message") from exc

@@ -6,10 +6,11 @@ arrived takes memory. Peers that do not know pieces send and get all in one mess
 """
 
 import logging
-from typing import Final, final
+from typing import Final, TypeVar, final
 
 import trio
 from google.protobuf.message import DecodeError
+from google.protobuf.message import Message as ProtobufMessage
 
 from zerostate.errors import (
     MessageTooLargeError,
@@ -50,7 +51,21 @@ RETURN_S: Final = 30.0
 """How long the rest of a transfer waits for a peer that went away, in seconds: a connection
 that breaks is there again within a few, and a peer that has ended does not come back."""
 
+_Body = TypeVar("_Body", bound=ProtobufMessage)
+
 _logger: Final = logging.getLogger("zerostate.node")
+
+
+def parse(kind: type[_Body], data: bytes) -> _Body:
+    """Return what a peer has sent as a message of that kind.
+
+    Raises:
+        WireError: It is no such message.
+    """
+    try:
+        return kind.FromString(data)
+    except DecodeError as exc:
+        raise WireError(f"not a {kind.__name__} message") from exc
 
 
 def input_for(accept: pb.TaskAccept, files: TaskFiles) -> pb.TaskInput:
@@ -138,10 +153,7 @@ async def _ask(
         accept.SerializeToString(),
         timeout_s=PIECE_TIMEOUT_S,
     )
-    try:
-        return pb.TaskInput.FromString(reply)
-    except DecodeError as exc:
-        raise WireError("not a TaskInput message") from exc
+    return parse(pb.TaskInput, reply)
 
 
 def split_result(result: pb.TaskResult) -> list[pb.TaskResult]:
