@@ -21,11 +21,8 @@ from zerostate.guild import (
 )
 from zerostate.node.channels import open_payments
 from zerostate.node.config import NodeConfig
-from zerostate.node.control.channels import ChannelCommands
-from zerostate.node.control.guilds import GuildCommands
 from zerostate.node.control.node import OUTLASTING, Commands
-from zerostate.node.control.peers import PeerCommands
-from zerostate.node.control.resumption import Resuming
+from zerostate.node.control.resumption import Resumption
 from zerostate.node.control.server import ControlServer
 from zerostate.node.control.tasks import TaskCommands
 from zerostate.node.layers import Layers
@@ -40,7 +37,7 @@ from zerostate.node.storage.identity import load_or_create
 from zerostate.node.task.admission import ExecutorTerms
 from zerostate.node.task.bids import Price
 from zerostate.node.task.executor import Executor
-from zerostate.node.task.parts import Parts
+from zerostate.node.task.parts import ExecutorParts, Parts
 from zerostate.node.task.payment import Debts, TaskPayments
 from zerostate.node.task.proof import WITNESSES, Witness
 from zerostate.node.task.requester import Requester
@@ -129,32 +126,14 @@ async def _serve(
         _open_ops(config, telemetry) as (ops, ops_url),
         open_layers(config, identity, telemetry.provider) as layers,
     ):
-        clock = SystemClock()
-        ops.observe(lambda: take_vitals(config.bootstrap, layers, clock))
+        ops.observe(lambda: take_vitals(config.bootstrap, layers))
         async with trio.open_nursery() as nursery:
-            tasks = TaskCommands(
-                layers.requester,
-                layers.archive,
-                nursery,
-                clock,
-                trace_url=telemetry.trace_url,
-            )
+            tasks = TaskCommands(layers, nursery, trace_url=telemetry.trace_url)
             layers.debts.paid_later = tasks.paid_later
-            late = layers.requester.late
-            late.came = tasks.came
-            resuming = Resuming(
-                tasks, layers.begun, late, layers.peers, clock, upkeep=layers.upkeep
-            )
-            await resuming.take_up()
-            commands = Commands(
-                config,
-                layers.peers,
-                known=PeerCommands(layers.peers, layers.bans),
-                guilds=GuildCommands(layers.guilds, layers.peers.peer_id),
-                tasks=tasks,
-                channels=ChannelCommands(layers.payments.channels, telemetry.trace_url),
-                telemetry=telemetry,
-            )
+            layers.requester.late.came = tasks.came
+            resumption = Resumption(layers, tasks)
+            await resumption.take_up()
+            commands = Commands(layers, tasks, config, telemetry)
             server = ControlServer(
                 config.control_socket, commands.methods(), outlasting=OUTLASTING
             )
@@ -163,7 +142,7 @@ async def _serve(
             start_clean(nursery, layers.payments.reach_chain)
             keep_up = layers.upkeep.run
             start_clean(nursery, keep_up, "paying debts", layers.debts.run)
-            start_clean(nursery, resuming.run)
+            start_clean(nursery, resumption.run)
             if layers.earnings is not None:
                 start_clean(nursery, keep_up, "looking who paid", layers.earnings.run)
             await trio.sleep_forever()
@@ -254,7 +233,6 @@ async def open_layers(
             runner = await stack.enter_async_context(
                 open_runner(execution, identity, tracer=tracer, clock=clock)
             )
-            terms = _executor_terms(config, execution)
             earnings = await stack.enter_async_context(
                 open_earnings(
                     config.data_dir / EARNINGS_NAME,
@@ -265,7 +243,14 @@ async def open_layers(
             results = Results(config.data_dir / RESULTS_NAME, earnings, clock)
             await results.restore()
             executor = Executor(
-                peers, guilds, runner, terms=terms, earnings=earnings, results=results
+                ExecutorParts(
+                    peers=peers,
+                    guilds=guilds,
+                    runner=runner,
+                    terms=_executor_terms(config, execution),
+                    earnings=earnings,
+                    results=results,
+                )
             )
             background = await stack.enter_async_context(open_background())
             send_results = partial(
@@ -303,6 +288,7 @@ async def open_layers(
         )
         yield Layers(
             peers=peers,
+            clock=clock,
             bans=bans,
             guilds=guilds,
             requester=Requester(parts),

@@ -1,8 +1,9 @@
-"""What one peer is made of."""
+"""What one peer is made of: the parts that its control socket and its health page use."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
+from zerostate.clock import Clock
 from zerostate.guild import GuildService
 from zerostate.node.channels import Payments
 from zerostate.node.storage.archive import TaskArchive
@@ -20,6 +21,7 @@ class Layers:
     """The layers of one peer, wired."""
 
     peers: PeerNode
+    clock: Clock
 
     bans: Bans
     """With whom it has nothing to do for now."""

@@ -6,8 +6,7 @@ import pytest
 import trio
 
 from kit.node.task_world import IDENTITIES, TASKS, open_world
-from zerostate.clock import SystemClock
-from zerostate.node.control.resumption import Resuming
+from zerostate.node.control.resumption import Resumption
 from zerostate.node.control.server import CommandError
 from zerostate.node.control.tasks import TaskCommands
 
@@ -21,18 +20,14 @@ async def hear(_stage, _text, _data=None):
 @asynccontextmanager
 async def commanded(layers):
     """Let a node's tasks be asked about as after its start."""
-    clock = SystemClock()
     async with trio.open_nursery() as nursery:
-        tasks = TaskCommands(layers.requester, layers.archive, nursery, clock)
+        tasks = TaskCommands(layers, nursery)
         layers.debts.paid_later = tasks.paid_later
-        late = layers.requester.late
-        late.came = tasks.came
-        resuming = Resuming(
-            tasks, layers.begun, late, layers.peers, clock, upkeep=layers.upkeep
-        )
-        await resuming.take_up()
+        layers.requester.late.came = tasks.came
+        resumption = Resumption(layers, tasks)
+        await resumption.take_up()
         nursery.start_soon(layers.debts.run)
-        nursery.start_soon(resuming.run)
+        nursery.start_soon(resumption.run)
         with trio.fail_after(60):
             yield tasks
         nursery.cancel_scope.cancel()

@@ -24,6 +24,7 @@ from zerostate.node.storage.earnings import Earned
 from zerostate.node.task.admission import ExecutorTerms
 from zerostate.node.task.bids import Price
 from zerostate.node.task.executor import Executor
+from zerostate.node.task.parts import ExecutorParts
 from zerostate.payment import ExpectedPayment
 from zerostate.telemetry import TraceCarrier
 from zerostate.testing import FakeClock
@@ -182,12 +183,14 @@ class Asked:
         self.earnings = FakeEarnings()
         self.results_kept = FakeResults(self.earnings)
         self.executor = Executor(
-            executor.node,
-            guilds["executor"],
-            self.runner,
-            terms=terms,
-            earnings=self.earnings,
-            results=self.results_kept,
+            ExecutorParts(
+                peers=executor.node,
+                guilds=guilds["executor"],
+                runner=self.runner,
+                terms=terms,
+                earnings=self.earnings,
+                results=self.results_kept,
+            )
         )
         self.task_id = new_task_id()
         self.input = INPUT

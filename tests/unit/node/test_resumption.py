@@ -1,12 +1,13 @@
 """node.control.resumption: after a restart, tasks stand in the queue as before."""
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import trio.testing
 
 from kit.node.begun_tasks import BEGUN
 from zerostate.ids import new_task_id
-from zerostate.node.control.resumption import Resuming
+from zerostate.node.control.resumption import Resumption
 from zerostate.node.storage.begun import BegunTasks
 from zerostate.p2p.background import Upkeep
 from zerostate.testing import FakeClock
@@ -34,15 +35,9 @@ async def test_tasks_that_no_executor_had_are_in_the_queue_in_their_order(tmp_pa
         since_unix_ns = clock.wall_ns() - age_ns
         await begun.keep(task_id, replace(BEGUN, since_unix_ns=since_unix_ns))
 
-    resuming = Resuming(
-        queue,
-        BegunTasks(tmp_path),
-        late=None,
-        peers=None,
-        clock=clock,
-        upkeep=Upkeep(),
-    )
-    await resuming.take_up()
-    await resuming.run()
+    layers = SimpleNamespace(begun=BegunTasks(tmp_path), clock=clock, upkeep=Upkeep())
+    resumption = Resumption(layers, queue)
+    await resumption.take_up()
+    await resumption.run()
 
     assert queue.line == ids[::-1]

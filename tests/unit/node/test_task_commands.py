@@ -3,6 +3,7 @@
 import json
 from contextlib import asynccontextmanager
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -103,10 +104,10 @@ class Desk:
     def restart(self):
         """Begin anew with what is in the archive."""
         self.commands = TaskCommands(
-            self.requester,
-            self.archive,
+            SimpleNamespace(
+                requester=self.requester, archive=self.archive, clock=self.clock
+            ),
             self.nursery,
-            self.clock,
             trace_url="http://page/{}".format,
             max_remembered=2,
         )

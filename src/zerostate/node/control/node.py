@@ -13,8 +13,8 @@ from zerostate.node.control.guilds import GuildCommands
 from zerostate.node.control.peers import PeerCommands
 from zerostate.node.control.server import Method, Params, number, text
 from zerostate.node.control.tasks import TaskCommands
+from zerostate.node.layers import Layers
 from zerostate.node.progress import Progress
-from zerostate.p2p import PeerNode
 from zerostate.telemetry import TelemetryHandle
 
 MAX_FLUSH_S: Final = 30.0
@@ -42,35 +42,30 @@ class Commands:
 
     def __init__(
         self,
-        config: NodeConfig,
-        peers: PeerNode,
-        *,
-        known: PeerCommands,
-        guilds: GuildCommands,
+        layers: Layers,
         tasks: TaskCommands,
-        channels: ChannelCommands,
+        config: NodeConfig,
         telemetry: TelemetryHandle,
     ) -> None:
-        self._config = config
-        self._peers = peers
-        self._known = known
-        self._guilds = guilds
+        self._layers = layers
+        self._peers = layers.peers
         self._tasks = tasks
-        self._channels = channels
+        self._config = config
         self._telemetry = telemetry
 
     def methods(self) -> dict[str, Method]:
         """Return each method by its name."""
+        layers, trace_url = self._layers, self._telemetry.trace_url
         return {
             "info": self.info,
             "connect": self.connect,
-            "submit": self.submit,
+            "submit": self._tasks.run,
             "flush": self.flush,
             "stats": self.stats,
-            **self._known.methods(),
-            **self._guilds.methods(),
+            **PeerCommands(layers.peers, layers.bans).methods(),
+            **GuildCommands(layers.guilds, layers.peers.peer_id).methods(),
             **self._tasks.methods(),
-            **self._channels.methods(),
+            **ChannelCommands(layers.payments.channels, trace_url).methods(),
         }
 
     async def info(self, _params: Params, _progress: Progress) -> Mapping[str, object]:
@@ -91,10 +86,6 @@ class Commands:
             return {"peer_id": await self._peers.connect(address)}
         except ValueError as exc:
             raise InvalidQueryError(f"address: {exc}") from exc
-
-    async def submit(self, params: Params, progress: Progress) -> Mapping[str, object]:
-        """Run a task; see `zerostate.node.task.requester`."""
-        return await self._tasks.run(params, progress)
 
     async def flush(self, params: Params, _progress: Progress) -> Mapping[str, object]:
         """Export the spans that have ended."""

@@ -6,18 +6,15 @@ from typing import Final, final
 
 import trio
 
-from zerostate.clock import Clock
 from zerostate.errors import StoreError, TaskInterruptedError
 from zerostate.ids import TaskId
 from zerostate.node.control.tasks import TaskCommands
-from zerostate.node.storage.begun import Begun, BegunTasks, ExpectedTask
+from zerostate.node.layers import Layers
+from zerostate.node.storage.begun import Begun, ExpectedTask
 from zerostate.node.storage.earnings import MAX_AGE_S
-from zerostate.node.task.late_results import LateResults
 from zerostate.node.task.proof import manifest_of
 from zerostate.node.task.report import TaskReport
 from zerostate.node.task.transfer import reach
-from zerostate.p2p import PeerNode
-from zerostate.p2p.background import Upkeep
 from zerostate.units import NS_PER_S
 
 ANSWER_S: Final = 30.0
@@ -31,37 +28,24 @@ _logger: Final = logging.getLogger("zerostate.node")
 
 
 @final
-class Resuming:
+class Resumption:
     """Finds out what became of each task, and says so if it cannot be known."""
 
-    def __init__(
-        self,
-        tasks: TaskCommands,
-        begun: BegunTasks,
-        late: LateResults,
-        peers: PeerNode,
-        clock: Clock,
-        *,
-        upkeep: Upkeep,
-    ) -> None:
+    def __init__(self, layers: Layers, tasks: TaskCommands) -> None:
+        self._layers: Final = layers
         self._tasks: Final = tasks
-        self._begun: Final = begun
-        self._late: Final = late
-        self._peers: Final = peers
-        self._clock: Final = clock
-        self._upkeep: Final = upkeep
         self._left: Final[dict[TaskId, Begun]] = {}
         self._limiter: Final = trio.CapacityLimiter(MAX_AT_ONCE)
 
     async def take_up(self) -> None:
         """Let all tasks that were begun before the start be known again."""
-        since_ns = self._clock.wall_ns() - round(MAX_AGE_S * NS_PER_S)
-        for task_id, begun in self._begun.all().items():
+        since_ns = self._layers.clock.wall_ns() - round(MAX_AGE_S * NS_PER_S)
+        for task_id, begun in self._layers.begun.all().items():
             may_come = await self._tasks.resume(task_id, begun)
             if may_come and begun.since_unix_ns >= since_ns:
                 self._left[task_id] = begun
             else:
-                await self._begun.end(task_id)
+                await self._layers.begun.end(task_id)
 
     async def run(self) -> None:
         """Find out what became of each of them; then return.
@@ -74,16 +58,16 @@ class Resuming:
                     await self._tasks.run_again(task_id, begun)
                 else:
                     find_out = partial(self._resume, task_id, begun.asked, begun)
-                    nursery.start_soon(self._upkeep.run, task_id, find_out)
+                    nursery.start_soon(self._layers.upkeep.run, task_id, find_out)
 
     async def _resume(self, task_id: TaskId, asked: ExpectedTask, begun: Begun) -> None:
         async with self._limiter:
             try:
-                if await self._late.find(task_id):
+                if await self._layers.requester.late.find(task_id):
                     return
             except StoreError as exc:
                 _logger.warning("what was kept of %s: %s", task_id, exc)
-            await reach(self._peers, asked.executor)
+            await reach(self._layers.peers, asked.executor)
         if await self._tasks.has_ended(task_id, ANSWER_S):
             return
         report = TaskReport(

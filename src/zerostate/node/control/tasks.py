@@ -13,7 +13,6 @@ from typing import Final, final
 
 import trio
 
-from zerostate.clock import Clock
 from zerostate.errors import (
     InternalError,
     InvalidQueryError,
@@ -39,13 +38,13 @@ from zerostate.node.control.server import (
     text,
     whole_number,
 )
+from zerostate.node.layers import Layers
 from zerostate.node.progress import Progress
-from zerostate.node.storage.archive import TaskArchive
 from zerostate.node.storage.begun import Begun
 from zerostate.node.submission import LONGEST_IN_QUEUE_S, TaskSubmission
 from zerostate.node.task.queue import place_in_words
 from zerostate.node.task.report import PaymentReport, TaskReport
-from zerostate.node.task.requester import Keep, Requester
+from zerostate.node.task.requester import Keep
 from zerostate.p2p.background import start_clean
 from zerostate.semconv import attributes as attr
 
@@ -89,22 +88,20 @@ class TaskCommands:
 
     def __init__(
         self,
-        requester: Requester,
-        archive: TaskArchive,
+        layers: Layers,
         nursery: trio.Nursery,
-        clock: Clock,
         *,
         trace_url: Callable[[str], str | None] = lambda _: None,
         max_remembered: int = MAX_REMEMBERED,
     ) -> None:
-        """Tasks run in `nursery`, and end with it; `archive` keeps what came of them.
+        """Tasks run in `nursery`, and end with it; the archive keeps what came of them.
 
         `trace_url` returns where a trace can be seen, if that is known.
         """
-        self._records = TaskRecords(archive, max_remembered)
-        self._requester = requester
+        self._records = TaskRecords(layers.archive, max_remembered)
+        self._requester = layers.requester
         self._nursery = nursery
-        self._clock = clock
+        self._clock = layers.clock
         self._trace_url = trace_url
         self._running: dict[TaskId, _Running] = {}
         self._crashed = 0

@@ -9,7 +9,6 @@ from typing import Final, final
 
 import trio
 
-from zerostate.clock import Clock
 from zerostate.ids import PeerId
 from zerostate.node.layers import Layers
 from zerostate.node.storage.earnings import Unpaid
@@ -71,19 +70,18 @@ class Vitals:
     """What others owe for; None if this peer runs no tasks."""
 
 
-def take_vitals(bootstrap: Iterable[str], layers: Layers, clock: Clock) -> Vitals:
+def take_vitals(bootstrap: Iterable[str], layers: Layers) -> Vitals:
     """Return what is known now; to be called in the loop.
 
     Args:
         bootstrap: Addresses of the peers that are configured to begin with.
         layers: The node's.
-        clock: The time.
     """
     peers = layers.peers
     connected = peers.connected()
     reports = peers.health.reports()
     return Vitals(
-        at_unix_ns=clock.wall_ns(),
+        at_unix_ns=layers.clock.wall_ns(),
         peer_id=peers.peer_id,
         addresses=peers.addresses,
         connected=connected,

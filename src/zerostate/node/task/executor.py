@@ -26,17 +26,16 @@ from zerostate.errors import (
     WireError,
     ZeroStateError,
 )
-from zerostate.execution.runner import TaskExecution, TaskOrder, TaskRunner
+from zerostate.execution.runner import TaskExecution, TaskOrder
 from zerostate.execution.signed_manifest import manifest_sha256, open_manifest
-from zerostate.guild import GuildService
 from zerostate.ids import GuildId, PeerId, TaskId, TraceIdHex, parse_task_id
 from zerostate.node import messages_pb2 as pb
-from zerostate.node.storage.earnings import Earnings
-from zerostate.node.task.admission import Credit, ExecutorTerms, Turns
-from zerostate.node.task.results import Results, bring
+from zerostate.node.task.admission import Credit, Turns
+from zerostate.node.task.parts import ExecutorParts
+from zerostate.node.task.results import bring
 from zerostate.node.task.transfer import fetch_input, parse
 from zerostate.node.tracing import TaskTraces
-from zerostate.p2p import Message, PeerNode
+from zerostate.p2p import Message
 from zerostate.payment import ExpectedStream
 from zerostate.semconv import attributes as attr
 from zerostate.units import Minor
@@ -64,26 +63,12 @@ _logger: Final = logging.getLogger("zerostate.node")
 class Executor:
     """Runs the tasks that members of this peer's guilds ask for."""
 
-    def __init__(
-        self,
-        peers: PeerNode,
-        guilds: GuildService,
-        runner: TaskRunner,
-        *,
-        terms: ExecutorTerms,
-        earnings: Earnings,
-        results: Results,
-    ) -> None:
-        """What its tasks earn is noted in `earnings`; what they came to, in `results`."""
-        self._peers = peers
-        self._guilds = guilds
-        self._runner = runner
-        self._terms = terms
+    def __init__(self, parts: ExecutorParts) -> None:
+        self._parts = parts
+        guilds, terms = parts.guilds, parts.terms
         self._under_way: dict[TaskId, ExpectedStream | None] = {}
         self._ended: OrderedDict[TaskId, ExpectedStream] = OrderedDict()
-        self._earnings = earnings
-        self._results = results
-        self._credit = Credit(earnings, max_tasks=terms.max_unpaid_tasks)
+        self._credit = Credit(parts.earnings, max_tasks=terms.max_unpaid_tasks)
         self._traces = TaskTraces()
         self._turns = Turns()
         guilds.join_last_if(lambda: len(self._under_way) >= terms.workers)
@@ -106,7 +91,7 @@ class Executor:
         offer = _parse_task(pb.TaskOffer, message, guild_id)
         await self._credit.look(message.author)
         bid = self._bid(offer, message.author)
-        await self._peers.request(
+        await self._parts.peers.request(
             message.author,
             "task_bid",
             bid.SerializeToString(),
@@ -115,9 +100,9 @@ class Executor:
 
     def _bid(self, offer: pb.TaskOffer, requester: PeerId) -> pb.TaskBid:
         try:
-            self._results.require_room()
+            self._parts.results.require_room()
             self._credit.check(requester)
-            terms = self._terms.check(
+            terms = self._parts.terms.check(
                 open_manifest(offer.manifest, requester=requester),
                 module_bytes=offer.module_bytes,
                 input_bytes=offer.input_bytes,
@@ -151,7 +136,7 @@ class Executor:
             raise EvidenceError(f"{task_id} belongs to the trace of its first request")
         try:
             self._check_new(task_id)
-            self._results.require_room()
+            self._parts.results.require_room()
             self._credit.check(requester)
             stream = self._check_terms(request, requester)
             # The last check: who waits in line is refused for nothing else.
@@ -172,14 +157,14 @@ class Executor:
         if result is None:
             _logger.info("%s was given up by its requester", task_id)
             return
-        with self._results.sending(task_id):
+        with self._parts.results.sending(task_id):
             try:
-                is_wanted = await bring(self._peers, requester, result)
+                is_wanted = await bring(self._parts.peers, requester, result)
             except RemoteError as exc:
                 if exc.remote_code == NotAMemberError.code:
-                    await self._results.end(task_id, is_wanted=True)
+                    await self._parts.results.end(task_id, is_wanted=True)
                 raise
-            await self._results.end(task_id, is_wanted=is_wanted)
+            await self._parts.results.end(task_id, is_wanted=is_wanted)
 
     def _check_new(self, task_id: TaskId) -> None:
         """Refuse what was asked for before: one payment at most is accepted for an id.
@@ -187,7 +172,7 @@ class Executor:
         Its requester may have lost us in between. Then the result is on its way, or we
         are about to notice, and it may ask again.
         """
-        if task_id in self._under_way or self._earnings.of(task_id) is not None:
+        if task_id in self._under_way or self._parts.earnings.of(task_id) is not None:
             raise ExecutorBusyError(f"{task_id} was asked for before")
 
     def _check_capacity(
@@ -200,10 +185,10 @@ class Executor:
         """
         under_way = len(self._under_way)
         if not asks_again:
-            if under_way >= self._terms.capacity:
+            if under_way >= self._parts.terms.capacity:
                 raise ExecutorBusyError(f"{under_way} tasks are under way already")
             return
-        free = self._terms.workers - under_way
+        free = self._parts.terms.workers - under_way
         ahead = self._turns.ahead_of(requester, task_id, free=free)
         if ahead >= free:
             others = f", and requesters that come first: {ahead}" if ahead else ""
@@ -211,7 +196,7 @@ class Executor:
 
     async def _call_next(self) -> None:
         """Notify the next requester in line that there is room for its task."""
-        if len(self._under_way) >= self._terms.workers:
+        if len(self._under_way) >= self._parts.terms.workers:
             return
         offered = self._turns.offer()
         if offered is None:
@@ -219,7 +204,7 @@ class Executor:
         requester, task_id = offered
         body = pb.TaskBid(task_id=task_id, has_room=True).SerializeToString()
         try:
-            await self._peers.request(
+            await self._parts.peers.request(
                 requester, "task_bid", body, timeout_s=CALL_TIMEOUT_S
             )
         except P2PError as exc:
@@ -239,7 +224,7 @@ class Executor:
             # The runner says so, in the task's own span.
             return None
         # The sizes as the requester gives them; the runner measures what really comes.
-        self._terms.check(
+        self._parts.terms.check(
             manifest,
             module_bytes=request.module_bytes,
             input_bytes=request.input_bytes,
@@ -260,7 +245,7 @@ class Executor:
         self._under_way[task_id] = stream
         self._turns.begin(requester)
         try:
-            files = await fetch_input(self._peers, requester, request)
+            files = await fetch_input(self._parts.peers, requester, request)
             return await self._run(request, guild_id, requester, files)
         finally:
             del self._under_way[task_id]
@@ -332,7 +317,7 @@ class Executor:
             )
         if result.receipt:
             # Before anybody else has the receipt.
-            await self._results.keep(result)
+            await self._parts.results.keep(result)
         return result
 
     async def _execute_in_guild(self, order: TaskOrder) -> TaskExecution:
@@ -354,15 +339,15 @@ class Executor:
 
             async def stop_with_requester() -> None:
                 nonlocal failure
-                await self._peers.wait_lost(order.requester)
+                await self._parts.peers.wait_lost(order.requester)
                 failure = PeerLostError(f"{order.requester} went away during its task")
                 nursery.cancel_scope.cancel()
 
             nursery.start_soon(stop_with_guild)
             nursery.start_soon(stop_with_requester)
             try:
-                with self._guilds.at_work_for(order.guild_id):
-                    execution = await self._runner.execute(order)
+                with self._parts.guilds.at_work_for(order.guild_id):
+                    execution = await self._parts.runner.execute(order)
             except ZeroStateError as exc:
                 failure = exc
             nursery.cancel_scope.cancel()
@@ -373,17 +358,19 @@ class Executor:
     def _is_given_up(self, guild_id: GuildId, requester: PeerId) -> bool:
         """Whether a requester waits no longer for the task of that guild."""
         try:
-            is_dissolved = self._guilds.show(guild_id).end_reason == "dissolved"
+            is_dissolved = self._parts.guilds.show(guild_id).end_reason == "dissolved"
         except GuildNotFoundError:
             is_dissolved = True
-        return is_dissolved or requester not in self._peers.connected()
+        return is_dissolved or requester not in self._parts.peers.connected()
 
     async def _end_reason(self, guild_id: GuildId) -> str:
         """Return why the guild has ended, when it has."""
         try:
-            view = self._guilds.show(guild_id)
+            view = self._parts.guilds.show(guild_id)
             while view.state == "open":
-                view = await self._guilds.wait_changed(guild_id, version=view.version)
+                view = await self._parts.guilds.wait_changed(
+                    guild_id, version=view.version
+                )
         except GuildNotFoundError:
             return "forgotten"
         return view.end_reason or "unknown"

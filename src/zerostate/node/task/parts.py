@@ -1,4 +1,4 @@
-"""What the parts of one requester share."""
+"""What a requester and an executor work with."""
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -6,11 +6,15 @@ from functools import partial
 
 from zerostate.clock import Clock
 from zerostate.evidence.identity import Identity
+from zerostate.execution.runner import TaskRunner
 from zerostate.guild import GuildService
 from zerostate.node.storage.archive import TaskArchive
 from zerostate.node.storage.begun import BegunTasks
+from zerostate.node.storage.earnings import Earnings
 from zerostate.node.storage.history import ExecutorHistory
+from zerostate.node.task.admission import ExecutorTerms
 from zerostate.node.task.payment import Debts, TaskPayments
+from zerostate.node.task.results import Results
 from zerostate.node.tracing import NodeTracer, TaskTraces
 from zerostate.p2p import Message, PeerNode
 
@@ -37,3 +41,19 @@ class Parts:
     def continues(self) -> Callable[[Message], bool]:
         """Returns whether an executor's message is in the trace that its task belongs to."""
         return partial(self.traces.has_answer, self.peers.peer_id)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ExecutorParts:
+    """The surroundings of one executor."""
+
+    peers: PeerNode
+    guilds: GuildService
+    runner: TaskRunner
+    terms: ExecutorTerms
+
+    earnings: Earnings
+    """What its tasks have earned."""
+
+    results: Results
+    """What they came to, until their requesters have taken it."""
