@@ -40,6 +40,12 @@ StackUrl = Annotated[
 Verbose = Annotated[
     bool, typer.Option("-v", "--verbose", help="Show a traceback on errors.")
 ]
+"""Commands only declare it, as ``_verbose``: `main` looks for it when one has failed."""
+
+JsonLines = Annotated[
+    bool,
+    typer.Option("--json", help="Print JSON objects, one a line, and nothing else."),
+]
 
 
 class FileFormat(StrEnum):

@@ -26,6 +26,12 @@ Lines = Callable[[Answer], Iterable[str]]
 """An answer in lines for people."""
 
 
+def part_of(answer: Answer, name: str) -> Answer | None:
+    """Return the object that an answer has under `name`; None if it has none."""
+    value = answer.get(name)
+    return value if isinstance(value, dict) else None
+
+
 def prepare_output() -> None:
     """Make sure that closed streams and a poor encoding do not end us.
 
@@ -71,6 +77,11 @@ def print_lines(lines: Iterable[tuple[str, bool]]) -> bool:
             for text, is_error in lines
         )
     )
+
+
+def print_text(lines: Iterable[str]) -> bool:
+    """Write lines of which none is about an error; see `print_lines`."""
+    return print_lines((line, False) for line in lines)
 
 
 def print_bytes(data: bytes) -> bool:
@@ -150,6 +161,18 @@ def reporting_end(*, as_json: bool) -> Iterator[None]:
         print_json({"event": "ended"})
 
 
+def run_async(command: Coroutine[object, object, int], *, as_json: bool) -> int:
+    """Run a command that prints its own answer, and return its exit code.
+
+    Raises:
+        ZeroStateError: Of `command`; as JSON it has been printed, too.
+    """
+    import asyncio  # noqa: PLC0415  # takes a moment to load; not for --help
+
+    with failing_as_json(as_json=as_json):
+        return asyncio.run(command)
+
+
 def show_answer(
     asking: Coroutine[object, object, Answer], lines: Lines, *, as_json: bool
 ) -> int:
@@ -161,15 +184,16 @@ def show_answer(
     Raises:
         ZeroStateError: Of `asking` or `lines`; as JSON it has been printed, too.
     """
-    import asyncio  # noqa: PLC0415  # takes a moment to load; not for --help
 
-    with failing_as_json(as_json=as_json):
-        answer = asyncio.run(asking)
+    async def show() -> int:
+        answer = await asking
         if as_json:
             print_json(answer)
         else:
-            print_lines((line, False) for line in lines(answer))
-    return EXIT_OK
+            print_text(lines(answer))
+        return EXIT_OK
+
+    return run_async(show(), as_json=as_json)
 
 
 def _write(shown: str | bytes) -> bool:

@@ -6,7 +6,8 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from zerostate.cli.failures import EXIT_OK, require_linux
-from zerostate.cli.output import print_json, print_lines, reporting_end
+from zerostate.cli.options import JsonLines, Verbose
+from zerostate.cli.output import print_json, print_text, reporting_end
 
 if TYPE_CHECKING:
     from zerostate.payment.watchtower.app import Ready
@@ -16,10 +17,6 @@ if TYPE_CHECKING:
 # ruff: noqa: PLC0415
 
 watchtower_app = typer.Typer(help="Run a watchtower, which guards payment channels.")
-
-Verbose = Annotated[
-    bool, typer.Option("-v", "--verbose", help="Show a traceback on errors.")
-]
 
 
 @watchtower_app.callback()
@@ -40,13 +37,8 @@ def run(
             help="Settings, JSON or TOML; see WatchtowerConfig in docs/config.md.",
         ),
     ],
-    as_json: Annotated[
-        bool,
-        typer.Option(
-            "--json", help="Print JSON objects, one a line, and nothing else."
-        ),
-    ] = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    as_json: JsonLines = False,
+    _verbose: Verbose = False,
 ) -> int:
     """Run a watchtower until Ctrl-C or SIGTERM.
 
@@ -94,7 +86,7 @@ def _serve(config: "WatchtowerConfig", *, as_json: bool) -> None:
             facts = {"url": ready.url, "address": ready.address}
             print_json({"event": "ready", **facts, "channels": ready.channels})
         else:
-            print_lines((line, False) for line in _lines(ready))
+            print_text(_lines(ready))
 
     async def watch() -> None:
         with trio.CancelScope() as scope, cancel_on_signal(scope):

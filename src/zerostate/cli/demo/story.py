@@ -8,6 +8,7 @@ from typing import Final, TypeVar, final
 from zerostate.cli.demo.network import Network, Peer
 from zerostate.cli.demo.processes import ManagedProcess, concurrently
 from zerostate.cli.node.control import ControlError
+from zerostate.cli.output import part_of
 from zerostate.cli.progress import Progress
 from zerostate.cli.query import QueryClient, open_query
 from zerostate.cli.report import Report
@@ -140,8 +141,8 @@ class Story:
         trace_id = result.get("trace_id")
         report.trace_id = trace_id if isinstance(trace_id, str) else report.trace_id
         report.task = _lasting(result.get("task")) or report.task
-        report.receipt = _object(result.get("receipt"))
-        payment = _object(result.get("payment"))
+        report.receipt = part_of(result, "receipt")
+        payment = part_of(result, "payment")
         if payment is not None:
             report.payment = {**payment, "settled": False, "settlement_tx": None}
 
@@ -295,10 +296,6 @@ def _what_is_missing(trace_id: str, trace: Trace | None) -> str:
         f"the trace has gaps: {missing} spans that others name as their parent "
         f"never arrived ({len(trace.spans)} did)"
     )
-
-
-def _object(value: object) -> Mapping[str, object] | None:
-    return value if isinstance(value, dict) else None
 
 
 def _lasting(value: object) -> Mapping[str, object] | None:

@@ -34,7 +34,7 @@ def list_channels(
     *,
     node: NodeOption = None,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """List a node's channels, oldest first."""
     return show_from_node(node, "channel_list", {}, _listed, as_json=as_json)
@@ -46,7 +46,7 @@ def show_channel(
     *,
     node: NodeOption = None,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """Show a channel's funds, its state, and its settlement's trace."""
     params = {"channel_id": channel_id}
@@ -72,7 +72,7 @@ def close_channel(
     ] = False,
     node: NodeOption = None,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """Close a channel and wait until it is settled.
 
@@ -89,7 +89,7 @@ def dispute_channel(
     *,
     node: NodeOption = None,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """Dispute a close that used an outdated state.
 
@@ -117,7 +117,7 @@ def withdraw_from_channel(
     ] = 0,
     node: NodeOption = None,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """Pay out part of a channel's funds and keep it open.
 

@@ -26,7 +26,7 @@ def list_guilds(
     *,
     node: NodeOption = None,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """List a node's open guilds and those that ended recently."""
     return show_from_node(node, "guild_list", {}, _listed, as_json=as_json)
@@ -38,7 +38,7 @@ def show_guild(
     *,
     node: NodeOption = None,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """Show a guild's members, what they offer, and when it ends."""
     return show_from_node(
@@ -83,7 +83,7 @@ def create_guild(
     ] = 10.0,
     node: NodeOption = None,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """Create a guild and wait until enough peers have joined."""
     params = {
@@ -109,7 +109,7 @@ def leave_guild(
     *,
     node: NodeOption = None,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """Leave a guild; if this node created it, dissolve it."""
     return show_from_node(

@@ -51,7 +51,7 @@ def show_key(
     *,
     node: KeyNode = None,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """Show the key's address and whether it is encrypted, not the key."""
 
@@ -69,7 +69,7 @@ def encrypt(
     node: KeyNode = None,
     passphrase_file: PassphraseFile = None,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """Encrypt a key that is stored unencrypted. Stop the node first."""
 
@@ -101,7 +101,7 @@ def back_up(
     node: KeyNode = None,
     passphrase_file: PassphraseFile = None,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """Write an encrypted copy of the key to FILE.
 
@@ -145,7 +145,7 @@ def restore(
     node: KeyNode = None,
     passphrase_file: PassphraseFile = None,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """Restore a key to a node that has none. Stop the node first."""
 

@@ -11,13 +11,13 @@ import typer
 from zerostate.cli.failures import EXIT_OK, one_line, require_linux
 from zerostate.cli.node.answer import parsed
 from zerostate.cli.node.client import NodeOption, show_from_node
-from zerostate.cli.options import Json, Verbose
+from zerostate.cli.options import Json, JsonLines, Verbose
 from zerostate.cli.output import (
     Answer,
     failing_as_json,
     print_json,
-    print_lines,
     print_notes,
+    print_text,
     reporting_end,
 )
 from zerostate.cli.text import columns, span_of
@@ -54,12 +54,7 @@ def run(
             help="Settings, JSON or TOML; see NodeConfig in docs/config.md.",
         ),
     ],
-    as_json: Annotated[
-        bool,
-        typer.Option(
-            "--json", help="Print JSON objects, one a line, and nothing else."
-        ),
-    ] = False,
+    as_json: JsonLines = False,
     verbose: Annotated[
         bool,
         typer.Option(
@@ -78,7 +73,7 @@ def list_peers(
     *,
     node: NodeOption = None,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """List a running node's connections and bans."""
     return show_from_node(
@@ -104,7 +99,7 @@ def ban_peer(
     ] = None,
     node: NodeOption = None,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """Disconnect a peer and refuse its connections."""
     with failing_as_json(as_json=as_json):
@@ -124,7 +119,7 @@ def unban_peer(
     *,
     node: NodeOption = None,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """Lift a ban."""
     return show_from_node(
@@ -155,7 +150,7 @@ def run_node(path: Path, *, as_json: bool, verbose: bool) -> int:
             if as_json:
                 print_json({"event": "ready", **ready_facts(config, ready)})
             else:
-                print_lines((line, False) for line in _lines(config, ready))
+                print_text(_lines(config, ready))
 
         run_until_signalled(path, report, parent_pid=parent_pid, verbose=verbose)
     return EXIT_OK

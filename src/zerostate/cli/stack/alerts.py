@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from zerostate.cli.failures import EXIT_OK, one_line
 from zerostate.cli.options import seconds_of
-from zerostate.cli.output import print_json, print_lines, print_notes
+from zerostate.cli.output import print_json, print_lines, print_notes, print_text
 from zerostate.cli.query import QueryClient, open_query
 from zerostate.cli.text import columns, counted, number, shown_name, span_of, time_text
 from zerostate.errors import QueryError
@@ -42,7 +42,7 @@ async def list_alerts(*, url: str, as_json: bool) -> int:
         print_json(standing)
         return EXIT_OK
     if standing["file"]:
-        print_lines((line, False) for line in lines_of_alerts(standing))
+        print_text(lines_of_alerts(standing))
     else:
         print_notes(["the stack has no alerting rules: zerostate up --alerts FILE"])
     if standing["problem"]:
@@ -123,7 +123,7 @@ async def check_rules(file: Path, *, since: str | None, url: str, as_json: bool)
         if as_json:
             print_json({"rules": None})
         else:
-            print_lines([(right, False)])
+            print_text([right])
         print_notes([f"not tried on stored traces: {error}"])
         return EXIT_OK
     if as_json:

@@ -14,7 +14,13 @@ from zerostate.cli.options import (
     Verbose,
     from_home,
 )
-from zerostate.cli.output import failing_as_json, print_json, print_lines, print_notes
+from zerostate.cli.output import (
+    failing_as_json,
+    print_json,
+    print_notes,
+    print_text,
+    run_async,
+)
 
 # Nothing heavy is imported above: each command loads what it needs when it is called.
 # ruff: noqa: PLC0415
@@ -41,17 +47,15 @@ def metrics(
     ] = "",
     url: StackUrl = DEFAULT_UI_URL,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """Draw rates, errors and durations of spans over time."""
-    import asyncio
-
     from zerostate.cli.stack.metrics import show_metrics
 
-    with failing_as_json(as_json=as_json):
-        return asyncio.run(
-            show_metrics(query, url=url, since=since, step=step, as_json=as_json)
-        )
+    return run_async(
+        show_metrics(query, url=url, since=since, step=step, as_json=as_json),
+        as_json=as_json,
+    )
 
 
 def services(
@@ -71,23 +75,22 @@ def services(
     ] = "1h",
     url: StackUrl = DEFAULT_UI_URL,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """Show how often services are called, and how well they do."""
-    import asyncio
-
     if calls:
         from zerostate.cli.stack.services import show_calls as show
     else:
         from zerostate.cli.stack.services import show_services as show
 
-    with failing_as_json(as_json=as_json):
-        return asyncio.run(show(service, url=url, since=since, as_json=as_json))
+    return run_async(
+        show(service, url=url, since=since, as_json=as_json), as_json=as_json
+    )
 
 
 def mcp(
     url: StackUrl = DEFAULT_UI_URL,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """Let an AI assistant read the traces of a stack.
 
@@ -104,15 +107,12 @@ def list_(
     url: StackUrl = DEFAULT_UI_URL,
     *,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """List the alerts of a running stack: those that fire, and others."""
-    import asyncio
-
     from zerostate.cli.stack.alerts import list_alerts
 
-    with failing_as_json(as_json=as_json):
-        return asyncio.run(list_alerts(url=url, as_json=as_json))
+    return run_async(list_alerts(url=url, as_json=as_json), as_json=as_json)
 
 
 @alerts_app.command()
@@ -133,19 +133,18 @@ def check(
     ] = None,
     url: StackUrl = DEFAULT_UI_URL,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """Check a rules file, and show when its alerts would have fired.
 
     A running stack tries the rules on the traces that it has. Without one, and without
     --since, only the file is checked.
     """
-    import asyncio
-
     from zerostate.cli.stack.alerts import check_rules
 
-    with failing_as_json(as_json=as_json):
-        return asyncio.run(check_rules(file, since=since, url=url, as_json=as_json))
+    return run_async(
+        check_rules(file, since=since, url=url, as_json=as_json), as_json=as_json
+    )
 
 
 def backup(
@@ -162,7 +161,7 @@ def backup(
     *,
     data: DataDir = None,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """Copy what a stack has stored, while it runs.
 
@@ -178,7 +177,7 @@ def backup(
         damaged = [str(one) for one in made.damaged]
         print_json({"directory": str(to), "bytes": made.size_bytes, "damaged": damaged})
         return EXIT_OK
-    print_lines([(f"{made.size_bytes / _MB:,.1f} MB are in {to}.", False)])
+    print_text([f"{made.size_bytes / _MB:,.1f} MB are in {to}."])
     print_notes(f"{one} is damaged and was left out." for one in made.damaged)
     return EXIT_OK
 
@@ -211,23 +210,21 @@ def compare(
     ] = "",
     url: StackUrl = DEFAULT_UI_URL,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """Show what failed or slow spans have in common.
 
     Lists the attributes that best show whether a span is one of those selected, with the
     share of spans that have each value.
     """
-    import asyncio
-
     from zerostate.cli.stack.comparison import show_comparison
 
-    with failing_as_json(as_json=as_json):
-        return asyncio.run(
-            show_comparison(
-                selection, others=others, since=since, ago=ago, url=url, as_json=as_json
-            )
-        )
+    return run_async(
+        show_comparison(
+            selection, others=others, since=since, ago=ago, url=url, as_json=as_json
+        ),
+        as_json=as_json,
+    )
 
 
 def logs(
@@ -262,11 +259,9 @@ def logs(
     ] = 100,
     url: StackUrl = DEFAULT_UI_URL,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """Show what programs logged, the newest lines last."""
-    import asyncio
-
     from zerostate.cli.stack.logs import show_logs
 
     params = {
@@ -277,11 +272,11 @@ def logs(
         "traceId": trace,
         "limit": str(limit),
     }
-    with failing_as_json(as_json=as_json):
-        return asyncio.run(
-            show_logs(
-                {name: text for name, text in params.items() if text},
-                url=url,
-                as_json=as_json,
-            )
-        )
+    return run_async(
+        show_logs(
+            {name: text for name, text in params.items() if text},
+            url=url,
+            as_json=as_json,
+        ),
+        as_json=as_json,
+    )

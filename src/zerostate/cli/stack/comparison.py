@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from zerostate.cli.failures import EXIT_OK
 from zerostate.cli.options import seconds_of
-from zerostate.cli.output import print_json, print_lines
+from zerostate.cli.output import print_json, print_text
 from zerostate.cli.query import QueryClient, open_query
 from zerostate.cli.text import columns, counted, number, shown_name
 from zerostate.errors import ConfigError, QueryError
@@ -53,7 +53,7 @@ async def show_comparison(
         print_json(answer)
     else:
         heads = ("NOW", "BEFORE") if ago else ("SELECTED", "OTHERS")
-        print_lines((line, False) for line in table(answer, heads))
+        print_text(table(answer, heads))
     return EXIT_OK
 
 

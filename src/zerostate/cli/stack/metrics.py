@@ -12,7 +12,7 @@ from rich.cells import cell_len
 
 from zerostate.cli.failures import EXIT_OK
 from zerostate.cli.options import seconds_of
-from zerostate.cli.output import print_json, print_lines, print_notes
+from zerostate.cli.output import print_json, print_notes, print_text
 from zerostate.cli.query import QueryClient, open_query
 from zerostate.cli.text import fill, number, shown_name, value_text
 from zerostate.errors import QueryError, QuerySyntaxError
@@ -93,7 +93,7 @@ async def show_metrics(
         return EXIT_OK
     columns = shutil.get_terminal_size().columns
     lines = draw(found, step_s=step_s, columns=columns, write=writer_of(traceql))
-    print_lines((line, False) for line in lines)
+    print_text(lines)
     if missing:
         print_notes([missing])
     return EXIT_OK

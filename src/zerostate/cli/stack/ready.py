@@ -11,7 +11,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from zerostate.cli.options import DEFAULT_OTLP_URL, DEFAULT_UI_URL
-from zerostate.cli.output import print_lines
+from zerostate.cli.output import print_text
 from zerostate.cli.text import columns
 from zerostate.stack.access.variables import TOKEN_VARIABLE
 from zerostate.stack.config import StackConfig, StackUrls
@@ -51,7 +51,7 @@ def report_ready(
         return
     token = urls.token if shows_token and urls.token else PLACEHOLDER
     lines = ready_lines(urls, place, about_access, token)
-    print_lines((line, False) for line in lines)
+    print_text(lines)
 
 
 def doctor_command(urls: StackUrls, token: str = PLACEHOLDER) -> str:

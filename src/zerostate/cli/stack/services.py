@@ -10,7 +10,7 @@ from typing import Final
 
 from zerostate.cli.failures import EXIT_OK
 from zerostate.cli.options import seconds_of
-from zerostate.cli.output import print_json, print_lines, print_notes
+from zerostate.cli.output import print_json, print_notes, print_text
 from zerostate.cli.query import QueryClient, open_query
 from zerostate.cli.text import columns, number, shown_name
 from zerostate.errors import QueryError, TraceNotFoundError
@@ -23,8 +23,6 @@ that ran most often."""
 _MAX_NAME_COLUMNS: Final = 50
 _AT_ONCE: Final = 4
 """Services whose operations are asked for at the same time."""
-
-_US_PER_S: Final = 1_000_000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -61,7 +59,7 @@ async def show_services(service: str, *, url: str, since: str, as_json: bool) ->
     if as_json:
         print_json({"operations": [dataclasses.asdict(one) for one in found]})
     elif found:
-        print_lines((line, False) for line in lines_of(found))
+        print_text(lines_of(found))
     else:
         print_notes(
             [f"no spans of {service}" if service else "no service has sent spans yet"]
@@ -157,7 +155,7 @@ async def show_calls(service: str, *, url: str, since: str, as_json: bool) -> in
     if as_json:
         print_json({"calls": [dataclasses.asdict(one) for one in found]})
     elif found:
-        print_lines((line, False) for line in lines_of_calls(found))
+        print_text(lines_of_calls(found))
     else:
         print_notes([f"no calls to or from {service}" if service else "no calls"])
     return EXIT_OK
@@ -171,10 +169,8 @@ async def service_calls(
     Raises:
         QueryError: No stack answers, or it does not add up calls.
     """
-    start_us = max(0, time.time_ns() - since_s * NS_PER_S) // NS_PER_US
-    params = {"start": str(start_us)} | ({"service": service} if service else {})
     try:
-        answer = await query.ask("/api/zs/service-graph", params)
+        answer = await query.ask("/api/zs/service-graph", _params(service, since_s))
     except TraceNotFoundError as exc:
         raise QueryError("the stack is too old to know who calls whom") from exc
     match answer:
@@ -217,13 +213,16 @@ def _cells(one: Operation) -> tuple[str, str, str, str, str, str]:
 
 
 async def _measured(query: QueryClient, service: str, since_s: int) -> list[Operation]:
-    start_us = max(0, time.time_ns() // NS_PER_US - since_s * _US_PER_S)
-    params = {"start": str(start_us)} | ({"service": service} if service else {})
     try:
-        answer = await query.ask("/api/zs/operations", params)
+        answer = await query.ask("/api/zs/operations", _params(service, since_s))
     except TraceNotFoundError:
         return []
     return [_operation(raw) for raw in _list(answer, "operations")]
+
+
+def _params(service: str, since_s: int) -> dict[str, str]:
+    start_us = max(0, time.time_ns() - since_s * NS_PER_S) // NS_PER_US
+    return {"start": str(start_us)} | ({"service": service} if service else {})
 
 
 def _operation(raw: object) -> Operation:

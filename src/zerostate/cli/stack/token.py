@@ -7,7 +7,12 @@ import typer
 
 from zerostate.cli.failures import EXIT_OK
 from zerostate.cli.options import DataDir, Json, Verbose
-from zerostate.cli.output import failing_as_json, print_json, print_lines, print_notes
+from zerostate.cli.output import (
+    failing_as_json,
+    print_json,
+    print_notes,
+    print_text,
+)
 from zerostate.errors import ConfigError
 
 if TYPE_CHECKING:
@@ -39,7 +44,7 @@ def add(
     write: Annotated[bool, typer.Option("--write", help="Let it send spans.")] = False,
     data: DataDir = None,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """Make a token and print it. It is shown only now.
 
@@ -60,7 +65,7 @@ def add(
     if as_json:
         print_json({"name": name, "permissions": permissions, "token": secret})
         return EXIT_OK
-    print_lines([(secret, False)])
+    print_text([secret])
     print_notes([f"It is for the stack that keeps its data in {directory}."])
     if write:
         header = 'OTEL_EXPORTER_OTLP_HEADERS="Authorization=Bearer%20TOKEN"'
@@ -75,7 +80,7 @@ def list_(
     *,
     data: DataDir = None,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """List tokens, without what is secret about them."""
     from zerostate.cli.text import columns
@@ -99,9 +104,9 @@ def list_(
             for one in tokens
         ]
         head = ("NAME", "MAY", "CREATED")
-        print_lines((line, False) for line in columns([head, *rows]))
+        print_text(columns([head, *rows]))
     else:
-        print_lines([(f"There are no tokens in {_directory(data)}.", False)])
+        print_text([f"There are no tokens in {_directory(data)}."])
     return EXIT_OK
 
 
@@ -111,7 +116,7 @@ def revoke(
     *,
     data: DataDir = None,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """End a token. A running stack refuses it within a second."""
     from zerostate.stack.access.token_file import revoke_token
@@ -121,5 +126,5 @@ def revoke(
     if as_json:
         print_json({"revoked": name})
     else:
-        print_lines([(f"{name} is revoked.", False)])
+        print_text([f"{name} is revoked."])
     return EXIT_OK

@@ -193,7 +193,7 @@ def up(
             help="Write everything as lines of JSON on standard error.",
         ),
     ] = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """Start the tracing stack and its web page.
 

@@ -1,13 +1,20 @@
 """Submits tasks to a running node, and asks how they are."""
 
-from collections.abc import Coroutine, Iterator, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from zerostate.cli.failures import EXIT_OK, failure_of, one_line
 from zerostate.cli.node.client import ANSWER_S, ask_node, show_from_node
-from zerostate.cli.output import Answer, print_json, print_lines, print_notes
+from zerostate.cli.output import (
+    Answer,
+    part_of,
+    print_json,
+    print_lines,
+    print_notes,
+    print_text,
+)
 from zerostate.cli.progress import Progress
 from zerostate.cli.task.files import (
     STANDARD,
@@ -146,7 +153,7 @@ def submit(
         elif request.as_json:
             print_json(answer)
         else:
-            print_lines([(one_line(task_id), False)])
+            print_text([one_line(task_id)])
 
     return _run(run(), request, begun)
 
@@ -172,17 +179,7 @@ def chosen_fields(options: TaskOptions, outputs: OutputPlaces) -> dict[str, obje
 
 def status(task_id: str, request: Request) -> int:
     """Show how far a task is."""
-
-    async def run() -> None:
-        answer = await ask_node(
-            request.node, "task_status", {"task_id": task_id}, timeout_s=ANSWER_S
-        )
-        if request.as_json:
-            print_json(answer)
-        else:
-            print_lines(status_lines(answer))
-
-    return _run(run(), request)
+    return _show("task_status", task_id, request, status_lines)
 
 
 def list_newest(request: Request, *, limit: int) -> int:
@@ -199,17 +196,7 @@ def cancel(task_id: str, request: Request) -> int:
     Raises:
         ZeroStateError: The node does not know it, or it has ended.
     """
-
-    async def run() -> None:
-        answer = await ask_node(
-            request.node, "task_cancel", {"task_id": task_id}, timeout_s=ANSWER_S
-        )
-        if request.as_json:
-            print_json(answer)
-        else:
-            print_lines([state_line(answer)])
-
-    return _run(run(), request)
+    return _show("task_cancel", task_id, request, lambda answer: [state_line(answer)])
 
 
 def result(
@@ -224,6 +211,23 @@ def result(
     async def run() -> None:
         outputs.check(as_json=request.as_json)
         await wait_for(task_id, request, outputs, wait_s=wait_s)
+
+    return _run(run(), request)
+
+
+def _show(
+    method: str,
+    task_id: str,
+    request: Request,
+    lines: Callable[[Answer], Iterable[Line]],
+) -> int:
+    async def run() -> None:
+        params = {"task_id": task_id}
+        answer = await ask_node(request.node, method, params, timeout_s=ANSWER_S)
+        if request.as_json:
+            print_json(answer)
+        else:
+            print_lines(lines(answer))
 
     return _run(run(), request)
 
@@ -287,7 +291,7 @@ async def wait_for(
             on_progress=step,
         )
     if outputs != OutputPlaces():
-        task = _object(answer.get("task")) or {}
+        task = part_of(answer, "task") or {}
         save_kept(task, output=outputs.output, directory=outputs.directory)
     if request.as_json:
         print_json(answer)
@@ -320,7 +324,3 @@ def manifest_fields(path: Path | None) -> dict[str, object]:
         return parse_settings(data, path)
     except ConfigError as exc:
         raise ConfigError(f"--manifest: {exc}") from exc
-
-
-def _object(value: object) -> Mapping[str, object] | None:
-    return value if isinstance(value, dict) else None

@@ -137,7 +137,7 @@ def submit(
     details: Details = False,
     node: NodeOption = None,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """Submit a task and wait for its result.
 
@@ -173,7 +173,7 @@ def try_(
     output: OutputFile = None,
     output_dir: OutputDir = None,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """Run a module here, in the sandbox that executors use.
 
@@ -202,7 +202,7 @@ def list_(
     ] = 20,
     node: NodeOption = None,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """Show the newest tasks of a node."""
     from zerostate.cli.task import client
@@ -216,7 +216,7 @@ def status(
     *,
     node: NodeOption = None,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """Show how far a task is, and its stages."""
     from zerostate.cli.task import client
@@ -230,7 +230,7 @@ def cancel(
     *,
     node: NodeOption = None,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """Cancel a task that is queued or running. It costs nothing."""
     from zerostate.cli.task import client
@@ -253,7 +253,7 @@ def result(
     details: Details = False,
     node: NodeOption = None,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """Wait for a task to end, and show its result."""
     from zerostate.cli.task import client
@@ -313,7 +313,7 @@ def verify(
         ),
     ] = None,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """Check whether a task's receipt is true.
 

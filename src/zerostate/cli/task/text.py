@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 
 from zerostate.cli.failures import one_line
 from zerostate.cli.node.answer import parsed
-from zerostate.cli.output import Answer
+from zerostate.cli.output import Answer, part_of
 from zerostate.cli.report import Report, printed_lines
 from zerostate.cli.text import columns
 from zerostate.errors import ProcessError
@@ -50,17 +50,17 @@ class _Status(NamedTuple):
 def all_lines(answer: Answer) -> Iterator[Line]:
     """Yield all that is known of a task."""
     return Report(
-        task=_part(answer, "task"),
-        receipt=_part(answer, "receipt"),
-        payment=_part(answer, "payment"),
+        task=part_of(answer, "task"),
+        receipt=part_of(answer, "receipt"),
+        payment=part_of(answer, "payment"),
         urls={"trace": _trace_url(answer)},
     ).lines()
 
 
 def short_lines(answer: Answer) -> Iterator[Line]:
     """Yield what ran, what came of it, what it cost, and where its trace is."""
-    task = _part(answer, "task") or {}
-    receipt = _part(answer, "receipt")
+    task = part_of(answer, "task") or {}
+    receipt = part_of(answer, "receipt")
     outcome = task.get("outcome")
     task_id = one_line(str(task.get("id") or answer.get("task_id")))
     if outcome is None:
@@ -76,7 +76,7 @@ def short_lines(answer: Answer) -> Iterator[Line]:
     if task.get("output_bytes"):
         yield from _output(task, task_id)
     if receipt is not None:
-        yield _price(receipt, _part(answer, "payment"))
+        yield _price(receipt, part_of(answer, "payment"))
     yield from printed_lines(task)
     url = _trace_url(answer)
     if url is not None:
@@ -177,8 +177,3 @@ def _price(receipt: Answer, payment: Answer | None) -> Line:
 def _trace_url(answer: Answer) -> str | None:
     url = answer.get("trace_url")
     return url if isinstance(url, str) else None
-
-
-def _part(answer: Answer, name: str) -> Answer | None:
-    value = answer.get(name)
-    return value if isinstance(value, dict) else None

@@ -13,7 +13,7 @@ from zerostate.cli.options import (
     StackUrl,
     Verbose,
 )
-from zerostate.cli.output import failing_as_json, print_json, print_lines
+from zerostate.cli.output import failing_as_json, print_json, print_lines, run_async
 
 # Nothing heavy is imported above: each command loads what it needs when it is called.
 # ruff: noqa: PLC0415
@@ -32,15 +32,12 @@ def trace_show(
     url: StackUrl = DEFAULT_UI_URL,
     *,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """Print a stored trace as a tree."""
-    import asyncio
-
     from zerostate.cli.trace.show import show_trace
 
-    with failing_as_json(as_json=as_json):
-        return asyncio.run(show_trace(trace_id, url=url, as_json=as_json))
+    return run_async(show_trace(trace_id, url=url, as_json=as_json), as_json=as_json)
 
 
 @trace_app.command("verify")
@@ -55,7 +52,7 @@ def trace_verify(
         ),
     ] = None,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """Check a task's trace against what was signed and paid.
 
@@ -95,7 +92,7 @@ def trace_import(
     ] = None,
     url: StackUrl = "",
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """Send the traces in files to a running stack.
 
@@ -153,14 +150,12 @@ def trace_find(
     ] = 20,
     url: StackUrl = DEFAULT_UI_URL,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """List traces, the newest first.
 
     One span of a trace has to meet all conditions.
     """
-    import asyncio
-
     from zerostate.cli.trace.search import Conditions, find
 
     conditions = Conditions(
@@ -171,10 +166,10 @@ def trace_find(
         min_duration=min_duration,
         max_duration=max_duration,
     )
-    with failing_as_json(as_json=as_json):
-        return asyncio.run(
-            find(conditions, url=url, since=since, limit=limit, as_json=as_json)
-        )
+    return run_async(
+        find(conditions, url=url, since=since, limit=limit, as_json=as_json),
+        as_json=as_json,
+    )
 
 
 @trace_app.command("tail")
@@ -188,14 +183,12 @@ def trace_tail(
     max_duration: MaxDuration = "",
     url: StackUrl = DEFAULT_UI_URL,
     as_json: Json = False,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """Show new traces as they come, until Ctrl-C.
 
     Conditions are those of 'zerostate trace find'. With --json, each line is an object.
     """
-    import asyncio
-
     from zerostate.cli.trace.search import Conditions, follow
 
     conditions = Conditions(
@@ -206,8 +199,7 @@ def trace_tail(
         min_duration=min_duration,
         max_duration=max_duration,
     )
-    with failing_as_json(as_json=as_json):
-        return asyncio.run(follow(conditions, url=url, as_json=as_json))
+    return run_async(follow(conditions, url=url, as_json=as_json), as_json=as_json)
 
 
 @trace_app.command("export")
@@ -243,7 +235,7 @@ def trace_export(
         ),
     ] = FileFormat.OTLP_JSON,
     url: StackUrl = DEFAULT_UI_URL,
-    verbose: Verbose = False,  # noqa: ARG001  # read by `main`, for every command alike
+    _verbose: Verbose = False,
 ) -> int:
     """Write stored traces to a file.
 

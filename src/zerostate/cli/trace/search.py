@@ -11,7 +11,7 @@ from typing import Final, Self, final
 
 from zerostate.cli.failures import EXIT_OK
 from zerostate.cli.options import seconds_of
-from zerostate.cli.output import print_json, print_lines, print_notes
+from zerostate.cli.output import print_json, print_notes, print_text
 from zerostate.cli.query import QueryClient, open_query
 from zerostate.cli.text import columns, shown_name, time_text
 from zerostate.errors import ConfigError, QueryError
@@ -152,7 +152,7 @@ async def find(
         ConfigError: An option cannot be read.
         QueryError: See `search`.
     """
-    start_ns = _now_ns() - seconds_of("--since", since) * NS_PER_S if since else 0
+    start_ns = time.time_ns() - seconds_of("--since", since) * NS_PER_S if since else 0
     async with open_query(url) as query:
         found, is_partial = await search(
             query, conditions, start_ns=max(0, start_ns), limit=limit
@@ -162,7 +162,7 @@ async def find(
         print_json({"traces": traces, "partial": is_partial})
         return EXIT_OK
     if found:
-        print_lines((line, False) for line in lines_of(found, has_header=True))
+        print_text(lines_of(found, has_header=True))
     else:
         print_notes(["no trace found"])
     note_if_more(limit, found=len(found))
@@ -187,11 +187,11 @@ async def follow(conditions: Conditions, *, url: str, as_json: bool) -> int:
     tail = Tail()
     has_told = False
     if not as_json:
-        print_lines((line, False) for line in lines_of([], has_header=True))
+        print_text(lines_of([], has_header=True))
     async with open_query(url) as query:
         while True:
             begun_s = time.monotonic()
-            start_ns = _now_ns() - TAIL_WINDOW_S * NS_PER_S
+            start_ns = time.time_ns() - TAIL_WINDOW_S * NS_PER_S
             found, _ = await search(
                 query, conditions, start_ns=start_ns, limit=MAX_TAILED
             )
@@ -247,11 +247,7 @@ def lines_of(traces: Iterable[FoundTrace], *, has_header: bool) -> Iterator[str]
 def _print_all(traces: list[FoundTrace], *, as_json: bool) -> bool:
     if as_json:
         return all(print_json(dataclasses.asdict(one)) for one in traces)
-    return print_lines((line, False) for line in lines_of(traces, has_header=False))
-
-
-def _now_ns() -> int:
-    return time.time_ns()
+    return print_text(lines_of(traces, has_header=False))
 
 
 def _tag_map(tags: tuple[str, ...]) -> Mapping[str, str]:
