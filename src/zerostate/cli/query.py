@@ -1,7 +1,8 @@
-"""Asks a tracing stack's query API."""
+"""Asks a tracing stack's query API, which may be encrypted and ask for a token."""
 
 import asyncio
 import json
+import os
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
@@ -10,7 +11,6 @@ from urllib.parse import parse_qs, urlsplit
 
 from zerostate.cli.failures import one_line
 from zerostate.cli.options import DEFAULT_UI_URL
-from zerostate.cli.secure_connection import distrust, token_headers, trusting
 from zerostate.errors import (
     ConfigError,
     InvalidQueryError,
@@ -22,6 +22,8 @@ from zerostate.stack.access.variables import TOKEN_VARIABLE
 from zerostate.verification.traces import Trace, parse_trace
 
 if TYPE_CHECKING:
+    import ssl
+
     import httpx
 
 TIMEOUT_S: Final = 10.0
@@ -39,6 +41,13 @@ FIRST_PAUSE_S: Final = 0.03
 
 MAX_PAUSE_S: Final = 0.5
 """Longest pause between two looks, in seconds."""
+
+AUTHORITY_VARIABLES: Final = (
+    "OTEL_EXPORTER_OTLP_TRACES_CERTIFICATE",
+    "OTEL_EXPORTER_OTLP_CERTIFICATE",
+)
+"""Name the file with the authority that signed the stack's certificate. The same as for
+sending, because all ports of a stack may have one certificate."""
 
 _BAD_REQUEST: Final = 400
 _UNAUTHORIZED: Final = 401
@@ -259,6 +268,50 @@ async def open_query(url: str) -> AsyncIterator[QueryClient]:
         trust_env=False,
     ) as client:
         yield QueryClient(client, base_url)
+
+
+def token_headers(
+    token: str = "", environ: Mapping[str, str] = os.environ
+) -> dict[str, str]:
+    """Return the headers that show `token`, or else the one in the environment."""
+    secret = token or environ.get(TOKEN_VARIABLE, "").strip()
+    return {"Authorization": f"Bearer {secret}"} if secret else {}
+
+
+def trusting(
+    url: str, environ: Mapping[str, str] = os.environ
+) -> "ssl.SSLContext | bool":
+    """Return whom to trust at `url`: the system's authorities, and those of variables.
+
+    Raises:
+        ConfigError: A file cannot be read.
+    """
+    if not url.startswith("https:"):
+        # Nobody. Loading the system's authorities takes a while.
+        return False
+    import ssl  # noqa: PLC0415  # see above
+
+    context = ssl.create_default_context()
+    for variable in AUTHORITY_VARIABLES:
+        if path := environ.get(variable, "").strip():
+            try:
+                context.load_verify_locations(path)
+            except OSError as error:
+                reason = error.strerror or "has no certificate in PEM"
+                raise ConfigError(f"{variable}: {path}: {reason}") from error
+            break
+    return context
+
+
+def distrust(url: str, error: Exception) -> str | None:
+    """Return a message if `error` is about the certificate at `url`, or None."""
+    if "CERTIFICATE_VERIFY_FAILED" not in str(error):
+        return None
+    reason = str(error).partition("verify failed: ")[2].partition(" (")[0]
+    return (
+        f"the certificate of {url} is not trusted ({reason or error}); "
+        f"{AUTHORITY_VARIABLES[-1]} names the file with the authority that signed it"
+    )
 
 
 def _split_token(url: str) -> tuple[str, Mapping[str, str]]:

@@ -7,8 +7,13 @@ from typing import Annotated, Final, NamedTuple
 
 import typer
 
-from zerostate.cli.node.answer import parsed
-from zerostate.cli.node.client import ANSWER_S, NodeOption, ask_node, show_from_node
+from zerostate.cli.node.client import (
+    ANSWER_S,
+    NodeOption,
+    ask_node,
+    parsed,
+    show_from_node,
+)
 from zerostate.cli.options import Json, Verbose
 from zerostate.cli.output import Answer, print_notes, show_answer
 from zerostate.cli.progress import Progress

@@ -1,16 +1,25 @@
-"""Finds the running node that a command is about, and asks it."""
+"""Finds the running node that a command is about, asks it, and reads its answer."""
 
 import os
 import stat
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Final
+from types import NoneType
+from typing import (
+    TYPE_CHECKING,
+    Annotated,
+    Final,
+    TypeVar,
+    get_args,
+    get_origin,
+    get_type_hints,
+)
 
 import typer
 
 from zerostate.cli.output import Lines, show_answer
-from zerostate.errors import ConfigError, NodeNotRunningError
+from zerostate.errors import ConfigError, NodeNotRunningError, ProcessError
 from zerostate.node.storage.data_dir import SOCKET_NAME
 
 if TYPE_CHECKING:
@@ -25,6 +34,8 @@ ANSWER_S: Final = 15.0
 
 MAX_SETTINGS_BYTES: Final = 1 << 20
 """Largest settings file that is read."""
+
+T = TypeVar("T")
 
 NodeOption = Annotated[
     Path | None,
@@ -93,6 +104,27 @@ def show_from_node(
     """
     asking = ask_node(node, method, params, timeout_s=timeout_s)
     return show_answer(asking, lines, as_json=as_json)
+
+
+def parsed(kind: type[T], answer: object, what: str) -> T:
+    """Return an answer, or a part of one, as the named tuple `kind`.
+
+    What `kind` has no field for is ignored: a newer node may report more. Named
+    tuples take a seventh of the time of dataclasses to define, and ``--help`` loads all.
+
+    Args:
+        kind: Its fields are texts, numbers, booleans, other such named tuples,
+            tuples of them with any length, or one of these or None.
+        answer: As JSON has it.
+        what: What it should be, for people: ``a channel``.
+
+    Raises:
+        ProcessError: It is something else.
+    """
+    try:
+        return _object(kind, answer)
+    except TypeError as exc:
+        raise ProcessError(f"the node's answer is not {what}") from exc
 
 
 def control_socket(node: Path | None, environ: Mapping[str, str] = os.environ) -> Path:
@@ -167,3 +199,23 @@ def _from_settings(settings: Path) -> NodePlace:
                 Path(data_dir), Path(named) if isinstance(named, str) else None
             )
     raise ConfigError(f"--node: {settings}: a node's settings name a data_dir")
+
+
+def _object(kind: type[T], raw: object) -> T:
+    hints = get_type_hints(kind)
+    if not isinstance(raw, Mapping) or not hints.keys() <= raw.keys():
+        raise TypeError(kind)
+    return kind(**{name: _value(hint, raw[name]) for name, hint in hints.items()})
+
+
+def _value(hint: type, raw: object) -> object:
+    if get_origin(hint) is tuple and isinstance(raw, list):
+        return tuple(_value(get_args(hint)[0], each) for each in raw)
+    if NoneType in get_args(hint):
+        [some] = (each for each in get_args(hint) if each is not NoneType)
+        return None if raw is None else _value(some, raw)
+    if hasattr(hint, "_fields"):
+        return _object(hint, raw)
+    if not isinstance(raw, int | float if hint is float else hint):
+        raise TypeError(hint)
+    return raw

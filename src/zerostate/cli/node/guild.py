@@ -7,8 +7,7 @@ from typing import Annotated, NamedTuple
 import typer
 
 from zerostate.cli.failures import one_line
-from zerostate.cli.node.answer import parsed
-from zerostate.cli.node.client import ANSWER_S, NodeOption, show_from_node
+from zerostate.cli.node.client import ANSWER_S, NodeOption, parsed, show_from_node
 from zerostate.cli.options import Json, Verbose
 from zerostate.cli.output import Answer, print_notes
 from zerostate.cli.text import columns, span_of

@@ -9,8 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Final, NamedTuple
 import typer
 
 from zerostate.cli.failures import EXIT_OK, one_line, require_linux
-from zerostate.cli.node.answer import parsed
-from zerostate.cli.node.client import NodeOption, show_from_node
+from zerostate.cli.node.client import NodeOption, parsed, show_from_node
 from zerostate.cli.options import Json, JsonLines, Verbose
 from zerostate.cli.output import (
     Answer,

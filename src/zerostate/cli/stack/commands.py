@@ -97,7 +97,7 @@ def mcp(
     Assistants start this command themselves: it speaks the Model Context Protocol on
     standard input and output.
     """
-    from zerostate.cli.stack.mcp_server import serve
+    from zerostate.cli.stack.assistant import serve
 
     return serve(url)
 

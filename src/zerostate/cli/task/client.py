@@ -18,10 +18,12 @@ from zerostate.cli.output import (
 from zerostate.cli.progress import Progress
 from zerostate.cli.task.files import (
     STANDARD,
+    OutputPlaces,
+    TaskOptions,
+    chosen_fields,
     named_files,
     readable_by_node,
     save_kept,
-    variables,
 )
 from zerostate.cli.task.text import (
     Line,
@@ -33,8 +35,6 @@ from zerostate.cli.task.text import (
     text_of,
 )
 from zerostate.errors import (
-    ConfigError,
-    InputFileError,
     ZeroStateError,
 )
 from zerostate.units import NS_PER_S
@@ -47,9 +47,6 @@ AROUND_A_TASK_S: Final = 120.0
 
 MAX_WAIT_S: Final = 3600.0
 """Longest that a node lets anybody wait for a result, in seconds."""
-
-MAX_MANIFEST_BYTES: Final = 16 << 10
-"""Largest file with fields of a manifest, in bytes; a node takes no larger manifest."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,51 +61,6 @@ class Request:
     def lines(self, answer: Answer) -> Iterator[Line]:
         """Yield what came of a task, for people."""
         return all_lines(answer) if self.details else short_lines(answer)
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TaskOptions:
-    """A task, as the user names it."""
-
-    module: Path
-    args: tuple[str, ...] = ()
-    """Replace those of the manifest, if there are any."""
-    input: Path | None
-    """None: it is empty."""
-    files: tuple[str, ...] = ()
-    """Each as ``PATH`` or ``NAME=PATH``."""
-    env: tuple[str, ...] = ()
-    """Each as ``NAME=VALUE``; besides those of the manifest."""
-    manifest: Path | None
-    """JSON with fields of the manifest to set."""
-    members: int = 1
-    deadline_s: float = 0.0
-    queue_s: float = 0.0
-    """How long it may wait for an executor that is free, in seconds."""
-
-
-@dataclass(frozen=True, slots=True)
-class OutputPlaces:
-    """Where the user wants what the task puts out."""
-
-    output: Path | None = None
-    """File for standard output; `STANDARD` is ours."""
-    directory: Path | None = None
-    """For the files that the module writes."""
-
-    def check(self, *, as_json: bool) -> None:
-        """Find out early what would fail in the end.
-
-        Raises:
-            ConfigError: Two things want our standard output.
-            OutputError: The directory is in use.
-        """
-        from zerostate.node.outputs import check_empty
-
-        if as_json and self.output == STANDARD:
-            raise ConfigError("--output -: --json writes to standard output, too")
-        if self.directory is not None:
-            check_empty(self.directory)
 
 
 def submit(
@@ -156,25 +108,6 @@ def submit(
             print_text([one_line(task_id)])
 
     return _run(run(), request, begun)
-
-
-def chosen_fields(options: TaskOptions, outputs: OutputPlaces) -> dict[str, object]:
-    """Return the fields of the manifest that the user has chosen, in whichever way.
-
-    Raises:
-        ConfigError: The file with them, or a variable, is not as it should be.
-        InputFileError: The file cannot be read.
-    """
-    fields = manifest_fields(options.manifest)
-    if options.args:
-        fields["args"] = list(options.args)
-    if options.env:
-        given = fields.get("env")
-        known = given if isinstance(given, dict) else {}
-        fields["env"] = {**known, **variables(options.env)}
-    if options.files or outputs.directory is not None:
-        fields["files"] = True
-    return fields
 
 
 def status(task_id: str, request: Request) -> int:
@@ -300,27 +233,3 @@ async def wait_for(
         print_notes(line for line, _ in request.lines(answer))
     else:
         print_lines(request.lines(answer))
-
-
-def manifest_fields(path: Path | None) -> dict[str, object]:
-    """Return the fields that a user's file sets in a manifest; none without a file.
-
-    Raises:
-        ConfigError: It is no JSON or TOML object.
-        InputFileError: It cannot be read, or is larger than any manifest.
-    """
-    if path is None:
-        return {}
-    from zerostate.settings_file import parse_settings
-
-    try:
-        with path.open("rb") as file:
-            data = file.read(MAX_MANIFEST_BYTES + 1)
-    except OSError as exc:
-        raise InputFileError(f"--manifest: {path}: {exc.strerror}") from exc
-    if len(data) > MAX_MANIFEST_BYTES:
-        raise InputFileError(f"--manifest: {path}: over {MAX_MANIFEST_BYTES} bytes")
-    try:
-        return parse_settings(data, path)
-    except ConfigError as exc:
-        raise ConfigError(f"--manifest: {exc}") from exc

@@ -8,6 +8,7 @@ import typer
 from zerostate.cli.node.client import NodeOption
 from zerostate.cli.options import Json, Verbose
 from zerostate.cli.output import failing_as_json, print_json, print_lines
+from zerostate.cli.task.files import OutputPlaces, TaskOptions
 
 # Nothing heavy is imported above: each command loads what it needs when it is called.
 # ruff: noqa: PLC0415
@@ -145,18 +146,18 @@ def submit(
     """
     from zerostate.cli.task import client
 
-    options = client.TaskOptions(
+    options = TaskOptions(
         module=module,
-        args=tuple(args or ()),
+        args=args or (),
         input=task_input,
-        files=tuple(files or ()),
-        env=tuple(env or ()),
+        files=files or (),
+        env=env or (),
         manifest=manifest,
         members=members,
         deadline_s=_usual_deadline_s(module) if deadline_s is None else deadline_s,
         queue_s=queue_s,
     )
-    outputs = client.OutputPlaces(output, output_dir)
+    outputs = OutputPlaces(output, output_dir)
     request = client.Request(node, as_json, details)
     return client.submit(options, request, outputs, detach=detach)
 
@@ -180,18 +181,17 @@ def try_(
     Needs no node and no network. Without --input, the input is standard input. The output
     goes to standard output; what the module used and would cost, to standard error.
     """
-    from zerostate.cli.task import client
     from zerostate.cli.task.trial import try_module
 
-    options = client.TaskOptions(
+    options = TaskOptions(
         module=module,
-        args=tuple(args or ()),
+        args=args or (),
         input=task_input,
-        files=tuple(files or ()),
-        env=tuple(env or ()),
+        files=files or (),
+        env=env or (),
         manifest=manifest,
     )
-    return try_module(options, client.OutputPlaces(output, output_dir), as_json=as_json)
+    return try_module(options, OutputPlaces(output, output_dir), as_json=as_json)
 
 
 @task_app.command("list")
@@ -259,7 +259,7 @@ def result(
     from zerostate.cli.task import client
 
     request = client.Request(node, as_json, details)
-    outputs = client.OutputPlaces(output, output_dir)
+    outputs = OutputPlaces(output, output_dir)
     return client.result(task_id, request, outputs, wait_s=wait_s)
 
 

@@ -1,9 +1,10 @@
-"""What a user names on the command line for a task: its input, files and variables."""
+"""What a user names on the command line for a task: its input, files, manifest and outputs."""
 
 import sys
 import tempfile
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -18,6 +19,97 @@ STANDARD: Final = Path("-")
 
 OUTPUT_NAME: Final = "output"
 """File with the output, where the node keeps what proves a task."""
+
+MAX_MANIFEST_BYTES: Final = 16 << 10
+"""Largest file with fields of a manifest, in bytes; a node takes no larger manifest."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TaskOptions:
+    """A task, as the user names it."""
+
+    module: Path
+    args: Sequence[str] = ()
+    """Replace those of the manifest, if there are any."""
+    input: Path | None
+    """None: it is empty."""
+    files: Sequence[str] = ()
+    """Each as ``PATH`` or ``NAME=PATH``."""
+    env: Sequence[str] = ()
+    """Each as ``NAME=VALUE``; besides those of the manifest."""
+    manifest: Path | None
+    """JSON with fields of the manifest to set."""
+    members: int = 1
+    deadline_s: float = 0.0
+    queue_s: float = 0.0
+    """How long it may wait for an executor that is free, in seconds."""
+
+
+@dataclass(frozen=True, slots=True)
+class OutputPlaces:
+    """Where the user wants what the task puts out."""
+
+    output: Path | None = None
+    """File for standard output; `STANDARD` is ours."""
+    directory: Path | None = None
+    """For the files that the module writes."""
+
+    def check(self, *, as_json: bool) -> None:
+        """Find out early what would fail in the end.
+
+        Raises:
+            ConfigError: Two things want our standard output.
+            OutputError: The directory is in use.
+        """
+        from zerostate.node.outputs import check_empty
+
+        if as_json and self.output == STANDARD:
+            raise ConfigError("--output -: --json writes to standard output, too")
+        if self.directory is not None:
+            check_empty(self.directory)
+
+
+def chosen_fields(options: TaskOptions, outputs: OutputPlaces) -> dict[str, object]:
+    """Return the fields of the manifest that the user has chosen, in whichever way.
+
+    Raises:
+        ConfigError: The file with them, or a variable, is not as it should be.
+        InputFileError: The file cannot be read.
+    """
+    fields = manifest_fields(options.manifest)
+    if options.args:
+        fields["args"] = list(options.args)
+    if options.env:
+        given = fields.get("env")
+        known = given if isinstance(given, dict) else {}
+        fields["env"] = {**known, **variables(options.env)}
+    if options.files or outputs.directory is not None:
+        fields["files"] = True
+    return fields
+
+
+def manifest_fields(path: Path | None) -> dict[str, object]:
+    """Return the fields that a user's file sets in a manifest; none without a file.
+
+    Raises:
+        ConfigError: It is no JSON or TOML object.
+        InputFileError: It cannot be read, or is larger than any manifest.
+    """
+    if path is None:
+        return {}
+    from zerostate.settings_file import parse_settings
+
+    try:
+        with path.open("rb") as file:
+            data = file.read(MAX_MANIFEST_BYTES + 1)
+    except OSError as exc:
+        raise InputFileError(f"--manifest: {path}: {exc.strerror}") from exc
+    if len(data) > MAX_MANIFEST_BYTES:
+        raise InputFileError(f"--manifest: {path}: over {MAX_MANIFEST_BYTES} bytes")
+    try:
+        return parse_settings(data, path)
+    except ConfigError as exc:
+        raise ConfigError(f"--manifest: {exc}") from exc
 
 
 def named_files(given: Iterable[str]) -> dict[str, str]:

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from zerostate.cli.failures import one_line
-from zerostate.cli.node.answer import parsed
+from zerostate.cli.node.client import parsed
 from zerostate.cli.output import Answer, part_of
 from zerostate.cli.report import Report, printed_lines
 from zerostate.cli.text import columns

@@ -16,8 +16,14 @@ from zerostate.cli.output import (
     print_json,
     print_notes,
 )
-from zerostate.cli.task.client import OutputPlaces, TaskOptions, chosen_fields
-from zerostate.cli.task.files import STANDARD, named_files, readable_by_node
+from zerostate.cli.task.files import (
+    STANDARD,
+    OutputPlaces,
+    TaskOptions,
+    chosen_fields,
+    named_files,
+    readable_by_node,
+)
 from zerostate.errors import ConfigError
 from zerostate.units import NS_PER_S
 

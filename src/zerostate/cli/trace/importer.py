@@ -17,8 +17,7 @@ from zerostate.cli.failures import EXIT_OK, Failure, failure_of, one_line
 from zerostate.cli.options import DEFAULT_OTLP_URL
 from zerostate.cli.output import print_json, print_lines, print_notes
 from zerostate.cli.progress import Progress
-from zerostate.cli.query import open_query
-from zerostate.cli.secure_connection import distrust
+from zerostate.cli.query import distrust, open_query
 from zerostate.cli.text import counted
 from zerostate.errors import ConfigError, InputFileError, QueryError, TraceNotFoundError
 from zerostate.loopback import is_loopback

@@ -10,8 +10,8 @@ import trio
 
 from kit.payment.one_channel import CHANNEL, SETTLEMENT, VIEW, OneChannel
 from zerostate.cli.main import main
-from zerostate.cli.node.answer import parsed
 from zerostate.cli.node.channel import ChannelEntry, details, table, transaction
+from zerostate.cli.node.client import parsed
 from zerostate.errors import ChainUnreachableError, InsufficientGasError, ProcessError
 from zerostate.node.control.channels import ChannelCommands
 from zerostate.node.control.server import ControlServer

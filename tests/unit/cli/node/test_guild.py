@@ -2,7 +2,7 @@
 
 import pytest
 
-from zerostate.cli.node.answer import parsed
+from zerostate.cli.node.client import parsed
 from zerostate.cli.node.guild import GuildEntry, details, table
 from zerostate.cli.text import span_of
 from zerostate.errors import ProcessError
