@@ -80,7 +80,7 @@ class Desk:
         report = Report()
         story = Story(self._network, report, self._heard)
         try:
-            await story.tell({**submission, "manifest": manifest})
+            await story.run({**submission, "manifest": manifest})
         except ZeroStateError as exc:
             report.failure = failure_of(exc)
         return report.as_json(), report.failure and report.failure.exit_code
@@ -92,7 +92,7 @@ class Desk:
         )
         report = Report()
         story = Story(self._network, report, self._heard)
-        telling = asyncio.create_task(story.tell(submission))
+        telling = asyncio.create_task(story.run(submission))
         await self.wait_until_taken()
         telling.cancel()
         await self._supervisor.stop_clients()

@@ -26,7 +26,7 @@ CONNECT_TIMEOUT_S: Final = 3.0
 """How long the endpoint may take to accept a connection, in seconds."""
 
 EXPORT_TIMEOUT_S: Final = 10.0
-"""How long the test span may take to be handed over, in seconds."""
+"""How long the test span may take to be delivered, in seconds."""
 
 FIND_TIMEOUT_S: Final = 5.0
 """How long to look for the test span, in seconds."""

@@ -1,4 +1,4 @@
-"""The one span of the command line itself. Words, not deeds."""
+"""The one span of the command line itself."""
 
 from contextlib import AbstractContextManager
 

@@ -29,7 +29,7 @@ from zerostate.payment import (
     open_channels,
 )
 
-AT_ONCE: Final = 4
+MAX_CONCURRENT: Final = 4
 """Counterparties that are asked concurrently, when many come back together."""
 
 _logger: Final = logging.getLogger("zerostate.node")
@@ -99,7 +99,7 @@ class Reconnections:
     async def run(self) -> None:
         """Compare until cancelled."""
         async with trio.open_nursery() as nursery:
-            for _ in range(AT_ONCE):
+            for _ in range(MAX_CONCURRENT):
                 nursery.start_soon(self._work)
 
     async def _work(self) -> None:

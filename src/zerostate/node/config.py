@@ -187,7 +187,7 @@ class NodeConfig(BaseModel):
 
     ops_listen: str | None = None
     """IP address and port of ``/healthz``, ``/readyz``, ``/health`` and ``/metrics``,
-    such as ``127.0.0.1:8470``; None for no such server. Whoever reaches it may read it:
+    such as ``127.0.0.1:8470``; None for no such server. It asks for no token:
     leave it on loopback unless the network around it is yours."""
 
     loop_stuck_after_s: Annotated[
@@ -214,7 +214,7 @@ class NodeConfig(BaseModel):
     `zerostate.payment.chain.config.ChainConfig`. None: channels are unfunded."""
 
     channel_window_s: Annotated[int, Field(ge=MIN_WINDOW_S, le=MAX_WINDOW_S)] = 86_400
-    """How long a close by one end can be challenged, in seconds, on channels that this
+    """How long a close by one party can be challenged, in seconds, on channels that this
     peer opens. Channels with a shorter one are refused, and those with one of over a
     week, unless this is longer."""
 

@@ -26,14 +26,14 @@ def cancel_on_signal(scope: trio.CancelScope) -> Iterator[None]:
     of what there is then. Without one, all is as before then.
     """
     soon = trio.lowlevel.current_trio_token().run_sync_soon
-    is_told = False
+    is_signalled = False
 
     def on_signal(_number: int, _frame: FrameType | None) -> None:
-        nonlocal is_told
-        if is_told:
+        nonlocal is_signalled
+        if is_signalled:
             soon(_logger.warning, "already ending; it takes %g s at most", DRAIN_S)
             return
-        is_told = True
+        is_signalled = True
         # What cannot be cancelled (a thread, a closing socket) must not keep the
         # process: the alarm's default action ends it.
         signal.signal(signal.SIGALRM, signal.SIG_DFL)
@@ -47,8 +47,8 @@ def cancel_on_signal(scope: trio.CancelScope) -> Iterator[None]:
         for number, handler in before.items():
             # Python gives signals their default action, which kills, in the middle of
             # its own end; only those that are ignored it leaves alone.
-            signal.signal(number, signal.SIG_IGN if is_told else handler)
-        if is_told:
+            signal.signal(number, signal.SIG_IGN if is_signalled else handler)
+        if is_signalled:
             # Python looks for garbage in all that was ever loaded before it ends:
             # 0.3 s of a core, which on a busy machine outlasts the alarm.
             gc.freeze()

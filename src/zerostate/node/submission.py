@@ -129,7 +129,7 @@ def _read(
     what: str, path: Path, *, max_bytes: int = MAX_TASK_BYTES, advice: str = ""
 ) -> bytes:
     try:
-        # Without O_NONBLOCK, opening a FIFO waits for its writer, perhaps for ever.
+        # Without O_NONBLOCK, opening a FIFO waits for its writer, perhaps forever.
         descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
         with os.fdopen(descriptor, "rb") as file:
             if not stat.S_ISREG(os.fstat(descriptor).st_mode):
@@ -167,9 +167,9 @@ def manifest_of(chosen: Mapping[str, object], module: bytes, *, path: Path) -> M
         case {"price": dict(price)}:
             fields["price"] = {**DEFAULT_PRICE, **price}
     match fields:
-        case {"capabilities": list(wanted)}:
+        case {"capabilities": list(capabilities)}:
             fields["capabilities"] = [
-                each.strip() if isinstance(each, str) else each for each in wanted
+                each.strip() if isinstance(each, str) else each for each in capabilities
             ]
     try:
         data = json.dumps(fields).encode()

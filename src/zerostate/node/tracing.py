@@ -89,7 +89,7 @@ class TaskNotes:
         self._span.set_attribute(attr.TASK_ASKED, count)
 
     def declined(self, executor: PeerId, failure: Exception) -> None:
-        """Say that who was asked did not accept."""
+        """Say that the bidder that was asked did not accept."""
         self._span.add_event(
             attr.EVENT_TASK_DECLINED,
             {attr.PEER_ID: executor, attr.ERROR_TYPE: error_type(failure)},

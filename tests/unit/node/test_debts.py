@@ -18,7 +18,7 @@ from zerostate.node.task.payment import (
     FIRST_PAUSE_S,
     LOOK_S,
     MAX_AGE_S,
-    MAX_AT_ONCE,
+    MAX_CONCURRENT,
     Debt,
     Debts,
 )
@@ -275,7 +275,7 @@ async def owing(requester, count):
 
 async def test_absent_executors_do_not_hold_up_the_others(autojump_clock):
     requester = Requester()
-    *absent, _present = await owing(requester, MAX_AT_ONCE)
+    *absent, _present = await owing(requester, MAX_CONCURRENT)
     debts = requester.start(peers=SearchedPeers(absent))
     await run_for(debts, 1)
 
@@ -285,12 +285,12 @@ async def test_absent_executors_do_not_hold_up_the_others(autojump_clock):
 
 async def test_only_a_few_debts_are_tried_at_once_and_each_once(autojump_clock):
     requester = Requester()
-    peers = SearchedPeers(await owing(requester, MAX_AT_ONCE + 2))
+    peers = SearchedPeers(await owing(requester, MAX_CONCURRENT + 2))
     debts = requester.start(peers=peers)
     await run_for(debts, 2 * REACH_S - LOOK_S)
 
-    assert len(peers.dht.searched) == MAX_AT_ONCE + 2
-    assert len(requester.payments.paid) == peers.dht.most == MAX_AT_ONCE
+    assert len(peers.dht.searched) == MAX_CONCURRENT + 2
+    assert len(requester.payments.paid) == peers.dht.most == MAX_CONCURRENT
     assert len(debts) == 2
 
 

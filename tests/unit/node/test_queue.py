@@ -15,8 +15,8 @@ from zerostate.errors import (
 from zerostate.ids import new_task_id
 from zerostate.node.task.queue import (
     FIRST_PAUSE_S,
-    LOOKING_AT_ONCE,
     MAX_HELD_BYTES,
+    MAX_LOOKING,
     SHORTEST_PAUSE_S,
     TaskQueue,
 )
@@ -87,7 +87,7 @@ async def test_tasks_are_taken_in_the_order_of_their_submission(autojump_clock):
     await submit(fair, 10)
 
     first, *others = fair.taken
-    assert first < LOOKING_AT_ONCE
+    assert first < MAX_LOOKING
     assert others == sorted(others)
 
 

@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from zerostate.errors import PeerLostError
-from zerostate.node.channels import AT_ONCE, Reconnections
+from zerostate.node.channels import MAX_CONCURRENT, Reconnections
 
 
 class Channels:
@@ -70,12 +70,12 @@ async def test_who_comes_back_while_being_asked_is_asked_once_more(autojump_cloc
 
 async def test_few_are_asked_at_once(autojump_clock):
     channels = Channels()
-    peers = [str(number) for number in range(2 * AT_ONCE)]
+    peers = [str(number) for number in range(2 * MAX_CONCURRENT)]
     async with running(channels, set(peers)) as reconnections:
         for peer_id in peers:
             reconnections.arrived(peer_id)
         await trio.sleep(0.5)
-        assert sorted(channels.begun) == peers[:AT_ONCE]
+        assert sorted(channels.begun) == peers[:MAX_CONCURRENT]
         await trio.sleep(2)
 
     assert sorted(channels.done) == peers

@@ -64,7 +64,7 @@ class FakeRequester:
         await keep(report)
         return report
 
-    def call_off(self, task_id):
+    def cancel(self, task_id):
         """Take no result of it any more."""
 
     async def forget(self, task_id):
@@ -321,7 +321,9 @@ async def test_a_cancelled_task_has_ended_for_all(autojump_clock):
         for _ in range(2):
             status = await desk.ask("task_status", task_id=task_id)
             assert status["state"] == status["error"]["code"] == "cancelled"
-            with pytest.raises(CommandError, match="called off") as failure:
+            with pytest.raises(
+                CommandError, match="cancelled by its requester"
+            ) as failure:
                 await desk.ask("task_result", task_id=task_id)
             assert failure.value.reported_code == "cancelled"
             desk.restart()

@@ -185,7 +185,7 @@ class _Demo:
         self._shown = False
 
     async def run(self) -> int:
-        """Tell the story, show it, and end every process in any case."""
+        """Run the story, show it, and end every process in any case."""
         story = asyncio.create_task(self._live())
         with stop_requests(_canceller(story), self._supervisor.kill_now) as stop:
             try:
@@ -201,7 +201,7 @@ class _Demo:
         with self._progress.shown():
             try:
                 async with asyncio.timeout(STORY_LIMIT_S):
-                    network = await self._tell()
+                    network = await self._run_story()
             except TimeoutError:
                 message = f"the demo did not end within {STORY_LIMIT_S:g} s"
                 raise ProcessError(message) from None
@@ -209,7 +209,7 @@ class _Demo:
         if self._options.runs_on:
             await self._run_on(network)
 
-    async def _tell(self) -> Network:
+    async def _run_story(self) -> Network:
         options = self._options
         self._progress.doing("checking module and input")
         submission = await prepare_task(
@@ -219,7 +219,7 @@ class _Demo:
             members=options.peers - 1,
         )
         network = self._network = await self._start()
-        await Story(network, self._report, self._progress).tell(
+        await Story(network, self._report, self._progress).run(
             submission, settles=options.settle
         )
         return network

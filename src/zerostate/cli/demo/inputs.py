@@ -158,7 +158,7 @@ def _open_to_copy(path: Path) -> int | None:
         mode = path.stat().st_mode
         if not stat.S_ISFIFO(mode) and not stat.S_ISCHR(mode):
             return None
-        # Without O_NONBLOCK, opening a pipe waits for its writer, perhaps for ever.
+        # Without O_NONBLOCK, opening a pipe waits for its writer, perhaps forever.
         return os.open(path, os.O_RDONLY | os.O_NONBLOCK)
     except OSError as exc:
         if own is None:

@@ -97,7 +97,7 @@ class Network:
         return self.peers[1]
 
     def processes(self) -> tuple[ProcessEntry, ...]:
-        """Return who runs where."""
+        """Return the processes with their roles and ids."""
         peers = (
             ProcessEntry(
                 peer.role.role, peer.role.service, peer.process.pid, peer.peer_id

@@ -60,7 +60,7 @@ class Story:
         self._trace_timeout_s = trace_timeout_s
         self._settlements: tuple[str, ...] = ()
 
-    async def tell(
+    async def run(
         self, submission: Mapping[str, object], *, settles: bool = False
     ) -> None:
         """Run the task and read its trace back, after a failure too.
@@ -75,7 +75,7 @@ class Story:
         """
         failure: ZeroStateError | None = None
         try:
-            await self._run(submission)
+            await self._run_task(submission)
             if settles:
                 await self._settle()
         except ZeroStateError as exc:
@@ -107,7 +107,7 @@ class Story:
             except ZeroStateError as exc:
                 self._progress.step(str(exc))
 
-    async def _run(self, submission: Mapping[str, object]) -> None:
+    async def _run_task(self, submission: Mapping[str, object]) -> None:
         try:
             self._take(await self._submit(submission))
         except ControlError as exc:
@@ -229,7 +229,7 @@ class Settled:
     """The transaction that settled it."""
 
     trace_ids: tuple[str, ...]
-    """The traces of the settlement, of each end that has recorded one."""
+    """The traces of the settlement, of each party that has recorded one."""
 
 
 async def settle(network: Network, channel_id: str, progress: Progress) -> Settled:

@@ -78,7 +78,7 @@ def encrypt(
 
         place = place_of(node)
         passphrase = _passphrase(place, passphrase_file)
-        with _standing_still(place):
+        with _hold_stopped_node(place):
             return _answer(encrypt_key(place.data_dir, passphrase))
 
     return _run(work, as_json=as_json)
@@ -118,7 +118,7 @@ def back_up(
             return _answer(back_up_key(place.data_dir, target, passphrase))
         # A backup that cannot end should not begin.
         _check_free(target, channels)
-        with _standing_still(place):
+        with _hold_stopped_node(place):
             facts = _answer(back_up_key(place.data_dir, target, passphrase))
             count = back_up_store(place.data_dir, channels)
         return {**facts, "channels": {"path": str(channels), "count": count}}
@@ -188,7 +188,7 @@ def _restore(
     return {**_answer(facts), "channels": {"path": str(path), "count": count}}
 
 
-def _standing_still(place: NodePlace) -> AbstractContextManager[None]:
+def _hold_stopped_node(place: NodePlace) -> AbstractContextManager[None]:
     if not place.data_dir.is_dir():
         raise ConfigError(f"--node: {place.data_dir}: there is no such directory")
     return hold_data_dir(place.data_dir)

@@ -200,7 +200,7 @@ def peers_and_bans(answer: Mapping[str, object], now_unix_ns: int) -> Iterator[s
         yield from columns(rows)
 
 
-def ban_told(answer: Mapping[str, object], now_unix_ns: int) -> str:
+def ban_line(answer: Mapping[str, object], now_unix_ns: int) -> str:
     """Return what came of a ban.
 
     Raises:
@@ -223,7 +223,7 @@ def _lines(config: "NodeConfig", ready: "Ready") -> Iterator[str]:
 
 def _banned(answer: Answer) -> Iterable[str]:
     _warn_unkept(answer)
-    return [one_line(ban_told(answer, time.time_ns()))]
+    return [one_line(ban_line(answer, time.time_ns()))]
 
 
 def _unbanned(answer: Answer) -> Iterable[str]:

@@ -25,7 +25,7 @@ MAX_SHOWN: Final = 40
 _HEIGHT: Final = 8
 """Rows of the chart of a single series."""
 
-_POINTS_WANTED: Final = 60
+_MAX_POINTS: Final = 60
 """Steps of a series by default, at most: what a terminal of 80 columns has
 room for."""
 
@@ -101,8 +101,8 @@ async def show_metrics(
 
 def fitting_step_s(since_s: int) -> int:
     """Return a step, in seconds, that gives a series as many points as fit."""
-    wanted_s = max(1, math.ceil(since_s / _POINTS_WANTED))
-    return next((one for one in _ROUND_S if one >= wanted_s), wanted_s)
+    shortest_s = max(1, math.ceil(since_s / _MAX_POINTS))
+    return next((one for one in _ROUND_S if one >= shortest_s), shortest_s)
 
 
 async def compute(

@@ -21,7 +21,7 @@ MAX_SHOWN: Final = 20
 that ran most often."""
 
 _MAX_NAME_COLUMNS: Final = 50
-_AT_ONCE: Final = 4
+_MAX_CONCURRENT: Final = 4
 """Services whose operations are asked for at the same time."""
 
 
@@ -78,7 +78,7 @@ async def operations(
     Raises:
         QueryError: No stack answers.
     """
-    turns = asyncio.Semaphore(_AT_ONCE)
+    turns = asyncio.Semaphore(_MAX_CONCURRENT)
 
     async def of_service(name: str) -> list[Operation]:
         async with turns:

@@ -124,7 +124,7 @@ def list_newest(request: Request, *, limit: int) -> int:
 
 
 def cancel(task_id: str, request: Request) -> int:
-    """Call a task off.
+    """Cancel a task.
 
     Raises:
         ZeroStateError: The node does not know it, or it has ended.

@@ -61,7 +61,7 @@ RECEIPT_NAME: Final = "receipt"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProofFiles:
-    """Where the receipt is, and what it is held against."""
+    """Where the receipt is, and what it is checked against."""
 
     receipt: Path
     manifest: Path | None = None
@@ -133,7 +133,7 @@ class ReceiptVerdict:
     rerun: "RerunVerdict | None"
     """None if it was not run again; `notes` says why."""
     witness: "ReceiptWitness | None" = None
-    """Who has seen the receipt, and when; None if that is not there, or is wrong."""
+    """The witness and the time at which it saw the receipt; None if that is not there, or is wrong."""
     notes: tuple[str, ...] = ()
     """What was not checked, and what cannot be; empty if it is contradicted."""
     beside: tuple[str, ...] = ()

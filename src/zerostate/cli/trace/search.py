@@ -178,14 +178,14 @@ def note_if_more(limit: int, *, found: int) -> None:
 
 
 async def follow(conditions: Conditions, *, url: str, as_json: bool) -> int:
-    """Print new traces that meet `conditions` until nobody reads, or for ever.
+    """Print new traces that meet `conditions` until nobody reads, or forever.
 
     Raises:
         ConfigError: An option cannot be read.
         QueryError: See `search`.
     """
     tail = Tail()
-    has_told = False
+    has_warned = False
     if not as_json:
         print_text(lines_of([], has_header=True))
     async with open_query(url) as query:
@@ -197,8 +197,8 @@ async def follow(conditions: Conditions, *, url: str, as_json: bool) -> int:
             )
             if not _print_all(tail.fresh(found), as_json=as_json):
                 return EXIT_OK
-            if tail.has_missed and len(found) == MAX_TAILED and not has_told:
-                has_told = True
+            if tail.has_missed and len(found) == MAX_TAILED and not has_warned:
+                has_warned = True
                 print_notes(["too many new traces to show all: name conditions"])
             took_s = time.monotonic() - begun_s
             await asyncio.sleep(max(PAUSE_S, _PAUSES_A_LOOK * took_s))
@@ -212,7 +212,7 @@ class Tail:
         self.has_missed = False
         """Whether the last call knew none of the traces of the one before."""
         self._seen: dict[str, FoundTrace] = {}
-        self._told: set[str] = set()
+        self._reported: set[str] = set()
         self._is_first = True
 
     def fresh(self, found: Iterable[FoundTrace]) -> list[FoundTrace]:
@@ -225,16 +225,16 @@ class Tail:
         now = {one.trace_id: one for one in found}
         self.has_missed = bool(self._seen and now) and self._seen.keys().isdisjoint(now)
         if self._is_first:
-            self._told = set(now)
+            self._reported = set(now)
         self._is_first = False
         fresh = [
             one
             for trace_id, one in now.items()
-            if trace_id not in self._told and self._seen.get(trace_id) == one
+            if trace_id not in self._reported and self._seen.get(trace_id) == one
         ]
         self._seen = now
         # Forgotten are those that no longer have a recent span.
-        self._told = (self._told & now.keys()) | {one.trace_id for one in fresh}
+        self._reported = (self._reported & now.keys()) | {one.trace_id for one in fresh}
         return sorted(fresh, key=lambda one: one.start_ns)
 
 

@@ -51,11 +51,11 @@ class ChannelCommands:
     async def list(self, _params: Params, _progress: Progress) -> Mapping[str, object]:
         """Report all channels, oldest first; see `ChannelView`."""
         views = await self._channels.views()
-        return {"channels": [self._told(view) for view in views]}
+        return {"channels": [self._as_json(view) for view in views]}
 
     async def show(self, params: Params, _progress: Progress) -> Mapping[str, object]:
         """Report one channel."""
-        return self._told(await self._channels.view(_channel_id(params)))
+        return self._as_json(await self._channels.view(_channel_id(params)))
 
     async def close(self, params: Params, progress: Progress) -> Mapping[str, object]:
         """End a channel and report it; each step is reported when it is seen.
@@ -80,10 +80,10 @@ class ChannelCommands:
         async with open_background() as nursery:
             start_clean(nursery, close)
             # In this task, so that no line that is being written is ever cut off.
-            await self._tell_steps(before, progress, ended)
+            await self._report_steps(before, progress, ended)
         if failures:
             raise failures[0]
-        return self._told(await self._channels.view(channel_id))
+        return self._as_json(await self._channels.view(channel_id))
 
     async def dispute(
         self, params: Params, _progress: Progress
@@ -105,7 +105,7 @@ class ChannelCommands:
         receipt = await self._channels.withdraw(_channel_id(params), **parts)
         return {"tx": _transaction(receipt)}
 
-    async def _tell_steps(
+    async def _report_steps(
         self, before: ChannelView, progress: Progress, ended: trio.Event
     ) -> None:
         over = False
@@ -121,14 +121,14 @@ class ChannelCommands:
             with trio.move_on_after(LOOK_S):
                 await ended.wait()
 
-    def _told(self, view: ChannelView) -> Mapping[str, object]:
-        told = asdict(view)
+    def _as_json(self, view: ChannelView) -> Mapping[str, object]:
+        answer = asdict(view)
         if view.settlement is not None:
             trace_id = view.settlement.trace_id
-            told["settlement"]["trace_url"] = (
+            answer["settlement"]["trace_url"] = (
                 self._trace_url(trace_id) if trace_id else None
             )
-        return told
+        return answer
 
 
 def _channel_id(params: Params) -> ChannelId:

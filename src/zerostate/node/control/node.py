@@ -32,7 +32,7 @@ OUTLASTING: Final = frozenset(
     }
 )
 """Methods that continue when their caller is gone: an executor that works is to be paid, a
-guild's other members are to hear who has left it, what holds of bans is to be kept, and
+guild's other members are to be notified that it was left, a ban is to be stored, and
 what was signed or sent to a chain cannot be taken back."""
 
 

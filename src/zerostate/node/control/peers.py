@@ -15,7 +15,7 @@ from zerostate.p2p import PeerNode
 MAX_BAN_S: Final = 10 * 365 * 86_400.0
 """Longest ban with an end, in seconds: ten years."""
 
-MAX_PEERS_TOLD: Final = 1000
+MAX_LISTED_PEERS: Final = 1000
 """Connected peers in one answer, at most; some 300 KB."""
 
 
@@ -40,7 +40,7 @@ class PeerCommands:
         connected = sorted(self._peers.connected())
         return {
             "count": len(connected),
-            "peers": [self._peer(one) for one in connected[:MAX_PEERS_TOLD]],
+            "peers": [self._peer(one) for one in connected[:MAX_LISTED_PEERS]],
             "bans": [
                 {"peer_id": peer_id, "until_unix_ns": until_unix_ns}
                 for peer_id, until_unix_ns in self._bans.ends().items()
@@ -48,7 +48,7 @@ class PeerCommands:
         }
 
     async def ban(self, params: Params, _progress: Progress) -> Mapping[str, object]:
-        """Have nothing to do with a peer, for ``for_s`` seconds; without it, for ever.
+        """Ban a peer for ``for_s`` seconds; without it, forever.
 
         It holds immediately; ``unkept`` says why it would not outlast this process.
         """

@@ -18,7 +18,7 @@ MAX_STAGES: Final = 100
 """Stages of one task that are remembered; there are about ten."""
 
 CANCELLED: Final = "cancelled"
-"""State of a task that its requester has called off, and code of its error."""
+"""State of a task that its requester has cancelled, and code of its error."""
 
 MAX_REMEMBERED: Final = 1_000
 """Tasks that are reported from memory, a few KB each; the oldest that has ended goes first,

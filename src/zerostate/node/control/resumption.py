@@ -21,7 +21,7 @@ ANSWER_S: Final = 30.0
 """How long an executor that is connected has for sending a result, in seconds; it looks
 for results that were not taken every few seconds."""
 
-MAX_AT_ONCE: Final = 8
+MAX_CONCURRENT: Final = 8
 """Executors that are searched for at the same time."""
 
 _logger: Final = logging.getLogger("zerostate.node")
@@ -35,7 +35,7 @@ class Resumption:
         self._layers: Final = layers
         self._tasks: Final = tasks
         self._left: Final[dict[TaskId, Begun]] = {}
-        self._limiter: Final = trio.CapacityLimiter(MAX_AT_ONCE)
+        self._limiter: Final = trio.CapacityLimiter(MAX_CONCURRENT)
 
     async def take_up(self) -> None:
         """Let all tasks that were begun before the start be known again."""

@@ -3,8 +3,8 @@
 A request is ``{"id", "method", "params"}``. Any number of ``{"id", "progress":
 {"stage", "text", "data"}}`` may follow, then one ``{"id", "result"}`` or ``{"id", "error":
 {"code", "message", "data"}}``. One request at a time on a connection; several
-connections at once. Users who may open the socket's directory may command the node. What
-was asked for by somebody who is gone is called off, but for what is to end well anyway.
+connections concurrently. Users who may open the socket's directory may command the node. A
+request is cancelled when its caller disconnects, unless its method has to finish.
 """
 
 import errno
@@ -44,7 +44,7 @@ MAX_REQUEST_BYTES: Final = 1 << 20
 """Longest request line; a longer one ends the connection."""
 
 MAX_CONNECTIONS: Final = 256
-"""Connections served at once; further ones wait, not accepted, in the kernel's queue:
+"""Connections served concurrently; further ones wait, not accepted, in the kernel's queue:
 beyond its `BACKLOG`, ``connect`` waits."""
 
 BACKLOG: Final = 128
@@ -56,7 +56,7 @@ memory, in seconds."""
 
 RECHECK_S: Final = 0.5
 """While a caller has sent more than is read yet, or will send no more, nothing but asking
-again tells whether it is gone; every so many seconds."""
+again shows whether it is gone; every so many seconds."""
 
 _OUT_OF_ROOM: Final = frozenset(
     {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM}
@@ -251,13 +251,13 @@ async def _while_awaited(
 def _unheard(progress: Progress) -> Progress:
     """Return `progress` for a method that continues when nobody hears it any more."""
 
-    async def tell(
+    async def report(
         stage: str, text: str, data: Mapping[str, object] | None = None, /
     ) -> None:
         with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
             await progress(stage, text, data)
 
-    return tell
+    return report
 
 
 def _error(code: str, exc: Exception, data: Mapping[str, object]) -> dict[str, object]:

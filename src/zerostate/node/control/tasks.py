@@ -252,7 +252,7 @@ class TaskCommands:
         return task.result is not None
 
     async def cancel(self, params: Params, _progress: Progress) -> Mapping[str, object]:
-        """Call a task off; report its state, which is ``cancelled``.
+        """Cancel a task; report its state, which is ``cancelled``.
 
         Its executor stops, and it costs nothing.
 
@@ -310,9 +310,9 @@ class TaskCommands:
             with running.scope as scope:
                 await run(progress, report, self.keep)
             if scope.cancelled_caught:
-                self._requester.call_off(report.task_id)
+                self._requester.cancel(report.task_id)
                 report.error_code = CANCELLED
-                report.error_message = "called off by its requester"
+                report.error_message = "cancelled by its requester"
                 if await self.keep(report):
                     await self._requester.forget(report.task_id)
         except Exception as exc:  # top of a task: the node stays up
@@ -384,7 +384,7 @@ class TaskCommands:
         task_id = identifier(params, "task_id", parse_task_id)
         task = await self._records.find(task_id)
         if task is None:
-            raise TaskNotFoundError(f"no task {task_id} was submitted here of late")
+            raise TaskNotFoundError(f"no task {task_id} was submitted here recently")
         return task_id, task
 
 

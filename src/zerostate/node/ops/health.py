@@ -8,7 +8,7 @@ from zerostate.p2p import HealthReport
 from zerostate.telemetry.export.snapshot import LedgerSnapshot
 from zerostate.units import NS_PER_S
 
-MAX_PEERS_TOLD: Final = 256
+MAX_LISTED_PEERS: Final = 256
 """Peers that are listed, at most: those with the smallest ids."""
 
 
@@ -67,7 +67,7 @@ def _peers(vitals: Vitals) -> dict[str, object]:
         "counters": dict(vitals.p2p_counts),
         "reports": [
             _peer(vitals.health[peer_id])
-            for peer_id in sorted(vitals.health)[:MAX_PEERS_TOLD]
+            for peer_id in sorted(vitals.health)[:MAX_LISTED_PEERS]
         ],
     }
 

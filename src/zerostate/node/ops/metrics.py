@@ -43,7 +43,7 @@ def render_metrics(ops: Ops) -> bytes:
 
 
 class _Given(Collector):
-    """Hands out metrics that are there already."""
+    """Yields metrics that were collected before."""
 
     def __init__(self, metrics: Iterable[Metric]) -> None:
         self._metrics = tuple(metrics)

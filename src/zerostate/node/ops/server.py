@@ -153,7 +153,9 @@ def serve_ops(address: ListenAddress, ops: Ops) -> Iterator[str]:
     listening = _listen(address)
     url = f"http://{address.url_host}:{listening.getsockname()[1]}"
     if not address.is_loopback:
-        _logger.warning("%s tells everybody who can reach it how this node is", url)
+        _logger.warning(
+            "%s shows this node's health to everybody who can reach it", url
+        )
     server = _Server(_application(address, ops), listening)
     thread = threading.Thread(target=server.run_in_thread, name="ops", daemon=True)
     thread.start()

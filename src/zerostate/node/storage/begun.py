@@ -188,8 +188,8 @@ class BegunTasks:
             self._submissions.read, task_id, limiter=self._one_at_a_time
         )
 
-    def call_off(self, task_id: TaskId) -> None:
-        """Let nobody have been asked for a task, from now on until a restart."""
+    def cancel(self, task_id: TaskId) -> None:
+        """Forget, until a restart, which executor was asked to run a task."""
         begun = self._tasks.get(task_id)
         if begun is not None:
             self._tasks[task_id] = replace(begun, asked=None)

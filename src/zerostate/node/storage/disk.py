@@ -172,7 +172,7 @@ class SpareFiles:
                 self._users[found.st_ino] += 1
 
     def release(self, place: Path) -> None:
-        """Take them out of a task's directory; who is the last to have one, deletes it."""
+        """Take them out of a task's directory; delete those that no other task has."""
         for path, inode in self._tasks.pop(place, ()):
             _unlink(path)
             self._users[inode] -= 1

@@ -98,7 +98,7 @@ class Earned:
 
     payment: ExpectedPayment
     requester: PeerId | None
-    """Who owes it; None if noted by a version that did not ask."""
+    """The peer that owes it; None if noted by a version that did not ask."""
 
     ended_unix_ns: int
 
@@ -111,7 +111,7 @@ class Unpaid:
     tasks: int
     requesters: int
     worst: tuple[tuple[PeerId, int], ...]
-    """Who owes for most tasks, and for how many: `MAX_WORST` at most, the worst first."""
+    """Up to `MAX_WORST` requesters with their unpaid tasks, the one with most first."""
     unwanted: int = 0
     """Further tasks, which nobody owes for: see `Earnings.write_off`."""
 
@@ -155,8 +155,7 @@ class Earnings:
     def stats(self) -> Mapping[str, int]:
         """Return what the disk has refused.
 
-        What was not kept, and where it could not be looked who has paid, the next look
-        tries again.
+        The next round of `run` repeats both failed writes and failed checks for payments.
         """
         return {
             "earnings.not_kept": self._not_kept,
@@ -195,7 +194,7 @@ class Earnings:
     async def run(self) -> None:
         """Find out who has paid, again and again, until cancelled.
 
-        Without it that is known only of who has come to the bound; see `Credit.look`.
+        Without it that is known only of requesters at their limit; see `Credit.look`.
         """
         while True:
             for task_id, earned in tuple(self._not_written.items()):
@@ -238,7 +237,7 @@ class Earnings:
     async def write_off(self, task_id: TaskId) -> None:
         """Note that a task is not owed for: its requester did not want the result.
 
-        It had given the task to another executor, or called it off, and was sent nothing.
+        It had given the task to another executor, or cancelled it, and was sent nothing.
         If it pays all the same, that is still accepted.
 
         Raises:

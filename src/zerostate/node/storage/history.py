@@ -19,7 +19,7 @@ from zerostate.node.storage.disk import replace_file
 from zerostate.p2p.background import open_background, start_clean
 
 MAX_EXECUTORS: Final = 1024
-"""Executors that are remembered; who was heard of longest ago is forgotten first."""
+"""Executors that are remembered; the least recently used is forgotten first."""
 
 MAX_COUNTED_TASKS: Final = 128
 """Tasks of one executor that count in full. With more, all its counts are halved, so
@@ -69,7 +69,7 @@ class Record:
     def reliability(self) -> Fraction:
         """Share of tasks to be expected as completed, by Laplace's rule of succession.
 
-        A half for who was never asked; never 0 and never 1.
+        A half for an executor that was never asked; never 0 and never 1.
         """
         return Fraction(self.completed + 1, self.tasks + 2)
 
@@ -113,7 +113,7 @@ class ExecutorHistory:
         self.changed = trio.Event()
 
     def as_bytes(self) -> bytes:
-        """Return all records as JSON, who was heard of longest ago first."""
+        """Return all records as JSON, the least recently used first."""
         executors = {peer: asdict(record) for peer, record in self._records.items()}
         return json.dumps({"version": _VERSION, "executors": executors}).encode()
 

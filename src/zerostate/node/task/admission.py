@@ -15,8 +15,8 @@ from zerostate.node.task.bids import BidTerms, Price
 from zerostate.payment import ExpectedStream
 
 GONE_AFTER_S: Final = 15.0
-"""Who has not asked again for this long, in seconds, does not wait any more. Requesters
-ask every ten seconds, and need some time to form a guild."""
+"""A requester that has not asked again for this long, in seconds, loses its place.
+Requesters ask every ten seconds, and need some time to form a guild."""
 
 OFFERED_S: Final = 3.0
 """How long there is room for the first in line before the next one gets it, in seconds."""
@@ -145,7 +145,7 @@ class Credit:
         """Count a task while it is under way, unless it is sure to cost nothing.
 
         Args:
-            requester: Who is to pay.
+            requester: The peer that is to pay.
             task_id: The task.
             stream: What it may cost; None if its manifest cannot be read.
         """
@@ -181,7 +181,7 @@ class _Waiting:
 
 @final
 class Turns:
-    """The line of requesters: who has waited for longest comes first.
+    """The line of requesters: the one that has waited longest comes first.
 
     Each has one place, however many tasks it has.
     """
@@ -193,7 +193,7 @@ class Turns:
         """Return how many requesters come before one that asks now.
 
         Args:
-            requester: Who asks. It has a place in the line from now on.
+            requester: The one that asks. It has a place in the line from now on.
             task_id: For which task.
             free: How many tasks could begin now.
         """
@@ -216,7 +216,7 @@ class Turns:
         self._line.pop(requester, None)
 
     def offer(self) -> tuple[PeerId, str] | None:
-        """Return who comes next and for which task, now that there is room; or None."""
+        """Return the next requester and its task, now that there is room; or None."""
         self._forget()
         for requester, waiting in self._line.items():
             if waiting.offered_s is None:
@@ -225,7 +225,7 @@ class Turns:
         return None
 
     def _forget(self) -> None:
-        """Strike off who does not ask again, or does not take what it is offered."""
+        """Remove requesters that do not ask again, or do not take their turn."""
         now_s = trio.current_time()
         self._line = {
             one: waiting

@@ -88,7 +88,7 @@ class Assignment:
 
     @property
     def executor(self) -> PeerId:
-        """Who was asked."""
+        """The executor that was asked."""
         return self.asked.executor
 
     @property
@@ -160,7 +160,7 @@ class Assignments:
         Raises:
             ExecutorBusyError: `MAX_ASSIGNED` tasks are under way.
             NoExecutorError: All bids have expired.
-            ZeroStateError: Why the last who was asked did not accept.
+            ZeroStateError: Why the last bidder that was asked did not accept.
         """
         if len(self._assigned) >= MAX_ASSIGNED:
             raise ExecutorBusyError(f"{MAX_ASSIGNED} tasks are under way")
@@ -194,7 +194,7 @@ class Assignments:
         raise declined
 
     def release(self, task_id: TaskId, guild_id: GuildId) -> PeerId | None:
-        """Expect nothing more in that guild; return who may be at work on the task."""
+        """Expect nothing more in that guild; return an executor that may still work."""
         assignment = self._assigned.get(task_id)
         if assignment is None or assignment.asked.guild_id != guild_id:
             return None
@@ -295,7 +295,7 @@ class Assignments:
         except P2PError:
             if not assignment.is_being_accepted:
                 raise
-            # It may be at work, so what becomes of it is for who waits for the result.
+            # It may be at work, so `wait_for_result` decides what becomes of it.
             await assignment.answered.wait()
         if assignment.not_begun is not None:
             raise assignment.not_begun
@@ -359,12 +359,12 @@ class Assignments:
             assignment.answered.set()
             assignment.ended.set()
         if self._away.get(assignment.asked.task_id) is assignment:
-            # From now on nobody else can accept the task: who sends its result is paid.
+            # From now on nobody else can accept the task: this executor is the one to pay.
             self._assigned[assignment.asked.task_id] = assignment
             self.expect_no_more(assignment)
             assignment.returned.set()
         if assignment.is_accepted and not result.is_piece:
-            # Who has sent it forgets it then: by now it is kept here.
+            # The executor forgets the result once we answer, so it must be stored first.
             await assignment.taken.wait()
             if not assignment.is_kept:
                 raise StoreUnavailableError("the result is not kept; send it again")

@@ -101,16 +101,16 @@ class Choice:
     """What came of comparing bids."""
 
     ranked: tuple[Bid, ...]
-    """Who may have the task, whom to ask first first."""
+    """Acceptable bids, the best first."""
 
     faults: Mapping[PeerId, Fault]
-    """Who may not, and why."""
+    """The other bidders, and why their bids are not acceptable."""
 
 
 def standing_bid(member: Member, manifest: Manifest) -> Bid:
     """Return what `member` asked when it joined the guild, as its bid for a task.
 
-    Who named no price takes what the task offers.
+    A member that named no price takes what the task offers.
     """
     price = Price.if_named(member.price_base, member.price_per_gigafuel)
     terms = BidTerms.asked(price, manifest)
@@ -130,15 +130,15 @@ def choose(
     terms give, or has expired. Of the others come first
 
     1. the cheapest: by what the whole fuel would cost, at least `CHEAPEST_SHARE` of what
-       the task offers for it, divided by the bidder's reliability, so that who completes
-       every second task has to be half as dear;
+       the task offers for it, divided by the bidder's reliability, so that one that
+       completes every second task has to ask half as much;
     2. the more reliable;
     3. the lower price for the whole fuel;
     4. the lower terms: base, then fuel, then maximum;
-    5. who has fewer tasks ahead;
-    6. whose peer id comes first.
+    5. the bidder with fewer tasks ahead;
+    6. the lower peer id.
 
-    So a bid that is dearer, or whose bidder is less reliable, or busier, never comes
+    So a bid that is higher, or whose bidder is less reliable, or busier, never comes
     before one that is the same in all else.
 
     Args:

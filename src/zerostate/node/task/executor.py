@@ -107,7 +107,7 @@ class Executor:
                 module_bytes=offer.module_bytes,
                 input_bytes=offer.input_bytes,
             )
-            # The last check: who waits in line is refused for nothing else.
+            # The last check: a requester in line is refused for nothing else.
             self._check_capacity(requester, offer.task_id, asks_again=offer.asks_again)
         except (
             ExecutionError,
@@ -139,7 +139,7 @@ class Executor:
             self._parts.results.require_room()
             self._credit.check(requester)
             stream = self._check_terms(request, requester)
-            # The last check: who waits in line is refused for nothing else.
+            # The last check: a requester in line is refused for nothing else.
             self._check_capacity(requester, task_id, asks_again=request.asks_again)
         except (
             ExecutorBusyError,
@@ -180,7 +180,7 @@ class Executor:
     ) -> None:
         """Refuse what there is no room for.
 
-        Who will not ask again may wait here, as far as there is room; others wait with
+        Tasks that will not be offered again wait here, if there is room; others wait with
         their requester, which can then take the executor that is free first.
         """
         under_way = len(self._under_way)
@@ -216,7 +216,7 @@ class Executor:
     ) -> ExpectedStream | None:
         """Return what may be paid while the task runs, if such a task is taken.
 
-        Who asks a guild's only executor has asked for no bids, so nothing has said so yet.
+        A guild's only executor is not asked for a bid, so the terms may be unchecked so far.
         """
         try:
             manifest = open_manifest(request.manifest, requester=requester)

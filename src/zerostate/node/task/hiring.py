@@ -41,7 +41,7 @@ class Task:
 @final
 @dataclass(frozen=True, slots=True)
 class Hired:
-    """Who has accepted a task, and the guild in which it did."""
+    """The executor that has accepted a task, and the guild in which it did."""
 
     guild: Membership
     assignment: Assignment
@@ -83,7 +83,7 @@ class Hiring:
         self._market: Final = Market(parts, has_room=self.queue.call_for)
 
     async def find(self, task: Task, *, is_first: bool = False) -> Hired:
-        """Return who has accepted the task; wait in the queue until somebody does.
+        """Return the executor that accepts the task; wait in the queue until one does.
 
         Nothing is left of a guild whose executors had no time: a task that waits costs
         them nothing.
@@ -106,7 +106,7 @@ class Hiring:
             return await self._find_from(place, task)
 
     async def find_another(self, task: Task, lost: Hired, why: ZeroStateError) -> Hired:
-        """Return who runs a task whose executor went away.
+        """Return an executor for a task whose executor went away.
 
         That can be the same one, if it begins to send the result before another one has
         accepted the task. From then on, its result is not taken, and not paid.
@@ -164,7 +164,7 @@ class Hiring:
                 found = await self._form_and_assign(attempt)
             except ZeroStateError as exc:
                 await place.decline(exc)
-                # Of all further attempts only the one that succeeds is worth telling.
+                # Of all further attempts only the one that succeeds is worth reporting.
                 withheld = Withheld()
             else:
                 await withheld.report(task.progress)
@@ -215,7 +215,7 @@ class Hiring:
         return assignment
 
     async def _choose(self, guild: Membership, task: Task) -> Choice:
-        """Return who may have the task; see `Market.choose`."""
+        """Return the acceptable bids; see `Market.choose`."""
         candidates = _candidates(guild, task.files)
         task.notes.candidates(len(candidates))
         choice = await self._market.choose(

@@ -81,7 +81,7 @@ class LateResults:
         Raises:
             WireError: A piece of its output is missing.
             NotAMemberError: `author` was not asked for it, or another one was after it, or
-                the task was called off: it will not be paid.
+                the task was cancelled: it will not be paid.
             StoreUnavailableError: It is not kept; it may be sent again.
         """
         task_id = TaskId(result.task_id)

@@ -61,7 +61,7 @@ class _Offer:
     candidates: dict[PeerId, Member]
     bids: dict[PeerId, Bid] = field(default_factory=dict)
     refusals: dict[PeerId, str] = field(default_factory=dict)
-    """Who does not want the task, and the code of the reason."""
+    """Executors that decline the task, each with the code of its reason."""
 
     is_over: bool = False
     heard: trio.Event = field(default_factory=trio.Event)
@@ -113,7 +113,7 @@ class Market:
         *,
         task_id: TaskId,
     ) -> Choice:
-        """Return who may have the task, whom to ask first first; at least one.
+        """Return the acceptable bids, the best first; at least one.
 
         The only candidate's bid is what it asked when it joined; nothing is sent. Several
         are made an offer, and have `BID_WINDOW_S` from the first bid on.
@@ -130,7 +130,7 @@ class Market:
             UnpaidTasksError: The same, and some would if they were paid.
             ManifestError: The manifest is larger than any executor would take.
             GuildError: The guild has ended.
-            P2PError: The offer could not be handed to the mesh.
+            P2PError: The offer could not be published.
         """
         refusals: dict[PeerId, str] = {}
         bids = [standing_bid(one, files.manifest) for one in candidates]
@@ -256,8 +256,8 @@ def _why_nobody(
     reasons: dict[PeerId, str],
 ) -> str:
     if not candidates:
-        wanted = ", ".join(files.manifest.capabilities)
-        return f"no member of {guild.guild_id} offers {wanted}; add a peer that does"
+        needed = ", ".join(files.manifest.capabilities)
+        return f"no member of {guild.guild_id} offers {needed}; add a peer that does"
     counts = Counter(reasons.values())
     counts["no answer"] = len(candidates) - len(reasons)
     summary = ", ".join(

@@ -46,7 +46,7 @@ FIRST_PAUSE_S: Final = 15.0
 MAX_PAUSE_S: Final = 900.0
 """Longest pause between two attempts, in seconds."""
 
-MAX_AT_ONCE: Final = 4
+MAX_CONCURRENT: Final = 4
 """Debts that are tried at the same time: an executor that is searched for in vain holds up
 none of the others, and a node that comes back does not search for all of them concurrently."""
 
@@ -272,7 +272,7 @@ class Debts:
         """Pay what could not be paid before, until cancelled."""
         for task_id in await self._archive.having(DEBT_NAME):
             self._waiting.setdefault(task_id, _Attempts())
-        limiter = trio.CapacityLimiter(MAX_AT_ONCE)
+        limiter = trio.CapacityLimiter(MAX_CONCURRENT)
         async with trio.open_nursery() as nursery:
             while True:
                 now_s = trio.current_time()

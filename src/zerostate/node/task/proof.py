@@ -1,4 +1,4 @@
-"""What proves a task: its receipt, held against what came with it, and witnesses of that."""
+"""What proves a task: its receipt, checked against what came with it, and witnesses of that."""
 
 import logging
 from collections import OrderedDict
@@ -79,7 +79,7 @@ class TaskProofs:
         Args:
             result: As it came.
             expected: What it has to prove.
-            report: Told what is found, also if the task failed.
+            report: Receives what is found, also if the task failed.
             within: The trace that the payment belongs to.
             again: What the task can be run again from; see `TaskArchive.keep`.
 

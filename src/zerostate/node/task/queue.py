@@ -23,7 +23,7 @@ from zerostate.ids import TaskId
 from zerostate.node.progress import Progress
 from zerostate.node.task.report import is_silence
 
-LOOKING_AT_ONCE: Final = 4
+MAX_LOOKING: Final = 4
 """Tasks of one line that look for an executor concurrently. Each forms a guild to do so."""
 
 SHORTEST_PAUSE_S: Final = 0.1
@@ -46,7 +46,7 @@ class _Line:
 
     def __init__(self) -> None:
         self.places: dict[Place, None] = {}
-        self.width = LOOKING_AT_ONCE
+        self.width = MAX_LOOKING
         """How many may look for an executor: the first only once nobody is free, and one
         more after each that finds somebody."""
 
@@ -98,7 +98,7 @@ class Place:
         """
         while self not in self._line.looking():
             self.called = trio.Event()
-            await self._tell("others come first")
+            await self._report_queued("others come first")
             await self._wait_called(self._deadline_s)
         # What is called out while it looks counts, too: it may have been refused before.
         self.called = trio.Event()
@@ -113,13 +113,13 @@ class Place:
             raise why
         self._declined = why
         self._line.width = 1
-        await self._tell(str(why))
+        await self._report_queued(str(why))
         # However often others say that they have room.
         await trio.sleep(SHORTEST_PAUSE_S)
         await self._wait_called(trio.current_time() + self._pause_s)
         self._pause_s = min(2 * self._pause_s, LONGEST_PAUSE_S)
 
-    async def _tell(self, why: str) -> None:
+    async def _report_queued(self, why: str) -> None:
         if not self.has_waited:
             self.has_waited = True
             text = f"{place_in_words(self.ahead)}: {why}"
@@ -183,7 +183,7 @@ class TaskQueue:
             task_id: The task.
             needs: Its capabilities.
             longest_s: How long it may wait, in seconds.
-            progress: Told if it has to wait.
+            progress: Notified if it has to wait.
             is_first: Whether it goes before all others.
             patience_s: How long it also waits for executors that are not there.
         """
@@ -201,7 +201,7 @@ class TaskQueue:
         self._places[task_id] = place
         try:
             yield place
-            line.width = min(line.width + 1, LOOKING_AT_ONCE)
+            line.width = min(line.width + 1, MAX_LOOKING)
         finally:
             del self._places[task_id], line.places[place]
             if not line.places:
@@ -226,10 +226,10 @@ class TaskQueue:
 
 
 def _can_pass(why: ZeroStateError, *, may_hope: bool) -> bool:
-    """Whether somebody may take the task later who does not now.
+    """Whether an executor may take the task later, although none does now.
 
-    Who works for us may be too busy to answer, and is not paid yet. Who is away may come
-    back.
+    One that works for us may be too busy to answer, and is not paid yet. One that is away
+    may come back.
     """
     code = why.remote_code if isinstance(why, RemoteError) else why.code
     if code in {ExecutorBusyError.code, OverloadedError.code}:

@@ -106,7 +106,7 @@ class TaskReport:
     owed: Owed | None = None
     """What its executor is to be paid; None as long as no receipt proves the task."""
     witness: PeerId | None = None
-    """Who has signed that it saw the receipt, and has no part in the task."""
+    """A peer without a part in the task that has signed that it saw the receipt."""
     kept_in: Path | None = None
     """Where receipt, manifest and output are; see `zerostate.node.storage.archive`."""
     printed: Printed = NOTHING_PRINTED

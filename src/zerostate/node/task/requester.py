@@ -84,7 +84,7 @@ class Requester:
 
         Args:
             submission: The task.
-            progress: Told each stage.
+            progress: Notified of each stage.
             report: Of a new task; None makes one.
             keep: Called at the end. Until it has kept the report, a restart finds the
                 task among those that have not ended.
@@ -159,12 +159,12 @@ class Requester:
         if await keep(report) and not report.is_outstanding:
             await self._parts.begun.end(report.task_id)
 
-    def call_off(self, task_id: TaskId) -> None:
+    def cancel(self, task_id: TaskId) -> None:
         """Take no result of a task any more."""
-        self._parts.begun.call_off(task_id)
+        self._parts.begun.cancel(task_id)
 
     async def forget(self, task_id: TaskId) -> None:
-        """Forget a task that was called off, once that is kept."""
+        """Forget a task that was cancelled, once that is kept."""
         await self._parts.begun.end(task_id)
 
     def transfer(self, task_id: TaskId) -> str | None:

@@ -206,7 +206,7 @@ class Results:
                 self._not_before_s[task_id] = at_s, min(2 * pause_s, MAX_PAUSE_S)
                 _logger.info("%s is not taken yet: %s", task_id, exc)
                 return
-            # It has got the result, and has called the task off just now.
+            # It has got the result, and has cancelled the task just now.
             await self.end(task_id, is_wanted=True)
 
     async def _earn(self, result: pb.TaskResult) -> None:

@@ -102,7 +102,7 @@ async def fetch_input(
         WireError: It sends something else.
     """
     total_bytes = request.module_bytes + request.input_bytes
-    ask = _go_on if total_bytes > PIECE_BYTES else _ask
+    ask = _ask_patiently if total_bytes > PIECE_BYTES else _ask
     first = await ask(peers, requester, request.task_id, 0)
     if not first.piece:
         return first.module, first.input
@@ -116,7 +116,7 @@ async def fetch_input(
         end = offset + size_bytes
         while offset < end:
             if not piece:
-                reply = await _go_on(peers, requester, request.task_id, offset)
+                reply = await _ask_patiently(peers, requester, request.task_id, offset)
                 piece = reply.piece
             if not 0 < len(piece) <= end - offset:
                 raise WireError(f"a piece of {len(piece)} bytes at {offset} of {end}")
@@ -129,7 +129,7 @@ async def fetch_input(
     return module, task_input
 
 
-async def _go_on(
+async def _ask_patiently(
     peers: PeerNode, requester: PeerId, task_id: str, offset: int
 ) -> pb.TaskInput:
     """Ask for a piece, again if the connection breaks and comes back."""

@@ -166,7 +166,7 @@ def told(
                 peers=tuple(peers),
             )
             story = Story(network, report, Progress(), trace_timeout_s=0.05)
-            telling = asyncio.create_task(story.tell({}, settles=settling is not None))
+            telling = asyncio.create_task(story.run({}, settles=settling is not None))
             while act is not None and report.trace_id is None:  # noqa: ASYNC110  # a report tells nobody
                 await asyncio.sleep(0.001)
             if act is not None:

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from zerostate.cli.main import main
-from zerostate.cli.node.peer import MAX_BAN_S, ban_told, peers_and_bans
+from zerostate.cli.node.peer import MAX_BAN_S, ban_line, peers_and_bans
 from zerostate.errors import ProcessError
 from zerostate.node.control import peers as peer_commands
 from zerostate.units import NS_PER_S
@@ -56,8 +56,8 @@ def test_nobody_and_more_than_is_told_are_said():
 
 
 def test_a_ban_is_told_with_its_end():
-    assert ban_told(FOR_AN_HOUR, NOW_NS) == "banned 12D3KooWe; ends in 1 h"
-    assert ban_told(FOR_EVER, NOW_NS) == "banned 12D3KooWd; ends never"
+    assert ban_line(FOR_AN_HOUR, NOW_NS) == "banned 12D3KooWe; ends in 1 h"
+    assert ban_line(FOR_EVER, NOW_NS) == "banned 12D3KooWd; ends never"
 
 
 @pytest.mark.parametrize(
