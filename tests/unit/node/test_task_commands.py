@@ -68,7 +68,7 @@ class FakeRequester:
         """Take no result of it any more."""
 
     async def forget(self, task_id):
-        """It was called off."""
+        """It was cancelled."""
 
 
 class FakeArchive:

@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Final, final
 
 from zerostate.cli.failures import ReportedError
-from zerostate.cli.output import part_of
 from zerostate.errors import NodeNotRunningError, PeerLostError, ProcessError
 
 MAX_LINE_BYTES: Final = 1 << 20
@@ -116,11 +115,11 @@ class ControlClient:
             match await self._read_line(reader, method):
                 case {"progress": {"stage": str(stage), "text": str(text), **rest}}:
                     if on_progress is not None:
-                        on_progress(stage, text, part_of(rest, "data") or {})
+                        on_progress(stage, text, _object(rest.get("data")))
                 case {"result": dict(result)}:
                     return result
                 case {"error": {"code": str(code), "message": str(message), **rest}}:
-                    raise ControlError(code, message, part_of(rest, "data") or {})
+                    raise ControlError(code, message, _object(rest.get("data")))
                 case _:
                     raise ProcessError(
                         f"{self._name} answered {method!r} with nonsense"
@@ -136,3 +135,7 @@ class ControlClient:
             raise ProcessError(
                 f"{self._name} answered {method!r} with a malformed line"
             ) from exc
+
+
+def _object(value: object) -> Mapping[str, object]:
+    return value if isinstance(value, dict) else {}
