@@ -3,7 +3,6 @@
 import json
 from contextlib import asynccontextmanager
 from functools import partial
-from types import SimpleNamespace
 
 import pytest
 import trio
@@ -104,9 +103,7 @@ class Desk:
     def restart(self):
         """Begin anew with what is in the archive."""
         self.commands = TaskCommands(
-            SimpleNamespace(
-                requester=self.requester, archive=self.archive, clock=self.clock
-            ),
+            self,  # as the layers: requester, archive and clock
             self.nursery,
             trace_url="http://page/{}".format,
             max_remembered=2,
