@@ -14,7 +14,7 @@ from zerostate.errors import EvidenceError
 from zerostate.evidence import receipt_pb2 as pb
 from zerostate.evidence.envelope import seal, unseal
 from zerostate.evidence.identity import Identity, parse_peer_id
-from zerostate.evidence.receipt import MAX_UINT, open_receipt, receipt_sha256
+from zerostate.evidence.receipt import MAX_UINT, Receipt, open_receipt, receipt_sha256
 from zerostate.ids import PeerId, TaskId, parse_task_id
 
 DOMAIN: Final = "zerostate-receipt-witness"
@@ -47,16 +47,23 @@ class ReceiptWitness:
     """Who says so, and signed it."""
 
 
-def seal_witness(identity: Identity, receipt: bytes, *, seen_unix_ns: int) -> bytes:
+def seal_witness(
+    identity: Identity,
+    receipt: bytes,
+    *,
+    seen_unix_ns: int,
+    opened: Receipt | None = None,
+) -> bytes:
     """Return the statement that `identity` has seen the sealed `receipt`.
 
-    Deterministic: the same receipt and time give the same bytes.
+    Deterministic: the same receipt and time give the same bytes. A caller that has `opened`
+    the receipt passes that too, so that it is not verified again.
 
     Raises:
         EvidenceError: It is malformed, or `identity` has a part in it.
         EnvelopeError: It is not a signed receipt.
     """
-    opened = open_receipt(receipt)
+    opened = opened or open_receipt(receipt)
     _check_no_part(identity.peer_id, opened.executor, opened.requester)
     payload = pb.ReceiptWitness(
         receipt_sha256=bytes.fromhex(receipt_sha256(receipt)),
@@ -67,10 +74,13 @@ def seal_witness(identity: Identity, receipt: bytes, *, seen_unix_ns: int) -> by
     return seal(identity, domain=DOMAIN, payload_type=PAYLOAD_TYPE, payload=payload)
 
 
-def open_witness(data: bytes, *, receipt: bytes) -> ReceiptWitness:
+def open_witness(
+    data: bytes, *, receipt: bytes, opened: Receipt | None = None
+) -> ReceiptWitness:
     """Return the statement in `data`, if it is about the sealed `receipt`.
 
-    It is proven that the witness says so, not that its clock was right.
+    It is proven that the witness says so, not that its clock was right. `opened` is as in
+    `seal_witness`.
 
     Raises:
         EnvelopeError: One of both is not the signed envelope that it should be.
@@ -87,7 +97,7 @@ def open_witness(data: bytes, *, receipt: bytes) -> ReceiptWitness:
         found = _from_message(message, envelope.author)
     except (DecodeError, ValueError) as exc:
         raise EvidenceError(f"not a witness's statement: {exc}") from exc
-    opened = open_receipt(receipt)
+    opened = opened or open_receipt(receipt)
     _check_no_part(found.witness, opened.executor, opened.requester)
     seen = (found.receipt_sha256, found.task_id, found.executor)
     if seen != (receipt_sha256(receipt), opened.task_id, opened.executor):

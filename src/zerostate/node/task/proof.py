@@ -232,7 +232,7 @@ class Witness:
         if len(self._seen) > self._max_seen:
             self._seen.popitem(last=False)
         statement = seal_witness(
-            self._identity, sealed, seen_unix_ns=self._clock.wall_ns()
+            self._identity, sealed, seen_unix_ns=self._clock.wall_ns(), opened=receipt
         )
         return pb.ReceiptSeen(statement=statement).SerializeToString()
 
@@ -258,20 +258,20 @@ async def ask_witnesses(
     able = [m.peer_id for m in guild.offering(WITNESSES) if m.peer_id not in parties]
     for witness in able[:MAX_ASKED]:
         try:
-            return await _ask(peers, witness, body, receipt)
+            return await _ask(peers, witness, body, receipt, said)
         except ZeroStateError as exc:
             _logger.warning("%s does not witness: %s", witness, exc)
     return None
 
 
 async def _ask(
-    peers: PeerNode, witness: PeerId, body: bytes, receipt: bytes
+    peers: PeerNode, witness: PeerId, body: bytes, receipt: bytes, said: Receipt
 ) -> tuple[bytes, ReceiptWitness]:
     reply = await peers.request(
         witness, "receipt_witness", body, timeout_s=WITNESS_TIMEOUT_S
     )
     statement = parse(pb.ReceiptSeen, reply).statement
-    found = open_witness(statement, receipt=receipt)
+    found = open_witness(statement, receipt=receipt, opened=said)
     if found.witness != witness:
         raise EvidenceError(f"{witness} answers with a statement of {found.witness}")
     return statement, found
