@@ -7,7 +7,6 @@ from dataclasses import asdict, dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
-from urllib.parse import urlsplit
 
 from zerostate.cli.failures import (
     EXIT_CONFLICTING,
@@ -206,11 +205,7 @@ def ask_chain(url: str, terms: ChannelTerms, tx_hashes: tuple[str, ...]) -> Chai
     try:
         return trio.run(ask)
     except ChainUnreachableError as exc:
-        parts = urlsplit(url)
-        # Without user, path and query, which may be secret.
-        address = f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}"
-        reason = str(exc).rpartition(": ")[2]
-        raise ChainUnreachableError(f"--chain: {address}: {reason}") from exc
+        raise ChainUnreachableError(f"--chain: {exc}") from exc
 
 
 async def _settlements(query: QueryClient, trace_id: str) -> AsyncIterator[Trace]:

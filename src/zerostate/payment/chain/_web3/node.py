@@ -101,7 +101,7 @@ class Web3Node:
     def __init__(self, config: ChainConfig) -> None:
         parts = urlsplit(config.url)
         # The address without path, user and query, which may be secret.
-        self._where = f"{parts.scheme}://{parts.hostname}"
+        self._where = f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}"
         self._timeout_s = config.request_timeout_s
         self._limiter = trio.CapacityLimiter(MAX_THREADS)
         self._places = trio.Semaphore(MAX_THREADS)
