@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 
-import { ago, cut, duration, parseTraceId, visible, visibleLines } from "./static/base/format.js";
+import { ago, cut, duration, number, parseTraceId, visible, visibleLines } from "./static/base/format.js";
 import { serviceColours } from "./static/base/colours.js";
 import { attribute, kindName, nanos, readable, statusName } from "./static/base/otlp.js";
 
@@ -13,6 +13,10 @@ test("nanoseconds keep their last digit, nonsense is zero", () => {
   assert.equal(nanos("1700000000000000001"), 1_700_000_000_000_000_001n);
   assert.equal(nanos("soon"), 0n);
   assert.equal(nanos(undefined), 0n);
+});
+
+test("numbers have commas between their thousands", () => {
+  assert.deepEqual([0, 999, 1000, -123_456, 10_027_008, 1234.5].map(number), ["0", "999", "1,000", "-123,456", "10,027,008", "1,234.5"]);
 });
 
 test("enums are read as numbers and as names", () => {

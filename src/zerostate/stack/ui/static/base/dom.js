@@ -52,6 +52,13 @@ function filled(element, props, children) {
   return element;
 }
 
+/** @returns {Promise<void>} Resolves once the reader sees what is in the document now. */
+export function painted() {
+  // A tab in the background has no frames.
+  if (document.hidden) return Promise.resolve();
+  return new Promise((resolve) => requestAnimationFrame(() => setTimeout(resolve)));
+}
+
 /** Longest name that is drawn, in characters; more is no name that anybody reads. */
 const MAX_NAME_CHARS = 300;
 
@@ -64,8 +71,16 @@ const MAX_NAME_CHARS = 300;
  */
 export function outside(text, className = "", absent = "no name") {
   if (!text) return h("span", { class: `${className} nothing` }, absent);
-  const shown = cut(visible(text), MAX_NAME_CHARS);
+  const shown = shownName(text);
   return h("bdi", { class: className, title: shown }, shown);
+}
+
+/**
+ * @param {string} text A name from outside.
+ * @returns {string} What to put into a `bdi` element for it.
+ */
+export function shownName(text) {
+  return cut(visible(text), MAX_NAME_CHARS);
 }
 
 /**

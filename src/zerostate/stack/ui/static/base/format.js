@@ -37,7 +37,8 @@ export function signed(ns) {
 
 /** @param {number} count */
 export function number(count) {
-  return count.toLocaleString("en-US");
+  // A page's first toLocaleString takes longer than drawing a list of results.
+  return Number.isSafeInteger(count) ? String(count).replace(/\B(?=(\d{3})+$)/g, ",") : count.toLocaleString("en-US");
 }
 
 /** @param {number} count */

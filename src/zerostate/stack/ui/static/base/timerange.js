@@ -3,7 +3,7 @@
 // `start=…&end=…`, which stays.
 
 /** @import { Page } from "./page.js" */
-import { h } from "./dom.js";
+import { h, painted } from "./dom.js";
 
 export const LOOKBACKS = /** @type {const} */ ([
   ["15m", "15 minutes", 15 * 60],
@@ -59,9 +59,6 @@ export function address(path, params) {
   return query.size ? `${path}?${query}` : path;
 }
 
-/** The reader's time zone, as the reader calls it: "Europe/Berlin". */
-export const TIME_ZONE = Intl.DateTimeFormat().resolvedOptions().timeZone;
-
 /**
  * Controls for the range, with the time zone beside them. A change opens the same view at
  * the other range.
@@ -84,14 +81,31 @@ export function rangePicker(page, range) {
     ...LOOKBACKS.map(([key, label]) => h("option", { value: key, selected: key === range.lookback }, `Last ${label}`)),
     h("option", { value: "", selected: fixed }, "From … to …"),
   );
+  // Fields for dates and the name of the time zone make the browser load its locale data. That
+  // takes as long as drawing a view, which should not wait for it.
+  const fields = h("span", { class: "range-ends", hidden: true });
+  const showEnds = () => {
+    if (fields.hidden) fields.append(...endFields(range, go));
+    fields.hidden = false;
+  };
+  if (fixed) showEnds();
+  lookback.addEventListener("change", () => {
+    if (lookback.value) go({ ...range, lookback: lookback.value });
+    else showEnds();
+  });
+  const zone = h("small", { class: "time-zone" });
+  void painted().then(() => zone.append(Intl.DateTimeFormat().resolvedOptions().timeZone));
+  return h("div", { class: "range" }, lookback, fields, zone);
+}
+
+/**
+ * @param {TimeRange} range
+ * @param {(next: TimeRange) => void} go
+ */
+function endFields(range, go) {
   const ends = [range.startMs, range.endMs].map((atMs, index) =>
     h("input", { type: "datetime-local", step: "1", value: localTime(atMs), "aria-label": index ? "To" : "From" }),
   );
-  const fields = h("span", { class: "range-ends", hidden: !fixed }, ends[0], " to ", ends[1]);
-  lookback.addEventListener("change", () => {
-    if (lookback.value) go({ ...range, lookback: lookback.value });
-    else fields.hidden = false;
-  });
   for (const end of ends) {
     end.addEventListener("change", () => {
       const [startMs, endMs] = ends.map((input) => new Date(input.value).getTime());
@@ -101,7 +115,7 @@ export function rangePicker(page, range) {
       else end.reportValidity();
     });
   }
-  return h("div", { class: "range" }, lookback, fields, h("small", { class: "time-zone" }, TIME_ZONE));
+  return [ends[0], " to ", ends[1]];
 }
 
 /**
