@@ -29,6 +29,8 @@ def test_a_trace_is_found_and_opened(page: Page, ui: str) -> None:
     expect(found).to_contain_text("5 spans")
     expect(found).to_contain_text("1 error")
     expect(found).to_contain_text("1 orphan")
+    asked = page.evaluate("performance.getEntriesByType('resource').map(e => e.name)")
+    assert sum("/trace-summaries" in one for one in asked) == 1
     accessible(page)
     found.get_by_role("link").click()
     expect(page).to_have_url(f"{ui}/trace/{TASK_ID}")

@@ -25,31 +25,52 @@ _FROM: Final = r"\1: \2"
 _TO: Final = r"\2: \1"
 
 _HEAD: Final = """\
+"use strict";
 const $made = {};
+const $modules = {};
 const $need = (name) => ($made[name] ??= $modules[name]());
 const $later = (name) => Promise.resolve(name).then($need);
-const $modules = {
 """
 
 
-def one_script(modules: Mapping[str, str], first: str) -> str:
-    """Return a module that does what `first` does, with the others in it.
+def one_script(
+    modules: Mapping[str, str], first: str, *, is_sequel: bool = False
+) -> str:
+    """Return a script that does what `first` does, with the others in it.
 
     Args:
         modules: Their texts, by path. They may not import each other in a circle.
         first: The path of the one to begin with.
+        is_sequel: Whether another such script ran before, as a classic script. These
+            modules may then import those.
     """
     parts = [
         f'"{path}"() {{\n{_body(path, text)}\n}},\n' for path, text in modules.items()
     ]
-    return f'{_HEAD}{"".join(parts)}}};\n$later("{first}");\n'
+    head = "" if is_sequel else _HEAD
+    return (
+        f'{head}Object.assign($modules, {{\n{"".join(parts)}}});\n$later("{first}");\n'
+    )
+
+
+def needed_by(modules: Mapping[str, str], first: str) -> dict[str, str]:
+    """Return the module `first`, and all that must be there before it runs."""
+    paths = [first]
+    for path in paths:
+        imported = (_resolved(path, one) for _, one in _IMPORT.findall(modules[path]))
+        paths.extend(one for one in imported if one not in paths)
+    return {path: modules[path] for path in paths}
+
+
+def _resolved(path: str, relative: str) -> str:
+    return normpath(join(dirname(path), relative))
 
 
 def _body(path: str, text: str) -> str:
     """Return a module as the body of a function that returns what it exports."""
 
     def needed(relative: str) -> str:
-        return f'("{normpath(join(dirname(path), relative))}")'
+        return f'("{_resolved(path, relative)}")'
 
     def imported(found: re.Match[str]) -> str:
         names = found[1] if found[1][0] == "{" else f"{{ default as {found[1]} }}"

@@ -10,7 +10,7 @@ from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response
 from starlette.routing import BaseRoute, Route
 
-from zerostate.stack.ui.one_script import one_script
+from zerostate.stack.ui.one_script import needed_by, one_script
 
 CONTENT_SECURITY_POLICY: Final = (
     "default-src 'self'; base-uri 'none'; object-src 'none'; "
@@ -84,6 +84,8 @@ _STYLES: Final = b"styles.css"
 _THEME: Final = "theme.js"
 _FIRST_MODULE: Final = "app.js"
 _SCRIPT: Final = "page.js"
+_EARLY_MODULE: Final = "search/early.js"
+_EARLY_SCRIPT: Final = "early.js"
 
 
 def ui_routes() -> list[BaseRoute]:
@@ -94,7 +96,8 @@ def ui_routes() -> list[BaseRoute]:
     The document asks for the others at an address that changes with them, so that a browser
     keeps them, and yet has those of the new version after an upgrade. The document itself
     carries an ETag and ``Cache-Control: no-cache``. All styles are sent as one file, and all
-    modules as one script, for each costs as much as it would alone.
+    modules as one script, for each costs as much as it would alone. Only those that start a
+    search come in a script before it.
     """
     assets = _load_assets()
     html = assets["index.html"].body
@@ -106,18 +109,24 @@ def ui_routes() -> list[BaseRoute]:
         for name, asset in assets.items()
         if name.endswith(".js") and name != _THEME
     }
-    assets[_SCRIPT] = _asset(one_script(modules, _FIRST_MODULE).encode(), "js")
+    early = needed_by(modules, _EARLY_MODULE)
+    rest = {name: text for name, text in modules.items() if name not in early}
+    assets[_EARLY_SCRIPT] = _asset(one_script(early, _EARLY_MODULE).encode(), "js")
+    script = one_script(rest, _FIRST_MODULE, is_sequel=True)
+    assets[_SCRIPT] = _asset(script.encode(), "js")
     version = _digest(*(one.etag.encode() for one in assets.values()))
     # The last link stands for all.
     html = html.replace(styles[-1], _STYLES)
     html = _STYLE.sub(lambda link: link[0] if link[1] == _STYLES else b"", html)
     html = html.replace(_FIRST_MODULE.encode(), _SCRIPT.encode())
+    html = html.replace(_EARLY_MODULE.encode(), _EARLY_SCRIPT.encode())
     html = html.replace(b"/static/", f"/static/{version}/".encode())
     index = _asset(html, "html")
     needed = ", ".join(
         f"</static/{version}/{name}>; rel={how}"
         for name, how in (
-            # First, for nothing is drawn without them.
+            (_EARLY_SCRIPT, "preload; as=script"),
+            # Before the large script, for nothing is drawn without them.
             (_STYLES.decode(), "preload; as=style"),
             (_THEME, "preload; as=script"),
             (_SCRIPT, "modulepreload"),

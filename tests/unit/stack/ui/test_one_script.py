@@ -5,7 +5,7 @@ from importlib import resources
 from pathlib import Path
 
 from kit.processes.requirements import require
-from zerostate.stack.ui.one_script import one_script
+from zerostate.stack.ui.one_script import needed_by, one_script
 
 STATIC = Path(str(resources.files("zerostate.stack.ui"))) / "static"
 
@@ -61,6 +61,12 @@ def test_modules_do_in_one_script_what_they_do_alone(tmp_path: Path) -> None:
     together = tmp_path / "together.mjs"
     together.write_text(one_script(MODULES, "first.mjs"))
     assert output(together) == output(tmp_path / "first.mjs") != ""
+
+
+def test_a_module_needs_what_it_imports_at_once() -> None:
+    needed = {"late.mjs", "base/parts.mjs", "library/plot.mjs"}
+    assert needed_by(MODULES, "late.mjs").keys() == needed
+    assert needed_by(MODULES, "first.mjs").keys() == MODULES.keys() - {"late.mjs"}
 
 
 def test_the_modules_of_the_page_can_be_one_script(tmp_path: Path) -> None:

@@ -84,16 +84,22 @@ async def test_every_view_of_the_router_has_a_route() -> None:
             assert STATIC.joinpath(module.removeprefix("/")).is_file()
 
 
-async def test_a_view_comes_with_all_modules_in_one_script() -> None:
+async def test_a_view_comes_with_each_module_in_one_of_two_scripts() -> None:
     async with client() as http:
         answer = await http.get("/trace/0af7651916cd43dd")
         [path] = re.findall(r"<([^>]+)>; rel=modulepreload", answer.headers["link"])
         assert f'<script type="module" src="{path}"></script>' in answer.text
         script = await http.get(path)
+        early = await http.get(path.replace("page.js", "early.js"))
+    assert f'<script src="{early.url.path}"></script>' in answer.text
     assert "immutable" in script.headers["cache-control"]
+    assert "immutable" in early.headers["cache-control"]
+    # Every view waits for it.
+    assert len(early.content) < len(script.content) / 10
+    both = early.text + script.text
     for module in STATIC.rglob("*.js"):
         name = module.relative_to(STATIC).as_posix()
-        assert (f'\n"{name}"() {{\n' in script.text) == (name != "theme.js"), name
+        assert both.count(f'\n"{name}"() {{\n') == (name != "theme.js"), name
 
 
 async def test_a_browser_keeps_the_files_of_a_version() -> None:

@@ -13,12 +13,12 @@ import { failure, setTitle } from "../base/page.js";
 import { hasTags, readSearch, searchUrl } from "./address.js";
 import { findSeries, placeOf } from "./api.js";
 import { readConditions, writeConditions } from "./conditions.js";
+import { takeEarly } from "./early.js";
 import { searchForm } from "./form.js";
 import { storedNames } from "./names.js";
 import { noMatch, noSpansYet } from "./nothing.js";
 import { remember } from "./recent.js";
 import { formOf, resultList } from "./results.js";
-import { seriesView } from "./series.js";
 import { isMetrics } from "./tokens.js";
 
 /** @type {Key[]} */
@@ -38,15 +38,16 @@ const kept = new Map();
 /** @param {Page} page */
 export async function show(page) {
   setTitle("Search");
-  const services = getServices(page.signal);
+  const early = takeEarly(page);
+  const services = early?.services ?? getServices(page.signal);
   // Whoever waits for them tells why they are missing.
   services.catch(() => {});
   const known = storedNames(page, services);
   const fields = hasTags(page.url.searchParams) ? await known.fields() : [];
   if (page.signal.aborted) return;
-  const search = readSearch(page.url.searchParams, fields, Date.now());
+  const search = early?.search ?? readSearch(page.url.searchParams, fields, Date.now());
   // Asked before anything is drawn, which takes as long as many an answer.
-  const answered = answer(page, search, services);
+  const answered = answer(page, search, services, early?.found);
   // What was found before stays until there is something else.
   const before = page.view.querySelector(".results")?.childNodes ?? [h("p", { class: "loading" }, "Searching …")];
   const results = h("div", { class: "results", "data-testid": "results", "aria-busy": "true", inert: true }, ...before);
@@ -71,14 +72,18 @@ export async function show(page) {
  * @param {Page} page
  * @param {Search} search
  * @param {Promise<string[]>} known All services.
+ * @param {Promise<Found<any>>} [asked] The first page, if it has been asked for.
  * @returns {Promise<HTMLElement>}
  */
-async function answer(page, search, known) {
+async function answer(page, search, known, asked) {
   if (isMetrics(search.query)) {
     const { series, problem } = await findSeries(search.query, search.range, page.signal);
-    return series.length ? seriesView(page, search, series, problem) : noMatch(page, search);
+    if (!series.length) return noMatch(page, search);
+    // The library of charts is slow to start, and other searches do without it.
+    const { seriesView } = await import("./series.js");
+    return seriesView(page, search, series, problem);
   }
-  const [found, services] = await Promise.all([firstPage(page, search), known]);
+  const [found, services] = await Promise.all([firstPage(page, search, asked), known]);
   if (!services.length) return noSpansYet();
   if (!found.items.length) return noMatch(page, search);
   return resultList(page, search, found, serviceColours(services), (area) => page.navigate(within(search, area)));
@@ -89,12 +94,13 @@ async function answer(page, search, known) {
  *
  * @param {Page} page
  * @param {Search} search
+ * @param {Promise<Found<any>>} [asked]
  * @returns {Promise<Found<any>>}
  */
-async function firstPage(page, search) {
+async function firstPage(page, search, asked) {
   const again = kept.get(history.state?.search);
   if (again) return again;
-  const found = await formOf(search).find(search, search.limit, "", page.signal);
+  const found = await (asked ?? formOf(search).find(search, search.limit, "", page.signal));
   const key = crypto.randomUUID();
   history.replaceState({ search: key }, "");
   kept.set(key, found);
