@@ -10,11 +10,14 @@ import { part } from "../base/page.js";
 import { partOf } from "../services/causes.js";
 import { differences } from "../services/differences.js";
 import { spansWith } from "../services/queries.js";
-import { longestTime } from "../services/why.js";
+import { longestTime, onlyPart } from "../services/why.js";
 import { SERVICE, readConditions } from "./conditions.js";
 
 /** Fields that say which work a span did. Failed payments are compared with other payments. */
 const WORK = [SERVICE, "name", "kind"];
+
+/** Comparing the spans of all services takes about this many times as long as those of one. */
+const EFFORT_OF_ALL = 5;
 
 /** Fields that other spans decide, by which single spans cannot be chosen. */
 const OF_TRACES = /^(trace|root|childCount|nestedSet)/;
@@ -36,14 +39,17 @@ export function comparedBy(query) {
 /**
  * @param {Page} page
  * @param {Search} search
+ * @param {number} newestMs When the newest result began. If there are too many spans, those
+ *   around it are compared.
  * @returns {HTMLElement | null} Computed when it is opened: it takes a second.
  */
-export function inCommon(page, { query, range }) {
+export function inCommon(page, { query, range }, newestMs) {
   const compared = comparedBy(query);
   if (!compared) return null;
   const { among, selection } = compared;
   const answer = async () => {
-    const times = partOf(range, await longestTime(page.signal));
+    const mostMs = await longestTime(page.signal, among.length ? 1 : EFFORT_OF_ALL);
+    const times = partOf(range, mostMs, { startMs: newestMs, endMs: newestMs });
     const params = {
       q: spansWith(...among),
       selection: spansWith(...selection),
@@ -62,6 +68,7 @@ export function inCommon(page, { query, range }) {
         found,
         among,
       ),
+      times.endMs - times.startMs < range.endMs - range.startMs ? onlyPart(times) : "",
     ]);
     details.append(drawn);
   });

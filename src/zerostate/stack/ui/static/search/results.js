@@ -6,7 +6,7 @@
 /** @import { Found } from "./api.js" */
 /** @import { Area, Point } from "./scatter.js" */
 /** @import { Colour } from "./traces.js" */
-import { h } from "../base/dom.js";
+import { h, painted } from "../base/dom.js";
 import { plural } from "../base/format.js";
 import { failure } from "../base/page.js";
 import { MAX_PAGE_SIZE, searchUrl } from "./address.js";
@@ -55,6 +55,9 @@ const SPANS = {
   length: spanLengthNs,
 };
 
+/** Rows that are drawn first: they fill the window below form and chart. */
+const FIRST_ROWS = 15;
+
 /** @param {Search} search */
 export const formOf = ({ show }) => (show === "spans" ? SPANS : TRACES);
 
@@ -82,12 +85,17 @@ export function resultList(page, search, found, colour, narrow) {
   const isByLength = search.sort === "longest";
   let limit = Math.max(search.limit, found.items.length);
 
-  const draw = () => {
-    const { items, next, isPartial } = found;
+  /** @type {(from: number, to?: number) => HTMLElement[]} */
+  const rows = (from, to) => {
+    const { items } = found;
     const chosen = form.orders.find(({ name }) => name === order.value);
     const sorted = chosen ? [...items].sort((a, b) => chosen.size(b) - chosen.size(a)) : items;
-    const longestNs = Math.max(...items.map(form.length));
-    body.replaceChildren(...form.rows(sorted, search, colour, longestNs));
+    return form.rows(sorted.slice(from, to), search, colour, Math.max(...items.map(form.length)));
+  };
+  /** @param {number} [rowCount] All unless given. */
+  const draw = (rowCount) => {
+    const { items, next, isPartial } = found;
+    body.replaceChildren(...rows(0, rowCount));
     chart.replaceChildren(scatterChart(items.map(form.point), colour, narrow, page.navigate));
     const count = plural(items.length, form.noun);
     const isCut = next !== "" || (isByLength && items.length >= limit);
@@ -126,6 +134,8 @@ export function resultList(page, search, found, colour, narrow) {
       more.disabled = false;
     }
   });
-  draw();
-  return h("div", {}, chart, inCommon(page, search), h("div", { class: "results-head" }, said, order), list, more);
+  draw(FIRST_ROWS);
+  void painted().then(() => body.append(...rows(body.childElementCount)));
+  const newestMs = Math.max(...found.items.map((item) => form.point(item).atMs));
+  return h("div", {}, chart, inCommon(page, search, newestMs), h("div", { class: "results-head" }, said, order), list, more);
 }

@@ -31,12 +31,19 @@ const CHOICES = [
  * How long a time may be so that all spans in it can be looked at.
  *
  * @param {AbortSignal} signal
+ * @param {number} [effort] How many times as long as usual each of them takes.
  * @returns {Promise<number>} In ms.
  */
-export async function longestTime(signal) {
+export async function longestTime(signal, effort = 1) {
+  const most = SPANS_AT_ONCE / effort;
   const { store } = await getJson("/api/zs/ledger", signal);
   const keptMs = Date.now() - (store?.oldestNs ?? 0) / 1e6;
-  return store?.spans > SPANS_AT_ONCE ? Math.max(60_000, (keptMs * SPANS_AT_ONCE) / store.spans) : Infinity;
+  return store?.spans > most ? Math.max(60_000, (keptMs * most) / store.spans) : Infinity;
+}
+
+/** @param {Times} times The part of the range that was compared. */
+export function onlyPart({ startMs, endMs }) {
+  return h("p", { class: "service-hint" }, `There are too many spans to look at each of them: only those from ${moment(startMs)} to ${moment(endMs)} are compared.`);
 }
 
 /**
@@ -81,7 +88,7 @@ export function comparison(page, { scope, range, history, receives, choose }) {
       pair ? versionPicker(url, versions, pair, choose) : "",
       pair ? versionTable(pair, figures) : "",
       question && found ? differences(question, found, conditions) : h("p", { class: "service-hint" }, "Its spans have only one version in this time, or none: set the resource attribute service.version."),
-      isPart && question ? h("p", { class: "service-hint" }, `There are too many spans to look at each of them: only those from ${moment(question.times.startMs)} to ${moment(question.times.endMs)} are compared.`) : "",
+      isPart && question ? onlyPart(question.times) : "",
     ]),
   );
 }
