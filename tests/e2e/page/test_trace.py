@@ -132,7 +132,10 @@ def test_an_unknown_trace_is_told_plainly(browser: Browser, ui: str) -> None:
 def test_only_rows_in_sight_are_drawn_and_the_keyboard_reaches_all(
     page: Page, ui: str, stack: StackProcess
 ) -> None:
-    calls = [span(0xB16, n, f"call {n}", parent=1, start_ms=n) for n in range(2, 2001)]
+    calls = [
+        span(0xB16, n, f"call {n}", parent=1, start_ms=n, error=n < 100)
+        for n in range(2, 2001)
+    ]
     send(stack, of_service("many", span(0xB16, 1, "all", duration_ms=2001), *calls))
     page.goto(f"{ui}/trace/{0xB16:032x}")
     grid = page.get_by_role("treegrid")
@@ -144,6 +147,11 @@ def test_only_rows_in_sight_are_drawn_and_the_keyboard_reaches_all(
     expect(row(page, "call 1990")).to_be_in_viewport()
     expect(row(page, "call 2")).to_have_count(0)
     assert page.get_by_test_id("span-row").count() < 100
+    # Rows are used again, and keep nothing of the spans that they showed before.
+    expect(grid.get_by_text("ERROR")).to_have_count(0)
+    expect(grid.locator(".failed, [aria-expanded]")).to_have_count(0)
+    names = grid.locator(".span-name").all_text_contents()
+    assert names == [f"call {n}" for n in range(2001 - len(names), 2001)]
     page.keyboard.press("Home")
     expect(row(page, "call 2")).to_be_in_viewport()
 

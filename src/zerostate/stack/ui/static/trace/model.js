@@ -66,8 +66,9 @@ export function buildTrace(outline, { isAsSent = false } = {}) {
   const spans = [...read].sort(byStart);
   const earliestNs = spans[0]?.offsetNs ?? 0;
   let durationNs = 0;
-  for (const [index, span] of spans.entries()) {
-    span.key = index;
+  let key = 0;
+  for (const span of spans) {
+    span.key = key++;
     span.offsetNs -= earliestNs;
     durationNs = Math.max(durationNs, span.offsetNs + span.durationNs);
   }

@@ -91,10 +91,12 @@ export class Overview {
     const pxPerNs = width / (this.trace.durationNs || 1);
     // Of tens of thousands of rows, many fall on the same pixels.
     const drawn = new Set();
-    for (const [at, node] of nodes.entries()) {
+    for (let at = 0; at < nodes.length; at++) {
+      const node = nodes[at];
       if (node.type !== "span") continue;
       const colour = node.status === "ERROR" ? failed : /** @type {string} */ (colours.get(node.service));
-      const [x, y] = [node.offsetNs * pxPerNs, at * rowPx];
+      const x = node.offsetNs * pxPerNs;
+      const y = at * rowPx;
       const length = Math.max(1, node.durationNs * pxPerNs);
       const place = (Math.floor(y) * width + Math.floor(x)) * 4096 + Math.min(4095, Math.ceil(length));
       if (drawn.has(place)) continue;

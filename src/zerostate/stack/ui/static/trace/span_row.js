@@ -2,67 +2,129 @@
 // One row of the timeline: a span's name, and its bar in the part of time that is shown.
 
 /** @import { Stretch } from "./path.js" */
-/** @import { Span, TreeNode } from "./model.js" */
+/** @import { MissingParent, Span } from "./model.js" */
 /** @import { Part } from "./zoom.js" */
-import { h, outside } from "../base/dom.js";
+import { h, shownName } from "../base/dom.js";
 import { duration, percent } from "../base/format.js";
 import { lengthNs } from "./path.js";
 
 /** Levels that are indented; deeper rows stay at this one, so that names stay legible. */
 const MAX_INDENT = 40;
 
+/** As in trace.css, which draws a line for each level. */
+const LEVEL_PX = 15;
+
+/** Free at both ends of a track, as in trace.css. */
+const MARGIN_PX = 12;
+
+/** Between a bar's end and its label. */
+const LABEL_GAP_PX = 8;
+
 const MISSING = "This span never arrived: its process may have died, or has not sent it yet.";
 
-/**
- * @param {TreeNode} node
- * @param {string} colour
- */
-export function spanRow(node, colour) {
-  const row = node.type === "span" ? rowOfSpan(node, colour) : rowOfMissing(node);
-  row.setAttribute("role", "row");
-  row.setAttribute("aria-level", String(node.depth + 1));
-  row.style.setProperty("--depth", String(Math.min(node.depth, MAX_INDENT)));
-  row.dataset.key = String(node.key);
-  return row;
-}
+/** @typedef {{part: Part, durationNs: number, path: Stretch[] | undefined}} Scale */
 
 /**
- * @param {Span} span
- * @param {string} colour
+ * A row that can show one span after another: while scrolling, changing its texts costs far
+ * less than making its elements anew.
  */
-function rowOfSpan(span, colour) {
-  const failed = span.status === "ERROR";
-  return h(
+export class SpanRow {
+  #indent = h("i", { class: "indent" });
+  #toggle = toggle();
+  #stripe = h("i");
+  #name = h("bdi", { class: "span-name" }, "");
+  #mark = h("span", { class: "mark error" }, "");
+  #kind = h("span", { class: "kind" }, "");
+  #service = h("bdi", { class: "span-service" }, "");
+  #bar = h("span");
+  #label = h("span", {}, "");
+  #track = h("div", { class: "cell track", role: "gridcell" }, this.#bar, this.#label);
+  /** @type {HTMLElement[]} */ #underlines = [];
+  element = h(
     "div",
-    {
-      class: `row ${colour}${failed ? " failed" : ""}`,
-      "data-testid": "span-row",
-      "data-span-id": span.spanId,
-      "data-span-name": span.name,
-    },
-    h(
-      "div",
-      { class: "cell name", role: "gridcell" },
-      toggle(span),
-      h("i", { class: "stripe" }),
-      outside(span.name, "span-name"),
-      failed && h("span", { class: "mark error" }, "ERROR"),
-      span.kind !== "INTERNAL" && h("span", { class: "kind" }, span.kind),
-      outside(span.service, "span-service"),
-    ),
-    h("div", { class: "cell track", role: "gridcell" }),
+    { class: "row", role: "row", "data-testid": "span-row" },
+    h("div", { class: "cell name", role: "gridcell" }, this.#indent, this.#toggle, this.#stripe, this.#name, this.#mark, this.#kind, this.#service),
+    this.#track,
   );
+
+  /**
+   * @param {Span} span
+   * @param {string} colour
+   */
+  show(span, colour) {
+    const failed = span.status === "ERROR";
+    this.element.classList.toggle("failed", failed);
+    // On the row, another colour would have the browser restyle everything in it.
+    this.#stripe.className = `stripe ${colour}`;
+    this.#bar.className = `bar ${colour}`;
+    this.element.setAttribute("aria-level", String(span.depth + 1));
+    Object.assign(this.element.dataset, { key: span.key, spanId: span.spanId, spanName: span.name });
+    this.#indent.style.width = `${Math.min(span.depth, MAX_INDENT) * LEVEL_PX}px`;
+    this.#toggle.classList.toggle("leaf", !span.children.length);
+    writeName(this.#name, span.name);
+    write(this.#mark, failed ? "ERROR" : "");
+    write(this.#kind, span.kind === "INTERNAL" ? "" : span.kind);
+    writeName(this.#service, span.service);
+  }
+
+  /**
+   * @param {Span} span The one that it shows.
+   * @param {Scale} scale
+   */
+  drawTrack(span, { part, durationNs, path }) {
+    /** @param {number} ns */
+    const place = (ns) => ((durationNs ? ns / durationNs : 0) - part.from) / (part.to - part.from);
+    this.#drawBar(place(span.offsetNs), durationNs ? place(span.offsetNs + span.durationNs) : 1, duration(span.durationNs));
+    const stretches = path && durationNs ? joined(path.map(({ fromNs, toNs }) => [place(fromNs), place(toNs)])) : [];
+    const title = `${percent(lengthNs(path) / durationNs)} of the critical path`;
+    for (const spare of this.#underlines.splice(stretches.length)) spare.remove();
+    for (const [at, [from, to]] of stretches.entries()) {
+      this.#underlines[at] ??= this.#track.appendChild(h("span", { class: "on-path", "data-testid": "on-path" }));
+      this.#underlines[at].title = title;
+      stretch(this.#underlines[at], from, to);
+    }
+  }
+
+  /**
+   * Draw the bar, and the duration where it has room.
+   *
+   * @param {number} from Share of the part of time that is shown; may lie outside.
+   * @param {number} to
+   * @param {string} text
+   */
+  #drawBar(from, to, text) {
+    this.#bar.hidden = to < 0 || from > 1;
+    if (to < 0) return this.#drawLabel(`← ${text}`, "out-before", {});
+    if (from > 1) return this.#drawLabel(`${text} →`, "out-after", {});
+    stretch(this.#bar, from, to);
+    const beside = (/** @type {number} */ share) => length(share, MARGIN_PX + LABEL_GAP_PX);
+    // On the side with more room: that of a narrow screen is little.
+    const [before, after] = [from, 1 - to];
+    if (Math.max(before, after) < 0.3) this.#drawLabel(text, "inside", { left: beside(Math.max(from, 0)) });
+    else this.#drawLabel(text, "", after >= before ? { left: beside(to) } : { right: beside(1 - from) });
+  }
+
+  /**
+   * @param {string} text
+   * @param {string} className
+   * @param {{left?: string, right?: string}} place
+   */
+  #drawLabel(text, className, { left = "", right = "" }) {
+    write(this.#label, text);
+    this.#label.className = `bar-label ${className}`;
+    Object.assign(this.#label.style, { left, right });
+  }
 }
 
-/** @param {TreeNode} node */
-function rowOfMissing(node) {
+/** @param {MissingParent} node */
+export function missingRow(node) {
   return h(
     "div",
-    { class: "row missing", "data-testid": "missing-parent-row", "data-parent-id": node.spanId },
+    { class: "row missing", role: "row", "aria-level": 1, "data-key": node.key, "data-testid": "missing-parent-row", "data-parent-id": node.spanId },
     h(
       "div",
       { class: "cell name", role: "gridcell" },
-      toggle(node),
+      toggle(),
       h("i", { class: "stripe" }),
       h("span", { class: "span-name" }, "Missing parent"),
       h("span", { class: "mono span-id" }, node.spanId),
@@ -71,61 +133,28 @@ function rowOfMissing(node) {
   );
 }
 
-/** @param {TreeNode} node */
-function toggle(node) {
-  const has = node.children.length > 0;
-  return h("span", { class: has ? "toggle" : "toggle leaf", "aria-hidden": "true" }, has && h("i", { class: "chevron" }));
+function toggle() {
+  return h("span", { class: "toggle", "aria-hidden": "true" }, h("i", { class: "chevron" }));
 }
 
 /**
- * Draw what belongs on a row's track, in place of what was there.
- *
- * @param {HTMLElement} row
- * @param {TreeNode} node
- * @param {{part: Part, durationNs: number, path: Stretch[] | undefined}} scale
+ * @param {HTMLElement} element With one text node, which stays.
+ * @param {string} text Without any, the element is hidden.
  */
-export function drawTrack(row, node, { part, durationNs, path }) {
-  const track = row.querySelector(".track");
-  if (!track || node.type !== "span") return;
-  const length = part.to - part.from;
-  /** @param {number} ns */
-  const place = (ns) => ((durationNs ? ns / durationNs : 0) - part.from) / length;
-  const startNs = node.offsetNs;
-  const [from, to] = [place(startNs), durationNs ? place(startNs + node.durationNs) : 1];
-  track.replaceChildren(...bar(from, to, node.durationNs), ...underlines(path, place, durationNs));
+function write(element, text) {
+  const node = /** @type {Text} */ (element.firstChild);
+  if (node.data !== text) node.data = text;
+  element.toggleAttribute("hidden", !text);
 }
 
 /**
- * @param {number} from Share of the part of time that is shown; may lie outside.
- * @param {number} to
- * @param {number} durationNs
- * @returns {HTMLElement[]} The bar, and the duration where it has room.
+ * @param {HTMLElement} element
+ * @param {string} name From outside.
  */
-function bar(from, to, durationNs) {
-  const text = duration(durationNs);
-  if (to < 0 || from > 1) {
-    const side = to < 0 ? "out-before" : "out-after";
-    return [h("span", { class: `bar-label ${side}` }, to < 0 ? `← ${text}` : `${text} →`)];
-  }
-  const element = placed(h("span", { class: "bar" }), from, to);
-  const label = placed(h("span", { class: "bar-label" }, text), Math.max(from, 0), Math.min(to, 1));
-  // On the side with more room: that of a narrow screen is little.
-  const [before, after] = [from, 1 - to];
-  label.classList.add(Math.max(before, after) < 0.3 ? "inside" : after >= before ? "after" : "before");
-  return [element, label];
-}
-
-/**
- * @param {Stretch[] | undefined} path
- * @param {(ns: number) => number} place
- * @param {number} durationNs
- */
-function underlines(path, place, durationNs) {
-  if (!path || !durationNs) return [];
-  const title = `${percent(lengthNs(path) / durationNs)} of the critical path`;
-  return joined(path.map(({ fromNs, toNs }) => [place(fromNs), place(toNs)])).map(([from, to]) =>
-    placed(h("span", { class: "on-path", title, "data-testid": "on-path" }), from, to),
-  );
+function writeName(element, name) {
+  element.title = shownName(name);
+  element.classList.toggle("nothing", !name);
+  write(element, element.title || "no name");
 }
 
 /** Narrower gaps than this share of the track nobody sees. */
@@ -149,14 +178,24 @@ function joined(stretches) {
 }
 
 /**
- * @template {HTMLElement} T
- * @param {T} element
+ * @param {HTMLElement} element
  * @param {number} from
  * @param {number} to
  */
-function placed(element, from, to) {
+function stretch(element, from, to) {
   // Far beyond the edges, browsers lose their way.
-  element.style.setProperty("--from", String(Math.max(from, -0.05)));
-  element.style.setProperty("--to", String(Math.min(to, 1.05)));
-  return element;
+  const [left, right] = [Math.max(from, -0.05), Math.min(to, 1.05)];
+  element.style.left = length(left, MARGIN_PX);
+  element.style.width = length(right - left);
+}
+
+/**
+ * A share of a track between its margins, for a style. With custom properties in its place,
+ * the browser would compute the style of each row anew instead of sharing it.
+ *
+ * @param {number} share
+ * @param {number} [morePx]
+ */
+function length(share, morePx = 0) {
+  return `calc(${share * 100}% + ${morePx - share * 2 * MARGIN_PX}px)`;
 }

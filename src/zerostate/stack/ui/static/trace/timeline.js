@@ -8,13 +8,16 @@
 import { h } from "../base/dom.js";
 import { withAncestors } from "./filters.js";
 import { rowsOf } from "./model.js";
-import { drawTrack, spanRow } from "./span_row.js";
+import { missingRow, SpanRow } from "./span_row.js";
 import { byKey, moved, scaled, tickLabel, WHOLE, within } from "./zoom.js";
 
 /** Rows above and below those in sight, so that scrolling shows no gaps. */
 const SPARE_ROWS = 6;
 
 const TICKS = 4;
+
+/** The place of a node that has no row. */
+const HIDDEN = -1;
 
 /** How much of the part in sight one notch of a mouse wheel takes away or adds. */
 const WHEEL_FACTOR = 1.25;
@@ -31,8 +34,10 @@ export class Timeline {
   /** @type {Set<TreeNode> | null} */ #kept = null;
   /** @type {Set<TreeNode>} */ #found = new Set();
   /** @type {Row[]} */ #rows = [];
-  /** @type {Map<TreeNode, number>} */ #places = new Map();
+  /** @type {Int32Array} Where each node is among the rows, by its key. */ #places;
   /** @type {Map<TreeNode, HTMLElement>} */ #elements = new Map();
+  /** @type {WeakMap<Element, SpanRow>} By their elements. */ #spanRows = new WeakMap();
+  /** @type {Set<HTMLElement>} Of span rows that can show other spans. */ #unused = new Set();
   /** @type {CriticalPath} */ #path = new Map();
   /** @type {Span | null} */ #selected = null;
   /** @type {TreeNode | null} */ #active = null;
@@ -52,6 +57,8 @@ export class Timeline {
     this.colour = colour;
     this.listener = listener;
     this.part = WHOLE;
+    // Nodes that stand for missing parents have keys after the spans', and are roots.
+    this.#places = new Int32Array(trace.spans.length + trace.roots.length);
     const name = h("div", { class: "cell name", role: "columnheader" }, "Span");
     const ruler = h("div", { class: "ruler", role: "row", "aria-rowindex": 1 }, name, this.#ticks);
     this.element = h("div", { class: "grid", role: "treegrid", "aria-label": "Spans of the trace" }, ruler, this.#body);
@@ -137,8 +144,9 @@ export class Timeline {
   /** Find out which rows there are, and draw those in sight. */
   #arrange() {
     this.#rows = rowsOf(this.trace.roots, this.#collapsed, this.#kept);
-    this.#places = new Map(this.#rows.map(({ node }, at) => [node, at]));
-    if (!this.#active || !this.#places.has(this.#active)) this.#active = this.#rows[0]?.node ?? null;
+    this.#places.fill(HIDDEN);
+    this.#rows.forEach(({ node }, at) => (this.#places[node.key] = at));
+    if (!this.#active || this.#places[this.#active.key] === HIDDEN) this.#active = this.#rows[0]?.node ?? null;
     this.element.setAttribute("aria-rowcount", String(this.#rows.length + 1));
     this.#body.style.height = `${this.#rows.length * this.#rowPx}px`;
     this.#draw();
@@ -159,19 +167,21 @@ export class Timeline {
     const wanted = this.#inSight();
     for (const [node, element] of this.#elements) {
       if (wanted.has(node)) continue;
-      element.remove();
       this.#elements.delete(node);
+      if (node.type === "span") this.#unused.add(element);
+      else element.remove();
     }
     // In their order, for those who read row by row. What is there is never moved, or it
     // would lose the focus.
-    let next = this.#body.firstElementChild;
+    let next = /** @type {HTMLElement | null} */ (this.#body.firstElementChild);
     for (const [node, at] of wanted) {
       const known = this.#elements.get(node);
-      const element = known ?? this.#make(node);
-      if (element === next) next = next.nextElementSibling;
-      else this.#body.insertBefore(element, next);
+      const element = known ?? this.#make(node, next);
+      if (!known && element !== next) this.#body.insertBefore(element, next);
+      next = /** @type {HTMLElement | null} */ (element.nextElementSibling);
       if (!known || !isOnlyScrolled) this.#update(element, node, at);
     }
+    for (const element of this.#unused) element.remove();
   }
 
   /** @returns {Map<TreeNode, number>} The rows to draw, in order; also the one with the focus. */
@@ -184,18 +194,34 @@ export class Timeline {
     else [first, end] = [Math.max(0, first - SPARE_ROWS), Math.min(this.#rows.length, end + SPARE_ROWS)];
     const places = [];
     for (let at = first; at < end; at++) places.push(at);
-    const active = this.#active ? this.#places.get(this.#active) : undefined;
+    const active = this.#active ? this.#places[this.#active.key] : undefined;
     if (active !== undefined && active < first) places.unshift(active);
     if (active !== undefined && active >= Math.max(first, end)) places.push(active);
     return new Map(places.map((at) => [this.#rows[at].node, at]));
   }
 
-  /** @param {TreeNode} node */
-  #make(node) {
-    const element = spanRow(node, node.type === "span" ? this.colour(node.service) : "");
+  /**
+   * @param {TreeNode} node
+   * @param {HTMLElement | null} next What stands where its row belongs.
+   */
+  #make(node, next) {
+    const element = node.type === "span" ? this.#rowOfSpan(node, next) : missingRow(node);
     this.#elements.set(node, element);
     this.#drawTrack(element, node);
     return element;
+  }
+
+  /**
+   * @param {Span} span
+   * @param {HTMLElement | null} next Taken if it is unused: a row that stays keeps its layout.
+   */
+  #rowOfSpan(span, next) {
+    const [unused] = next && this.#unused.has(next) ? [next] : this.#unused;
+    const row = this.#spanRows.get(unused) ?? new SpanRow();
+    this.#unused.delete(row.element);
+    this.#spanRows.set(row.element, row);
+    row.show(span, this.colour(span.service));
+    return row.element;
   }
 
   /**
@@ -209,6 +235,7 @@ export class Timeline {
     element.setAttribute("aria-rowindex", String(at + 2));
     element.setAttribute("aria-selected", String(node === this.#selected));
     if (node.children.length) element.setAttribute("aria-expanded", String(this.#rows[at].expanded));
+    else element.removeAttribute("aria-expanded");
     element.classList.toggle("match", this.#found.has(node));
   }
 
@@ -221,8 +248,8 @@ export class Timeline {
    * @param {TreeNode} node
    */
   #drawTrack(element, node) {
-    const path = node.type === "span" ? this.#path.get(node) : undefined;
-    drawTrack(element, node, { part: this.part, durationNs: this.trace.durationNs, path });
+    if (node.type !== "span") return;
+    this.#spanRows.get(element)?.drawTrack(node, { part: this.part, durationNs: this.trace.durationNs, path: this.#path.get(node) });
   }
 
   /**
@@ -304,7 +331,7 @@ export class Timeline {
    * @returns {boolean} Whether the key means something here.
    */
   #act(key, node) {
-    const at = this.#places.get(node) ?? 0;
+    const at = this.#places[node.key];
     const { expanded } = this.#rows[at];
     const pageRows = Math.max(1, Math.floor(innerHeight / this.#rowPx) - 6);
     if (key === "ArrowDown") this.#goTo(at + 1);
@@ -318,7 +345,7 @@ export class Timeline {
       else if (node.children.length) this.#fold(node);
     } else if (key === "ArrowLeft") {
       if (expanded) this.#fold(node);
-      else if (node.parent) this.#goTo(this.#places.get(node.parent) ?? 0);
+      else if (node.parent) this.#goTo(this.#places[node.parent.key]);
     } else if (key === "Enter" || key === " ") {
       if (node.type === "span") this.#open(node);
       else this.#fold(node);

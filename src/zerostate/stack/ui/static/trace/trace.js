@@ -9,7 +9,7 @@
 /** @import { CriticalPath } from "./path.js" */
 import { ApiError, getLinks, getOldest, getServices } from "../base/api.js";
 import { serviceColours } from "../base/colours.js";
-import { h, notice } from "../base/dom.js";
+import { h, notice, painted } from "../base/dom.js";
 import { minute, parseTraceId, shortId } from "../base/format.js";
 import { setTitle } from "../base/page.js";
 import { address } from "../base/timerange.js";
@@ -107,7 +107,10 @@ function drawTrace(page, view, draw) {
   const url = new URL(page.url);
   url.pathname = `/trace/${traceId}`;
   if (url.href !== page.url.href) history.replaceState(null, "", url);
-  const path = getPath(traceId, page.signal).then((columns) => readPath(trace, columns));
+  // For a large trace it keeps a core busy that the browser could be drawing with.
+  const path = painted()
+    .then(() => getPath(traceId, page.signal))
+    .then((columns) => readPath(trace, columns));
   const shown = {
     page,
     trace,
