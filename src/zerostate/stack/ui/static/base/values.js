@@ -2,7 +2,7 @@
 // Attributes and other long lists and texts from outside, the first part of each at first.
 
 /** @import { KeyValue } from "./otlp.js" */
-import { h, outside } from "./dom.js";
+import { h, outside, shownName } from "./dom.js";
 import { cut, plural, visibleLines } from "./format.js";
 import { readable } from "./otlp.js";
 
@@ -34,11 +34,18 @@ export function attributeTable(attributes) {
     const { type, text } = readable(kv.value);
     const size = type === "bytes" ? `${plural(text.length / 2, "byte")} ` : "";
     const value = h("td", { class: `value ${type}` }, size && h("small", {}, size), longText(text));
-    return h("tr", {}, h("th", { scope: "row" }, outside(kv.key, "", "no key")), value);
+    return h("tr", {}, h("th", { scope: "row" }, keyOf(kv.key)), value);
   };
   fillInSteps(body, sorted, row);
   table.append(body);
   return table;
+}
+
+/** @param {string} key Wraps after its dots and underscores rather than within a word. */
+function keyOf(key) {
+  const element = outside(key, "", "no key");
+  if (key) element.replaceChildren(...shownName(key).split(/(?<=[._])/).flatMap((part) => [part, h("wbr")]));
+  return element;
 }
 
 /**

@@ -102,7 +102,7 @@ function arrow(id) {
  * @param {string} href
  */
 function nodeOf({ name, type, sums, x, y, width, height }, { isDense }, isFocus, href) {
-  const shown = cut(visible(name) || "no name", isDense ? 20 : sums?.errors ? 16 : 20);
+  const shown = cut(visible(name) || "no name", isDense ? 20 : sums?.errors ? 12 : 18);
   const isFailing = Boolean(sums && sums.errors);
   const figures = sums ? `${rate(sums.callsPerSecond)} · p95 ${time(sums.p95)}` : TYPES[type];
   const words = `${cut(visible(name) || "no name", 300)}, ${sums ? `${figures}, ${share(sums.errorRatio)} errors` : figures}`;
