@@ -4,7 +4,8 @@ Opens a trace of 50,000 spans, scrolls and zooms through it, and searches a stor
 spans (`--millions 1` for fewer; filling it takes a minute or two). Times are from the click or
 the key to what is drawn; a frame is the time between two calls of requestAnimationFrame. They
 grow with whatever else the machine does. CPU, of the stack and the browser together, tells more
-then; it includes work that nobody waits for.
+then; it includes work that nobody waits for. With `--keep DIR` the spans are generated there
+once, and each run works on a copy.
 """
 
 import argparse
@@ -36,9 +37,7 @@ from zerostate.stack.otlp import (
     encode_protobuf,
 )
 
-TRACE_ID = os.urandom(16)
-"""Another one each time, or a store that is kept would have more of the trace each time."""
-
+TRACE_ID = bytes.fromhex("5f0c3a9e71d24b68a1e7c4d90b36f258")
 TRACE_SPANS = 50_000
 TRACE_NS = 60_000_000_000
 REQUEST_SPANS = 2_000
@@ -214,16 +213,24 @@ def main() -> None:
     parser.add_argument("--millions", type=float, default=10)
     parser.add_argument("--keep", type=Path, metavar="DIR", help="use this store again")
     options = parser.parse_args()
-    chromium = os.environ.get("CHROMIUM") or shutil.which("chromium")
+    chromium = (
+        os.environ.get("CHROMIUM")
+        or shutil.which("chromium-headless-shell")
+        or shutil.which("chromium")
+    )
     if chromium is None:
         sys.exit(
             "benchmarks/page.py needs Chromium: install it, or name it in CHROMIUM"
         )
     segments = max(1, round(options.millions * 10**6 / SEGMENT_SPANS))
     with tempfile.TemporaryDirectory() as scratch, sync_playwright() as playwright:
-        data = options.keep or Path(scratch)
-        if not (data / "catalog.db").exists():
-            fill(data, segments, 0, HOUR_NS * SEGMENT_SPANS // 10**6)
+        data = Path(scratch)
+        generated = options.keep or data
+        if not (generated / "catalog.db").exists():
+            fill(generated, segments, 0, HOUR_NS * SEGMENT_SPANS // 10**6)
+        if options.keep:
+            # Or each run would leave one more large trace for the next one's searches.
+            shutil.copytree(options.keep, data, dirs_exist_ok=True)
         browser = playwright.chromium.launch(executable_path=chromium, args=FLAGS)
         page = browser.new_page(viewport={"width": 1440, "height": 900})
         page.set_default_timeout(120_000)
