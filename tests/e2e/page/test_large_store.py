@@ -1,0 +1,223 @@
+"""Every view, at both widths, with 10 million spans in the store."""
+
+import re
+import runpy
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+import httpx
+import pytest
+import trio
+from playwright.sync_api import Locator, Page, expect
+
+from kit.page.access import fits
+from kit.page.spans import send, stories
+from kit.processes.requirements import require
+from kit.processes.stack import StackProcess
+from kit.stack.logs import log_request, said
+from kit.stack.peers import compared, peer
+from kit.stack.stored_story import Story, record_story
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.browser,
+    pytest.mark.e2e,
+    # The first test waits for the store to be written.
+    pytest.mark.timeout(600),
+]
+
+GENERATOR: Final = Path(__file__).parents[3] / "benchmarks" / "trace_store.py"
+SPANS: Final = 10_000_000
+SERVICES: Final = ("web", "shop", "stock", "bank", "mail")
+
+ALL: Final = "lookback=24h"
+"""The generated spans are of the last ten hours."""
+
+RULES: Final = """
+groups:
+  - name: tests
+    interval: 1h
+    rules:
+      - alert: Busy
+        expr: ({ name = "operation 0" } | rate() by (resource.service.name)) > 1
+"""
+
+
+@pytest.fixture(scope="module")
+def task(tmp_path_factory: pytest.TempPathFactory) -> Story:
+    return trio.run(record_story, tmp_path_factory.mktemp("task"))[0]
+
+
+@pytest.fixture(scope="module")
+def stack(
+    task: Story, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[StackProcess]:
+    """A stack with the benchmarks' spans, and a little of what these lack."""
+    require("chromium")
+    folder = tmp_path_factory.mktemp("large")
+    generator = runpy.run_path(str(GENERATOR))
+    segment_spans = generator["SEGMENT_SPANS"]
+    segment_ns = generator["HOUR_NS"] * segment_spans // 1_000_000
+    generator["fill"](folder / "data", SPANS // segment_spans + 1, 0, segment_ns)
+    rules = folder / "alerts.yaml"
+    rules.write_text(RULES)
+    with StackProcess(folder / "data", "--alerts", str(rules)) as stack:
+        alice = peer("alice", compared(2, "bob", ahead_ms=-1_000))
+        send(stack, *stories(), alice)
+        post(stack, "traces", task.payload())
+        post(stack, "logs", log_request(said("sold out", time.time_ns())))
+        yield stack
+
+
+@pytest.fixture(scope="module")
+def ui(stack: StackProcess) -> str:
+    return stack.ready["ui"]
+
+
+@pytest.fixture(params=["page", "phone"])
+def screen(request: pytest.FixtureRequest) -> Page:
+    page: Page = request.getfixturevalue(request.param)
+    return page
+
+
+def post(stack: StackProcess, signal: str, body: bytes) -> None:
+    url = f"{stack.ready['otlp_http']}/v1/{signal}"
+    headers = {"Content-Type": "application/x-protobuf"}
+    httpx.post(url, content=body, headers=headers).raise_for_status()
+
+
+def complete(page: Page) -> None:
+    """Assert that all parts of a view have come, that none failed, and that it fits."""
+    expect(page.locator("main [aria-busy], main .loading")).to_have_count(0)
+    expect(page.get_by_test_id("notice-error")).to_have_count(0)
+    fits(page)
+
+
+def lists_all_services(table: Locator) -> None:
+    for service in SERVICES:
+        expect(table.get_by_role("link", name=service, exact=True)).to_be_visible()
+
+
+def test_the_overview_has_services_errors_and_tasks(
+    screen: Page, ui: str, task: Story
+) -> None:
+    screen.goto(f"{ui}/?{ALL}")
+    lists_all_services(screen.get_by_role("table").first)
+    expect(screen.get_by_role("link", name="out of fuel")).to_be_visible()
+    expect(screen.locator(f'a[href="/task/{task.trace_id}"]')).to_be_visible()
+    complete(screen)
+
+
+def test_a_search_lists_traces_page_by_page(screen: Page, ui: str) -> None:
+    screen.goto(f"{ui}/search?service=shop&{ALL}")
+    rows = screen.get_by_test_id("trace-row")
+    expect(rows).to_have_count(100)
+    expect(rows.last).to_contain_text("11 spans")
+    expect(screen.get_by_role("img", name="Durations over time")).to_be_visible()
+    complete(screen)
+    screen.get_by_role("button", name="Show 100 more").click()
+    expect(rows).to_have_count(200)
+
+
+def test_spans_of_all_services_are_found_and_compared(screen: Page, ui: str) -> None:
+    screen.goto(f"{ui}/search?show=spans&tags=http.response.status_code=500&{ALL}")
+    expect(screen.get_by_test_id("found-span")).to_have_count(100)
+    screen.get_by_text("What do these spans have in common?").click()
+    common = screen.locator(".in-common")
+    expect(common).to_contain_text(re.compile(r"\d{3} spans, compared with [\d,]{7} "))
+    expect(common).to_contain_text("only those from")
+    complete(screen)
+
+
+def test_a_search_computes_series(screen: Page, ui: str) -> None:
+    screen.goto(f"{ui}/search?traceql={{ }} | rate() by (resource.service.name)&{ALL}")
+    for service in SERVICES:
+        expect(screen.get_by_role("region", name="Series")).to_contain_text(service)
+    complete(screen)
+
+
+def test_one_of_the_oldest_traces_is_read_in_every_way(screen: Page, ui: str) -> None:
+    screen.goto(f"{ui}/search?tags=order.id=00000007-1&{ALL}")
+    screen.get_by_test_id("trace-row").get_by_role("link").click()
+    expect(screen.get_by_role("treegrid")).to_have_attribute("aria-rowcount", "12")
+    expect(screen.get_by_test_id("where-time-went")).to_contain_text("of the time")
+    screen.get_by_test_id("span-row").first.click()
+    expect(screen.get_by_test_id("span-detail")).to_contain_text("00000007-1")
+    complete(screen)
+    screen.keyboard.press("Escape")
+    tabs = screen.get_by_role("navigation", name="Views of the trace")
+    for tab, content in {
+        "Flame graph": screen.locator("canvas.flame"),
+        "Statistics": screen.locator(".span-figures").get_by_text("operation 7"),
+        "Logs": screen.get_by_test_id("notice-empty"),
+        "Files": screen.get_by_role("link", name="Download Jaeger JSON"),
+    }.items():
+        tabs.get_by_role("link", name=tab).click()
+        expect(content).to_be_visible()
+        complete(screen)
+    screen.get_by_role("link", name="Compare").click()
+    expect(screen.get_by_test_id("difference-row").first).to_contain_text("operation 0")
+    complete(screen)
+
+
+def test_the_map_leads_to_a_service_and_an_operation(screen: Page, ui: str) -> None:
+    screen.goto(f"{ui}/services?{ALL}")
+    services = screen.get_by_role("table", name="Services")
+    lists_all_services(services)
+    expect(screen.locator(".map-node").filter(has_text="bank")).to_have_count(1)
+    complete(screen)
+    services.get_by_role("link", name="shop", exact=True).click()
+    expect(screen.locator(".heat canvas")).to_be_visible()
+    expect(screen.locator(".why")).to_contain_text("compared with")
+    complete(screen)
+    operations = screen.get_by_role("table", name="Operations")
+    operations.get_by_role("link", name="operation 7").click()
+    expect(screen.get_by_role("table", name="Called by")).to_contain_text("web")
+    expect(screen.locator(".why")).to_contain_text("compared with")
+    complete(screen)
+
+
+def test_a_task_is_listed_and_confirmed(screen: Page, ui: str, task: Story) -> None:
+    screen.goto(f"{ui}/tasks?{ALL}")
+    link = screen.locator(f"[data-trace='{task.trace_id}']").get_by_role("link")
+    expect(link).to_be_visible()
+    complete(screen)
+    link.click()
+    expect(screen.locator("[data-figure=price]")).to_contain_text("Confirmed")
+    complete(screen)
+
+
+def test_the_network_has_its_peers(screen: Page, ui: str) -> None:
+    screen.goto(f"{ui}/network?{ALL}")
+    connections = screen.get_by_role("region", name="Connections")
+    expect(connections).to_contain_text("alice is ahead")
+    expect(screen.get_by_role("region", name="Arrivals")).to_contain_text("requester")
+    complete(screen)
+
+
+def test_logs_are_listed(screen: Page, ui: str) -> None:
+    screen.goto(f"{ui}/logs?{ALL}")
+    expect(screen.get_by_test_id("log")).to_contain_text("sold out")
+    complete(screen)
+
+
+def test_a_rule_has_its_history(screen: Page, ui: str) -> None:
+    screen.goto(f"{ui}/alerts")
+    rule = screen.get_by_test_id("rule")
+    rule.get_by_role("link", name="Busy").click()
+    expect(rule.get_by_role("figure")).to_be_visible()
+    complete(screen)
+
+
+def test_files_can_be_chosen(screen: Page, ui: str) -> None:
+    screen.goto(f"{ui}/import")
+    expect(screen.locator("input[type=file]")).to_be_visible()
+    complete(screen)
+
+
+def test_the_stack_counts_its_spans(screen: Page, ui: str) -> None:
+    screen.goto(f"{ui}/about")
+    expect(screen.get_by_role("main")).to_contain_text(re.compile(r"10,0\d\d,\d{3}"))
+    complete(screen)
