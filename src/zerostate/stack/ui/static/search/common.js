@@ -16,7 +16,7 @@ import { SERVICE, readConditions } from "./conditions.js";
 /** Fields that say which work a span did. Failed payments are compared with other payments. */
 const WORK = [SERVICE, "name", "kind"];
 
-/** Comparing the spans of all services takes about this many times as long as those of one. */
+/** All services together have more spans than one, and more attributes, each counted by itself. */
 const EFFORT_OF_ALL = 5;
 
 /** Fields that other spans decide, by which single spans cannot be chosen. */

@@ -102,7 +102,7 @@ function figuresTable({ page, trace, colour }, by, figures) {
       "tr",
       {},
       h("th", { scope: "row" }, ...nameOf(by, one, colour)),
-      h("td", { class: "n" }, meter, duration(one.selfNs), h("small", { class: "part-of" }, share < 0.01 ? "<1%" : percent(share))),
+      h("td", { class: "n" }, meter, h("span", { class: "self-time" }, duration(one.selfNs)), h("small", { class: "part-of" }, share < 0.01 ? "<1%" : percent(share))),
       h("td", { class: "n" }, number(one.spanCount)),
       h("td", { class: one.errorCount ? "n bad" : "n" }, number(one.errorCount)),
       h("td", { class: "n" }, duration(one.minNs)),
