@@ -62,6 +62,7 @@ class LedgerMachine(RuleBasedStateMachine):
             clock=self.clock,
             logger=LOGGER,
             jitter=lambda: 1.0,
+            max_batch_spans=8,
         )
 
     @rule(count=st.integers(1, 10))

@@ -17,7 +17,7 @@ DOWN = Retryable("503", "HTTP 503")
 class Bench:
     """A delivery with its ledger and clock."""
 
-    def __init__(self, target: FakeTarget, **settings) -> None:
+    def __init__(self, target: FakeTarget, max_batch_spans=1, **settings) -> None:
         self.ledger = SpanLedger()
         self.clock = FakeClock()
         self.queue: deque[object] = deque()
@@ -29,6 +29,7 @@ class Bench:
             clock=self.clock,
             logger=LOGGER,
             jitter=lambda: 1.0,
+            max_batch_spans=max_batch_spans,
         )
 
     def offer(self, *spans: int) -> None:

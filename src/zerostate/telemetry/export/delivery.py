@@ -58,8 +58,11 @@ class Delivery:
         clock: Clock,
         logger: Logger,
         jitter: Callable[[], float],
+        max_batch_spans: int = 1,
     ) -> None:
         """Open transport and spool.
+
+        Batches that wait are sent together, up to `max_batch_spans`.
 
         Raises:
             ConfigError: One of them cannot be used as configured.
@@ -70,6 +73,7 @@ class Delivery:
         self._logger = logger
         self._quiet = QuietLog(logger, clock)
         self._jitter = jitter
+        self._max_batch_spans = max_batch_spans
         url = getattr(config.target, "url", "")  # a file, or one's own, may have none
         self._where = f" at {url.partition('?')[0]}" if url else ""
         self._transport: Transport | None = config.target.open()
@@ -200,8 +204,24 @@ class Delivery:
             return self._current
 
     def _take_pending(self) -> None:
-        if self._pending:
-            self._current = self._pending.popleft()
+        """Take the next batches as one.
+
+        One by one, a receiver that answers more slowly than batches come would never catch
+        up, however small they are. Encoded requests one after another are a request.
+        """
+        if not self._pending:
+            return
+        first = self._pending.popleft()
+        payloads, spans, size = [first.payload], first.spans, len(first.payload)
+        while self._pending:
+            following = self._pending[0]
+            size += len(following.payload)
+            is_full = spans + following.spans > self._max_batch_spans
+            if is_full or size > self._config.max_request_bytes:
+                break
+            spans += following.spans
+            payloads.append(self._pending.popleft().payload)
+        self._current = Batch(b"".join(payloads), spans, first.number)
 
     def _has_current(self) -> bool:
         return self._current is not None

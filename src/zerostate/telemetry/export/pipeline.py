@@ -119,6 +119,7 @@ class ExportPipeline(Generic[SpanT]):
                 clock=self._clock,
                 logger=logger,
                 jitter=jitter,
+                max_batch_spans=batch.max_batch_spans,
             )
             for config in destinations
         ]

@@ -6,7 +6,7 @@ import math
 import pytest
 
 from kit.export.bench import DOWN, Bench
-from kit.export.fakes import FakeTarget
+from kit.export.fakes import FakeTarget, decode
 from zerostate.telemetry.export import RetryConfig
 from zerostate.telemetry.export.batch import Delivered, Refused, Retryable
 from zerostate.telemetry.export.delivery import DRAIN_ATTEMPTS, DRAIN_WAIT_S
@@ -24,6 +24,50 @@ def test_batches_are_sent_in_order_and_counted() -> None:
 
     assert target.received == [1, 2, 3]
     assert (bench.at.exported, bench.at.queued, bench.at.pending_bytes) == (3, 0, 0)
+
+
+@pytest.mark.parametrize(
+    "limit", [{"max_batch_spans": 3}, {"max_batch_spans": 100, "max_request_bytes": 30}]
+)
+def test_batches_that_wait_are_sent_together_up_to_a_limit(limit) -> None:
+    target = FakeTarget()
+    bench = Bench(target, **limit)
+    for spans in ([1], [2, 3], [4], [5], [6, 7]):
+        bench.offer(*spans)
+
+    bench.work()
+
+    assert [decode(body) for body in target.bodies] == [[1, 2, 3], [4, 5], [6, 7]]
+    assert (bench.at.exported, bench.at.queued, bench.at.pending_bytes) == (7, 0, 0)
+
+
+def test_a_flush_waits_for_a_batch_that_is_sent_with_later_ones() -> None:
+    bench = Bench(FakeTarget.answering(DOWN), max_batch_spans=10)
+    bench.offer(1)
+    mark = bench.delivery.mark()
+    bench.offer(2)
+
+    wait_s = bench.work()
+    assert not bench.delivery.wait_for(mark, 0)
+
+    bench.clock.advance(wait_s)
+    bench.work()
+    assert bench.delivery.wait_for(mark, 0)
+
+
+def test_a_batch_that_is_tried_again_stays_the_same() -> None:
+    """Receivers know a repeated request by its bytes."""
+    target = FakeTarget.answering(DOWN)
+    bench = Bench(target, max_batch_spans=10)
+    bench.offer(1)
+    wait_s = bench.work()
+    bench.offer(2)
+    bench.offer(3)
+
+    bench.clock.advance(wait_s)
+    bench.work()
+
+    assert [decode(body) for body in target.bodies] == [[1], [2, 3]]
 
 
 def test_a_failed_batch_is_tried_again_exponentially_later() -> None:
