@@ -1,5 +1,6 @@
 """Many peers as many processes, and a stack that takes their spans."""
 
+import operator
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -51,6 +52,9 @@ FLUSH_TIMEOUT_S = 10.0
 
 CONNECT_TIMEOUT_S = 30.0
 """Longest that two peers may take to connect on a busy machine."""
+
+WATCHDOG_TIMEOUT_S = 40.0
+"""Longest that a peer which gets too little of a core may take to miss a silent one."""
 
 REDIAL_CAP_S = 2.0
 """Longest pause between two dials of a peer that stays connected by itself."""
@@ -129,6 +133,18 @@ class ProcessNetwork:
             f"{[peer.name for peer in peers]} connected",
             timeout_s=timeout_s,
         )
+
+    @contextmanager
+    def watchdogs_within(self, within_s: float, *peers: PeerProcess) -> Iterator[None]:
+        """Assert how long the block takes, less the time that watchdogs could not run."""
+
+        def late_s() -> list[float]:
+            return [peer.stats().get("ping.late_ms", 0) / 1000 for peer in peers]
+
+        before_s, began_s = late_s(), time.monotonic()
+        yield
+        took_s = time.monotonic() - began_s
+        assert took_s - max(map(operator.sub, late_s(), before_s)) <= within_s
 
     def connect(self, topology: Topology) -> None:
         """Have peers dial each other: all pairs, in a circle, or all to the first.

@@ -4,7 +4,13 @@ import time
 
 import pytest
 
-from processes.network_of_processes import LOOP, ProcessNetwork, network_of, wait_until
+from processes.network_of_processes import (
+    LOOP,
+    WATCHDOG_TIMEOUT_S,
+    ProcessNetwork,
+    network_of,
+    wait_until,
+)
 from processes.peer_process import PeerPlan
 from zerostate.guild.heartbeat import MAX_FAILED_HEARTBEATS
 
@@ -162,8 +168,10 @@ def test_a_frozen_peer_is_found_and_taken_back_when_it_goes_on(network):
     lost_before = requester.stats().get("peers.lost", 0)
     task, stages = begin_long_task(network, requester)
     executor.freeze()
-    within_s = FOUND_WITHIN_S + SLACK_S
-    wait_until(lambda: "task.lost" in stages, "it missed", timeout_s=within_s)
+    with network.watchdogs_within(FOUND_WITHIN_S + SLACK_S, requester):
+        wait_until(
+            lambda: "task.lost" in stages, "it missed", timeout_s=WATCHDOG_TIMEOUT_S
+        )
     assert task.result(30).error_code == "peer_lost"
     assert requester.stats()["peers.lost"] == lost_before + 1
     executor.thaw()

@@ -5,7 +5,7 @@ import time
 import pytest
 
 from kit.processes.held_ports import held_ports
-from processes.network_of_processes import network_of, wait_until
+from processes.network_of_processes import WATCHDOG_TIMEOUT_S, network_of, wait_until
 from processes.partition import halves_of_a_network
 from processes.peer_process import PeerPlan
 
@@ -77,8 +77,9 @@ def run_across_the_halves(network, halves):
 
     halves.part()
     parted_at_s = time.monotonic()
-    for half in (left, right):
-        network.wait_connected(half, timeout_s=FOUND_WITHIN_S + SLACK_S)
+    with network.watchdogs_within(FOUND_WITHIN_S + SLACK_S, *network.peers):
+        for half in (left, right):
+            network.wait_connected(half, timeout_s=WATCHDOG_TIMEOUT_S)
     # Each of the four connections across was given up at one end at least.
     assert network.totals()["peers.lost"] - lost_before >= 4
     for requester, own in zip(requesters, ("executor-0", "executor-1"), strict=True):

@@ -5,7 +5,12 @@ from contextlib import contextmanager
 
 import pytest
 
-from processes.network_of_processes import ProcessNetwork, network_of, wait_until
+from processes.network_of_processes import (
+    WATCHDOG_TIMEOUT_S,
+    ProcessNetwork,
+    network_of,
+    wait_until,
+)
 from processes.peer_process import PeerPlan, RefusedError
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(180)]
@@ -16,9 +21,8 @@ HEARTBEAT_S = 4.0
 EVICTED_WITHIN_S = 2.5 * HEARTBEAT_S + 1.5
 """On a busy machine."""
 
-FOUND_WITHIN_S = 35.0
-"""Until a peer that gets too little of a core misses a frozen one, see `Watchdog`. That it
-otherwise takes 5 s is tested in `test_killed_peers`."""
+FOUND_WITHIN_S = 6.5
+"""As in `test_killed_peers`: until a frozen peer is missed."""
 
 BACK_WITHIN_S = 15.0
 """Until two peers that had lost each other are connected again, and have talked."""
@@ -97,13 +101,14 @@ def test_a_creator_that_was_frozen_for_a_moment_has_its_guild_still(network):
         gone = [counted(each, "guild.creators.gone") for each in members]
         patient.freeze()
         for member, before in zip(members, gone, strict=True):
-            wait_until(
-                lambda member=member, before=before: (
-                    counted(member, "guild.creators.gone") > before
-                ),
-                f"{member.name} misses its creator",
-                timeout_s=FOUND_WITHIN_S,
-            )
+            with network.watchdogs_within(FOUND_WITHIN_S, member):
+                wait_until(
+                    lambda member=member, before=before: (
+                        counted(member, "guild.creators.gone") > before
+                    ),
+                    f"{member.name} misses its creator",
+                    timeout_s=WATCHDOG_TIMEOUT_S,
+                )
         patient.thaw()
         # Long before the next heartbeat is due.
         for member, before in zip(members, beats, strict=True):

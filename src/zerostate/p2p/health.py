@@ -5,6 +5,7 @@ measure round trip and clock offset, and change nothing.
 """
 
 import logging
+import math
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -113,7 +114,7 @@ class Watchdog:
 
     A miss is ``ping_timeout_s`` of silence; the ping stays open meanwhile, so a late
     answer still counts. After ``ping_misses`` misses the peer is disconnected. Time in
-    which this process did not run does not count.
+    which this process did not run does not count; ``ping.late_ms`` adds it up.
     """
 
     def __init__(self, parts: Parts, connections: Connections, pings: Pings) -> None:
@@ -166,6 +167,9 @@ class Watchdog:
                 late_s = trio.current_time() - due_s
                 is_late = late_s > self._slice_s * LATE_SHARE
                 silent_slices += 1 / LATE_SLICES_PER_SLICE if is_late else 1
+                if is_late:
+                    lost_s = late_s + self._slice_s * (1 - 1 / LATE_SLICES_PER_SLICE)
+                    self._parts.counts["ping.late_ms"] += math.ceil(lost_s * 1000)
             nursery.cancel_scope.cancel()
         return answered.is_set()
 

@@ -68,6 +68,7 @@ async def test_a_frozen_peer_is_lost_within_five_seconds(autojump_clock):
         assert 3 < trio.current_time() - frozen_at < 5
         assert alice.node.connected() == frozenset()
         assert alice.node.stats()["peers.lost"] == 1
+        assert "ping.late_ms" not in alice.node.stats()
 
 
 async def test_one_of_two_peers_pings_the_other(autojump_clock):
@@ -113,8 +114,12 @@ async def test_a_process_that_is_always_late_finds_a_frozen_peer_too(autojump_cl
     async with open_memory_peers(2) as (alice, bob), trio.open_nursery() as nursery:
         nursery.start_soon(run_late, autojump_clock)
         bob.host.freeze()
+        frozen_at = trio.current_time()
         with trio.fail_after(60):
             await alice.node.wait_lost(bob.peer_id)
+
+        late_s = alice.node.stats()["ping.late_ms"] / 1000
+        assert 3 < trio.current_time() - frozen_at - late_s < 5
         nursery.cancel_scope.cancel()
 
 
