@@ -1,6 +1,7 @@
 """A node as the work of its process: until a signal ends it."""
 
 import ctypes
+import gc
 import os
 import signal
 from collections.abc import Callable
@@ -17,6 +18,10 @@ from zerostate.p2p.logs import quiet_libp2p_logs
 from zerostate.telemetry.logs import configure_stdlib_logs
 from zerostate.telemetry.sanitising import build_sanitiser
 from zerostate.telemetry.spans import first_failure
+
+GC_THRESHOLD: Final = 700
+"""New objects between two garbage collections of a running node: Python's own default.
+Commands start with a higher one, but a node's garbage may hold the output of tasks."""
 
 _PR_SET_PDEATHSIG: Final = 1
 """prctl(2): the signal to get when the parent dies."""
@@ -90,6 +95,9 @@ async def _run(
     config: NodeConfig, on_ready: Callable[[NodeConfig, app.Ready], None]
 ) -> None:
     async def report_ready(ready: app.Ready) -> None:
+        # What was loaded stays, and need not be looked through again and again.
+        gc.freeze()
+        gc.set_threshold(GC_THRESHOLD)
         on_ready(config, ready)
 
     with trio.CancelScope() as scope, cancel_on_signal(scope):

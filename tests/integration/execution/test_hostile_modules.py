@@ -1,5 +1,6 @@
 """Modules that mean harm: each ends as it must, and the next task is served."""
 
+import gc
 import os
 import random
 import time
@@ -12,6 +13,7 @@ import trio
 from kit.node.hostile_modules import HOSTILE, TRAPS, slow_to_compile
 from zerostate.errors import ExecutionError, ManifestError
 from zerostate.evidence.receipt import open_receipt
+from zerostate.node.process import GC_THRESHOLD
 
 NEXT_TASK_S = 1.0
 """Longest that a task may wait behind a hostile one, on a machine with time to spare."""
@@ -153,6 +155,15 @@ LEAK_BYTES = 16 << 20
 64 MiB each."""
 
 
+@pytest.fixture
+def collected_as_in_a_node():
+    before = gc.get_threshold()
+    gc.set_threshold(GC_THRESHOLD)
+    yield
+    gc.set_threshold(*before)
+
+
+@pytest.mark.usefixtures("collected_as_in_a_node")
 @pytest.mark.parametrize("runs", [100, pytest.param(1000, marks=pytest.mark.slow)])
 async def test_nothing_leaks_over_many_hostile_runs(bench, worker_pids, runs):
     async with bench.open() as runner:
