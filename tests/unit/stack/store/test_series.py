@@ -91,3 +91,24 @@ def test_a_comparison_knows_every_attribute_of_its_spans_however_many_there_are(
         assert "span.other" not in found
 
     with_store(tmp_path, work)
+
+
+@pytest.mark.parametrize("others", [0, 40], ids=["in a column", "among the rest"])
+def test_an_attribute_that_few_segments_have_is_compared_in_all_of_them(
+    tmp_path, others
+):
+    common = tuple((f"common{number}", number) for number in range(others))
+
+    async def work(store):
+        for number in range(1, 21):
+            rare = (("Rare.key", "x"),) if number in (2, 11, 20) else ()
+            one = span(number, number, error=number == 11, attributes=common + rare)
+            await store.write(batch(of_service("a", one)))
+        page = await store.reader.series(asked("{ } | compare({ status = error })"))
+        return {
+            series.labels[0][1]: sum(series.values)
+            for series in page.series
+            if ("span.Rare.key", "x") in series.labels
+        }
+
+    assert with_store(tmp_path, work, FOUR_A_SEGMENT) == {"baseline": 2, "selection": 1}

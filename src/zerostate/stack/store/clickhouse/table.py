@@ -116,6 +116,10 @@ class TableSpans:
         """See `Selection.having`: a map costs the same whatever is looked for in it."""
         return attributes
 
+    def narrowed(self, _attribute: Attribute, /) -> Self:
+        """See `Selection.narrowed`."""
+        return self
+
     def table(
         self, question: exp.Query, columns: Columns, schema: pa.Schema
     ) -> pa.Table:

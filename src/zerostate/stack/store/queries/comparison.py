@@ -39,7 +39,8 @@ def compared(
         columns |= one
     for field, names in zip(fields, of_fields, strict=True):
         question = _question(compare, query, list(map(exp.column, names)))
-        for start_ns, is_selected, total, count, *values in spans.rows(
+        having = spans.narrowed(field) if isinstance(field, Attribute) else spans
+        for start_ns, is_selected, total, count, *values in having.rows(
             question, columns
         ):
             step = (start_ns - query.start_ns) // query.step_ns

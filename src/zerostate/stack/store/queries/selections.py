@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, Self
 
 import pyarrow as pa
 from sqlglot import exp
@@ -167,6 +167,10 @@ class SpansOfTraces:
     def having(self, attributes: Iterable[Attribute]) -> Iterable[Attribute]:
         """See `Selection.having`."""
         return self.among.having(attributes)
+
+    def narrowed(self, _attribute: Attribute, /) -> Self:
+        """See `Selection.narrowed`: all questions share the spans that were selected."""
+        return self
 
     def _select(self, columns: Columns) -> pa.Table:
         needed: dict[Column, str] = {}

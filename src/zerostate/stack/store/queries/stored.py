@@ -111,6 +111,9 @@ class Selection(Protocol):
     def having(self, attributes: Iterable[Attribute]) -> Iterable[Attribute]:
         """Return those of some attributes that spans of the selection may have."""
 
+    def narrowed(self, attribute: Attribute, /) -> "Selection":
+        """Return a part of the selection with all its spans that have an attribute."""
+
 
 class SelectionOfStored(Selection, Protocol):
     """Some of the stored spans, whose traces can be looked at as a whole."""

@@ -92,6 +92,13 @@ class Labels:
             )
         return frozenset(Attribute(scope, name) for scope, name in found)
 
+    def may_have(self, attribute: Attribute) -> bool:
+        """Return whether an attribute may occur; only of spans' own is the contrary known."""
+        if attribute.scope is not Scope.SPAN or not self.columns.is_complete:
+            return True
+        in_columns = attribute.name in map(attribute_key, self.columns.values)
+        return in_columns or self.rest_keys.may_hold(attribute.name)
+
     def to_json(self) -> str:
         """Return the labels as the catalog keeps them."""
         kept = {}

@@ -116,6 +116,11 @@ class SegmentSpans:
         held.update(key.removeprefix("$") for (key,) in self._asked(_REST_KEYS, {}))
         return [one for one in given if one.scope is not Scope.SPAN or one.name in held]
 
+    def narrowed(self, attribute: Attribute) -> Self:
+        """See `Selection.narrowed`."""
+        having = (one for one in self.segments if one.labels.may_have(attribute))
+        return replace(self, segments=tuple(having))
+
     def _asked(
         self, question: exp.Query, columns: Mapping[str, exp.Expr]
     ) -> list[tuple[Any, ...]]:
