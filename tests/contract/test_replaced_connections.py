@@ -34,3 +34,19 @@ async def test_gossip_reaches_a_restarted_peer(is_noticed):
         await eventually(lambda: reborn.topic_peers(TOPIC))
         await reborn.publish(TOPIC, b"back")
         await eventually(lambda: heard.gossip == [(TOPIC, BOB.peer_id, b"back")])
+
+
+async def test_a_restarted_peer_is_heard_however_much_it_had_published():
+    """Neighbours drop a message with the number of one that they have seen."""
+    heard = Recorder(ALICE)
+    async with opener(ALICE, heard) as alice:
+        await alice.subscribe(TOPIC)
+        for count in (30, 1):
+            async with opener(BOB) as bob:
+                await bob.connect(alice.addresses[0])
+                await eventually(lambda bob=bob: bob.topic_peers(TOPIC))
+                for _ in range(count):
+                    heard.gossip.clear()
+                    await bob.publish(TOPIC, b"news")
+                    await eventually(lambda: heard.gossip)
+            await eventually(lambda: not standing(alice))

@@ -185,6 +185,9 @@ class SequentialPubsub(Pubsub):
     def __init__(self, host: IHost, router: ReportingRouter, guard: Guard) -> None:
         """Accept a guard for the failures that messages cause."""
         super().__init__(host, router, max_subscriptions_per_rpc=MAX_SUBSCRIPTIONS)
+        # libp2p numbers messages from the time in seconds. A peer that had published more than
+        # one a second would repeat numbers after a restart, and not be heard for two minutes.
+        self.counter = time.time_ns()
         self._guard = guard
         self._writing: WeakKeyDictionary[INetStream, trio.Lock] = WeakKeyDictionary()
         self._adding: WeakValueDictionary[ID, trio.Lock] = WeakValueDictionary()
