@@ -11,6 +11,7 @@ from zerostate.errors import (
     ExecutorBusyError,
     InvalidQueryError,
     NoExecutorError,
+    StoreUnavailableError,
     TaskDeadlineError,
     TaskEndedError,
     TaskNotFoundError,
@@ -75,9 +76,12 @@ class FakeArchive:
 
     def __init__(self):
         self.records = {}
+        self.is_full = False
 
     async def add(self, task_id, name, data):
         assert name == "record"
+        if self.is_full:
+            return False
         self.records[task_id] = data
         return True
 
@@ -214,6 +218,31 @@ async def test_a_task_that_was_paid_after_its_end_says_so(
         if outcome == "ok":
             result = await desk.ask("task_result", task_id=task_id)
             assert result["payment"]["amount"] == 10
+
+
+@pytest.mark.parametrize("hindrance", ["a full disk", "the task has not ended"])
+async def test_a_late_payment_that_cannot_be_noted_must_be_reported_again(
+    hindrance, autojump_clock
+):
+    """Or its debt would be forgotten, and the task called unpaid for ever."""
+    async with open_desk() as desk:
+        desk.requester.ending = ("peer_lost", "done, and not paid yet")
+        desk.requester.outcome = "ok"
+        task_id = await desk.submit()
+        if hindrance == "a full disk":
+            await trio.sleep(10)
+            desk.archive.is_full = True
+        with pytest.raises(StoreUnavailableError, match="it is paid, but"):
+            await desk.commands.paid_later(task_id, PAYMENT)
+
+        await trio.sleep(10)
+        desk.archive.is_full = False
+        await desk.commands.paid_later(task_id, PAYMENT)
+        desk.restart()
+
+        status = await desk.ask("task_status", task_id=task_id)
+        assert status["state"] == "done"
+        assert [one["stage"] for one in status["stages"]].count("payment.done") == 1
 
 
 async def test_that_a_task_was_paid_later_may_be_unknown_to_its_node():

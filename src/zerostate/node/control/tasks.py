@@ -17,6 +17,7 @@ from zerostate.errors import (
     InternalError,
     InvalidQueryError,
     NoExecutorError,
+    StoreUnavailableError,
     TaskDeadlineError,
     TaskEndedError,
     TaskNotFoundError,
@@ -265,27 +266,38 @@ class TaskCommands:
             running.scope.cancel()
             await task.wait_ended()
         if task.state != CANCELLED:
-            raise TaskEndedError(f"{task_id} has ended; its result has come")
+            how = "it has failed" if task.error else "its result has come"
+            raise TaskEndedError(f"{task_id} has ended; {how}")
         return {"task_id": task_id, "state": task.state}
 
     async def paid_later(self, task_id: TaskId, payment: PaymentReport) -> None:
-        """Note that a task was paid after its end; it is done now, if it went well."""
+        """Note that a task was paid after its end; it is done now, if it went well.
+
+        Raises:
+            StoreUnavailableError: That is not on disk; the caller must report it again.
+        """
         try:
             task = await self._records.find(task_id)
         except TaskNotFoundError as exc:
             _logger.warning("%s; it is paid now", exc)
             return
+        if task_id in self._running:
+            raise StoreUnavailableError(
+                "it is paid, but its record is still being written"
+            )
         if task is None or task.result is None:
             return  # it was cut short by a crash: there is a receipt, and no report
-        text = f"paid {payment.amount}"
-        task.reach(Stage("payment.done", text, None, self._clock.wall_ns()))
+        if all(one.stage != "payment.done" for one in task.stages):
+            text = f"paid {payment.amount}"
+            task.reach(Stage("payment.done", text, None, self._clock.wall_ns()))
         result = {**task.result, "payment": asdict(payment)}
         match result:
             case {"task": {"outcome": "ok"}}:
                 error = None
             case _:
                 error = task.error
-        await self._records.end(task_id, task, result, error)
+        if not await self._records.end(task_id, task, result, error):
+            raise StoreUnavailableError("it is paid, but its record cannot be written")
 
     async def run_again(self, task_id: TaskId, begun: Begun) -> None:
         """Run a task again that no executor had when the node ended; see `resume`.

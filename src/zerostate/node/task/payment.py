@@ -61,7 +61,8 @@ _VERSION: Final = 1
 _logger: Final = logging.getLogger("zerostate.node")
 
 PaidLater = Callable[[TaskId, PaymentReport], Awaitable[None]]
-"""Is notified of a payment that was made after its task had ended."""
+"""Is notified of a payment that was made after its task had ended. If it raises, the debt
+is kept, and it is notified again; the task is not paid twice."""
 
 
 @final
@@ -305,7 +306,7 @@ class Debts:
         except ZeroStateError as exc:
             self._counts["debts.failed"] += 1
             _logger.warning(
-                "%s is not paid yet, and tried again in %.0f s: %s",
+                "the payment of %s is tried again in %.0f s: %s",
                 task_id,
                 pause_s,
                 exc,
