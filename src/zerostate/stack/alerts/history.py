@@ -50,7 +50,8 @@ async def episodes(
     open_since: dict[str, Episode] = {}
     done: list[Episode] = []
     chunk_ns = _STEPS * rule.range_ns
-    for from_ns in range(start_ns, end_ns, chunk_ns):
+    # A rule does not wait for a whole range of spans before it is evaluated.
+    for from_ns in range(start_ns - rule.range_ns, end_ns, chunk_ns):
         found = [
             await _values(
                 rule, reader, from_ns + number * interval_ns, end_ns, start_ns

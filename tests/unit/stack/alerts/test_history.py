@@ -69,6 +69,14 @@ def test_an_alert_goes_on_where_one_query_ends_and_the_next_begins():
     assert _minutes(silence["fired"]) == [("08:05", "08:51"), ("09:16", None)]
 
 
+def test_a_rule_fires_before_spans_of_a_whole_range_are_stored():
+    failures, _ = _check(
+        [0, 1, 2], now_minute=30, rules=_RULES.replace("5m", "10m")
+    ).json()["rules"]
+
+    assert _minutes(failures["fired"]) == [("08:05", "08:11")]
+
+
 def test_mistakes_are_told():
     answer = _check([1], now_minute=10, rules="groups: 1")
 
@@ -104,5 +112,5 @@ def test_the_history_of_a_rule_has_what_was_measured(tmp_path):
 
     assert (rule["comparison"], rule["threshold"]) == (">", 2.0)
     assert [value for _, value in told["points"]] == [4.0, 1.0, 0.0, 0.0]
-    assert _minutes(told["fired"]) == [("08:07", "08:09")]
+    assert _minutes(told["fired"]) == [("08:06", "08:09")]
     assert unknown.status_code == 400
