@@ -50,12 +50,22 @@ test("services that fail come first, then busy ones", () => {
 
 test("a call is listed once among the slowest, as its server saw it", () => {
   const [client, server, inner] = [
-    { kind: "client", p95: 9 },
-    { kind: "server", p95: 8 },
-    { kind: "internal", p95: 10 },
+    { service: "web", kind: "client", p95: 9 },
+    { service: "shop", kind: "server", p95: 8 },
+    { service: "web", kind: "internal", p95: 10 },
   ];
   assert.deepEqual(slowest([client, server, inner], 5), [inner, server]);
   assert.deepEqual(slowest([client], 5), [client]);
+});
+
+test("a call of a database is among the slowest", () => {
+  const [web, shop, query] = [
+    { service: "web", kind: "server", p95: 12 },
+    { service: "shop", kind: "server", p95: 11 },
+    { service: "shop", kind: "client", p95: 10 },
+  ];
+  assert.deepEqual(slowest([query, shop, web], 5), [web, shop, query]);
+  assert.deepEqual(slowest([query, shop, web], 2), [web, shop]);
 });
 
 test("an error is listed where it began, once for all that are alike", () => {

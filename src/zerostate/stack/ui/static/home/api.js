@@ -9,7 +9,7 @@ import { getJson, getSummaries } from "../base/api.js";
 import { kindsOf, othersThan } from "./model.js";
 
 /** Failed spans that are looked at. */
-const FAILED_SPANS = 100;
+export const FAILED_SPANS = 100;
 
 /** Traces that are looked at for the newest of each kind. */
 const NEWEST_TRACES = 100;

@@ -9,7 +9,7 @@ import { h } from "../base/dom.js";
 import { part, setTitle } from "../base/page.js";
 import { address, rangeParams, rangePicker, readRange } from "../base/timerange.js";
 import { getTasks } from "../tasks/api.js";
-import { getFailedSpans, getNewest, getOperationSums, getServiceSums } from "./api.js";
+import { FAILED_SPANS, getFailedSpans, getNewest, getOperationSums, getServiceSums } from "./api.js";
 import { firstTrace } from "./first.js";
 import { drawFailures, drawKinds, drawSlowest, drawTasks } from "./lists.js";
 import { failures, slowest, stepMinutes } from "./model.js";
@@ -55,7 +55,10 @@ export async function show(page) {
         card(
           "Recent errors",
           allLink("/search", range, "{ status = error }"),
-          part(page, getFailedSpans(range, signal), (found) => drawFailures(failures(found), look)),
+          part(page, getFailedSpans(range, signal), (found) => [
+            ...drawFailures(failures(found), look),
+            ...(found.length < FAILED_SPANS ? [] : [h("p", { class: "hint" }, `Counted among the newest ${FAILED_SPANS} failed spans.`)]),
+          ]),
         ),
       ),
       h(

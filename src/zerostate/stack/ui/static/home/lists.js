@@ -77,7 +77,7 @@ export function drawKinds(kinds, { range, colour, nowMs }) {
         service !== undefined && outside(service),
         h("span", {}, lasted(newest)),
         h("span", {}, ago(nanos(newest.minStartTimeUnixNano), nowMs)),
-        failed > 0 && h("span", { class: "mark error" }, traces.length > 1 ? `${failed} of ${traces.length} failed` : "failed"),
+        failed > 0 && h("span", { class: "mark error" }, traces.length > 1 ? `${failed} of the last ${traces.length} failed` : "failed"),
         traces.length > 1 && operation !== undefined && link(tracesWith(range, ...its), "More like it"),
       ),
     );

@@ -21,6 +21,9 @@ import { quoted } from "../base/queries.js";
  * @typedef {Sums & {service: string, operation: string, kind: string}} Operation
  */
 
+/** Least part of a client's time that the server which it calls is taken to need. */
+const SERVER_SHARE = 0.8;
+
 /** Points of a small chart, at most: more cannot be told apart. */
 const MAX_POINTS = 45;
 const STEPS_MINUTES = [1, 2, 5, 10, 30, 60, 240, 720, 1440];
@@ -64,15 +67,24 @@ export function byUrgency(services) {
 }
 
 /**
- * The slowest operations by what 95 of 100 calls do not exceed. A client span lasts as long
- * as the call that it waits for, which is in the list already.
+ * The slowest operations by what 95 of 100 calls do not exceed. A client span is left out if
+ * another service seems to have the other end of its calls, as a database has not.
  *
  * @param {Operation[]} operations
  * @param {number} count
  */
 export function slowest(operations, count) {
-  const own = operations.filter(({ kind }) => kind !== "client" && kind !== "producer");
-  return (own.length ? own : operations).sort((a, b) => b.p95 - a.p95).slice(0, count);
+  const servers = operations.filter(({ kind }) => kind === "server");
+  const isAnswered = (/** @type {Operation} */ { service, p95 }) =>
+    servers.some((one) => one.service !== service && one.p95 <= p95 && one.p95 >= p95 * SERVER_SHARE);
+  const sorted = operations.toSorted((a, b) => b.p95 - a.p95);
+  /** @type {Operation[]} */
+  const found = [];
+  for (const one of sorted) {
+    if (found.length === count) break;
+    if (one.kind !== "client" || !isAnswered(one)) found.push(one);
+  }
+  return found;
 }
 
 /**

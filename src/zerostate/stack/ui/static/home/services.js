@@ -21,7 +21,7 @@ const SHOWN = 12;
  */
 export function drawServices({ start, end, services }, stepMinutes, look) {
   if (!services.length) return [h("p", { class: "nothing" }, "No spans in this time. Choose a longer one.")];
-  const head = ["Service", "Calls", "Errors", "p95"].map((name) => h("th", { scope: "col" }, name));
+  const head = ["Service", "Calls", "Errors", "p95"].map((name) => h("th", { scope: "col" }, h("span", {}, name)));
   const rows = byUrgency(services)
     .slice(0, SHOWN)
     .map((service) => row(service, onGrid(service.points, { start, end, stepMinutes }), look));
