@@ -93,7 +93,8 @@ _HINTS: Final = {
     "guild_full": "create a guild of your own, or wait until a member leaves; zerostate "
     "guild show lists the members and when the guild ends",
     "no_executor": "the reasons are above. If an executor has no room, try again later; if "
-    "it is too expensive, raise the price in the manifest; if none has the capability, "
+    "it is too expensive, raise the price in the manifest, whose max_total must pay for all of "
+    "limits.fuel; if none has the capability, "
     "connect to a peer that does",
     "unpaid_tasks": "this node owes the executor for earlier tasks, and cannot pay if it "
     "has lost their receipts: use another executor, or ask this one's operator, whose "

@@ -241,7 +241,8 @@ def trace_prefix(trace_id: str) -> str:
     try:
         return parse_trace_prefix(trace_id)
     except ValueError as exc:
-        raise InvalidQueryError(str(exc)) from exc
+        hint = "; zerostate task result --details shows the trace of a task"
+        raise InvalidQueryError(str(exc) + hint * trace_id.startswith("task-")) from exc
 
 
 @asynccontextmanager

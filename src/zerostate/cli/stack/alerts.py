@@ -75,7 +75,7 @@ def lines_of_alerts(standing: Standing) -> Iterator[str]:
                 (
                     alert["state"],
                     time_text(int(since) * NS_PER_S),
-                    number(alert["value"]),
+                    "" if alert["state"] == "resolved" else number(alert["value"]),
                     rule["alert"],
                     alert_text(alert),
                 )

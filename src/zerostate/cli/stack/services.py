@@ -24,6 +24,8 @@ _MAX_NAME_COLUMNS: Final = 50
 _MAX_CONCURRENT: Final = 4
 """Services whose operations are asked for at the same time."""
 
+_PERIOD: Final = "in the last {}; --since chooses another time"
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Operation:
@@ -60,6 +62,7 @@ async def show_services(service: str, *, url: str, since: str, as_json: bool) ->
         print_json({"operations": [dataclasses.asdict(one) for one in found]})
     elif found:
         print_text(lines_of(found))
+        print_notes([_PERIOD.format(since)])
     else:
         print_notes(
             [f"no spans of {service}" if service else "no service has sent spans yet"]
@@ -156,6 +159,7 @@ async def show_calls(service: str, *, url: str, since: str, as_json: bool) -> in
         print_json({"calls": [dataclasses.asdict(one) for one in found]})
     elif found:
         print_text(lines_of_calls(found))
+        print_notes([_PERIOD.format(since)])
     else:
         print_notes([f"no calls to or from {service}" if service else "no calls"])
     return EXIT_OK

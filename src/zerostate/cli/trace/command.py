@@ -104,7 +104,7 @@ def trace_import(
     with failing_as_json(as_json=as_json):
         if endpoint is None:
             endpoint = receiver_of(url) if url else DEFAULT_OTLP_URL
-        return import_files(files, endpoint=endpoint, as_json=as_json)
+        return import_files(files, endpoint=endpoint, as_json=as_json, url=url)
 
 
 TraceQl = Annotated[

@@ -1,6 +1,7 @@
 """``zerostate trace import``: files with traces, sent to a stack."""
 
 import asyncio
+import shlex
 import sys
 import time
 from collections import Counter
@@ -90,7 +91,7 @@ class ImportedFile:
             found["error"] = self.failure.as_json()
         return found
 
-    def lines(self) -> Iterator[tuple[str, bool]]:
+    def lines(self, url: str = "") -> Iterator[tuple[str, bool]]:
         """Yield what people read, each line with whether it is about an error."""
         if self.failure is None or self.span_count:
             is_more = len(self.trace_ids) == MAX_COUNTED_TRACES
@@ -102,8 +103,10 @@ class ImportedFile:
             )
         for (what, because), count in self.left_out.items():
             yield f"  left out: {counted(count, what)}: {because}", True
+        # Without a token, which would be in the terminal then.
+        elsewhere = url and f" --url {shlex.quote(url.partition('?')[0])}"
         for trace_id in list(self.trace_ids)[: _MAX_SHOWN if self.span_count else 0]:
-            yield f"  zerostate trace show {trace_id}", False
+            yield f"  zerostate trace show {trace_id}{elsewhere}", False
 
 
 @final
@@ -230,10 +233,13 @@ def receiver_in(about: object, page: str) -> str:
     )
 
 
-def import_files(files: Sequence[Path], *, endpoint: str, as_json: bool) -> int:
+def import_files(
+    files: Sequence[Path], *, endpoint: str, as_json: bool, url: str = ""
+) -> int:
     """Send the spans in `files` and print what came of each; return the exit code.
 
-    A file that cannot be used does not keep the others from being imported.
+    A file that cannot be used does not keep the others from being imported. `url` is the
+    stack's page, if the user has named it.
 
     Raises:
         ConfigError: `endpoint` is no URL.
@@ -248,7 +254,7 @@ def import_files(files: Sequence[Path], *, endpoint: str, as_json: bool) -> int:
     if as_json:
         print_json({"files": [one.as_json() for one in found]})
     else:
-        print_lines(line for one in found for line in one.lines())
+        print_lines(line for one in found for line in one.lines(url))
     failures = [one.failure for one in found if one.failure is not None]
     for failure in failures:
         print_notes(failure.lines())

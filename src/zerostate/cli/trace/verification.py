@@ -105,6 +105,8 @@ class VerifiedTrace:
         yield f"Trace {found.trace_id}", False
         yield from _table(found.rows)
         verdict = _MEANS[found.verdict]
+        if found.verdict == "verified" and found.payment is None:
+            verdict = "verified: signed as claimed, with nothing to pay"
         yield "", False
         yield f"The trace is {verdict}.", found.verdict != "verified"
         for reason in found.reasons:
