@@ -3,10 +3,11 @@
 import io
 import json
 
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from kit.stack.otlp_strategies import requests
+from kit.stack.spans import batch, of_service, span
 from zerostate.stack.otlp import (
     decode_protobuf,
     encode_protobuf,
@@ -62,14 +63,20 @@ def _comparable(trace):
     return trace["traceID"], sorted(spans, key=json.dumps)
 
 
+def _root_with(*links):
+    return batch(of_service("a", span(1, 1, links=links))).resource_spans
+
+
 @given(requests)
+@example(_root_with((1, 2), (1, 2)))
+@example(_root_with((2, 2), (1, 3), (2, 2), (1, 4)))
 def test_jaegers_json_says_the_same_after_a_round_trip(sent):
     stored = traces_of(decode_protobuf(encode_protobuf(sent)).batch)
     written = [trace_to_jaeger(one) for one in stored]
     again = [
         trace_to_jaeger(trace)
-        for batch in _read(json.dumps({"data": written}).encode())
-        for trace in traces_of(batch)
+        for read in _read(json.dumps({"data": written}).encode())
+        for trace in traces_of(read)
     ]
 
     assert list(map(_comparable, again)) == list(map(_comparable, written))

@@ -88,18 +88,17 @@ def _span(stored: StoredSpan, process_id: str) -> JsonDict:
 def _references(span: Span) -> list[JsonDict]:
     """Return the parent first, where readers look for it, then the links.
 
-    A link to the parent adds nothing but its type.
+    A link to the parent adds nothing but its type, and so does a link that is repeated:
+    references have no attributes.
     """
     parent = (span.trace_id, span.parent_span_id)
     types = {parent: "CHILD_OF"} if span.parent_span_id else {}
-    others = []
-    for link in span.links:
-        end = (link.trace_id, link.span_id)
-        if end in types:
-            types[end] = _link_type(link)
-        else:
-            others.append(_reference(_link_type(link), *end))
-    return [_reference(kind, *end) for end, kind in types.items()] + others
+    # Of a span without a parent, Jaeger takes the first link within its trace for that.
+    within = [link for link in span.links if link.trace_id == span.trace_id]
+    first = [] if span.parent_span_id else within[:1]
+    for link in (*first, *span.links):
+        types[link.trace_id, link.span_id] = _link_type(link)
+    return [_reference(kind, *end) for end, kind in types.items()]
 
 
 def _link_type(link: Link) -> str:
