@@ -121,3 +121,23 @@ def test_the_spans_of_one_id_are_read_alone(ask_store):
         ]
 
     assert ask_store([batch(of_service("a", *spans))], question) == [["b", "c"], []]
+
+
+def test_several_traces_are_outlined_together(ask_store):
+    spans = (
+        span(1, 1, "a"),
+        span(1, 2, "b", parent=1, start_ms=1),
+        span(2, 3, "c"),
+        span(3, 4),
+    )
+
+    async def question(reader):
+        assert await reader.outlined_traces([]) == {}
+        return await reader.outlined_traces([trace_id(one) for one in (1, 2, 9)])
+
+    found = ask_store([batch(of_service("shop", *spans))], question)
+
+    assert {
+        key: [(one.origin.service_name, one.span.name) for one in trace.spans]
+        for key, trace in found.items()
+    } == {trace_id(1): [("shop", "a"), ("shop", "b")], trace_id(2): [("shop", "c")]}

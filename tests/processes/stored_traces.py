@@ -172,11 +172,15 @@ class StoredTraces:
 
     def linked_to(self, trace_id: str) -> list[StoredTrace]:
         """Return the traces with a span that links to `trace_id`."""
-        return [
-            trace
-            for trace in self
-            if any(trace_id in span.linked_traces for span in trace.spans)
-        ]
+        return self._linking.get(trace_id, [])
+
+    @cached_property
+    def _linking(self) -> dict[str, list[StoredTrace]]:
+        found: dict[str, list[StoredTrace]] = {}
+        for trace in self:
+            for other in {one for span in trace.spans for one in span.linked_traces}:
+                found.setdefault(other, []).append(trace)
+        return found
 
     def assert_whole(self, lost: Mapping[str, str] = MappingProxyType({})) -> None:
         """Assert that no span lacks its parent and each trace has one root.

@@ -30,10 +30,7 @@ class LinksApi:
             self._reader, "traceId", request.path_params["trace_id"]
         )
         links = await self._reader.links(trace_id)
-        traces = {
-            other: await self._reader.trace(other)
-            for other in {link.trace_id for link in links}
-        }
+        traces = await self._reader.outlined_traces([*{one.trace_id for one in links}])
         # Several spans here may link to one span there: that is one link to show.
         ends: dict[tuple[str, bytes, bytes], list[str]] = {}
         for link in links:
@@ -47,7 +44,7 @@ class LinksApi:
                         "spanId": span_id.hex(),
                         "direction": direction,
                         "ownSpanIds": own,
-                        **_described(traces[other]),
+                        **_described(traces.get(other)),
                     }
                     for (direction, other, span_id), own in ends.items()
                 ]

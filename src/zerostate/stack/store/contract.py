@@ -4,6 +4,7 @@
 cannot do something opts out there by name; nothing is opted into.
 """
 
+from collections.abc import Sequence
 from typing import Protocol, runtime_checkable
 
 import pyarrow as pa
@@ -97,6 +98,9 @@ class Reader(Protocol):
 
         MUST return a trace whose root or parents are missing as it is.
         """
+
+    async def outlined_traces(self, trace_ids: Sequence[bytes]) -> dict[bytes, Trace]:
+        """Return those of some traces that are stored, as with `TraceQuery.outlined`."""
 
     async def outlines(
         self, trace_id: bytes, of: Expression | None = None

@@ -4,7 +4,7 @@ import asyncio
 import itertools
 import sys
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final, final
 
@@ -86,6 +86,10 @@ class MemoryReader:
     async def trace(self, trace_id: bytes) -> Trace | None:
         """See `Reader.trace`."""
         return self._trace(trace_id)
+
+    async def outlined_traces(self, trace_ids: Sequence[bytes]) -> dict[bytes, Trace]:
+        """See `Reader.outlined_traces`."""
+        return {one: trace for one in trace_ids if (trace := self._trace(one))}
 
     async def outlines(
         self, trace_id: bytes, of: Expression | None = None

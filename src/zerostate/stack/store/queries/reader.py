@@ -1,6 +1,6 @@
 """Answers questions about stored spans, on threads of its own."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final, Protocol, TypeVar, final
 
@@ -75,6 +75,12 @@ class StoredReader:
         """See `Reader.trace`."""
         found = await self._ask(lambda stored: stored.traces([trace_id]))
         return found.get(trace_id)
+
+    async def outlined_traces(self, trace_ids: Sequence[bytes]) -> dict[bytes, Trace]:
+        """See `Reader.outlined_traces`."""
+        if not trace_ids:
+            return {}
+        return await self._ask(lambda stored: stored.traces(trace_ids, outlined=True))
 
     async def outlines(
         self, trace_id: bytes, of: Expression | None = None
