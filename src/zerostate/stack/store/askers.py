@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Iterator
-from concurrent.futures import Executor, ThreadPoolExecutor
+from concurrent.futures import Executor
 from contextlib import contextmanager
 from threading import local
 from typing import Final, TypeVar, final
@@ -44,24 +44,6 @@ class Asker:
 def present_asker() -> Asker:
     """Return the one for whom this thread works; if nobody, one who never leaves."""
     return getattr(_here, "asker", None) or Asker()
-
-
-def side_by_side(
-    first: Callable[[], _Answer], second: Callable[[], _Answer]
-) -> tuple[_Answer, _Answer]:
-    """Return two answers for the present asker, the second from another thread.
-
-    Both have ended when this returns or raises.
-    """
-    asker = present_asker()
-
-    def work() -> _Answer:
-        with asker.waiting():
-            return second()
-
-    with ThreadPoolExecutor(1, thread_name_prefix="zerostate-query") as thread:
-        other = thread.submit(work)
-        return first(), other.result()
 
 
 async def ask_aside(threads: Executor, question: Callable[[], _Answer]) -> _Answer:

@@ -1,12 +1,8 @@
-"""Searches that look at whole traces, over so many segments that two are read at a time."""
-
-import pytest
+"""Searches that look at whole traces, over many segments."""
 
 from kit.stack.spans import batch, of_service, span
 from kit.stack.stores import FOUR_A_SEGMENT, with_store
-from zerostate.errors import QueryDeadlineError
 from zerostate.stack.store import TraceQuery
-from zerostate.stack.store.askers import Asker, present_asker, side_by_side
 from zerostate.stack.traceql import parse
 
 TRACES = range(1, 41)
@@ -31,18 +27,3 @@ def test_each_page_has_the_newest_traces_that_fit(tmp_path):
     fitting = [number for number in reversed(TRACES) if number % 3 == 0]
     for limit, found in with_store(tmp_path, pages, FOUR_A_SEGMENT).items():
         assert found == fitting[:limit]
-
-
-def test_both_threads_work_for_the_same_asker():
-    asker = Asker()
-
-    with asker.waiting():
-        assert side_by_side(present_asker, present_asker) == (asker, asker)
-
-
-def test_an_error_of_the_second_thread_reaches_the_caller():
-    def late():
-        raise QueryDeadlineError("too late")
-
-    with pytest.raises(QueryDeadlineError, match="too late"):
-        side_by_side(lambda: None, late)

@@ -2,16 +2,14 @@
 
 import heapq
 from dataclasses import dataclass, field
-from functools import partial
 from time import monotonic
-from typing import Any, Final, TypeAlias, final
+from typing import Final, final
 
 from sqlglot import exp, select
 
 from zerostate.errors import QueryDeadlineError
-from zerostate.stack.store.askers import side_by_side
 from zerostate.stack.store.queries.links import with_links
-from zerostate.stack.store.queries.selections import SpansOfTraces, fitting, selections
+from zerostate.stack.store.queries.selections import fitting, selections
 from zerostate.stack.store.queries.stored import SPANS, Selection, Stored
 from zerostate.stack.store.records import Trace, TracePage, TraceQuery
 
@@ -25,8 +23,6 @@ _NEWEST: Final = (
     .order_by("first DESC", "trace_id")
 )
 
-_Rows: TypeAlias = list[tuple[Any, ...]]
-
 
 @dataclass(order=True, slots=True)
 class _Place:
@@ -37,13 +33,11 @@ class _Place:
             comes before it among those of this start.
         spans: The spans to ask.
         asked: For how many traces they have been asked so far.
-        ahead: Their first answer, if it was read before their turn.
     """
 
     order: tuple[int, bytes]
     spans: Selection = field(compare=False)
     asked: int = field(compare=False, default=0)
-    ahead: _Rows | None = field(compare=False, default=None)
 
 
 @final
@@ -59,7 +53,6 @@ class Search:
         self._stored = stored.until(monotonic() + query.timeout_s)
         self._query = stored.adapted(query)
         self._places: list[_Place] = []
-        self._has_looked = False
         self._seen: set[bytes] = set()
         self._found: list[tuple[int, bytes, Trace]] = []
         """Traces that meet the query, in the order of the page: minus their first start,
@@ -90,8 +83,9 @@ class Search:
         return _by_start(self._found[limit - 1]) <= self._places[0].order
 
     def _look(self, place: _Place) -> None:
-        limit, rows = self._limit(place), self._rows(place)
-        self._has_looked = True
+        # One more than the page holds tells that nothing comes between.
+        limit = max(self._query.limit + 1, place.asked * _GROWTH)
+        rows = place.spans.rows(_NEWEST.limit(limit))
         if len(rows) == limit:
             last_id, last_ns = rows[-1]
             heapq.heappush(
@@ -107,35 +101,9 @@ class Search:
                 self._found.append((*key, trace))
         self._found.sort(key=_by_start)
 
-    def _limit(self, place: _Place) -> int:
-        # One more than the page holds tells that nothing comes between.
-        return max(self._query.limit + 1, place.asked * _GROWTH)
-
-    def _rows(self, place: _Place) -> _Rows:
-        """Return the newest traces of a place; a second core may read the next one."""
-        if place.ahead is not None:
-            return place.ahead
-        # Most searches end with their first look, and an engine uses both cores itself.
-        if self._has_looked and self._places and _keeps_one_core_busy(place):
-            following = self._places[0]
-            if _keeps_one_core_busy(following):
-                rows, following.ahead = side_by_side(
-                    partial(self._read, place), partial(self._read, following)
-                )
-                return rows
-        return self._read(place)
-
-    def _read(self, place: _Place) -> _Rows:
-        return place.spans.rows(_NEWEST.limit(self._limit(place)))
-
     def _comes_after(self, key: tuple[int, bytes]) -> bool:
         after = self._query.after
         return after is None or key > (-after[0], after[1])
-
-
-def _keeps_one_core_busy(place: _Place) -> bool:
-    is_new = not place.asked and place.ahead is None
-    return is_new and isinstance(place.spans, SpansOfTraces)
 
 
 def _by_start(found: tuple[int, bytes, Trace]) -> tuple[int, bytes]:

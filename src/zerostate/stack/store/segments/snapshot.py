@@ -253,10 +253,7 @@ class Snapshot:
         size = 1
         while fitting:
             group, fitting = tuple(fitting[:size]), fitting[size:]
-            # A search works on two portions at a time if they are in memory.
-            half = math.ceil(len(group) / 2) if in_memory else len(group)
-            for part in filter(None, (group[:half], group[half:])):
-                yield self._spans(part, conditions.over(part))
+            yield self._spans(group, conditions.over(group))
             if not in_memory or size * _GROWTH <= _IN_MEMORY:
                 size *= _GROWTH
 
