@@ -18,7 +18,7 @@ def summarise(trace: Trace, *, with_root_duration: bool) -> dict[str, object]:
     return summary | {
         "minStartTimeUnixNano": str(found.start_ns),
         "maxEndTimeUnixNano": str(found.end_ns),
-        "spanCount": sum(one.span_count for one in found.services),
+        "spanCount": found.span_count,
         "errorSpanCount": sum(one.error_count for one in found.services),
         "orphanSpanCount": found.orphan_count,
         "services": [

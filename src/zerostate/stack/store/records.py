@@ -84,6 +84,11 @@ class TraceSummary:
     root: tuple[str, str] | None = None
     root_duration_ns: int = 0
 
+    @property
+    def span_count(self) -> int:
+        """How many spans the trace has."""
+        return sum(one.span_count for one in self.services)
+
 
 @dataclass(frozen=True, slots=True)
 class Trace:

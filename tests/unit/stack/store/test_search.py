@@ -1,8 +1,9 @@
-"""Searches that look at whole traces, over many segments."""
+"""Searches over many segments, and those that list large traces."""
 
 from kit.stack.spans import batch, of_service, span
 from kit.stack.stores import FOUR_A_SEGMENT, with_store
 from zerostate.stack.store import TraceQuery
+from zerostate.stack.store.segments.large_traces import LARGE_SPANS
 from zerostate.stack.traceql import parse
 
 TRACES = range(1, 41)
@@ -27,3 +28,21 @@ def test_each_page_has_the_newest_traces_that_fit(tmp_path):
     fitting = [number for number in reversed(TRACES) if number % 3 == 0]
     for limit, found in with_store(tmp_path, pages, FOUR_A_SEGMENT).items():
         assert found == fitting[:limit]
+
+
+def test_the_summary_of_a_large_trace_is_remembered_until_it_grows(tmp_path):
+    async def listed(store):
+        [trace] = await store.reader.find_traces(
+            TraceQuery(summarised=True, timeout_s=3600.0)
+        )
+        return trace.summary
+
+    async def work(store):
+        spans = (span(1, number + 1) for number in range(LARGE_SPANS))
+        await store.write(batch(of_service("a", *spans)))
+        first = await listed(store)
+        assert await listed(store) is first
+        await store.write(batch(of_service("b", span(1, LARGE_SPANS + 1))))
+        return first.span_count, (await listed(store)).span_count
+
+    assert with_store(tmp_path, work) == (LARGE_SPANS, LARGE_SPANS + 1)

@@ -42,6 +42,7 @@ from zerostate.stack.store.queries.stored import (
     NONE,
     SPANS,
     Columns,
+    Summarise,
     ask_clients,
     check_size,
     sql_over,
@@ -241,6 +242,12 @@ class SpansTable:
             row = stored_span(dict(zip(columns, values, strict=True)))
             rows.setdefault(row.span.trace_id, []).append(row)
         return {key: Trace(key, tuple(collapse(spans))) for key, spans in rows.items()}
+
+    def summaries(
+        self, trace_ids: Sequence[bytes], summarise: Summarise
+    ) -> dict[bytes, Trace]:
+        """See `Stored.summaries`: others may have added to a trace at any time."""
+        return summarise(trace_ids)
 
     def trace_ids(self, prefix: str, limit: int) -> tuple[bytes, ...]:
         """See `Stored.trace_ids`."""

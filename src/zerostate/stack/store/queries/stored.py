@@ -1,6 +1,6 @@
 """What an engine provides, so that the questions of this package can be put to it."""
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from types import MappingProxyType
 from typing import Any, Final, Protocol, Self, TypeAlias
 
@@ -47,6 +47,9 @@ MATCHED: Final = "matched"
 
 Columns: TypeAlias = Mapping[str, Column]
 """What is to be computed of each span, by the name of its column."""
+
+Summarise: TypeAlias = Callable[[Sequence[bytes]], dict[bytes, Trace]]
+"""Returns those of some traces that are stored, each as its summary alone."""
 
 MOST_OF_TRACES: Final = 4_000_000
 """Spans of whole traces that are looked at together: some 300 MB."""
@@ -168,6 +171,11 @@ class Stored(Protocol):
 
         See `TraceQuery.outlined`.
         """
+
+    def summaries(
+        self, trace_ids: Sequence[bytes], summarise: Summarise
+    ) -> dict[bytes, Trace]:
+        """Return what `summarise` does; it is not asked what is known already."""
 
     def trace_ids(self, prefix: str, limit: int) -> tuple[bytes, ...]:
         """Return the first ids that begin with some hex digits."""

@@ -1,6 +1,7 @@
 """The summaries of some traces in one query, however many spans they have."""
 
 from collections.abc import Iterable, Sequence
+from functools import partial
 from itertools import groupby
 from typing import Any, Final
 
@@ -45,6 +46,10 @@ _BY_SERVICE: Final = parse_one(
 
 def summarised(stored: Stored, trace_ids: Sequence[bytes]) -> dict[bytes, Trace]:
     """Return those of some traces that are stored, each as its summary alone."""
+    return stored.summaries(trace_ids, partial(_summarised, stored))
+
+
+def _summarised(stored: Stored, trace_ids: Sequence[bytes]) -> dict[bytes, Trace]:
     if not trace_ids:
         return {}
     rows = stored.of_traces(trace_ids).rows(_BY_SERVICE)

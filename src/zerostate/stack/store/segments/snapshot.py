@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any, Final, Self, TypeAlias
 
 import numpy as np
@@ -18,6 +18,7 @@ from zerostate.stack.store.queries.stored import (
     NONE,
     SPANS,
     Columns,
+    Summarise,
     TooManySpansError,
     ask_clients,
     no_spans,
@@ -29,6 +30,7 @@ from zerostate.stack.store.segments.columns import REST, attribute_key
 from zerostate.stack.store.segments.conditions import Conditions
 from zerostate.stack.store.segments.engine import Engine, UnreadableError
 from zerostate.stack.store.segments.fields import SegmentFields
+from zerostate.stack.store.segments.large_traces import LargeTraces
 from zerostate.stack.store.segments.rollup import metrics_of
 from zerostate.stack.store.segments.rollups import Rollups
 from zerostate.stack.store.segments.segment import Segment, trace_numbers
@@ -166,6 +168,7 @@ class Snapshot:
     rollups: Rollups
     segments: tuple[Segment, ...]
     deadline_s: float = math.inf
+    large: LargeTraces = field(default_factory=LargeTraces)
 
     def until(self, deadline_s: float) -> Self:
         """See `Stored.until`."""
@@ -222,6 +225,12 @@ class Snapshot:
             except ValueError as error:
                 raise UnreadableError(f"odd values: {error}", segments) from error
         return {key: Trace(key, tuple(collapse(found))) for key, found in rows.items()}
+
+    def summaries(
+        self, trace_ids: Sequence[bytes], summarise: Summarise
+    ) -> dict[bytes, Trace]:
+        """See `Stored.summaries`."""
+        return self.large.summaries(trace_ids, self._holding, summarise)
 
     def trace_ids(self, prefix: str, limit: int) -> tuple[bytes, ...]:
         """See `Stored.trace_ids`."""

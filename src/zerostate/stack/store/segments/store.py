@@ -17,6 +17,7 @@ from zerostate.stack.store.records import Accepted
 from zerostate.stack.store.segments.catalog import Catalog
 from zerostate.stack.store.segments.contents import SPANS
 from zerostate.stack.store.segments.counters import StoreCounters
+from zerostate.stack.store.segments.large_traces import LargeTraces
 from zerostate.stack.store.segments.log_store import LogStore
 from zerostate.stack.store.segments.migration import import_logs
 from zerostate.stack.store.segments.respondent import SegmentRespondent
@@ -64,7 +65,9 @@ class DurableStore:
                 held,
                 self._spans.files,
                 self._spans.closing,
-                partial(Snapshot, self._spans.engine, self._rollups),
+                partial(
+                    Snapshot, self._spans.engine, self._rollups, large=LargeTraces()
+                ),
             )
         )
         if numbers := frozenset(log.without_rollup()):
