@@ -55,6 +55,19 @@ WHEN_DRAWN = """(selector) => new Promise((resolve) => {
 })"""
 """Resolves with the time, in ms since the page was asked for, when something has been drawn."""
 
+SEARCH = """(selector) => new Promise((resolve) => {
+  const before = document.querySelector(selector);
+  const began = performance.now();
+  const look = () => {
+    const row = document.querySelector(selector);
+    if (row && row !== before) setTimeout(() => resolve(performance.now() - began));
+    else requestAnimationFrame(look);
+  };
+  document.querySelector("main button[type=submit]").click();
+  look();
+})"""
+"""Clicks "Search", and resolves with the time in ms until other results have been drawn."""
+
 SCROLL = """(steps) => new Promise((resolve) => {
   const frames = [];
   const height = document.documentElement.scrollHeight - innerHeight;
@@ -203,8 +216,15 @@ def measure_page(page: Page, url: str) -> None:
     searches = [f"{url}/search?service={one}&lookback=7d" for one in SEARCHED * 2]
     found = "[data-testid=trace-row]"
     measure(
-        "search results", lambda: [drawn_after(page, one, found) for one in searches]
+        "search results in a new tab",
+        lambda: [drawn_after(page, one, found) for one in searches],
     )
+
+    def searched(service: str) -> float:
+        page.get_by_label("Service").select_option(service)
+        return float(page.evaluate(SEARCH, found))
+
+    measure("search results after a click", lambda: list(map(searched, SEARCHED * 2)))
 
 
 def main() -> None:
