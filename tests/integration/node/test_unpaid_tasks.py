@@ -4,7 +4,6 @@ from kit.node.task_world import TASKS, open_world
 from zerostate.node.ops.vitals import take_vitals
 from zerostate.node.storage.earnings import Unpaid
 from zerostate.node.task.requester import UNPAID_YET
-from zerostate.testing import FakeClock
 
 WORD_COUNT = (TASKS / "word_count.wasm").read_bytes()
 ASKING = {"price": {"base": 10, "per_gigafuel": 0, "max_total": 10}}
@@ -12,7 +11,7 @@ ASKING = {"price": {"base": 10, "per_gigafuel": 0, "max_total": 10}}
 
 def seen(world, name):
     """Return what a peer tells its operator of tasks that are not paid."""
-    return take_vitals((), world.layers[name], FakeClock()).unpaid
+    return take_vitals((), world.layers[name]).unpaid
 
 
 async def test_who_pays_each_task_may_always_have_the_next_one(tmp_path):

@@ -1,0 +1,116 @@
+"""A node's commands for tasks, with a requester and an archive that a test owns."""
+
+import json
+from contextlib import asynccontextmanager
+
+import trio
+
+from zerostate.node.control.tasks import TaskCommands
+from zerostate.node.task.queue import TaskQueue
+from zerostate.testing import FakeClock
+
+TRACE = "ab" * 16
+TASK = {"module_path": "/m", "input_path": "/i", "deadline_s": 5}
+
+
+class FakeRequester:
+    """Ends each task after two stages, as `ending` says."""
+
+    def __init__(self):
+        self.submissions = []
+        self.reports = []
+        self.takes_s = 1
+        self.ending = None
+        self.outcome = None
+        self.stages = 2
+        self.is_recorded = True
+        self.queue = TaskQueue(lambda: False)
+        self.moving = None
+
+    def transfer(self, task_id):
+        return self.moving
+
+    async def run(self, submission, progress, report, keep):
+        self.submissions.append(submission)
+        self.reports.append(report)
+        report.trace_id, report.is_recorded = TRACE, self.is_recorded
+        for number in range(self.stages):
+            await progress(f"stage.{number}", f"text {number}", {"n": number})
+            await trio.sleep(self.takes_s / self.stages)
+        match self.ending:
+            case Exception() as bug:
+                raise bug
+            case (code, message):
+                report.error_code, report.error_message = code, message
+                report.outcome = self.outcome
+            case None:
+                report.outcome, report.output = "ok", b"out"
+        await keep(report)
+        return report
+
+    def cancel(self, task_id):
+        """Take no result of it any more."""
+
+    async def forget(self, task_id):
+        """It was cancelled."""
+
+
+class FakeArchive:
+    """Keeps records in memory: the clock is virtual, a disk is not."""
+
+    def __init__(self):
+        self.records = {}
+        self.is_full = False
+
+    async def add(self, task_id, name, data):
+        assert name == "record"
+        if self.is_full:
+            return False
+        self.records[task_id] = data
+        return True
+
+    async def read(self, task_id, name):
+        assert name == "record"
+        return self.records.get(task_id)
+
+    async def having(self, name):
+        assert name == "record"
+        return tuple(self.records)
+
+
+class Desk:
+    """The commands, called as the control socket does."""
+
+    def __init__(self, nursery):
+        self.requester = FakeRequester()
+        self.archive = FakeArchive()
+        self.clock = FakeClock()
+        self.nursery = nursery
+        self.restart()
+
+    def restart(self):
+        """Begin anew with what is in the archive."""
+        self.commands = TaskCommands(
+            self,  # as the layers: requester, archive and clock
+            self.nursery,
+            trace_url="http://page/{}".format,
+            max_remembered=2,
+        )
+        self.told = []
+
+    async def progress(self, stage, text, data=None):
+        self.told.append((stage, text, data))
+
+    async def ask(self, method, **params):
+        answer = await self.commands.methods()[method](params, self.progress)
+        return json.loads(json.dumps(answer))
+
+    async def submit(self):
+        return (await self.ask("task_submit", **TASK))["task_id"]
+
+
+@asynccontextmanager
+async def open_desk():
+    async with trio.open_nursery() as nursery:
+        yield Desk(nursery)
+        nursery.cancel_scope.cancel()
