@@ -88,9 +88,10 @@ def test_a_peer_behind_a_relay_is_reached_as_the_guide_says(tmp_path):
         behind = save(tmp_path, "dave", relays=[of_relay])
         with running(*RUN, behind.name, "--json", cwd=tmp_path) as second:
             dave = ready_line(second)
-            assert dave["addresses"] == []
-            peers = ask_peers_until(dave["ops"], lambda peers: peers["addresses"])
             circuit = f"{of_relay}/p2p-circuit/p2p/{dave['peer_id']}"
+            # With a slow disk, the relay has answered before dave is ready.
+            assert dave["addresses"] in ([], [circuit])
+            peers = ask_peers_until(dave["ops"], lambda peers: peers["addresses"])
             assert peers["addresses"] == [circuit]
 
             caller = save(tmp_path, "bob", listen=free, bootstrap=[circuit])
