@@ -140,9 +140,14 @@ class Book:
         Raises:
             StoreUnavailableError: The disk refused, and may bring it back.
         """
-        if self.notices.pop(number, None):
-            self._unwritten_notices[number] = None
+        if number not in self.notices:
+            return
+        self._unwritten_notices[number] = None
+        try:
             self._write()
+        finally:
+            # The API counts it as waiting for as long as a restart would send it again.
+            del self.notices[number]
 
     def close(self) -> None:
         """Close the file."""
