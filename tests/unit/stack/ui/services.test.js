@@ -7,7 +7,7 @@ import { choiceOf, partOf, questionOf } from "./static/services/causes.js";
 import { share } from "./static/services/figures.js";
 import { around, graphOf } from "./static/services/graph.js";
 import { durationTicks, heatOf, readRegion, regionOf, regionParams, timeTicks } from "./static/services/heat.js";
-import { drawingOf } from "./static/services/layout.js";
+import { curve, drawingOf } from "./static/services/layout.js";
 import { serviceUrl, withParams } from "./static/services/places.js";
 import { callQuery, conditionsOf, equals, spansWith, tracesUrl } from "./static/services/queries.js";
 import { filled, stepsOf } from "./static/services/steps.js";
@@ -65,6 +65,26 @@ test("a map has room for every node, also of many services in a circle", () => {
   assert.ok(edges.every(({ from, to, points }) => from !== to && points.length > 1));
   const overlaps = nodes.some((a) => nodes.some((b) => a !== b && Math.abs(a.x - b.x) < a.width && Math.abs(a.y - b.y) < a.height));
   assert.equal(overlaps, false);
+});
+
+test("no line passes behind a node, in either direction", () => {
+  const pairs = ["web orders", "web catalog", "orders pay", "orders topic", "orders stock", "orders catalog", "orders db", "topic mail", "stock db", "catalog db", "mail web"];
+  const graph = graphOf({ services: [], calls: pairs.map((pair) => call(...pair.split(" "))) });
+  const drawings = [{ width: 9000, height: 300 }, { width: 300, height: 9000 }].map((box) => drawingOf(graph, box));
+  assert.deepEqual(drawings.map(({ isAcross }) => isAcross), [true, false]);
+  for (const { nodes, edges, isAcross } of drawings) {
+    for (const { points } of edges) {
+      const numbers = curve(points, isAcross).match(/-?[\d.]+/g).map(Number);
+      for (let at = 0; at + 7 < numbers.length; at += 6) {
+        for (let t = 0; t <= 1; t += 0.05) {
+          const weights = [(1 - t) ** 3, 3 * t * (1 - t) ** 2, 3 * t ** 2 * (1 - t), t ** 3];
+          const [x, y] = [0, 1].map((axis) => weights.reduce((sum, weight, n) => sum + weight * numbers[at + 2 * n + axis], 0));
+          const behind = nodes.find((node) => Math.abs(node.x - x) < node.width / 2 - 1 && Math.abs(node.y - y) < node.height / 2 - 1);
+          assert.equal(behind?.id, undefined);
+        }
+      }
+    }
+  }
 });
 
 test("zooming keeps the place under the pointer, and small drawings are not enlarged", () => {
@@ -148,4 +168,13 @@ test("a drawing that is too wide begins where its traffic does", () => {
   const at = (x) => showing({ scale: 1, x: 0, y: 25 }, content, frame, { x, y: 25 });
   assert.deepEqual([20, 500, 990].map((x) => at(x).x), [0, -350, -700]);
   assert.equal(at(500).y, 25);
+});
+
+test("a line meets each of its points, so its label is on it", () => {
+  for (const places of [[[0, 0], [9, 0]], [[0, 0], [50, 200], [90, 0]], [[0, 0], [0, 0], [5, 5], [9, 5]]]) {
+    const path = curve(places.map(([x, y]) => ({ x, y })), true);
+    const ends = path.split(/[MC]/).slice(1).map((part) => part.split(" ").slice(-2).map(Number));
+    assert.deepEqual(ends, places);
+    assert.doesNotMatch(path, /NaN/);
+  }
 });

@@ -9,7 +9,7 @@ import { Graph, layout } from "../vendor/dagre/dagre.esm.js";
  * @typedef {{width: number, height: number}} Size
  * @typedef {GraphNode & Place & Size} PlacedNode `x` and `y` are its middle.
  * @typedef {GraphEdge & Place & {points: Place[]}} PlacedEdge `x` and `y` are those of its label.
- * @typedef {Size & {nodes: PlacedNode[], edges: PlacedEdge[], isDense: boolean}} Drawing
+ * @typedef {Size & {nodes: PlacedNode[], edges: PlacedEdge[], isDense: boolean, isAcross: boolean}} Drawing
  */
 
 /** More nodes than these are drawn as names only, more edges without their figures. */
@@ -46,8 +46,8 @@ export function scaleOf(content, box) {
  */
 function placed({ nodes, edges }, direction, isDense) {
   const size = isDense ? { width: 164, height: 24 } : { width: 158, height: 46 };
-  const label = isDense ? { width: 0, height: 0 } : { width: 106, height: 32 };
-  const spacing = isDense ? { nodesep: 8, edgesep: 4, ranksep: 90 } : { nodesep: 26, edgesep: 18, ranksep: 14 };
+  const label = isDense ? { width: 0, height: 0 } : { width: 96, height: 28 };
+  const spacing = isDense ? { nodesep: 8, edgesep: 4, ranksep: 90 } : { nodesep: 26, edgesep: 18, ranksep: 60 };
   const graph = new Graph({ multigraph: true });
   graph.setGraph({ rankdir: direction, marginx: 12, marginy: 12, ...spacing });
   for (const id of nodes.keys()) graph.setNode(id, { ...size });
@@ -57,30 +57,57 @@ function placed({ nodes, edges }, direction, isDense) {
   }
   layout(graph);
   const { width, height } = graph.graph();
+  const isAcross = direction === "LR";
+  const routed = (/** @type {GraphEdge} */ edge) => {
+    const found = graph.edge(edge.from, edge.to, edge.call.connection);
+    const [from, to] = [graph.node(edge.from), graph.node(edge.to)];
+    const way = Math.sign(isAcross ? to.x - from.x : to.y - from.y);
+    // Ranks of labels and of nodes alternate. A line runs straight through each, and bends between them.
+    const between = found.points.slice(1, -1).flatMap((/** @type {Place} */ { x, y }, /** @type {number} */ at) => {
+      const rank = at % 2 ? size : label;
+      return [-way / 2, way / 2].map((part) => (isAcross ? { x: x + part * rank.width, y } : { x, y: y + part * rank.height }));
+    });
+    return { ...edge, ...found, points: [facing(from, between[0], isAcross), ...between, facing(to, between[between.length - 1], isAcross)] };
+  };
   return {
     width: Math.max(1, width),
     height: Math.max(1, height),
     isDense,
+    isAcross,
     nodes: [...nodes.values()].map((node) => ({ ...node, ...graph.node(node.id) })),
-    edges: edges
-      .filter(({ from, to }) => from !== to)
-      .map((edge) => ({ ...edge, ...graph.edge(edge.from, edge.to, edge.call.connection) })),
+    edges: edges.filter(({ from, to }) => from !== to).map(routed),
   };
 }
 
 /**
- * A smooth line through some points.
+ * Where a line to or from a place meets a node: on the side that faces the place. A line to
+ * any other side could pass behind the nodes next to it.
+ *
+ * @param {Place & Size} node
+ * @param {Place} place
+ * @param {boolean} isAcross
+ * @returns {Place}
+ */
+function facing({ x, y, width, height }, place, isAcross) {
+  // Lines from different places stay apart, and off the corners.
+  const aside = (/** @type {number} */ away, /** @type {number} */ side) => (Math.tanh(away / (3 * side)) * side) / 3;
+  if (isAcross) return { x: x + (Math.sign(place.x - x) * width) / 2, y: y + aside(place.y - y, height) };
+  return { x: x + aside(place.x - x, width), y: y + (Math.sign(place.y - y) * height) / 2 };
+}
+
+/**
+ * A smooth line that meets each of its points: they avoid the nodes, and one has the label.
  *
  * @param {Place[]} points
+ * @param {boolean} isAcross Whether it runs from side to side, not up or down.
  */
-export function curve(points) {
-  const at = (/** @type {Place} */ { x, y }) => `${x.toFixed(1)} ${y.toFixed(1)}`;
-  const middle = (/** @type {Place} */ a, /** @type {Place} */ b) => ({ x: (a.x + b.x) / 2, y: (a.y + b.y) / 2 });
-  let path = `M${at(points[0])}`;
-  for (let index = 1; index < points.length - 1; index++) {
-    const isLast = index === points.length - 2;
-    const to = isLast ? points[index + 1] : middle(points[index], points[index + 1]);
-    path += `Q${at(points[index])} ${at(to)}`;
-  }
-  return points.length < 3 ? `${path}L${at(points[points.length - 1])}` : path;
+export function curve(points, isAcross) {
+  const at = (/** @type {number} */ x, /** @type {number} */ y) => `${x.toFixed(1)} ${y.toFixed(1)}`;
+  const parts = points.slice(1).map((to, index) => {
+    const from = points[index];
+    const [x, y] = [(from.x + to.x) / 2, (from.y + to.y) / 2];
+    const bends = isAcross ? `${at(x, from.y)} ${at(x, to.y)}` : `${at(from.x, y)} ${at(to.x, y)}`;
+    return `C${bends} ${at(to.x, to.y)}`;
+  });
+  return `M${at(points[0].x, points[0].y)}${parts.join("")}`;
 }

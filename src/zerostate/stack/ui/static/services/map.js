@@ -125,20 +125,20 @@ function nodeOf({ name, type, sums, x, y, width, height }, { isDense }, isFocus,
  * @param {number} most Calls a second of the busiest edge.
  * @param {{startMs: number, endMs: number}} range
  */
-function edgeOf({ call, points, x, y }, { isDense }, most, range) {
+function edgeOf({ call, points, x, y }, { isDense, isAcross }, most, range) {
   const isFailing = call.errorRatio >= 0.001;
   const width = 1 + 2.5 * Math.sqrt(call.callsPerSecond / most);
   const figures = `${rate(call.callsPerSecond)} · ${time(durationsOf(call).p95)}`;
   const words = `${cut(visible(call.client), 60)} to ${cut(visible(call.server), 60)}: ${rate(call.callsPerSecond)}, ${share(call.errorRatio)} errors, p95 ${time(durationsOf(call).p95)}`;
   const className = `map-edge ${lineStyle(call)} ${isFailing ? "failing" : ""}`;
-  const line = svg("path", { d: curve(points), "marker-end": `url(#arrow${isFailing ? "-bad" : ""})` });
+  const line = svg("path", { d: curve(points, isAcross), "marker-end": `url(#arrow${isFailing ? "-bad" : ""})` });
   line.style.setProperty("stroke-width", `${width.toFixed(2)}px`);
   // The same links are in the table of calls, for keyboards and screen readers.
   return svg(
     "a",
     { class: className, href: tracesUrl(callQuery(call, isFailing), range), "data-nav": true, tabindex: -1, "aria-hidden": "true" },
     svg("title", {}, words),
-    svg("path", { class: "map-hit", d: curve(points) }),
+    svg("path", { class: "map-hit", d: curve(points, isAcross) }),
     line,
     !isDense && label(x, y + (isFailing ? -7 : 0), figures),
     !isDense && isFailing && label(x, y + 7, `${share(call.errorRatio)} errors`, "map-errors"),
