@@ -68,6 +68,12 @@ test("a call of a database is among the slowest", () => {
   assert.deepEqual(slowest([query, shop, web], 2), [web, shop]);
 });
 
+test("what every service does for itself is listed once among the slowest", () => {
+  const of = (service, operation, kind, p95) => ({ service, operation, kind, p95 });
+  const all = [of("a", "close", "internal", 9), of("b", "close", "internal", 8), of("a", "GET /", "server", 7), of("b", "GET /", "server", 6)];
+  assert.deepEqual(slowest(all, 5), [all[0], all[2], all[3]]);
+});
+
 test("an error is listed where it began, once for all that are alike", () => {
   const thrown = { events: [{ name: "exception", attributes: [{ key: "exception.message", value: { stringValue: "no money" } }] }] };
   const found = failures([
@@ -80,12 +86,9 @@ test("an error is listed where it began, once for all that are alike", () => {
 });
 
 test("traces are grouped by what they began with, and the frequent ones can be left out", () => {
-  const kinds = kindsOf([summary("1", "a", "beat"), summary("2", "a", "order"), summary("3", "a", "beat"), summary("4")]);
+  const kinds = kindsOf([summary("1", "a", "beat"), summary("2", "a", "order"), summary("3", "b", "beat"), summary("4")]);
   assert.deepEqual(kinds.map(({ operation, traces }) => [operation, traces.length]), [["beat", 2], ["order", 1], [undefined, 1]]);
-  assert.equal(
-    othersThan(kinds.slice(0, 1)),
-    '{ nestedSetParent < 0 && (resource.service.name != "a" || name != "beat") }',
-  );
+  assert.equal(othersThan(kinds.slice(0, 1)), '{ nestedSetParent < 0 && name != "beat" }');
 });
 
 test("the address of the traces behind a figure has its time and conditions", () => {

@@ -60,6 +60,7 @@ export async function show(page) {
             ...(found.length < FAILED_SPANS ? [] : [h("p", { class: "hint" }, `Counted among the newest ${FAILED_SPANS} failed spans.`)]),
           ]),
         ),
+        taskCard,
       ),
       h(
         "div",
@@ -74,7 +75,6 @@ export async function show(page) {
           null,
           part(page, getOperationSums(range, signal), (sums) => drawSlowest(slowest(sums, OPERATIONS), look)),
         ),
-        taskCard,
       ),
     ),
   );

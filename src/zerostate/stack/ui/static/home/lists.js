@@ -6,7 +6,7 @@
 /** @import { TaskSummary } from "../tasks/api.js" */
 /** @import { Failure, Kind, Operation } from "./model.js" */
 import { h, outside } from "../base/dom.js";
-import { ago, duration, number, rate } from "../base/format.js";
+import { ago, duration, number, plural, rate } from "../base/format.js";
 import { nanos } from "../base/otlp.js";
 import { peerName } from "../base/peers.js";
 import { quoted, tracesWith } from "../base/queries.js";
@@ -61,10 +61,11 @@ export function drawFailures(failures, { range, colour, nowMs }) {
  */
 export function drawKinds(kinds, { range, colour, nowMs }) {
   if (!kinds.length) return [h("p", { class: "nothing" }, "No traces in this time.")];
-  const items = kinds.map(({ service, operation, traces }) => {
+  const items = kinds.map(({ operation, traces }) => {
     const [newest] = traces;
+    const service = newest.rootServiceName;
+    const others = new Set(traces.map(({ rootServiceName }) => rootServiceName)).size - 1;
     const failed = traces.filter(({ errorSpanCount }) => errorSpanCount).length;
-    const its = [`rootName = ${quoted(operation ?? "")}`, `rootServiceName = ${quoted(service ?? "")}`];
     const name = operation === undefined ? h("span", { class: "absent main" }, "first span missing") : outside(operation, "main");
     return h(
       "li",
@@ -74,11 +75,11 @@ export function drawKinds(kinds, { range, colour, nowMs }) {
         "p",
         {},
         service !== undefined && h("i", { class: `dot ${colour(service)}` }),
-        service !== undefined && outside(service),
+        service !== undefined && h("span", {}, outside(service), others > 0 && ` and ${plural(others, "other")}`),
         h("span", {}, lasted(newest)),
         h("span", {}, ago(nanos(newest.minStartTimeUnixNano), nowMs)),
         failed > 0 && h("span", { class: "mark error" }, traces.length > 1 ? `${failed} of the last ${traces.length} failed` : "failed"),
-        traces.length > 1 && operation !== undefined && link(tracesWith(range, ...its), "More like it"),
+        traces.length > 1 && operation !== undefined && link(tracesWith(range, `rootName = ${quoted(operation)}`), "More like it"),
       ),
     );
   });

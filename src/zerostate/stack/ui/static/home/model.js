@@ -69,6 +69,7 @@ export function byUrgency(services) {
 /**
  * The slowest operations by what 95 of 100 calls do not exceed. A client span is left out if
  * another service seems to have the other end of its calls, as a database has not.
+ * Internal work that many services do is listed for the slowest of them.
  *
  * @param {Operation[]} operations
  * @param {number} count
@@ -82,6 +83,7 @@ export function slowest(operations, count) {
   const found = [];
   for (const one of sorted) {
     if (found.length === count) break;
+    if (one.kind === "internal" && found.some(({ kind, operation }) => kind === one.kind && operation === one.operation)) continue;
     if (one.kind !== "client" || !isAnswered(one)) found.push(one);
   }
   return found;
@@ -139,9 +141,9 @@ export function failures(found) {
 }
 
 /**
- * @typedef {object} Kind Traces that begin with the same operation.
- * @property {string | undefined} service Absent when no root has arrived.
- * @property {string | undefined} operation
+ * @typedef {object} Kind Traces that begin with the same operation, in whichever service:
+ *   every peer has its heartbeat.
+ * @property {string | undefined} operation Absent when no root has arrived.
  * @property {Summary[]} traces The newest first.
  */
 
@@ -150,14 +152,13 @@ export function failures(found) {
  * @returns {Kind[]} In the order of their newest traces.
  */
 export function kindsOf(summaries) {
-  /** @type {Map<string, Kind>} */
+  /** @type {Map<string | undefined, Kind>} */
   const kinds = new Map();
   for (const summary of summaries) {
-    const { rootServiceName: service, rootOperationName: operation } = summary;
-    const key = JSON.stringify([service, operation]);
-    const kind = kinds.get(key) ?? { service, operation, traces: [] };
+    const operation = summary.rootOperationName;
+    const kind = kinds.get(operation) ?? { operation, traces: [] };
     kind.traces.push(summary);
-    kinds.set(key, kind);
+    kinds.set(operation, kind);
   }
   return [...kinds.values()];
 }
@@ -175,8 +176,8 @@ export function othersThan(kinds) {
   const frequent = kinds.filter(({ operation, traces }) => operation !== undefined && traces.length > 1);
   frequent.sort((a, b) => b.traces.length - a.traces.length);
   let query = "nestedSetParent < 0";
-  for (const { service = "", operation = "" } of frequent) {
-    const longer = `${query} && (resource.service.name != ${quoted(service)} || name != ${quoted(operation)})`;
+  for (const { operation = "" } of frequent) {
+    const longer = `${query} && name != ${quoted(operation)}`;
     if (longer.length <= MAX_QUERY_CHARS) query = longer;
   }
   return `{ ${query} }`;
