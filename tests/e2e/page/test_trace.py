@@ -207,6 +207,16 @@ def test_the_head_says_where_the_time_went(page: Page, ui: str) -> None:
     expect(where).to_contain_text("50% of the time went to task.run of page-requester")
 
 
+def test_the_head_leads_to_where_an_error_began(page: Page, ui: str) -> None:
+    page.goto(f"{ui}/trace/{TASK_ID}")
+    where = page.get_by_test_id("where-it-failed")
+    expect(where).to_have_text(
+        "An error began in execution.wasm.execute of page-executor: out of fuel"
+    )
+    where.get_by_role("link").click()
+    expect(page.get_by_test_id("span-detail")).to_contain_text("the fuel ran out")
+
+
 def test_hostile_text_fits_a_phone_and_everybody_can_use_it(
     phone: Page, ui: str
 ) -> None:

@@ -72,7 +72,8 @@ def test_a_trace_is_compared_with_the_median_of_those_alike(
 ) -> None:
     for number, query_ms in enumerate((10, 20, 90, 50), start=0xC0):
         root = span(number, 1, "compared", duration_ms=query_ms + 10)
-        query = span(number, 2, "query", parent=1, duration_ms=query_ms)
+        fails = number == 0xC3
+        query = span(number, 2, "query", parent=1, duration_ms=query_ms, error=fails)
         send(stack, of_service("page-compared", root, query))
     page.goto(f"{ui}/trace/{0xC3:032x}")
     page.get_by_role("link", name="Compare").click()
@@ -82,6 +83,7 @@ def test_a_trace_is_compared_with_the_median_of_those_alike(
     )
     changed = page.get_by_test_id("difference-row").filter(has_text="slower")
     expect(changed).to_have_count(2)
+    expect(changed.filter(has_text="failed")).to_contain_text("query")
     accessible(page)
     others = page.get_by_role("combobox", name="Other traces with the same root")
     others.select_option(f"{0xC2:032x}")

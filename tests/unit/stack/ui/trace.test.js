@@ -6,7 +6,7 @@ import test from "node:test";
 import { alike, differencesOf, usual } from "./static/trace/differences.js";
 import { figuresOf, sorted } from "./static/trace/figures.js";
 import { filterParams, fitting, inTreeOrder, named, readFilter, withAncestors } from "./static/trace/filters.js";
-import { buildTrace, rowsOf, sentStart, titleSpan } from "./static/trace/model.js";
+import { buildTrace, errorOrigin, rowsOf, sentStart, titleSpan } from "./static/trace/model.js";
 import { framesOf, operationsOf } from "./static/trace/operations.js";
 import { idleNs, longestWait, readPath } from "./static/trace/path.js";
 import { selfNs } from "./static/trace/self_time.js";
@@ -191,6 +191,21 @@ test("a comparison tells what is new, gone, slower and faster", () => {
   const there = one(span("b", "a", 0, 10, { name: "q" }), span("d", "a", 10, 30, { name: "old" }), span("e", "a", 30, 61, { name: "same" }));
   const found = differencesOf(here, there).map((each) => [each.name, each.depth, each.change, each.moreNs]);
   assert.deepEqual(found, [["page", 0, "alike", 0], ["q", 1, "slower", 40], ["old", 1, "gone", -20], ["new", 1, "new", 10], ["same", 1, "alike", -1]]);
+});
+
+test("a comparison has the durations of spans, though their children overlap", () => {
+  const here = operationsOf(trace(span("a", "", 0, 100), span("b", "a", 0, 90), span("c", "a", 0, 90)));
+  const [root] = differencesOf(here, operationsOf(trace(span("a", "", 0, 100))));
+  assert.deepEqual([root.here.durationNs, root.moreNs, root.change], [100, 0, "alike"]);
+});
+
+test("an error began below the highest span that failed, in the last child that did", () => {
+  const bad = { status: 2 };
+  const origin = (...spans) => short(errorOrigin(trace(...spans))?.spanId ?? "-");
+  assert.equal(origin(span("a")), "-");
+  assert.equal(origin(span("a", "", 0, 9, bad), span("b", "a", 0, 3, bad), span("c", "a", 3, 8, bad), span("d", "c", 4, 7, bad)), "d");
+  assert.equal(origin(span("a"), span("b", "a", 0, 3, bad), span("c", "a", 3, 9), span("d", "c", 4, 7, bad)), "b");
+  assert.equal(origin(span("a", "", 0, 9, bad), span("b", "a"), span("c", "b", 1, 2, bad)), "a");
 });
 
 test("a trace is compared with those of the same root, the shortest first", () => {

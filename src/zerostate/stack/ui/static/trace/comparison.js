@@ -202,7 +202,7 @@ const signed = (ns) => (ns ? `${ns > 0 ? "+" : "−"}${duration(Math.abs(ns))}` 
  * @param {(service: string) => string} colour
  */
 function table(differences, here, there, colour) {
-  const titles = ["Change", "This trace", "Compared with", "Difference", "Without calls"];
+  const titles = ["Change", "This trace", "Compared with", "Difference", "In self time"];
   const head = h("tr", {}, h("th", { scope: "col" }, "Operation"), ...titles.map((one, at) => h("th", { scope: "col", class: at ? "n" : "" }, one)));
   const rows = differences.slice(0, MAX_ROWS).map((one) => {
     const name = h("th", { scope: "row" }, h("i", { class: `dot ${colour(one.service)}` }), outside(one.name), " ", outside(one.service, "aside"));
@@ -211,7 +211,7 @@ function table(differences, here, there, colour) {
       "tr",
       { class: `change-${one.change}`, "data-testid": "difference-row" },
       name,
-      h("td", { "data-label": titles[0] }, TEXTS[one.change] && h("span", { class: `mark ${one.change}` }, TEXTS[one.change])),
+      h("td", { "data-label": titles[0] }, ...marks(one)),
       cell(titles[1], here, one.here),
       cell(titles[2], there, one.there),
       h("td", { class: "n", "data-label": titles[3] }, signed(one.moreNs)),
@@ -227,14 +227,24 @@ function table(differences, here, there, colour) {
   );
 }
 
+/** @param {Difference} difference */
+function marks({ change, here, there }) {
+  const [failsHere, failsThere] = [Boolean(here?.errorCount), Boolean(there?.errorCount)];
+  return [
+    TEXTS[change] && h("span", { class: `mark ${change}` }, TEXTS[change]),
+    failsHere && !failsThere && h("span", { class: "mark error" }, "failed"),
+    here && failsThere && !failsHere && h("span", { class: "mark faster" }, "did not fail"),
+  ];
+}
+
 /**
  * @param {string} title Of its column.
  * @param {Trace} trace
- * @param {{totalNs: number, spanCount: number, longest: Span | null} | undefined} operation
+ * @param {{durationNs: number, spanCount: number, longest: Span | null} | undefined} operation
  */
 function cell(title, trace, operation) {
   if (!operation?.longest) return h("td", { class: "n nothing", "data-label": title }, "–");
   const href = address(`/trace/${trace.traceId}`, { span: operation.longest.spanId });
   const times = operation.spanCount > 1 ? ` × ${operation.spanCount}` : "";
-  return h("td", { class: "n", "data-label": title }, h("a", { href, "data-nav": true }, duration(operation.totalNs)), h("small", {}, times));
+  return h("td", { class: "n", "data-label": title }, h("a", { href, "data-nav": true }, duration(operation.durationNs)), h("small", {}, times));
 }

@@ -16,7 +16,7 @@ const MIN_CHANGE = 0.1;
  * @property {number} depth
  * @property {Operation | undefined} here In the trace that is looked at.
  * @property {Operation | undefined} there In the one that it is compared with.
- * @property {number} moreNs How much longer it and all below it took here.
+ * @property {number} moreNs How much longer its spans took here.
  * @property {number} moreSelfNs How much longer it took itself.
  * @property {Change} change
  */
@@ -56,7 +56,7 @@ function below(here, there) {
  */
 function difference(here, there) {
   const { name, service, depth } = /** @type {Operation} */ (here ?? there);
-  const moreNs = (here?.totalNs ?? 0) - (there?.totalNs ?? 0);
+  const moreNs = (here?.durationNs ?? 0) - (there?.durationNs ?? 0);
   const moreSelfNs = (here?.selfNs ?? 0) - (there?.selfNs ?? 0);
   return { name, service, depth: depth - 1, here, there, moreNs, moreSelfNs, change: changeOf(here, there) };
 }
@@ -69,8 +69,8 @@ function difference(here, there) {
 function changeOf(here, there) {
   if (!there) return "new";
   if (!here) return "gone";
-  const moreNs = here.totalNs - there.totalNs;
-  if (Math.abs(moreNs) <= MIN_CHANGE * Math.max(here.totalNs, there.totalNs)) return "alike";
+  const moreNs = here.durationNs - there.durationNs;
+  if (Math.abs(moreNs) <= MIN_CHANGE * Math.max(here.durationNs, there.durationNs)) return "alike";
   return moreNs > 0 ? "slower" : "faster";
 }
 

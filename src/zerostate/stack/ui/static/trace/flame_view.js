@@ -74,7 +74,8 @@ export function draw({ page, trace, colour }) {
   /** @param {Operation} operation */
   function describe(operation) {
     const share = `${duration(operation.totalNs)} (${percent(operation.totalNs / whole.totalNs)})`;
-    if (!operation.parent) return [h("b", {}, "The whole trace"), ` ${share} of work in ${plural(trace.spans.length, "span")}`];
+    const overlap = whole.totalNs > trace.durationNs ? "; spans that ran at the same time are added up" : "";
+    if (!operation.parent) return [h("b", {}, "The whole trace"), ` ${share} of work in ${plural(trace.spans.length, "span")}${overlap}`];
     const href = address(`/trace/${trace.traceId}`, { span: operation.longest?.spanId });
     return [
       h("b", {}, outside(operation.name)), " of ", outside(operation.service),
@@ -149,12 +150,13 @@ export function draw({ page, trace, colour }) {
  * @param {string} colour
  */
 function write(context, operation, x, y, length, colour) {
-  context.save();
-  context.beginPath();
-  context.rect(x, y, length - 4, FRAME_PX);
-  context.clip();
   context.fillStyle = colour;
   const name = operation.parent ? visible(operation.name.slice(0, 200)) || "no name" : "The whole trace";
-  context.fillText(name, x + 6, y + FRAME_PX / 2);
-  context.restore();
+  const roomPx = length - 10;
+  let text = `${name} · ${duration(operation.totalNs)}`;
+  if (context.measureText(text).width > roomPx) text = name;
+  for (let px = context.measureText(text).width; px > roomPx && text.length > 2; px = context.measureText(text).width) {
+    text = `${text.slice(0, Math.max(1, Math.min(text.length - 2, Math.floor((text.length * roomPx) / px))))}…`;
+  }
+  context.fillText(text, x + 6, y + FRAME_PX / 2, roomPx);
 }

@@ -8,7 +8,8 @@ import { copyButton, h, outside } from "../base/dom.js";
 import { cut, dateTime, duration, number, percent, plural, shortId, visible } from "../base/format.js";
 import { setTitle } from "../base/page.js";
 import { address } from "../base/timerange.js";
-import { titleSpan } from "./model.js";
+import { getContents } from "./calls.js";
+import { errorOrigin, titleSpan } from "./model.js";
 import { idleNs, longestWait } from "./path.js";
 
 /** Linked traces listed; a settlement may link to thousands of tasks. */
@@ -26,6 +27,9 @@ const WENT_ON = 0.05;
 /** Longest name in the browser's tab, in characters. */
 const MAX_TITLE_CHARS = 80;
 
+/** Longest message of an error in the head, in characters. */
+const MAX_MESSAGE_CHARS = 160;
+
 /** Of the peer network: the root of a task's trace. */
 const TASK_SPAN = "task.run";
 
@@ -36,14 +40,19 @@ export function head(shown) {
   const isWhole = root !== null && !root.parentSpanId;
   const title = root ? outside(root.name, "title-name") : "Empty trace";
   setTitle(`${cut(visible(root?.name ?? ""), MAX_TITLE_CHARS) || "Trace"} · ${shortId(trace.traceId)}`);
-  return h(
-    "header",
-    { class: "trace-head", "data-trace-id": trace.traceId },
+  const named = h(
+    "div",
+    {},
     h("h1", {}, title, root && outside(root.service, "title-service"), !isWhole && h("span", { class: "mark orphan" }, "root span missing")),
     h("p", { class: "trace-id-line" }, h("span", { class: "mono", "data-testid": "trace-id" }, trace.traceId),
       copyButton(trace.traceId, "trace id"), ...ways(trace)),
-    facts(trace, root),
+  );
+  return h(
+    "header",
+    { class: "trace-head", "data-trace-id": trace.traceId },
+    h("div", { class: "head-top" }, named, facts(trace, root)),
     whereTimeWent(shown),
+    whereItFailed(shown),
     clocks(shown),
     linkedTraces(shown),
   );
@@ -115,6 +124,23 @@ function whereTimeWent({ trace, path }) {
     () => {},
   );
   return line;
+}
+
+/** @param {Shown} shown */
+function whereItFailed({ page, trace, path }) {
+  const span = errorOrigin(trace);
+  if (!span) return null;
+  const href = address(`/trace/${trace.traceId}`, { span: span.spanId });
+  const ending = h("span", {}, ".");
+  // After the path, so that the first picture of a large trace does not wait for it.
+  path
+    .then(() => getContents(trace, span, page.signal))
+    .then(({ raw }) => {
+      if (raw.status?.message) ending.replaceChildren(": ", outside(cut(raw.status.message, MAX_MESSAGE_CHARS)));
+    })
+    .catch(() => {});
+  const name = h("a", { href, "data-nav": true }, outside(cut(span.name, MAX_TITLE_CHARS)));
+  return h("p", { class: "where failed", "data-testid": "where-it-failed" }, "An ", h("b", {}, "error"), " began in ", name, " of ", outside(span.service), ending);
 }
 
 /** @param {Shown} shown */

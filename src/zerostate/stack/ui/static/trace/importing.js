@@ -46,8 +46,8 @@ export function show(page) {
       { class: "card drop" },
       h("label", {}, "Drop files anywhere on the page, or choose them", input),
       h("p", { class: "note" }, "OTLP as JSON or protobuf, Jaeger JSON and Zipkin JSON, also packed with gzip or zstd, ",
-        "up to 64 MiB unpacked. Longer ones take ", h("code", {}, "zerostate trace import FILE"),
-        ". What is in them is stored with the other traces, for as long as these are kept."),
+        "up to 64 MiB unpacked. For larger files, use ", h("code", {}, "zerostate trace import FILE"),
+        ". Their traces are stored with the others, and kept just as long."),
     ),
     results,
   );

@@ -273,3 +273,20 @@ export function rowsOf(roots, collapsed, kept = null) {
 export function titleSpan(trace) {
   return trace.spans.find((span) => !span.parentSpanId) ?? trace.spans[0] ?? null;
 }
+
+/**
+ * The span in which the error began that came closest to the root: parents usually fail
+ * because their last failed child did, while earlier failures may have been retried.
+ *
+ * @param {Trace} trace
+ * @returns {Span | null}
+ */
+export function errorOrigin(trace) {
+  /** @type {Span | null} */
+  let origin = null;
+  for (let among = trace.spans; ; among = origin.children) {
+    const failed = among.filter(({ status }) => status === "ERROR");
+    if (!failed.length) return origin;
+    origin = failed.reduce((a, b) => ((a.depth - b.depth || b.offsetNs + b.durationNs - a.offsetNs - a.durationNs) > 0 ? b : a));
+  }
+}

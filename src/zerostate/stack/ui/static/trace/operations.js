@@ -14,8 +14,9 @@ import { selfNs } from "./self_time.js";
  * @property {number} depth
  * @property {number} spanCount
  * @property {number} errorCount
+ * @property {number} durationNs Of its spans together.
  * @property {number} selfNs
- * @property {number} totalNs Its own time and that of all below.
+ * @property {number} totalNs Its own time and that of all below, even where they overlap.
  * @property {Span | null} longest
  */
 
@@ -73,6 +74,7 @@ function operation(name, service, parent) {
     depth: parent ? parent.depth + 1 : 0,
     spanCount: 0,
     errorCount: 0,
+    durationNs: 0,
     selfNs: 0,
     totalNs: 0,
     longest: null,
@@ -86,6 +88,7 @@ function operation(name, service, parent) {
 function add(to, span) {
   to.spanCount += 1;
   to.errorCount += Number(span.status === "ERROR");
+  to.durationNs += span.durationNs;
   to.selfNs += selfNs(span);
   if (!to.longest || span.durationNs > to.longest.durationNs) to.longest = span;
 }
