@@ -47,7 +47,7 @@ def test_a_line_is_found_and_leads_to_its_span(
     expect(lines.last).to_contain_text("Show all")
     accessible(page)
 
-    page.get_by_role("searchbox", name="Said").fill("FUEL")
+    page.get_by_role("searchbox", name="Message").fill("FUEL")
     page.get_by_role("textbox", name="Attributes").fill("task.id=t-1")
     page.get_by_role("combobox", name="Severity").select_option("Errors")
     expect(page).to_have_url(re.compile(r"words=FUEL.*severity=error"))

@@ -112,7 +112,7 @@ function received(books) {
     ],
     sent.length > 0 && h("h3", {}, "Exporters"),
     sent.length > 0 && h("dl", {}, ...sent.map(([name, counts]) => h("div", {}, h("dt", {}, outside(name)), h("dd", {}, counts)))),
-    lost.length ? h("h3", {}, "Not stored") : h("p", { class: "hint" }, "Nothing was dropped or refused. What services sample or drop themselves is not counted here: ", h("code", {}, doctor(location.origin)), " tells."),
+    lost.length ? h("h3", {}, "Not stored") : h("p", { class: "hint" }, "Nothing was dropped or refused. To see what a service samples or drops itself, run ", h("code", {}, doctor(location.origin)), " beside it."),
     lost.length > 0 && h("ul", { class: "entries" }, ...rows),
   );
 }

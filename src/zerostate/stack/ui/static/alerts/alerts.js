@@ -36,7 +36,7 @@ function draw(page, { file, problem, webhook, rules }) {
       { class: "hint" },
       `${plural(rules.length, "rule")} in `,
       h("code", {}, outside(file)),
-      webhook ? ". A webhook is told when an alert fires or ends." : ". No webhook is told; the stack's log is.",
+      webhook ? ". Alerts go to a webhook and to the stack's log." : ". No webhook is set, so alerts only go to the stack's log.",
     ),
     problem && warning("The file has a mistake, so the former rules are in force.", problem),
     webhook?.problem && warning(`Alerts cannot be delivered to the webhook. ${plural(webhook.waiting, "message")} will be repeated.`, webhook.problem),
@@ -71,7 +71,7 @@ function ruleCard(page, rule, isOpen, nowMs) {
       { class: "rule-head" },
       h("span", { class: `mark ${mark}`, title }, label),
       h("h2", {}, h("a", { href, "data-nav": true, "aria-expanded": String(isOpen) }, outside(rule.alert))),
-      h("span", { class: "rule-value" }, h("b", {}, value), ` fires ${condition(rule)}`),
+      h("span", { class: "rule-value" }, rule.value !== null && "now ", h("b", {}, value), ` · fires ${condition(rule)}`),
       rule.since && h("small", {}, ago(BigInt(Date.parse(rule.since)) * 1_000_000n, nowMs)),
     ),
     rule.lastError && warning("It cannot be evaluated.", rule.lastError),
@@ -110,7 +110,7 @@ function howToBegin() {
   return notice(
     "empty",
     "No rules yet",
-    h("p", {}, "The stack can watch the spans that it receives, and tell a webhook when something is wrong. Save this as ", h("code", {}, "alerts.yaml"), ", for example:"),
+    h("p", {}, "The stack can watch the spans that it receives, and notify a webhook when something is wrong. Save this as ", h("code", {}, "alerts.yaml"), ", for example:"),
     h("div", { class: "command rules-example" }, h("pre", { tabindex: 0 }, EXAMPLE), copyButton(EXAMPLE, "the rules")),
     h("p", {}, "See when its alerts would have fired. Then stop the stack, and start it with this and the options that it had:"),
     ...[check, "zerostate up --alerts alerts.yaml"].map((command) =>

@@ -109,7 +109,7 @@ export function timeOf({ rangeSeconds, forSeconds }, { state, since }, nowMs) {
 }
 
 /** Its lines are short, so that they are not broken where they are shown. */
-export const EXAMPLE = `# Who is told. Without it, alerts are only here and in the log.
+export const EXAMPLE = `# Where alerts are sent. Without it, alerts are only here and in the log.
 # webhook: http://127.0.0.1:9000/alerts
 groups:
   - name: services

@@ -57,7 +57,7 @@ export function timeChart({ title, timesS, series, format, heightPx = 180, isBar
         cursor: { drag: { x: Boolean(onSelect), y: false, setScale: false }, y: false },
         legend: { live: true },
         scales: { y: { range: (_plot, _min, max) => [0, max > 0 ? max * 1.08 : 1] } },
-        axes: [{ ...axis, values: TIMES }, { ...axis, size: 64, values: (_plot, ticks) => ticks.map(format) }],
+        axes: [{ ...axis, values: TIMES }, { ...axis, size: 64, values: (_plot, ticks) => ticks.map((tick) => (tick ? format(tick) : "0")) }],
         series: [
           { value: "{YYYY}-{MM}-{DD} {HH}:{mm}" },
           ...series.map(({ label, colour = "--accent", className }) => {

@@ -53,7 +53,7 @@ function form(page, search) {
   const element = h(
     "form",
     { class: "log-search", role: "search", "aria-label": "Search logs" },
-    field("Said", words),
+    field("Message", words),
     field("Service", service),
     field("Severity", lowest),
     field("Attributes", attributes),

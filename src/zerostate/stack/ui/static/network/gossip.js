@@ -53,7 +53,7 @@ function choice(page, messages, chosen) {
 /** @param {Spread} spread */
 function drawn({ author, type, arrivals, halfAfterNano, allAfterNano, notSeenAt, traceId, spanId }) {
   const trace = h("a", { href: `/trace/${traceId}?span=${spanId}`, "data-nav": true }, outside(type ?? "", "", "message"));
-  if (!arrivals.length || halfAfterNano === null || allAfterNano === null) return [h("p", {}, trace, " of ", peerName(author), ": no span tells that it arrived anywhere.")];
+  if (!arrivals.length || halfAfterNano === null || allAfterNano === null) return [h("p", {}, trace, " of ", peerName(author), ": no span shows that it arrived anywhere.")];
   const columns = ["Peer", "From", "Hops", "After"];
   return [
     h(
@@ -78,7 +78,7 @@ function drawn({ author, type, arrivals, halfAfterNano, allAfterNano, notSeenAt,
         h("tbody", {}, ...arrivals.map((one) => arrival(one, Math.max(1, allAfterNano)))),
       ),
     ),
-    notSeenAt.length > 0 && h("p", { class: "hint" }, "No span tells that it reached ", ...notSeenAt.flatMap((peer, index) => [index ? ", " : "", peerName(peer)]), ": it may not have been for everybody."),
+    notSeenAt.length > 0 && h("p", { class: "hint" }, "No span shows that it reached ", ...notSeenAt.flatMap((peer, index) => [index ? ", " : "", peerName(peer)]), ": it may not have been for everybody."),
   ].filter((one) => one !== false);
 }
 

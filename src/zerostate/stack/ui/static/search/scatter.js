@@ -20,7 +20,7 @@ import { axesOf, durationTicks, nearest, pixelOf, placeOfPixel, timeTicks } from
  * @typedef {{fromMs: number, toMs: number, minNs: number, maxNs: number}} Area
  */
 
-const HEIGHT = 190;
+const HEIGHT = 130;
 const BELOW = 20;
 const LEFT = 58;
 /** How far from a point a click still means it, in pixels. */

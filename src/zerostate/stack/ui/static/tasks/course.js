@@ -62,7 +62,7 @@ function limit({ name, used, limit: most }) {
 
 /** @param {Task} task */
 export function guildCard({ guild, executor }) {
-  if (!guild) return h("section", { class: "card" }, h("h2", {}, "Guild"), h("p", { class: "hint" }, "No span tells of a guild."));
+  if (!guild) return h("section", { class: "card" }, h("h2", {}, "Guild"), h("p", { class: "hint" }, "No span mentions a guild."));
   return h(
     "section",
     { class: "card" },
@@ -97,7 +97,7 @@ export function messagesCard({ messages, traceId }) {
   return h(
     "section",
     { class: "card" },
-    h("h2", {}, "Network ", h("small", {}, messages.length ? `${plural(messages.length, "message")}: ${ways.join(", ")}` : "no span tells of a message")),
+    h("h2", {}, "Network ", h("small", {}, messages.length ? `${plural(messages.length, "message")}: ${ways.join(", ")}` : "no span mentions a message")),
     messages.length > 0 &&
       h(
         "div",
