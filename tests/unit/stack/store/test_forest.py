@@ -50,8 +50,8 @@ def spans():
     return traffic()
 
 
-@pytest.fixture(scope="module")
-def forest(spans):
+@pytest.fixture(scope="module", params=["whole", "in parts", "of fixed size"])
+def forest(spans, request):
     columns = {
         "trace_id": [one.trace_id for one in spans],
         "span_id": [one.span_id for one in spans],
@@ -59,7 +59,14 @@ def forest(spans):
         "start_ns": [one.start_ns for one in spans],
         "kind": [one.kind for one in spans],
     }
-    return Forest(pa.table(columns))
+    table = pa.table(columns)
+    if request.param == "of fixed size":
+        for at, size in enumerate((16, 8, 8)):
+            name = table.column_names[at]
+            table = table.set_column(at, name, table[name].cast(pa.binary(size)))
+    if request.param != "whole":
+        table = pa.concat_tables([table[:7], table[7:7], table[7:]])
+    return Forest(table)
 
 
 @pytest.fixture(scope="module")
@@ -109,3 +116,18 @@ def test_roots_and_children_are_those_of_the_trees(forest, trees):
     assert keys_of(forest, forest.child_counts() > 1) == {
         key(one) for tree, one in spans if tree.child_count(one) > 1
     }
+
+
+def test_ids_that_another_program_left_empty_or_short_are_taken_as_they_are():
+    columns = {
+        "trace_id": [b"", b"", b"short", b"short", bytes(range(16))],
+        "span_id": [b"a", b"", b"a", b"b", bytes(range(8))],
+        "parent_id": [None, b"a", None, b"a", b"a"],
+        "start_ns": range(5),
+        "kind": [SpanKind.INTERNAL] * 5,
+    }
+
+    forest = Forest(pa.table(columns))
+
+    assert forest.trace.tolist() == [0, 0, 1, 1, 2]
+    assert forest.child_counts().tolist() == [1, 0, 1, 0, 0]

@@ -18,6 +18,7 @@ from zerostate.stack.store.queries.span_ids import (
     repeated,
     rows_by_id,
     span_ids,
+    trace_runs,
 )
 from zerostate.stack.traceql.syntax import Relation
 
@@ -37,7 +38,9 @@ class Forest:
 
     def __init__(self, table: pa.Table) -> None:
         """Look at whole traces with the columns `stored.LINKING`."""
-        trace, own = codes(table["trace_id"]), span_ids(table["span_id"])
+        # Spans of a trace mostly come together, so far fewer ids have to be looked up.
+        trace_ids, lengths = trace_runs(table["trace_id"])
+        trace, own = codes(trace_ids).repeat(lengths), span_ids(table["span_id"])
         alike = repeated(trace, own)
         if len(alike):
             is_kept = np.ones(len(trace), np.bool_)

@@ -7,8 +7,10 @@ from typing import Final, Self, TypeAlias
 import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from zerostate.stack.otlp import SpanKind
+from zerostate.stack.otlp.model import SPAN_ID_BYTES, TRACE_ID_BYTES
 from zerostate.units import NS_PER_US
 
 Mask: TypeAlias = npt.NDArray[np.bool_]
@@ -29,18 +31,51 @@ _HALF: Final = np.uint64(32)
 
 def span_ids(column: pa.ChunkedArray) -> Ids:
     """Return the ids as numbers, 0 where there is none."""
-    ids = column.combine_chunks().cast(pa.binary())
-    _, offsets, data = ids.buffers()
-    ends = np.frombuffer(offsets or bytes(4), np.int32)[ids.offset :][: len(ids) + 1]
-    held = np.frombuffer(data or b"", np.uint8)[ends[0] : ends[-1]]
-    found = np.zeros(len(ids), np.uint64)
-    found[np.diff(ends) > 0] = held.view(np.uint64)
-    return found
+    found = [np.empty(0, np.uint64)]
+    for chunk in column.chunks:
+        ids = _words(chunk, SPAN_ID_BYTES)
+        if chunk.null_count:
+            ids = ids * chunk.is_valid().to_numpy(zero_copy_only=False)
+        found.append(ids)
+    return np.concatenate(found)
+
+
+def trace_runs(column: pa.ChunkedArray) -> tuple[pa.Array, Numbers]:
+    """Return the id and the length of each run of spans of one trace."""
+    ids = [np.empty((0, 2), np.uint64)]
+    lengths = [np.empty(0, np.int64)]
+    for chunk in filter(len, column.chunks):
+        halves = _words(chunk, TRACE_ID_BYTES).reshape(-1, 2)
+        is_first = np.ones(len(chunk), np.bool_)
+        # Two neighbouring booleans are one number.
+        is_first[1:] = (halves[1:] != halves[:-1]).view(np.uint16).ravel()
+        firsts = np.flatnonzero(is_first)
+        ids.append(halves.take(firsts, axis=0))
+        lengths.append(np.diff(firsts, append=len(chunk)))
+    every = np.concatenate(ids)
+    buffers = [None, pa.py_buffer(every)]
+    found = pa.Array.from_buffers(pa.binary(TRACE_ID_BYTES), len(every), buffers)
+    return found, np.concatenate(lengths)
+
+
+def _words(ids: pa.Array, size_bytes: int) -> Ids:
+    """Return the bytes of ids as numbers; those of a null are anything."""
+    try:
+        ids = ids.cast(pa.binary(size_bytes))
+    except pa.ArrowInvalid:
+        # Other programs write to ClickHouse too, and may leave an id empty.
+        padded = pc.binary_join_element_wise(
+            ids.cast(pa.binary()), bytes(size_bytes), b""
+        )
+        ids = pc.binary_slice(padded, 0, size_bytes).cast(pa.binary(size_bytes))
+    held = np.frombuffer(ids.buffers()[1] or b"", np.uint8)
+    return held[ids.offset * size_bytes :][: len(ids) * size_bytes].view(np.uint64)
 
 
 def repeated(trace: Numbers, ids: Ids) -> Numbers:
     """Return the rows whose id others of their trace have; rarely, there are more."""
-    mixed = ids ^ (trace.view(np.uint64) * _SPREAD)
+    mixed = trace.view(np.uint64) * _SPREAD
+    mixed ^= ids
     # Mostly there are none, which a fourth of the work tells.
     if not _is_repeated(np.sort(mixed)).any():
         return np.empty(0, np.int64)
@@ -135,10 +170,9 @@ def groups_by_id(trace: Numbers, ids: Ids, rows: Numbers) -> Numbers:
         own = ids[rows]
         places = _places(own * _factor(), begin[rows], size[rows])
         table[places] = rows
-        at = table[places]
-        is_same = ids[at] == own
-        found[rows[is_same]] = at[is_same]
-        rows = rows[~is_same]
+        # The rows of other ids are overwritten in a later round.
+        found[rows] = at = table[places]
+        rows = rows[ids[at] != own]
     return found
 
 
@@ -159,8 +193,14 @@ def _factor() -> np.uint64:
 
 
 def _places(mixed: Ids, begin: Numbers, size: Ids) -> Numbers:
-    """Return a place for each number in a part of a table."""
-    return begin + ((mixed >> _HALF) * size >> _HALF).view(np.int64)
+    """Turn each number of `mixed` into a place in a part of a table."""
+    # In place: to get new memory takes longer than to compute.
+    mixed >>= _HALF
+    mixed *= size
+    mixed >>= _HALF
+    places = mixed.view(np.int64)
+    places += begin
+    return places
 
 
 def _starts_and_kinds(table: pa.Table, rows: Numbers) -> tuple[Numbers, Numbers]:
