@@ -92,7 +92,8 @@ class _Run:
         if used := sys.modules.get("kit.processes.forked"):
             used.start_loading()
         if "zerostate.execution.runner" in sys.modules:
-            import_module("kit.processes.shared_nursery")
+            shared = import_module("kit.processes.shared_nursery")
+            self._config.add_cleanup(shared.close)
         # Whoever needs it first clears it away if it is there: not one after another.
         self._config._tmp_path_factory.getbasetemp()
         try:

@@ -3,6 +3,12 @@
 For who loads our code once and forks those that run it: loaded there, it works in all forks.
 """
 
-from zerostate.execution.nursery import share_nursery
+from zerostate.execution.nursery import share_nursery, worker_nursery
 
 share_nursery()
+
+
+def close() -> None:
+    """End that process; for the one that loaded this module."""
+    with worker_nursery() as nursery:
+        nursery.close()
