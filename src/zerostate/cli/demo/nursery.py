@@ -21,17 +21,11 @@ from functools import partial
 from pathlib import Path
 from typing import Final, NoReturn, Self, final
 
+from zerostate.cli import GC_THRESHOLD
 from zerostate.errors import ProcessError
 
 MAX_REQUEST_BYTES: Final = 64 << 10
 """Longest command line of a process, in bytes."""
-
-GC_THRESHOLD: Final = 50_000
-"""New objects between two garbage collections (Python's own default is 700).
-
-A peer begins with many objects that all stay; looking among them for garbage again and
-again would be a tenth of its start.
-"""
 
 _PR_SET_PDEATHSIG: Final = 1
 """``prctl`` option: the signal to get when the parent dies (linux/prctl.h)."""
