@@ -1,1 +1,1 @@
-"""Operations on one channel, each with the code of both parties."""
+"""Operations on one channel, for both of its parties."""
