@@ -84,6 +84,31 @@ def test_names_that_hardly_recur_are_added_up_together():
     }
 
 
+@pytest.mark.parametrize(
+    ("names", "added_up"),
+    [
+        ({"a": 2, "b": 1100}, {"b"}),
+        ({"a": 700, "b": 600, "c": 1}, {"a"}),
+        ({"a": 1100, "b": 1200, "c": 3}, {"a", "b"}),
+        ({"a": 500, "b": 500}, set()),
+    ],
+)
+def test_services_with_many_names_leave_those_of_the_others_alone(names, added_up):
+    recent = Recent()
+    services = [
+        of_service(service, *(span(trace, n, f"name {n}") for n in range(1, count + 1)))
+        for trace, (service, count) in enumerate(names.items(), start=1)
+    ]
+    recent.decode([encode_protobuf(services)])
+    recent.publish([b""], range(1))
+
+    found = list(Rollup.of_spans(recent.whole().table).metrics())
+
+    others = [one for one in found if one.operation == OTHER_OPERATIONS]
+    assert {one.service for one in others} == added_up
+    assert sum(one.durations.span_count for one in found) == sum(names.values())
+
+
 @pytest.mark.parametrize("duration_ns", [1, 2, 3, 999, 10**6, 2**40 - 1, 2**53 - 1])
 def test_the_middle_of_a_bucket_is_within_1_percent(duration_ns):
     bucket = bucket_of(duration_ns)

@@ -1,5 +1,6 @@
 """What the spans of a segment add up to, as columns of numbers."""
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, TypeAlias
@@ -265,13 +266,29 @@ def _series_of_spans(table: pa.Table) -> tuple[Numbers, tuple[Series, ...]]:
         found //= len(values)
     series = list(zip(*reversed(columns), strict=True))
     if len(series) > _MAX_SERIES:
-        for rare in np.flatnonzero(np.bincount(of) < _RECURRING).tolist():
+        for rare in _to_add_up(series, np.bincount(of)):
             service, _, *rest = series[rare]
             series[rare] = (service, OTHER_OPERATIONS, *rest)
         numbers = {one: number for number, one in enumerate(dict.fromkeys(series))}
         of = np.array([numbers[one] for one in series])[of]
         series = list(numbers)
     return of, tuple(series)
+
+
+def _to_add_up(series: Sequence[Series], span_counts: Numbers) -> Iterator[int]:
+    """Yield the numbers of rare series, of as few services as leave `_MAX_SERIES`.
+
+    One service that puts ids into names must not hide the rare operations of the others.
+    """
+    rare: defaultdict[str, list[int]] = defaultdict(list)
+    for number in np.flatnonzero(span_counts < _RECURRING).tolist():
+        rare[series[number][0]].append(number)
+    left = len(series)
+    for numbers in sorted(rare.values(), key=len, reverse=True):
+        if left <= _MAX_SERIES:
+            return
+        yield from numbers
+        left -= len(numbers)
 
 
 def _bytes(ids: pa.ChunkedArray, width: int) -> Numbers:
