@@ -129,3 +129,13 @@ def test_an_empty_set_differs_in_nothing(spans):
     some, none = Counts(spans, {"a": {"b": spans}}), Counts(0, {})
 
     assert differences(some, none) == differences(none, some) == ()
+
+
+def test_what_the_selected_spans_have_comes_before_what_they_lack():
+    steps = {f"step {number}": 500 for number in range(10)}
+    selected = Counts(5000, {"name": steps})
+    others = Counts(10_000, {"name": steps | {"health": 5000}})
+
+    [found] = differences(selected, others)
+
+    assert [one.value for one in found.values] == [*list(steps)[:4], "health"]

@@ -56,7 +56,8 @@ class Difference:
         attribute: Its name.
         score: How much of the difference it explains, up to 1 if it decides which set a span
             is in.
-        values: The values that differ most, the strongest first.
+        values: The values that differ most: those that the selected spans have more
+            often, then the others, each with the strongest first.
         restates: Whether it says the same as what the spans were selected by.
     """
 
@@ -102,10 +103,8 @@ def differences(
                 if gain > 0:
                     scored.append((gain, counts))
             if scored:
-                scored.sort(
-                    key=lambda one: _order(one[0], one[1], selected.spans, others.spans)
-                )
-                shown = tuple(counts for _, counts in scored[:MAX_VALUES])
+                scored.sort(key=lambda one: (-round(one[0], 6), str(one[1].value)))
+                shown = _shown([one for _, one in scored], selected.spans, others.spans)
                 yield Difference(name, scored[0][0] / most, shown, restates(name))
 
     return tuple(
@@ -113,12 +112,18 @@ def differences(
     )
 
 
-def _order(
-    gain: float, counts: ValueCounts, selected: int, others: int
-) -> tuple[float, bool, str]:
-    """Return what values are sorted by: of two that tell as much, first what is selected."""
-    is_rarer = counts.selected / selected < counts.others / others
-    return -round(gain, 6), is_rarer, str(counts.value)
+def _shown(
+    values: list[ValueCounts], selected: int, others: int
+) -> tuple[ValueCounts, ...]:
+    """Return the first of some values: what the selected spans have, then what they lack.
+
+    That no health check failed may tell more than that a tenth of the payments did, but
+    nobody asks for it.
+    """
+    common = [one for one in values if one.selected * others > one.others * selected]
+    rare = [one for one in values if one.selected * others <= one.others * selected]
+    room = MAX_VALUES - min(len(rare), MAX_VALUES // 2)
+    return (*common[:room], *rare)[:MAX_VALUES]
 
 
 def _gain(counts: ValueCounts, selected: int, others: int) -> float:
