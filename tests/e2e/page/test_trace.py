@@ -136,7 +136,9 @@ def test_only_rows_in_sight_are_drawn_and_the_keyboard_reaches_all(
         span(0xB16, n, f"call {n}", parent=1, start_ms=n, error=n < 100)
         for n in range(2, 2001)
     ]
-    send(stack, of_service("many", span(0xB16, 1, "all", duration_ms=2001), *calls))
+    root = span(0xB16, 1, "all", duration_ms=2001)
+    # So many errors would crowd out those that other tests look for in the last hour.
+    send(stack, of_service("many", root, *calls), ago_min=120)
     page.goto(f"{ui}/trace/{0xB16:032x}")
     grid = page.get_by_role("treegrid")
     expect(grid).to_have_attribute("aria-rowcount", "2001")
@@ -211,7 +213,8 @@ def test_the_head_leads_to_where_an_error_began(page: Page, ui: str) -> None:
     page.goto(f"{ui}/trace/{TASK_ID}")
     where = page.get_by_test_id("where-it-failed")
     expect(where).to_have_text(
-        "An error began in execution.wasm.execute of page-executor: out of fuel"
+        "The root span did not fail, but an error began in execution.wasm.execute of "
+        "page-executor: out of fuel"
     )
     where.get_by_role("link").click()
     expect(page.get_by_test_id("span-detail")).to_contain_text("the fuel ran out")

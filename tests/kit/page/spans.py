@@ -34,9 +34,9 @@ LONG_NAME: Final = "endless" * 700
 RIGHT_TO_LEFT: Final = "שלום \u202eevil"
 
 
-def send(stack: StackProcess, *spans: ResourceSpans) -> None:
-    """Export `spans`, which begin at `T0_NS`, as if that had been a minute ago."""
-    shift_ns = time.time_ns() - 60_000 * MS_NS - T0_NS
+def send(stack: StackProcess, *spans: ResourceSpans, ago_min: int = 1) -> None:
+    """Export `spans`, which begin at `T0_NS`, as if that had been some minutes ago."""
+    shift_ns = time.time_ns() - ago_min * 60_000 * MS_NS - T0_NS
     moved = [
         replace(
             of,

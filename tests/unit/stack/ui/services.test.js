@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 
-import { choiceOf, partOf, questionOf } from "./static/services/causes.js";
+import { choiceOf, mostVarying, partOf, questionOf } from "./static/services/causes.js";
 import { share } from "./static/services/figures.js";
 import { around, graphOf } from "./static/services/graph.js";
 import { durationTicks, heatOf, readRegion, regionOf, regionParams, timeTicks } from "./static/services/heat.js";
@@ -177,4 +177,10 @@ test("a line meets each of its points, so its label is on it", () => {
     assert.deepEqual(ends, places);
     assert.doesNotMatch(path, /NaN/);
   }
+});
+
+test("the step that varies most is neither the call itself nor one that is always slow", () => {
+  const [call, steady, tax, cache] = [["server", 10, 900], ["client", 500, 700], ["internal", 5, 90], ["client", 1, 9]].map(([kind, p50, p95]) => ({ kind, p50, p95 }));
+  assert.equal(mostVarying([call, steady, cache, tax]), tax);
+  assert.equal(mostVarying([call, steady]), undefined);
 });

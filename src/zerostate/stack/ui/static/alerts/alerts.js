@@ -98,7 +98,7 @@ function alertItem(rule, alert, nowMs) {
       {},
       alert.state !== rule.state && h("span", { class: `mark ${mark}`, title }, label),
       ...labelChips(ownLabels(rule, alert.labels)),
-      h("span", {}, valueFormat(rule)(alert.value)),
+      h("span", {}, `${alert.state === "resolved" ? "last" : "now"} ${valueFormat(rule)(alert.value)}`),
       h("span", {}, ago(BigInt(Date.parse(alert.since)) * 1_000_000n, nowMs)),
       h("a", { href: traces, "data-nav": true }, "Traces"),
     ),

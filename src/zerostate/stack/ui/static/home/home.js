@@ -56,7 +56,7 @@ export async function show(page) {
           "Recent errors",
           allLink("/search", range, "{ status = error }"),
           part(page, getFailedSpans(range, signal), (found) => [
-            ...drawFailures(failures(found), look),
+            ...drawFailures(failures(found), look, found.length >= FAILED_SPANS),
             ...(found.length < FAILED_SPANS ? [] : [h("p", { class: "hint" }, `Counted among the newest ${FAILED_SPANS} failed spans.`)]),
           ]),
         ),

@@ -26,8 +26,9 @@ const FAILURES = 8;
 /**
  * @param {Failure[]} failures
  * @param {Look} look
+ * @param {boolean} isPart Whether more spans failed than were counted.
  */
-export function drawFailures(failures, { range, colour, nowMs }) {
+export function drawFailures(failures, { range, colour, nowMs }, isPart) {
   if (!failures.length) return [h("p", { class: "nothing" }, "No span failed in this time.")];
   const items = failures.slice(0, FAILURES).map(({ service, operation, message, isStatus, traceId, spanId, atNs, count }) => {
     const alike = tracesWith(
@@ -48,7 +49,7 @@ export function drawFailures(failures, { range, colour, nowMs }) {
         outside(service),
         message && outside(operation),
         h("span", {}, ago(atNs, nowMs)),
-        count > 1 && link(alike, `${number(count)} times`),
+        count > 1 && link(alike, `${isPart ? "at least " : ""}${number(count)} times`),
       ),
     );
   });
@@ -78,7 +79,7 @@ export function drawKinds(kinds, { range, colour, nowMs }) {
         service !== undefined && h("span", {}, outside(service), others > 0 && ` and ${plural(others, "other")}`),
         h("span", {}, lasted(newest)),
         h("span", {}, ago(nanos(newest.minStartTimeUnixNano), nowMs)),
-        failed > 0 && h("span", { class: "mark error" }, traces.length > 1 ? `${failed} of the last ${traces.length} failed` : "failed"),
+        failed > 0 && h("span", { class: "mark error" }, traces.length > 1 ? `errors in ${failed} of the last ${traces.length}` : "errors"),
         traces.length > 1 && operation !== undefined && link(tracesWith(range, `rootName = ${quoted(operation)}`), "More like it"),
       ),
     );

@@ -42,6 +42,19 @@ export function choiceOf(params, { errorRatio }) {
 }
 
 /**
+ * The step of a service's calls whose slow runs take longest beyond its usual ones, if they
+ * take at least twice as long.
+ *
+ * @template {{kind: string, p50: number, p95: number}} Step
+ * @param {Step[]} operations
+ * @returns {Step | undefined}
+ */
+export function mostVarying(operations) {
+  const steps = operations.filter(({ kind, p50, p95 }) => kind !== "server" && kind !== "consumer" && p95 >= 2 * p50);
+  return steps.sort((a, b) => b.p95 - b.p50 - (a.p95 - a.p50))[0];
+}
+
+/**
  * A part of a range that is short enough to look at each span in it.
  *
  * @param {Times} range

@@ -2,22 +2,28 @@
 // Why is it slow? Which attributes tell some spans from the rest.
 
 /** @import { Page } from "../base/page.js" */
+/** @import { TimeRange } from "../base/timerange.js" */
 /** @import { Choice, Comparison, Times } from "./causes.js" */
-/** @import { History } from "./data.js" */
+/** @import { History, Operation } from "./data.js" */
 /** @import { Scope } from "./queries.js" */
 import { getJson } from "../base/api.js";
-import { h } from "../base/dom.js";
+import { h, outside } from "../base/dom.js";
 import { part } from "../base/page.js";
-import { choiceOf, questionOf } from "./causes.js";
+import { choiceOf, mostVarying, questionOf } from "./causes.js";
+import { getMeasuredOperations } from "./data.js";
 import { differences } from "./differences.js";
-import { moment } from "./figures.js";
+import { moment, time } from "./figures.js";
 import { readRegion } from "./heat.js";
-import { withParams } from "./places.js";
+import { serviceUrl, withParams } from "./places.js";
 import { conditionsOf } from "./queries.js";
+import { stepsOf } from "./steps.js";
 import { chosenVersions, versionFigures, versionPicker, versionTable, versionsOf } from "./versions.js";
 
 /** Spans that can be looked at one by one in about a second. */
 const SPANS_AT_ONCE = 1_500_000;
+
+/** So many steps cover a range closely; only their sums are used. */
+const STEPS = 40;
 
 /** @type {[Choice, string][]} */
 const CHOICES = [
@@ -47,10 +53,20 @@ export function onlyPart({ startMs, endMs }) {
 }
 
 /**
+ * @param {Operation} step
+ * @param {Scope} scope
+ * @param {TimeRange} range
+ */
+function lookAt({ operation, kind, p50, p95 }, { service }, range) {
+  const href = withParams(new URL(serviceUrl({ service, operation, kind }, range), location.href), { compare: "slow" });
+  return h("p", {}, "The cause may be in a step of these calls. ", h("a", { href, "data-nav": true }, outside(operation)), ` varies most: ${time(p50)} at p50, ${time(p95)} at p95.`);
+}
+
+/**
  * @param {Page} page
  * @param {object} given
  * @param {Scope} given.scope
- * @param {Times} given.range
+ * @param {TimeRange} given.range
  * @param {History} given.history
  * @param {boolean} given.receives See `conditionsOf`.
  * @param {(url: string) => void} given.choose Shows another comparison.
@@ -78,16 +94,19 @@ export function comparison(page, { scope, range, history, receives, choose }) {
     const question = questionOf(choice, { scope: conditions, range, mostMs, history, region, versions: pair });
     const found = question && (await getJson(`/api/zs/compare?${new URLSearchParams(question.params)}`, page.signal));
     const figures = pair && question ? await versionFigures(question, page.signal) : [];
-    return { versions, pair, figures, question, found: /** @type {Comparison | null} */ (found), isPart: mostMs < range.endMs - range.startMs };
+    const isOpen = choice === "slow" && scope.operation === undefined && found?.attributes.every((/** @type {{restatesSelection: boolean}} */ one) => one.restatesSelection);
+    const step = isOpen ? mostVarying(await getMeasuredOperations(scope.service, stepsOf(range, STEPS), page.signal)) : undefined;
+    return { step, versions, pair, figures, question, found: /** @type {Comparison | null} */ (found), isPart: mostMs < range.endMs - range.startMs };
   };
   return h(
     "div",
     { class: "why" },
     h("nav", { class: "tabs", "aria-label": "What to compare" }, ...tabs),
-    part(page, answer(), ({ versions, pair, figures, question, found, isPart }) => [
+    part(page, answer(), ({ step, versions, pair, figures, question, found, isPart }) => [
       pair ? versionPicker(url, versions, pair, choose) : "",
       pair ? versionTable(pair, figures) : "",
       question && found ? differences(question, found, conditions) : h("p", { class: "service-hint" }, "Its spans have only one version in this time, or none: set the resource attribute service.version."),
+      step ? lookAt(step, scope, range) : "",
       isPart && question ? onlyPart(question.times) : "",
     ]),
   );

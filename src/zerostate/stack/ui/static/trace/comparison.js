@@ -245,6 +245,6 @@ function marks({ change, here, there }) {
 function cell(title, trace, operation) {
   if (!operation?.longest) return h("td", { class: "n nothing", "data-label": title }, "–");
   const href = address(`/trace/${trace.traceId}`, { span: operation.longest.spanId });
-  const times = operation.spanCount > 1 ? ` × ${operation.spanCount}` : "";
+  const times = operation.spanCount > 1 ? ` in ${plural(operation.spanCount, "span")}` : "";
   return h("td", { class: "n", "data-label": title }, h("a", { href, "data-nav": true }, duration(operation.durationNs)), h("small", {}, times));
 }

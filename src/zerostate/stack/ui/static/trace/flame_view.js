@@ -47,7 +47,7 @@ export function draw({ page, trace, colour }) {
     context.font = `12px ${getComputedStyle(canvas).fontFamily}`;
     context.textBaseline = "middle";
     const colours = new Map([...trace.services.keys()].map((one) => [one, canvasColour("--service", colour(one))]));
-    const [surface, text, quiet] = ["--surface", "--text", "--raised"].map((one) => canvasColour(one));
+    const [surface, text, quiet, bad] = ["--surface", "--text", "--raised", "--bad"].map((one) => canvasColour(one));
     for (const { operation, from, to } of frames) {
       const [x, y, length] = [from * width, (operation.depth - skipped) * FRAME_PX, (to - from) * width];
       // What the top was called from is there to go back to.
@@ -56,6 +56,10 @@ export function draw({ page, trace, colour }) {
       context.fillStyle = colours.get(operation.service) ?? quiet;
       context.fillRect(x, y, Math.max(0.5, length - 1), FRAME_PX - 1);
       context.globalAlpha = 1;
+      if (operation.errorCount) {
+        context.fillStyle = bad;
+        context.fillRect(x, y + FRAME_PX - 4, Math.max(0.5, length - 1), 3);
+      }
       if (length >= MIN_TEXT_PX) write(context, operation, x, y, length, operation.parent && !isAbove ? surface : text);
       if (operation !== chosen) continue;
       context.strokeStyle = text;
@@ -79,7 +83,7 @@ export function draw({ page, trace, colour }) {
     const href = address(`/trace/${trace.traceId}`, { span: operation.longest?.spanId });
     return [
       h("b", {}, outside(operation.name)), " of ", outside(operation.service),
-      ` ${share}, itself ${duration(operation.selfNs)}, in ${plural(operation.spanCount, "span")}`,
+      ` ${share} of work, itself ${duration(operation.selfNs)}, in ${plural(operation.spanCount, "span")}`,
       operation.errorCount ? `, ${plural(operation.errorCount, "error")}` : "",
       ". ", h("a", { href, "data-nav": true }, operation.spanCount > 1 ? "See the longest" : "See it in the timeline"),
     ];
@@ -138,7 +142,7 @@ export function draw({ page, trace, colour }) {
     themes.disconnect();
   });
   told.append(...describe(whole));
-  return { nodes: [told, canvas, h("p", { class: "note" }, `${HELP} The table under `, h("a", { href: address(`/trace/${trace.traceId}`, { view: "statistics" }), "data-nav": true }, "Statistics"), " has the same numbers.")] };
+  return { nodes: [told, canvas, h("p", { class: "note" }, `${HELP} A red line marks errors. `, h("a", { href: address(`/trace/${trace.traceId}`, { view: "statistics" }), "data-nav": true }, "Statistics"), " has the times as a table.")] };
 }
 
 /**
@@ -153,7 +157,8 @@ function write(context, operation, x, y, length, colour) {
   context.fillStyle = colour;
   const name = operation.parent ? visible(operation.name.slice(0, 200)) || "no name" : "The whole trace";
   const roomPx = length - 10;
-  let text = `${name} · ${duration(operation.totalNs)}`;
+  const errors = operation.errorCount ? ` · ${plural(operation.errorCount, "error")}` : "";
+  let text = operation.parent ? `${name} · ${duration(operation.durationNs)}${errors}` : name;
   if (context.measureText(text).width > roomPx) text = name;
   for (let px = context.measureText(text).width; px > roomPx && text.length > 2; px = context.measureText(text).width) {
     text = `${text.slice(0, Math.max(1, Math.min(text.length - 2, Math.floor((text.length * roomPx) / px))))}…`;

@@ -140,7 +140,9 @@ function whereItFailed({ page, trace, path }) {
     })
     .catch(() => {});
   const name = h("a", { href, "data-nav": true }, outside(cut(span.name, MAX_TITLE_CHARS)));
-  return h("p", { class: "where failed", "data-testid": "where-it-failed" }, "An ", h("b", {}, "error"), " began in ", name, " of ", outside(span.service), ending);
+  const root = titleSpan(trace);
+  const start = root && !root.parentSpanId && root.status !== "ERROR" ? "The root span did not fail, but an " : "An ";
+  return h("p", { class: "where failed", "data-testid": "where-it-failed" }, start, h("b", {}, "error"), " began in ", name, " of ", outside(span.service), ending);
 }
 
 /** @param {Shown} shown */
