@@ -4,7 +4,7 @@ import itertools
 from dataclasses import replace
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from kit.stack.alike_spans import (
@@ -15,9 +15,9 @@ from kit.stack.alike_spans import (
     requests,
     trace_ids,
 )
-from kit.stack.spans import span
+from kit.stack.spans import of_service, span
 from zerostate.stack.otlp import SpanKind, encode_protobuf
-from zerostate.stack.store import MemoryStore, MetricsQuery
+from zerostate.stack.store import MemoryStore, MetricsQuery, TraceQuery
 from zerostate.stack.store.queries import questions
 from zerostate.stack.store.queries.search import Search
 from zerostate.stack.store.queries.span_search import find_spans
@@ -131,9 +131,7 @@ def _traces(traces):
     return [(trace.trace_id, _rows(trace.spans)) for trace in traces]
 
 
-@given(_segments_and_query)
-def test_every_page_of_traces_is_the_same(stored, asked):
-    segments, query = asked
+def _assert_pages_agree(stored, segments, query):
     snapshot, reader = stored(segments), _in_memory(segments)
     page = True
     while page:
@@ -144,6 +142,55 @@ def test_every_page_of_traces_is_the_same(stored, asked):
             last = page[-1]
             after = (last.spans[0].span.start_ns, last.trace_id)
             query = replace(query, after=after)
+
+
+@given(_segments_and_query)
+def test_every_page_of_traces_is_the_same(stored, asked):
+    _assert_pages_agree(stored, *asked)
+
+
+def _close_copy(trace, number, start_ns, name="op"):
+    """Return a request with a span; those of one microsecond are copies of each other."""
+    one = replace(span(trace, number, name), start_ns=start_ns, end_ns=3000)
+    return [of_service("a", one)]
+
+
+def _one_segment(*starts):
+    """Return a segment with a copy of a span for each trace and start."""
+    copies = (_close_copy(trace, 1, 1000 + late_ns) for trace, late_ns in starts)
+    return [(list(map(encode_protobuf, copies)), False)]
+
+
+_close_starts = st.sampled_from([1000, 1001, 1002, 1999, 2000, 2001])
+_close_copies = st.lists(
+    st.tuples(
+        st.integers(1, 5), st.integers(1, 2), _close_starts, st.sampled_from("xy")
+    ),
+    min_size=4,
+    max_size=12,
+    unique_by=lambda one: one[:3],
+).flatmap(lambda drawn: _spread([_close_copy(*one) for one in drawn], [[]]))
+
+
+@given(
+    _close_copies,
+    st.builds(
+        TraceQuery,
+        limit=st.integers(1, 2),
+        operation=st.sampled_from([None, "x"]),
+        start_min_ns=st.just(0) | _close_starts,
+        start_max_ns=st.sampled_from([2001, 2**64 - 1]),
+    ),
+)
+@example(_one_segment((1, 0), (2, 0), (3, 0), (3, 2)), TraceQuery(limit=1))
+@example(
+    _one_segment((1, 0), (1, 2), (2, 2), (3, 2), (4, 2)),
+    TraceQuery(limit=1),
+)
+def test_pages_are_the_same_if_copies_of_a_span_start_apart(stored, segments, query):
+    _assert_pages_agree(stored, segments, query)
+    expected = _result(_in_memory(segments).find_spans(query)).spans
+    assert _rows(find_spans(stored(segments), query).spans) == _rows(expected)
 
 
 @given(_segments_and_query)

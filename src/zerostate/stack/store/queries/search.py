@@ -11,7 +11,8 @@ from zerostate.errors import QueryDeadlineError
 from zerostate.stack.store.queries.links import with_links
 from zerostate.stack.store.queries.selections import fitting, selections
 from zerostate.stack.store.queries.stored import SPANS, Selection, Stored
-from zerostate.stack.store.records import Trace, TracePage, TraceQuery
+from zerostate.stack.store.records import END_OF_TIME_NS, Trace, TracePage, TraceQuery
+from zerostate.units import NS_PER_US
 
 _GROWTH: Final = 4
 """How many times as many traces a selection is asked for when it is asked again."""
@@ -22,6 +23,7 @@ _NEWEST: Final = (
     .group_by("trace_id")
     .order_by("first DESC", "trace_id")
 )
+_STARTS: Final = select("min(start_ns)", "max(start_ns)").from_(SPANS)
 
 
 @dataclass(order=True, slots=True)
@@ -80,7 +82,17 @@ class Search:
         limit = self._query.limit
         if len(self._found) < limit:
             return False
-        return _by_start(self._found[limit - 1]) <= self._places[0].order
+        last, order = _by_start(self._found[limit - 1]), self._places[0].order
+        if last > order:
+            return False
+        # The copy of a span that is kept may start later in its microsecond than the copy
+        # that was found, see `copies.each_once`.
+        first_ns = -order[0] // NS_PER_US * NS_PER_US
+        last_ns = min(first_ns + NS_PER_US - 1, END_OF_TIME_NS)
+        if -last[0] > last_ns:
+            return True
+        [(least, most)] = self._stored.started(first_ns, last_ns, None).rows(_STARTS)
+        return bool(least == most)
 
     def _look(self, place: _Place) -> None:
         # One more than the page holds tells that nothing comes between.
