@@ -146,12 +146,13 @@ class FakeEarnings:
 
 
 class FakeResults:
-    """Notes what a result earns, and keeps nothing else."""
+    """Notes what a result earns, and which ones were not taken yet."""
 
     def __init__(self, earnings):
         self.earnings = earnings
         self.full = None
         """Why nothing can be kept."""
+        self.task_ids = set()
 
     def require_room(self):
         if self.full is not None:
@@ -161,13 +162,14 @@ class FakeResults:
         receipt = open_receipt(result.receipt)
         payment = ExpectedPayment(receipt_sha256(result.receipt), receipt.price)
         earned = Earned(payment, receipt.requester, receipt.ended_unix_ns)
+        self.task_ids.add(receipt.task_id)
         await self.earnings.note(receipt.task_id, earned)
 
     def sending(self, _task_id):
         return nullcontext()
 
     async def end(self, task_id, *, is_wanted):
-        """It is not kept anyway."""
+        self.task_ids.discard(task_id)
 
 
 class Asked:

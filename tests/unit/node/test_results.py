@@ -5,8 +5,14 @@ from dataclasses import replace
 import pytest
 import trio
 
+from kit.node.executor_world import open_asked
 from kit.payment.parties import PAYEE, PAYER, sealed_receipt
-from zerostate.errors import PeerLostError, RemoteError
+from zerostate.errors import (
+    NotAMemberError,
+    PeerLostError,
+    RemoteError,
+    StoreUnavailableError,
+)
 from zerostate.evidence.receipt import open_receipt, seal_receipt
 from zerostate.ids import new_task_id
 from zerostate.node import messages_pb2 as pb
@@ -190,3 +196,23 @@ async def test_what_is_not_wanted_is_not_owed_for_also_after_a_restart(disk):
     async with disk.earnings() as earnings:
         assert earnings.all_unpaid() == Unpaid(0, 0, (), unwanted=1)
         assert len(disk.results(earnings)) == 0
+
+
+@pytest.mark.parametrize("answer", [None, NotAMemberError, StoreUnavailableError])
+async def test_a_result_stays_when_its_task_is_asked_for_again(autojump_clock, answer):
+    async def not_kept():
+        raise StoreUnavailableError("the disk is full")
+
+    async def answer_the_refusal():
+        if answer is not None:
+            raise answer("no")
+
+    async with open_asked() as asked:
+        asked.on_result = [not_kept, answer_the_refusal]
+        tracer = asked.requester.recorder.provider.get_tracer("test")
+        with tracer.start_as_current_span("both"):
+            await asked.send()
+            await asked.send()
+
+        assert [one.outcome for _, one in asked.results] == ["ok", "executor_busy"]
+        assert asked.results_kept.task_ids == {asked.task_id}

@@ -157,6 +157,11 @@ class Executor:
         if result is None:
             _logger.info("%s was given up by its requester", task_id)
             return
+        if not result.receipt:
+            # A result may be kept under the same id, from a request before this one. That
+            # a refusal has arrived says nothing about it.
+            await bring(self._parts.peers, requester, result)
+            return
         with self._parts.results.sending(task_id):
             try:
                 is_wanted = await bring(self._parts.peers, requester, result)
