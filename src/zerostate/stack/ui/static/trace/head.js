@@ -138,6 +138,7 @@ function whereItFailed({ page, trace, path }) {
     .then(({ raw }) => {
       if (raw.status?.message) ending.replaceChildren(": ", outside(cut(raw.status.message, MAX_MESSAGE_CHARS)));
     })
+    // The sentence is complete without the message.
     .catch(() => {});
   const name = h("a", { href, "data-nav": true }, outside(cut(span.name, MAX_TITLE_CHARS)));
   const root = titleSpan(trace);
