@@ -1,6 +1,7 @@
 """A whole task over three peers in one process: real layers, network in memory."""
 
 import hashlib
+import json
 
 import pytest
 
@@ -339,7 +340,8 @@ async def test_a_task_that_nobody_takes_at_its_price_says_so(tmp_path):
     async with open_world(tmp_path, **BIDDERS) as world:
         terms = {"base": 9, "per_gigafuel": 0, "max_total": 9}
         report = await world.run(sha256_module(), manifest={"price": terms})
+        _, advice = report.error_message.split("price (2); the cheapest asks for ")
+        again = await world.run(sha256_module(), manifest=json.loads(advice))
 
-    assert report.error_code == "no_executor"
-    assert report.error_message.endswith("at its terms: price (2)")
+    assert (report.error_code, again.error_code) == ("no_executor", None)
     assert world.failed(report.trace_id) == {"task.run": "no_executor"}

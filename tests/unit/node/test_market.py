@@ -1,5 +1,6 @@
 """node.task.market in virtual time: who is offered a task, who bids, how long is waited."""
 
+import json
 from contextlib import asynccontextmanager
 
 import pytest
@@ -161,7 +162,35 @@ async def test_why_nobody_takes_the_task_is_told(autojump_clock):
         with pytest.raises(NoExecutorError) as failure:
             await bazaar.choose("b", "c", "d")
         told = "manifest (1), price (1), remote (1)"
-        assert str(failure.value).endswith(f"at its terms: {told}")
+        assert f"at its terms: {told};" in str(failure.value)
+
+
+@pytest.mark.parametrize(
+    ("answers", "lowest"),
+    [
+        ({"b": {}}, BidTerms(5, 7, 75)),
+        (
+            {"b": {"refusal": "price"}, "c": {"price_max_total": 90}},
+            BidTerms(10, 0, 90),
+        ),
+        ({"b": {"refusal": "price"}, "c": {"refusal": "price"}}, BidTerms(5, 7, 75)),
+        ({"b": {"refusal": "manifest"}, "c": {"refusal": "price"}}, None),
+    ],
+)
+async def test_the_lowest_price_that_was_refused_is_told(
+    autojump_clock, answers, lowest
+):
+    too_little = PriceTerms(base=4, per_gigafuel=0, max_total=4)
+    files = TaskFiles(b"", b"", MANIFEST.model_copy(update={"price": too_little}))
+    async with open_bazaar() as bazaar:
+        for name, fields in answers.items():
+            bazaar.answers(name, **fields)
+
+        with pytest.raises(NoExecutorError) as failure:
+            await bazaar.choose(*answers, files=files)
+
+    _, _, told = str(failure.value).partition("; the cheapest asks for ")
+    assert (BidTerms(**json.loads(told)["price"]) if told else None) == lowest
 
 
 async def test_a_refusal_that_may_pass_decides_the_error(autojump_clock):

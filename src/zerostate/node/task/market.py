@@ -1,9 +1,10 @@
 """The requester's side of finding an executor: offer a task, gather bids, choose."""
 
+import json
 import logging
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Collection
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 from typing import Final, final
 
 import trio
@@ -17,7 +18,7 @@ from zerostate.errors import (
     WireError,
     ZeroStateError,
 )
-from zerostate.execution.manifest import MAX_AMOUNT
+from zerostate.execution.manifest import MAX_AMOUNT, Manifest
 from zerostate.execution.signed_manifest import seal_manifest
 from zerostate.guild import Member, Membership
 from zerostate.ids import PeerId, TaskId
@@ -133,18 +134,28 @@ class Market:
             P2PError: The offer could not be published.
         """
         refusals: dict[PeerId, str] = {}
-        bids = [standing_bid(one, files.manifest) for one in candidates]
+        bids = {one.peer_id: standing_bid(one, files.manifest) for one in candidates}
+        asked = bids
         if len(candidates) > 1:
             offer = await self._offer(guild, candidates, files, task_id)
-            bids, refusals = list(offer.bids.values()), offer.refusals
+            bids, refusals = offer.bids, offer.refusals
+            # A refusal names no amounts, so they are those that its author joined with.
+            asked = {**asked, **bids}
         now_ns = self._parts.clock.monotonic_ns()
         choice = choose(
-            bids, self._parts.history.reliability, files.manifest, now_ns=now_ns
+            bids.values(),
+            self._parts.history.reliability,
+            files.manifest,
+            now_ns=now_ns,
         )
         if not choice.ranked:
             reasons = {**refusals, **choice.faults}
             error = _kind_of(reasons.values())
-            raise error(_why_nobody(guild, candidates, files, reasons))
+            too_high = [asked[one] for one, why in reasons.items() if why == "price"]
+            raise error(
+                _why_nobody(guild, candidates, files, reasons)
+                + _lowest_price(too_high, files.manifest)
+            )
         return choice
 
     async def _offer(
@@ -264,3 +275,15 @@ def _why_nobody(
         f"{why} ({count})" for why, count in sorted(counts.items()) if count
     )
     return f"none of {len(candidates)} executors takes the task at its terms: {summary}"
+
+
+def _lowest_price(bids: list[Bid], manifest: Manifest) -> str:
+    """Return the end of a message: what the cheapest of `bids` needs in the manifest."""
+    lowest = min(
+        (bid.terms for bid in bids if not bid.terms.is_within(manifest.price)),
+        key=lambda terms: terms.cost(manifest.limits.fuel),
+        default=None,
+    )
+    if lowest is None:
+        return ""
+    return f"; the cheapest asks for {json.dumps({'price': asdict(lowest)})}"
