@@ -315,6 +315,18 @@ def stack(story, tmp_path_factory):
         yield stack
 
 
+def test_a_task_that_cost_nothing_is_not_called_paid(story):
+    free = (
+        story.with_evidence(RECEIPT, resigned(story, price=Minor(0)))
+        .without_events(STATE)
+        .map(lambda span: replace(span, attributes=()))
+    )
+
+    told = [line for line, _ in free.verify().lines()]
+
+    assert told[-1] == "The trace is verified: signed as claimed, with nothing to pay."
+
+
 def test_the_command_prints_a_table_and_ends_with_0(story, stack, capsys):
     code = main(["trace", "verify", story.trace_id, "--url", stack.ready["ui"]])
 

@@ -5,7 +5,7 @@ import json
 
 import pytest
 
-from zerostate.cli.query import LinkedTrace, open_query
+from zerostate.cli.query import LinkedTrace, open_query, trace_prefix
 from zerostate.errors import (
     ConfigError,
     InvalidQueryError,
@@ -280,3 +280,11 @@ def test_the_books_tell_what_was_lost():
 )
 def test_books_that_tell_of_no_loss_tell_nothing(answer):
     assert asked([answer], lambda c: c.losses())[0] == []
+
+
+@pytest.mark.parametrize(("typed", "is_hinted"), [("task-01ab", True), ("xyz", False)])
+def test_a_task_id_given_for_a_trace_leads_to_the_right_command(typed, is_hinted):
+    with pytest.raises(InvalidQueryError) as failure:
+        trace_prefix(typed)
+
+    assert ("zerostate task result --details" in str(failure.value)) == is_hinted

@@ -3,15 +3,8 @@
 from pathlib import Path
 from typing import Final
 
-from zerostate.errors import (
-    InvalidQueryError,
-)
-from zerostate.node.control.server import (
-    Params,
-    number,
-    text,
-    whole_number,
-)
+from zerostate.errors import InvalidQueryError
+from zerostate.node.control.server import Params, number, text, whole_number
 from zerostate.node.submission import LONGEST_IN_QUEUE_S, TaskSubmission
 
 MAX_DEADLINE_S: Final = 3600.0

@@ -72,6 +72,14 @@ def test_the_spans_are_sent_and_counted(tmp_path):
     ]
 
 
+def test_the_command_that_shows_a_trace_names_the_stack_but_not_its_token(tmp_path):
+    imported, _ = _imported(tmp_path, _Receiver(httpx.Response(200)), _LINE)
+
+    *_, (line, _) = imported.lines("http://127.0.0.1:9/?token=secret")
+
+    assert line.endswith(f"show {trace_id(2).hex()} --url http://127.0.0.1:9/")
+
+
 def test_what_the_receiver_left_out_is_told(tmp_path):
     receiver = _Receiver(
         httpx.Response(200, content=export_response_protobuf(2, "old"))
