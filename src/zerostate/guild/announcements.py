@@ -79,7 +79,7 @@ class Former:
                 f"{len(guild.workers)} of {guild.needed} members joined within"
                 f" {timeout_s:.0f} s{lacks}; {peers} connected"
             )
-        guild.needed, guild.needs = 0, ()
+        guild.needed, guild.needs, guild.passed_over = 0, (), frozenset()
 
     async def announce(self, guild: Guild) -> None:
         """Tell everybody of `guild`, once.

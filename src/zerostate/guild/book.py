@@ -65,6 +65,9 @@ class Guild:
     needs: tuple[str, ...] = ()
     """In a guild of our own that forms: what one of them must offer, all of it."""
 
+    passed_over: frozenset[PeerId] = frozenset()
+    """In a guild of our own that forms: who does not meet `needs`, whatever it offers."""
+
     forming: ParentContext | None = None
     """The context of ``guild.create`` while that goes on here."""
 
@@ -126,8 +129,9 @@ class Guild:
         return not self.needs or any(map(self.meets_needs, self.workers))
 
     def meets_needs(self, member: Member) -> bool:
-        """Return whether a member offers all of `needs`."""
-        return set(self.needs) <= set(member.capabilities)
+        """Return whether a member offers all of `needs`, and is not passed over."""
+        is_able = set(self.needs) <= set(member.capabilities)
+        return is_able and member.peer_id not in self.passed_over
 
     def wake(self) -> None:
         """Tell whoever waits on `changed`."""

@@ -94,6 +94,7 @@ class Founder:
         max_members: int,
         timeout_s: float,
         needs: tuple[str, ...] = (),
+        passed_over: frozenset[PeerId] = frozenset(),
     ) -> Membership:
         """See `zerostate.guild.service.GuildService.create`."""
         if not members < max_members <= MAX_MEMBERS:
@@ -116,6 +117,7 @@ class Founder:
             try:
                 await self._parts.peers.subscribe(topic_of(guild_id))
                 guild.wanted, guild.needed, guild.needs = wanted, members, needs
+                guild.passed_over = passed_over
                 await self._former.form(guild, timeout_s)
                 is_formed = True
             finally:

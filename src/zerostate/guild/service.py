@@ -60,6 +60,7 @@ class GuildService:
         max_members: int | None = None,
         timeout_s: float = 10.0,
         needs: tuple[str, ...] = (),
+        passed_over: frozenset[PeerId] = frozenset(),
     ) -> Membership:
         """Announce a guild and wait until enough have joined.
 
@@ -77,6 +78,7 @@ class GuildService:
             timeout_s: Longest wait, in seconds.
             needs: Capabilities of which one member must offer all. The last place is
                 kept for such a one, however many others come first.
+            passed_over: Peers that do not count as such a one, whatever they offer.
 
         Returns:
             The membership at the moment at which enough had joined.
@@ -108,6 +110,7 @@ class GuildService:
             max_members=members + 1 if max_members is None else max_members,
             timeout_s=timeout_s,
             needs=needs,
+            passed_over=passed_over,
         )
 
     async def leave(self, guild_id: GuildId) -> None:

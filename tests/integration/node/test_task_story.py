@@ -345,3 +345,22 @@ async def test_a_task_that_nobody_takes_at_its_price_says_so(tmp_path):
 
     assert (report.error_code, again.error_code) == ("no_executor", None)
     assert world.failed(report.trace_id) == {"task.run": "no_executor"}
+
+
+@pytest.mark.parametrize(
+    "refuses",
+    [{"price_base": 10**6, "price_per_gigafuel": 0}, {"max_task_wall_s": 1}],
+    ids=["price", "limit"],
+)
+async def test_a_task_goes_to_another_executor_if_the_first_refuses(tmp_path, refuses):
+    settings = {"executor": refuses, "member": {"capabilities": ("wasm",)}}
+    late = IDENTITIES["member"].peer_id
+    async with open_world(tmp_path, **settings) as world:
+        world.network.loses = lambda _topic, _sender, receiver: (
+            receiver == late and "task.declined" not in world.stages
+        )
+        report = await world.run(sha256_module(), members=1)
+
+    assert (report.error_code, report.executor) == (None, late)
+    assert report.payment.amount == report.receipt.price
+    assert world.stages.count("guild.formed") == 2

@@ -3,7 +3,7 @@
 import json
 import logging
 from collections import Counter, OrderedDict
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import asdict, dataclass, field
 from typing import Final, final
 
@@ -113,6 +113,7 @@ class Market:
         files: TaskFiles,
         *,
         task_id: TaskId,
+        refused: Collection[Member] = (),
     ) -> Choice:
         """Return the acceptable bids, the best first; at least one.
 
@@ -124,6 +125,7 @@ class Market:
             candidates: Members who offer all that the task needs.
             files: The task.
             task_id: Its id.
+            refused: Who has refused it in other guilds; an error counts them, too.
 
         Raises:
             NoExecutorError: There are no candidates, or none that bids within the terms.
@@ -134,13 +136,10 @@ class Market:
             P2PError: The offer could not be published.
         """
         refusals: dict[PeerId, str] = {}
-        bids = {one.peer_id: standing_bid(one, files.manifest) for one in candidates}
-        asked = bids
+        bids = _standing_bids(candidates, files.manifest)
         if len(candidates) > 1:
             offer = await self._offer(guild, candidates, files, task_id)
             bids, refusals = offer.bids, offer.refusals
-            # A refusal names no amounts, so they are those that its author joined with.
-            asked = {**asked, **bids}
         now_ns = self._parts.clock.monotonic_ns()
         choice = choose(
             bids.values(),
@@ -149,11 +148,17 @@ class Market:
             now_ns=now_ns,
         )
         if not choice.ranked:
-            reasons = {**refusals, **choice.faults}
-            error = _kind_of(reasons.values())
+            everybody = (*refused, *candidates)
+            # A refusal names no amounts, so they are those that its author joined with.
+            asked = _standing_bids(everybody, files.manifest) | bids
+            earlier = {
+                one.peer_id: _why_refused(asked[one.peer_id], files.manifest)
+                for one in refused
+            }
+            reasons = {**earlier, **refusals, **choice.faults}
             too_high = [asked[one] for one, why in reasons.items() if why == "price"]
-            raise error(
-                _why_nobody(guild, candidates, files, reasons)
+            raise _kind_of(reasons.values())(
+                _why_nobody(guild, everybody, files, reasons)
                 + _lowest_price(too_high, files.manifest)
             )
         return choice
@@ -254,6 +259,14 @@ def _bid(member: Member, body: pb.TaskBid, expires_ns: int) -> Bid:
     )
 
 
+def _standing_bids(members: Iterable[Member], manifest: Manifest) -> dict[PeerId, Bid]:
+    return {one.peer_id: standing_bid(one, manifest) for one in members}
+
+
+def _why_refused(standing: Bid, manifest: Manifest) -> str:
+    return "declined" if standing.terms.is_within(manifest.price) else "price"
+
+
 def _kind_of(reasons: Collection[str]) -> type[ZeroStateError]:
     """Return the error for reasons not to bid: the one that passes most easily."""
     kinds = (ExecutorBusyError, UnpaidTasksError)
@@ -271,6 +284,9 @@ def _why_nobody(
         return f"no member of {guild.guild_id} offers {needed}; add a peer that does"
     counts = Counter(reasons.values())
     counts["no answer"] = len(candidates) - len(reasons)
+    if len(candidates) == 1:
+        ((why, _),) = counts.most_common(1)
+        return f"the only executor does not take the task at its terms: {why}"
     summary = ", ".join(
         f"{why} ({count})" for why, count in sorted(counts.items()) if count
     )

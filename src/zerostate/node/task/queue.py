@@ -103,13 +103,17 @@ class Place:
         # What is called out while it looks counts, too: it may have been refused before.
         self.called = trio.Event()
 
+    def can_outwait(self, why: ZeroStateError) -> bool:
+        """Whether an executor may take the task later, although none does for `why`."""
+        return _can_pass(why, may_hope=self._may_hope())
+
     async def decline(self, why: ZeroStateError) -> None:
         """Wait a moment after nobody took the task.
 
         Raises:
             ZeroStateError: `why`, if it does not pass by waiting, or the time is over.
         """
-        if not _can_pass(why, may_hope=self._may_hope()):
+        if not self.can_outwait(why):
             raise why
         self._declined = why
         self._line.width = 1
