@@ -229,3 +229,14 @@ def test_after_a_trap_the_fuel_is_not_known(tmp_path, capsys):
     module.write_bytes(PRINTS_AND_TRAPS)
     main(["task", "try", str(module), "--input", str(module)])
     assert "fuel     unknown after a trap" in capsys.readouterr().err
+
+
+def test_too_much_output_is_not_shown_as_used_up_fuel(module, given, tmp_path, capsys):
+    fields = tmp_path / "fields.json"
+    fields.write_text('{"limits": {"output_bytes": 1}}')
+
+    main(["task", "try", str(module), "--input", str(given), "--manifest", str(fields)])
+
+    errors = capsys.readouterr().err
+    assert "fuel     unknown after output_limit" in errors
+    assert "output   more than 1 bytes" in errors

@@ -120,7 +120,7 @@ _HINTS: Final = {
     "query": "is the stack running (zerostate up), and is this the address that it printed?",
     "trace_incomplete": "the task itself did not fail; the tree and the page show the spans "
     "that arrived. Is the disk with the data directory full?",
-    "output": "check the path, its permissions and the free space; the task is not to blame",
+    "output": "the task is not to blame; name another path, or check permissions and free space",
     "trace_not_found": "is the id right, and is this the stack that received the trace? "
     "Its page lists what it has",
     "unsupported_platform": "the telemetry library works here: "
@@ -135,6 +135,8 @@ _HINTS_BY_BEGINNING: Final = {
     "node's data directory, and zerostate task result ID shows when it is paid",
     "no result within": "the executor accepted the task, but did not answer in time; "
     "--deadline allows more",
+    "module, input and files have": "that is the most for one task; split the work into "
+    "several",
     "still compiling after": "try a smaller module, another executor, or a larger "
     "compile_timeout_s in the executor's settings",
     "receipt ": "RECEIPT is the file named receipt in tasks/ID of the node's data "

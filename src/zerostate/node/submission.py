@@ -111,7 +111,7 @@ def load_files(submission: TaskSubmission) -> TaskFiles:
             break
     if left_bytes < 0:
         raise InputFileError(
-            f"module, input and files have more than {MAX_TASK_BYTES} bytes together"
+            f"module, input and files have more than {MAX_TASK_BYTES >> 20} MiB together"
         )
     if manifest.files:
         task_input = pack(task_input, files)

@@ -109,7 +109,7 @@ async def test_all_files_of_a_task_together_are_bounded(tmp_path):
     half = submitted.file("half", b"")
     with half.open("r+b") as file:
         file.truncate(MAX_TASK_BYTES // 2)
-    with pytest.raises(InputFileError, match=f"more than {MAX_TASK_BYTES} bytes"):
+    with pytest.raises(InputFileError, match="more than 64 MiB together"):
         await submitted.read(half, files={"half": half})
 
 

@@ -21,9 +21,11 @@ from zerostate.cli.task.files import (
     OutputPlaces,
     TaskOptions,
     chosen_fields,
+    has_piped_input,
     named_files,
     readable_by_node,
     save_kept,
+    usual_deadline_s,
 )
 from zerostate.cli.task.text import (
     Line,
@@ -34,9 +36,7 @@ from zerostate.cli.task.text import (
     status_lines,
     text_of,
 )
-from zerostate.errors import (
-    ZeroStateError,
-)
+from zerostate.errors import ZeroStateError
 from zerostate.units import NS_PER_S
 
 # Nothing heavy is imported above: this is loaded for --help, too.
@@ -71,21 +71,25 @@ def submit(
     Raises:
         ZeroStateError: The node did not take the task, or the task failed.
     """
-    params = {
-        # The node has another working directory.
-        "module_path": str(options.module.absolute()),
-        "members": options.members,
-        "deadline_s": options.deadline_s,
-        "queue_s": options.queue_s,
-    }
-
     begun: dict[str, object] = {}
 
     async def run() -> None:
         outputs.check(as_json=request.as_json)
+        fields = chosen_fields(options, outputs)
+        deadline_s = options.deadline_s
+        if deadline_s is None:
+            deadline_s = usual_deadline_s(options.module, fields)
+        if options.input is None and has_piped_input():
+            print_notes(
+                ["note: the task does not get what is piped in; --input - passes it"]
+            )
         task = {
-            **params,
-            "manifest": chosen_fields(options, outputs),
+            # The node has another working directory.
+            "module_path": str(options.module.absolute()),
+            "members": options.members,
+            "deadline_s": deadline_s,
+            "queue_s": options.queue_s,
+            "manifest": fields,
             "files": named_files(options.files),
         }
         with readable_by_node(options.input) as path:
@@ -99,10 +103,13 @@ def submit(
             # Immediately: the command may be ended before the task is.
             print_notes([f"Follow it at {one_line(text_of(answer, 'trace_url'))}"])
         if not detach:
-            longest_s = options.queue_s + options.deadline_s + AROUND_A_TASK_S
+            longest_s = options.queue_s + deadline_s + AROUND_A_TASK_S
             wait_s = min(longest_s, MAX_WAIT_S)
             await wait_for(task_id, request, outputs, wait_s=wait_s)
-        elif request.as_json:
+            return
+        if outputs != OutputPlaces():
+            print_notes([_how_to_save(task_id, "the output", outputs)])
+        if request.as_json:
             print_json(answer)
         else:
             print_text([one_line(task_id)])
@@ -200,8 +207,14 @@ async def wait_for(
     """
     progress = Progress()
     first_unix_ns: int | None = None
+    is_queue_told = False
 
     def step(stage: str, text: str, data: Mapping[str, object]) -> None:
+        nonlocal is_queue_told
+        if data.get("tasks_ahead") is not None and not is_queue_told:
+            # Also where there is no spinner, and with the id that cancels it.
+            progress.line(one_line(f"{task_id}  {text}"))
+            is_queue_told = True
         if stage == "task.now" or not request.details:
             progress.doing(text)
             return
@@ -223,8 +236,8 @@ async def wait_for(
             timeout_s=wait_s + ANSWER_S,
             on_progress=step,
         )
+    task = part_of(answer, "task") or {}
     if outputs != OutputPlaces():
-        task = part_of(answer, "task") or {}
         save_kept(task, output=outputs.output, directory=outputs.directory)
     if request.as_json:
         print_json(answer)
@@ -233,3 +246,11 @@ async def wait_for(
         print_notes(line for line, _ in request.lines(answer))
     else:
         print_lines(request.lines(answer))
+    if task.get("files") and outputs.directory is None and not request.as_json:
+        places = OutputPlaces(directory=Path("DIR"))
+        print_notes([_how_to_save(task_id, "the files", places)])
+
+
+def _how_to_save(task_id: str, what: str, outputs: OutputPlaces) -> str:
+    command = f"zerostate task result {task_id} {outputs.as_options()}"
+    return one_line(f"note: to save {what}, run: {command}")

@@ -8,17 +8,19 @@ import typer
 from zerostate.cli.node.client import NodeOption
 from zerostate.cli.options import Json, Verbose
 from zerostate.cli.output import failing_as_json, print_json, print_lines
-from zerostate.cli.task.files import OutputPlaces, TaskOptions
+from zerostate.cli.task.files import (
+    BEYOND_WALL_S,
+    COMPILE_S_PER_MIB,
+    USUAL_DEADLINE_S,
+    OutputPlaces,
+    TaskOptions,
+)
 
 # Nothing heavy is imported above: each command loads what it needs when it is called.
 # ruff: noqa: PLC0415
 
 WAIT_S: Final = 60.0
 """How long a result is waited for by default, in seconds."""
-
-COMPILE_S_PER_MIB: Final = 4
-"""How much longer a task may take for each MiB of its module, in seconds: executors compile
-it first, in some 1.5 s of CPU a MiB."""
 
 QUEUE_S: Final = 1800.0
 """How long a task waits for an executor that is free by default, in seconds."""
@@ -110,14 +112,20 @@ def submit(
     env: Variables = None,
     manifest: ManifestFile = None,
     members: Annotated[
-        int, typer.Option(metavar="N", min=1, help="Peers that the guild waits for.")
+        int,
+        typer.Option(
+            metavar="N",
+            min=1,
+            help="Peers that the guild waits for. Several executors bid for the task.",
+        ),
     ] = 1,
     deadline_s: Annotated[
         float | None,
         typer.Option(
             "--deadline",
             metavar="SECONDS",
-            help=f"How long the task may take. Default: {WAIT_S:.0f}, and"
+            help=f"How long the task may take. Default: {USUAL_DEADLINE_S:.0f}, or"
+            f" limits.wall_s and {BEYOND_WALL_S:.0f} if that is more; and"
             f" {COMPILE_S_PER_MIB} for each MiB of the module.",
         ),
     ] = None,
@@ -154,7 +162,7 @@ def submit(
         env=env or (),
         manifest=manifest,
         members=members,
-        deadline_s=_usual_deadline_s(module) if deadline_s is None else deadline_s,
+        deadline_s=deadline_s,
         queue_s=queue_s,
     )
     outputs = OutputPlaces(output, output_dir)
@@ -340,11 +348,3 @@ def verify(
     else:
         print_lines(found.lines())
     return found.exit_code
-
-
-def _usual_deadline_s(module: Path) -> float:
-    try:
-        size_bytes = module.stat().st_size
-    except OSError:
-        size_bytes = 0  # the node says what is wrong with it
-    return WAIT_S + COMPILE_S_PER_MIB * (size_bytes >> 20)

@@ -1,9 +1,12 @@
 """What a user names on the command line for a task: its input, files, manifest and outputs."""
 
+import os
+import shlex
+import stat
 import sys
 import tempfile
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -23,6 +26,16 @@ OUTPUT_NAME: Final = "output"
 MAX_MANIFEST_BYTES: Final = 16 << 10
 """Largest file with fields of a manifest, in bytes; a node takes no larger manifest."""
 
+USUAL_DEADLINE_S: Final = 60.0
+"""How long a small module with the default limits may take, in seconds."""
+
+BEYOND_WALL_S: Final = 30.0
+"""How much longer than its limit ``wall_s`` a task may take by default, in seconds."""
+
+COMPILE_S_PER_MIB: Final = 4
+"""How much longer a task may take for each MiB of its module, in seconds: executors compile
+it first, in some 1.5 s of CPU a MiB."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TaskOptions:
@@ -40,7 +53,8 @@ class TaskOptions:
     manifest: Path | None
     """JSON with fields of the manifest to set."""
     members: int = 1
-    deadline_s: float = 0.0
+    deadline_s: float | None = None
+    """None: see `usual_deadline_s`."""
     queue_s: float = 0.0
     """How long it may wait for an executor that is free, in seconds."""
 
@@ -53,6 +67,13 @@ class OutputPlaces:
     """File for standard output; `STANDARD` is ours."""
     directory: Path | None = None
     """For the files that the module writes."""
+
+    def as_options(self) -> str:
+        """Return the options that name these places on a command line."""
+        named = (("--output", self.output), ("--output-dir", self.directory))
+        return shlex.join(
+            word for flag, path in named if path for word in (flag, str(path))
+        )
 
     def check(self, *, as_json: bool) -> None:
         """Find out early what would fail in the end.
@@ -86,6 +107,37 @@ def chosen_fields(options: TaskOptions, outputs: OutputPlaces) -> dict[str, obje
     if options.files or outputs.directory is not None:
         fields["files"] = True
     return fields
+
+
+def usual_deadline_s(module: Path, fields: Mapping[str, object]) -> float:
+    """Return how long a task may take to compile its module and use up its time.
+
+    What is wrong with the module or the manifest's `fields` is for the node to say.
+    """
+    from zerostate.execution.manifest import MAX_WALL_S
+
+    deadline_s = USUAL_DEADLINE_S
+    match fields:
+        case {"limits": {"wall_s": int(wall_s) | float(wall_s)}} if (
+            wall_s <= MAX_WALL_S
+        ):
+            deadline_s = max(deadline_s, wall_s + BEYOND_WALL_S)
+    with suppress(OSError):
+        deadline_s += COMPILE_S_PER_MIB * (module.stat().st_size >> 20)
+    return deadline_s
+
+
+def has_piped_input() -> bool:
+    """Return whether data waits in a pipe that is standard input."""
+    import fcntl
+    import termios
+
+    try:
+        descriptor = sys.stdin.fileno()
+        is_pipe = stat.S_ISFIFO(os.fstat(descriptor).st_mode)
+        return is_pipe and any(fcntl.ioctl(descriptor, termios.FIONREAD, bytes(4)))
+    except (AttributeError, OSError, ValueError):
+        return False
 
 
 def manifest_fields(path: Path | None) -> dict[str, object]:

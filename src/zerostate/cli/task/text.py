@@ -15,6 +15,8 @@ from zerostate.units import NS_PER_S
 MAX_OUTPUT_LINES: Final = 3
 """Lines of a task's output that are shown in short."""
 
+_TITLES: Final = ("TASK", "STATE", "PROGRAM", "PRICE", "SUBMITTED", "EXECUTOR")
+
 Line = tuple[str, bool]
 """A line, and whether it is about an error."""
 
@@ -112,7 +114,7 @@ def list_lines(answer: Answer) -> Iterator[str]:
     """
     tasks = parsed(_Tasks, answer, "a list of tasks").tasks
     if tasks:
-        yield from columns(_row(task) for task in tasks)
+        yield from columns([_TITLES, *map(_row, tasks)])
     else:
         yield "No tasks yet; zerostate task submit begins one."
 

@@ -87,6 +87,8 @@ def try_module(options: TaskOptions, outputs: OutputPlaces, *, as_json: bool) ->
             print_bytes(stream if run.failure is None else end_of(stream))
         print_notes(harmless(run.stderr).splitlines())
         print_notes(_lines(task.manifest, run))
+        if has_files and outputs.directory is None and unpack(put_out).files:
+            print_notes(["note: the module wrote files; --output-dir DIR saves them"])
     if run.failure is not None:
         raise run.failure
     return EXIT_OK
@@ -119,7 +121,7 @@ def _read_task(options: TaskOptions, outputs: OutputPlaces) -> "TaskFiles":
                 },
                 manifest=chosen_fields(options, outputs),
                 members=options.members,
-                deadline_s=options.deadline_s,
+                deadline_s=0.0,
             )
         )
 
@@ -217,12 +219,16 @@ def _lines(manifest: "Manifest", run: "TaskRun") -> Iterator[str]:
         for each in (run.run_time_ns, usage.wall_time_ns - run.run_time_ns)
     )
     yield f"outcome  {run.outcome}"
-    if run.outcome == "trap":
-        yield f"fuel     unknown after a trap; it counts as the limit, {limits.fuel:,}"
+    if run.outcome not in {"ok", "out_of_fuel"} and usage.fuel_used == limits.fuel:
+        after = "a trap" if run.outcome == "trap" else run.outcome
+        yield f"fuel     unknown after {after}; it counts as the limit, {limits.fuel:,}"
     else:
         yield f"fuel     {usage.fuel_used:,} of {limits.fuel:,}"
     yield f"memory   {peak_mib:,.1f} MiB of {most_mib:,.1f} MiB"
-    yield f"output   {usage.output_bytes:,} bytes of {limits.output_bytes:,}"
+    if run.outcome == "output_limit":
+        yield f"output   more than {limits.output_bytes:,} bytes"
+    else:
+        yield f"output   {usage.output_bytes:,} bytes of {limits.output_bytes:,}"
     yield f"time     {run_s:.3f} s of {limits.wall_s:g} s, after {compile_s:.3f} s to compile"
     yield f"price    {manifest.price.price(usage.fuel_used, run.outcome):,}"
     usual_s = ExecutionConfig().compile_timeout_s

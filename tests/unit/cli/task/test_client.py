@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import os
 import socketserver
 import threading
 
@@ -35,7 +36,11 @@ def node(tmp_path):
 
     class Answers(socketserver.StreamRequestHandler):
         def handle(self):
-            is_new = json.loads(self.rfile.readline())["method"] == "task_submit"
+            request = json.loads(self.rfile.readline())
+            is_new = request["method"] == "task_submit"
+            self.server.asked[request["method"]] = request["params"]
+            for stage in [] if is_new else self.server.stages:
+                self.wfile.write(json.dumps(stage).encode() + b"\n")
             answer = self.server.taking if is_new else self.server.ending
             if answer is not None:
                 self.wfile.write(json.dumps(answer).encode() + b"\n")
@@ -43,6 +48,7 @@ def node(tmp_path):
     path = str(tmp_path / "control.sock")
     with socketserver.ThreadingUnixStreamServer(path, Answers) as server:
         server.taking = {"result": IDS}
+        server.asked, server.stages = {}, []
         threading.Thread(target=server.serve_forever, args=[0.01]).start()
         yield server
         server.shutdown()
@@ -164,6 +170,85 @@ def test_what_a_task_cost_is_told_as_it_is(node, tmp_path, capsys, changes, told
     assert f"price    {told}" in capsys.readouterr().out
 
 
+def submit(directory, *more):
+    return main(["task", "submit", "m.wasm", "--node", str(directory), *more])
+
+
+@pytest.mark.parametrize(
+    ("limits", "options", "deadline_s"),
+    [
+        ({}, [], 60),
+        ({"wall_s": 5}, [], 60),
+        ({"wall_s": 300}, [], 330),
+        ({"wall_s": 599.5}, [], 629.5),
+        ({"wall_s": 300}, ["--deadline", "7"], 7),
+        ({"wall_s": 10**400}, [], 60),
+        ({"wall_s": "long"}, [], 60),
+    ],
+)
+def test_a_task_is_waited_for_as_long_as_it_may_run(
+    node, tmp_path, limits, options, deadline_s
+):
+    fields = tmp_path / "fields.json"
+    fields.write_text(json.dumps({"limits": limits}))
+
+    assert submit(tmp_path, "--detach", "--manifest", str(fields), *options) == 0
+
+    assert node.asked["task_submit"]["deadline_s"] == deadline_s
+
+
+def test_a_detached_task_says_how_its_output_is_saved(node, tmp_path, capsys):
+    assert submit(tmp_path, "--detach", "--output", "a b", "--output-dir", "new") == 0
+
+    told = capsys.readouterr()
+    assert told.out == "task-1\n"
+    assert "task result task-1 --output 'a b' --output-dir new\n" in told.err
+
+
+def test_files_that_were_not_saved_are_pointed_out(node, tmp_path, capsys):
+    node.ending = {"result": {**IDS, "task": {**DONE, "files": {"a.txt": 3}}}}
+
+    assert submit(tmp_path) == 0
+
+    assert "task result task-1 --output-dir DIR\n" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("piped", "options", "is_told"),
+    [(b"data", [], True), (b"", [], False), (b"data", ["--input", "-"], False)],
+)
+@pytest.mark.usefixtures("node")
+def test_piped_input_is_not_dropped_in_silence(
+    tmp_path, capsys, piped, options, is_told
+):
+    reading, writing = os.pipe()
+    os.write(writing, piped)
+    os.close(writing)
+    with os.fdopen(reading) as pipe, pytest.MonkeyPatch.context() as patch:
+        patch.setattr("sys.stdin", pipe)
+        assert submit(tmp_path, "--detach", *options) == 0
+
+    assert ("--input -" in capsys.readouterr().err) == is_told
+
+
+def test_a_queued_task_says_so_once_without_a_terminal(node, tmp_path, capsys):
+    node.stages = [
+        {
+            "progress": {
+                "stage": "task.now",
+                "text": text,
+                "data": {"tasks_ahead": ahead},
+            }
+        }
+        for text, ahead in (("behind 2", 2), ("behind 1", 1), ("1 MiB sent", None))
+    ]
+    node.ending = {"result": {**IDS, "task": DONE}}
+
+    assert submit(tmp_path) == 0
+
+    assert capsys.readouterr().err.splitlines()[1:] == ["task-1  behind 2"]
+
+
 def test_tasks_are_listed_in_columns(node, tmp_path, capsys):
     begun = {"begun_unix_ns": 0}
     nothing = dict.fromkeys(("program", "executor", "price"))
@@ -183,7 +268,8 @@ def test_tasks_are_listed_in_columns(node, tmp_path, capsys):
         }
     }
     assert main(["task", "list", "--node", str(tmp_path)]) == 0
-    newest, oldest = capsys.readouterr().out.splitlines()
+    titles, newest, oldest = capsys.readouterr().out.splitlines()
+    assert titles.index("PRICE") == oldest.index("1,025")
     assert newest.split()[:4] == ["task-2", "queued", "-", "-"]
     assert oldest.split()[:4] == ["task-1", "done", "words", "1,025"]
     assert oldest.endswith("12D3KooA")
