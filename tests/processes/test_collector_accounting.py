@@ -9,7 +9,8 @@ import sys
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
+from itertools import product
 from pathlib import Path
 from random import Random
 from threading import Event
@@ -103,8 +104,9 @@ class RestartedStack:
         return Counts(self.process.ready["ui"] + "/metrics")
 
 
-def full_disk(server: Server) -> None:
-    """Let the kernel refuse all that a process writes to files, until it has told so."""
+@contextmanager
+def without_room(server: Server) -> Iterator[None]:
+    """Let the kernel refuse all that a process writes, in the block and until it says so."""
 
     def refused() -> int:
         counts = server.counts()
@@ -115,9 +117,15 @@ def full_disk(server: Server) -> None:
     limits = resource.prlimit(server.pid, resource.RLIMIT_FSIZE)
     resource.prlimit(server.pid, resource.RLIMIT_FSIZE, (0, limits[1]))
     try:
+        yield
         wait_until(lambda: refused() > before, "spans are refused", timeout_s=SETTLE_S)
     finally:
         resource.prlimit(server.pid, resource.RLIMIT_FSIZE, limits)
+
+
+def full_disk(server: Server) -> None:
+    with without_room(server):
+        pass
 
 
 def restart(server: Server) -> None:
@@ -200,10 +208,13 @@ def test_every_span_is_accounted_for_on_both_sides(
         plans = [PeerPlan(one.name, one.capabilities, sending) for one in PLANS]
         stack.start()
         try:
-            with (
-                collector,
-                network_of(plans, tmp_path, with_stack=False) as network,
-            ):
+            with collector, ExitStack() as peers:
+                # With a full disk, the Collector drops what waits in its queue: it cannot
+                # note that it begins to send it. Nothing waits before there are peers.
+                with without_room(collector):
+                    network = peers.enter_context(
+                        network_of(plans, tmp_path, with_stack=False)
+                    )
                 disturb_and_settle(network, collector, stack, end, Random(seed))
                 compare_counts(network, collector, stack)
         finally:
@@ -274,14 +285,10 @@ def disturb_and_settle(
 ) -> None:
     """Disturb everybody under load, and find each span where it belongs, by its id."""
     disturbances = [
-        (disturb, server)
-        for disturb in (restart, restart_killed, full_disk)
-        for server in (collector, stack)
+        *product((restart, restart_killed), (collector, stack)),
+        (full_disk, stack),
     ]
     random.shuffle(disturbances)
-    # With a full disk, the Collector drops what waits in its queue: it cannot note that it
-    # begins to send it. Nothing waits before the other disturbances.
-    disturbances.sort(key=lambda one: one != (full_disk, collector))
     with working(network) as outcomes:
         for disturb, server in disturbances:
             sys.stdout.write(f"{disturb.__name__} {type(server).__name__}\n")

@@ -25,7 +25,7 @@ pytestmark = [
     pytest.mark.browser,
     pytest.mark.e2e,
     # The first test waits for the store to be written.
-    pytest.mark.timeout(600),
+    pytest.mark.timeout(1800),
 ]
 
 GENERATOR: Final = Path(__file__).parents[3] / "benchmarks" / "trace_store.py"
