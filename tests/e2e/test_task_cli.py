@@ -93,7 +93,7 @@ def test_the_commands_of_the_guide_do_what_it_says(peers):
     digest = hashlib.sha256(INPUT).hexdigest()
     assert (peers / "hash.txt").read_text() == digest
     code, output, errors = about_alice(*listed, cwd=peers)
-    assert output.splitlines()[0].split()[:3] == [task_id, "done", "sha256"]
+    assert output.splitlines()[1].split()[:3] == [task_id, "done", "sha256"]
     code, output, errors = about_alice(*status, cwd=peers)
     assert (code, output.splitlines()[0]) == (0, f"{task_id}  done")
     assert "the receipt proves the task" in output

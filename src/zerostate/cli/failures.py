@@ -78,7 +78,8 @@ _HINTS: Final = {
     "invalid_module": "a task is a WebAssembly module that exports _start or the function "
     "named in its manifest; examples/tasks/ has examples with their sources",
     "trap": "the module crashed; what it printed and the trace may say why",
-    "exit_code": "the module itself ended with this exit code; what it printed may say why",
+    "exit_code": "the module itself ended with this exit code; what it printed may say why. "
+    "It can open files only with --file or --output-dir",
     "out_of_fuel": "the module used up its fuel; does it loop forever?",
     "deadline": "the module ran out of time; does it loop forever?",
     "peer_lost": "a peer's process ended during the task; submit the task again. The trace "

@@ -194,7 +194,9 @@ class PriceTerms(_Strict):
     @model_validator(mode="after")
     def _base_is_within_the_cap(self) -> Self:
         if self.base > self.max_total:
-            raise ValueError("base is more than max_total")
+            raise ValueError(
+                f"base is more than max_total ({self.base:,} and {self.max_total:,})"
+            )
         return self
 
     def price(self, fuel_used: int, outcome: str = OUTCOME_OK) -> Minor:

@@ -148,7 +148,7 @@ def test_a_base_price_above_the_cap_is_refused():
     price = {"base": 2, "per_gigafuel": 0, "max_total": 1}
 
     assert problems_of(json.dumps(MINIMAL | {"price": price}).encode()) == (
-        "price: base is more than max_total",
+        "price: base is more than max_total (2 and 1)",
     )
 
 

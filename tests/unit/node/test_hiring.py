@@ -56,7 +56,7 @@ class Network:
                 outcome = self.refusals[name].pop()
                 kind, body = (
                     "task_result",
-                    pb.TaskResult(task_id=task_id, outcome=outcome),
+                    pb.TaskResult(task_id=task_id, outcome=outcome, message="so it is"),
                 )
             await self.world.peers[name].request(
                 id_of("a"), kind, body.SerializeToString()
@@ -157,6 +157,15 @@ async def test_the_error_names_the_lowest_price_of_all_guilds(autojump_clock, la
             await network.find()
 
     assert network.guilds == 2
+
+
+async def test_the_error_repeats_why_an_earlier_guild_refused(autojump_clock):
+    async with open_network(small=ANY_PRICE, costly=asking(999)) as network:
+        network.refusals["small"] = ["manifest"]
+        network.joins_late("costly")
+
+        with pytest.raises(NoExecutorError, match=r'"so it is" \(1\), price \(1\);'):
+            await network.find()
 
 
 async def test_the_only_peers_refusal_is_reported_at_once(autojump_clock):

@@ -73,9 +73,9 @@ class Hired:
 @final
 @dataclass(slots=True)
 class _Search:
-    """Who has refused one task so far."""
+    """Who has refused one task so far, and why."""
 
-    refused: dict[PeerId, Member] = field(default_factory=dict)
+    refused: dict[PeerId, tuple[Member, ZeroStateError]] = field(default_factory=dict)
     met: set[PeerId] = field(default_factory=set)
     """These, and the other members of their guilds."""
 
@@ -88,7 +88,9 @@ class _Search:
         self, refusal: ZeroStateError, guild: Membership, files: TaskFiles
     ) -> None:
         self.last_refusal = refusal
-        self.refused |= {one.peer_id: one for one in self.candidates(guild, files)}
+        self.refused |= {
+            one.peer_id: (one, refusal) for one in self.candidates(guild, files)
+        }
         self.met |= {one.peer_id for one in guild.members}
         self.guilds += 1
 

@@ -5,6 +5,7 @@ import logging
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import asdict, dataclass, field
+from textwrap import shorten
 from typing import Final, final
 
 import trio
@@ -50,6 +51,9 @@ gossip is best effort. A bid over gossip takes some milliseconds."""
 
 MAX_OFFERS: Final = 256
 """Offers that are remembered, for bids that come late; the oldest is forgotten first."""
+
+MAX_REASON_CHARS: Final = 200
+"""Most of an executor's own words that an error repeats, in characters."""
 
 _logger: Final = logging.getLogger("zerostate.node")
 
@@ -113,7 +117,7 @@ class Market:
         files: TaskFiles,
         *,
         task_id: TaskId,
-        refused: Collection[Member] = (),
+        refused: Collection[tuple[Member, ZeroStateError]] = (),
     ) -> Choice:
         """Return the acceptable bids, the best first; at least one.
 
@@ -125,7 +129,7 @@ class Market:
             candidates: Members who offer all that the task needs.
             files: The task.
             task_id: Its id.
-            refused: Who has refused it in other guilds; an error counts them, too.
+            refused: Who has refused it in other guilds, and why; an error says that, too.
 
         Raises:
             NoExecutorError: There are no candidates, or none that bids within the terms.
@@ -148,12 +152,12 @@ class Market:
             now_ns=now_ns,
         )
         if not choice.ranked:
-            everybody = (*refused, *candidates)
+            everybody = (*(one for one, _ in refused), *candidates)
             # A refusal names no amounts, so they are those that its author joined with.
             asked = _standing_bids(everybody, files.manifest) | bids
             earlier = {
-                one.peer_id: _why_refused(asked[one.peer_id], files.manifest)
-                for one in refused
+                one.peer_id: _reason(why, asked[one.peer_id], files.manifest)
+                for one, why in refused
             }
             reasons = {**earlier, **refusals, **choice.faults}
             too_high = [asked[one] for one, why in reasons.items() if why == "price"]
@@ -263,8 +267,13 @@ def _standing_bids(members: Iterable[Member], manifest: Manifest) -> dict[PeerId
     return {one.peer_id: standing_bid(one, manifest) for one in members}
 
 
-def _why_refused(standing: Bid, manifest: Manifest) -> str:
-    return "declined" if standing.terms.is_within(manifest.price) else "price"
+def _reason(refusal: ZeroStateError, standing: Bid, manifest: Manifest) -> str:
+    """Return in short why one executor of an earlier guild did not take the task."""
+    if not standing.terms.is_within(manifest.price):
+        return "price"
+    if isinstance(refusal, NoExecutorError):
+        return "declined"
+    return f'"{shorten(str(refusal), MAX_REASON_CHARS, placeholder=" …")}"'
 
 
 def _kind_of(reasons: Collection[str]) -> type[ZeroStateError]:
