@@ -67,6 +67,20 @@ def test_each_test_is_told_of_once_whatever_becomes_of_its_process(tmp_path):
     assert "FAILED test_deadly.py::test_death" in told
 
 
+def test_a_test_that_needs_the_machine_has_ended_before_others_begin(tmp_path):
+    for name in "abc":
+        (tmp_path / f"test_{name}.py").write_text(
+            "import os\ndef test_later(): assert os.path.exists('ended')"
+        )
+    (tmp_path / "test_b_alone.py").write_text(
+        "import pytest\n@pytest.mark.alone\ndef test_first(): open('ended', 'w').close()"
+    )
+
+    code, told = run(tmp_path, "-o", "markers=alone")
+
+    assert (code, "4 passed in" in told) == (0, True), told
+
+
 def test_it_ends_with_the_first_failure_when_asked_to(tmp_path):
     for name in "abcdefgh":
         (tmp_path / f"test_{name}.py").write_text("def test_bad(): assert not 1")

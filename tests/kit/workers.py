@@ -6,6 +6,7 @@ thousand tests. So it is done once, and one worker more costs next to nothing.
 The files wait in one queue, from those that mostly wait for processes to those that only
 compute. One worker takes from its end and the others from its front, so the cores stay busy,
 and no long wait is left for last. Tests that share what takes long to make are in one file.
+Tests with the mark ``alone`` run before all others, one at a time.
 """
 
 import os
@@ -78,7 +79,7 @@ class _Run:
     def __init__(self, session: pytest.Session) -> None:
         self._session = session
         self._config = session.config
-        self._queue = _queue(session.items)
+        self._queue: deque[File] = deque()
         self._workers: dict[Connection, _Worker] = {}
 
     def finish(self) -> None:
@@ -96,14 +97,10 @@ class _Run:
             self._config.add_cleanup(shared.close)
         # Whoever needs it first clears it away if it is there: not one after another.
         self._config._tmp_path_factory.getbasetemp()
+        tests = self._session.items
         try:
-            for number in range(min(self._config.option.workers, len(self._queue))):
-                self._start(takes_from_end=number == 1)
-            while self._workers:
-                for connection in wait(self._workers):
-                    self._hear(connection)
-                    if self._session.shouldfail:
-                        raise self._session.Failed(self._session.shouldfail)
+            self._run(_queue(tests, alone=True), workers=1)
+            self._run(_queue(tests, alone=False), workers=self._config.option.workers)
         finally:
             # Who is still at work stops after its test, and clears up behind it.
             for connection in self._workers:
@@ -112,6 +109,16 @@ class _Run:
             for worker in self._workers.values():
                 worker.process.join(max(0, until_s - monotonic()))
                 worker.process.kill()
+
+    def _run(self, queue: deque[File], *, workers: int) -> None:
+        self._queue = queue
+        for number in range(min(workers, len(queue))):
+            self._start(takes_from_end=number == 1)
+        while self._workers:
+            for connection in wait(self._workers):
+                self._hear(connection)
+                if self._session.shouldfail:
+                    raise self._session.Failed(self._session.shouldfail)
 
     def _start(self, *, takes_from_end: bool) -> None:
         ours, theirs = _FORKING.Pipe()
@@ -229,12 +236,17 @@ class _Telling:
             self._connection.send((event, facts))
 
 
-def _queue(tests: list[pytest.Item]) -> deque[File]:
+def _queue(tests: list[pytest.Item], *, alone: bool) -> deque[File]:
     def rank(file: File) -> int:
         folder = tests[file[0]].nodeid.removeprefix("tests/").partition("/")[0]
         return FOLDERS.index(folder) if folder in FOLDERS else len(FOLDERS)
 
-    by_file = groupby(range(len(tests)), lambda place: _file_of(tests[place]))
+    chosen = (
+        place
+        for place, test in enumerate(tests)
+        if (test.get_closest_marker("alone") is not None) == alone
+    )
+    by_file = groupby(chosen, lambda place: _file_of(tests[place]))
     return deque(sorted((list(places) for _, places in by_file), key=rank))
 
 

@@ -24,8 +24,10 @@ pytestmark = [
     pytest.mark.slow,
     pytest.mark.browser,
     pytest.mark.e2e,
+    # The stack ends a search after 30 s, which is too little beside two dozen peers.
+    pytest.mark.alone,
     # The first test waits for the store to be written.
-    pytest.mark.timeout(1800),
+    pytest.mark.timeout(600),
 ]
 
 GENERATOR: Final = Path(__file__).parents[3] / "benchmarks" / "trace_store.py"
