@@ -10,6 +10,7 @@ import sys
 import time
 from collections.abc import Awaitable, Callable, Iterator
 
+from zerostate.stack.config.store_address import StoreAddress
 from zerostate.stack.otlp import (
     Resource,
     ResourceSpans,
@@ -21,7 +22,6 @@ from zerostate.stack.otlp import (
 from zerostate.stack.store import TagCondition, TraceQuery
 from zerostate.stack.store.clickhouse.client import Client
 from zerostate.stack.store.clickhouse.store import ClickHouseStore
-from zerostate.stack.store_address import StoreAddress
 
 REQUEST_SPANS = 512
 TRACE_SPANS = 8

@@ -23,13 +23,13 @@ from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
 )
 
 from zerostate.stack.store import DurableStore, LogQuery, TagCondition
-from zerostate.stack.store.segments.catalog import Catalog
-from zerostate.stack.store.segments.contents import LOG_RECORDS
-from zerostate.stack.store.segments.parquet import to_parquet
-from zerostate.stack.store.segments.recent import Recent
-from zerostate.stack.store.segments.segment import Segment, trace_numbers
-from zerostate.stack.store.segments.segment_files import SegmentFiles
-from zerostate.stack.store.segments.store_time import MachineClock, StoreTime
+from zerostate.stack.store.segments.format.parquet import to_parquet
+from zerostate.stack.store.segments.format.segment import Segment, trace_numbers
+from zerostate.stack.store.segments.format.segment_files import SegmentFiles
+from zerostate.stack.store.segments.write.catalog import Catalog
+from zerostate.stack.store.segments.write.memtable import Recent
+from zerostate.stack.store.segments.write.retention_clock import MachineClock, StoreTime
+from zerostate.stack.store.segments.write.signal import LOG_RECORDS
 
 SEGMENT_RECORDS = 65_536
 SEGMENT_NS = 60 * 10**9

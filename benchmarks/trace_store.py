@@ -35,14 +35,14 @@ from zerostate.stack.store import (
     TagCondition,
     TraceQuery,
 )
-from zerostate.stack.store.segments.catalog import Catalog
-from zerostate.stack.store.segments.parquet import to_parquet
-from zerostate.stack.store.segments.recent import Recent
-from zerostate.stack.store.segments.rollup_bytes import KeptSums
-from zerostate.stack.store.segments.segment import Segment
-from zerostate.stack.store.segments.segment_files import SegmentFiles
-from zerostate.stack.store.segments.store_time import MachineClock, StoreTime
-from zerostate.stack.store.segments.table import Part
+from zerostate.stack.store.segments.format.parquet import to_parquet
+from zerostate.stack.store.segments.format.segment import Segment
+from zerostate.stack.store.segments.format.segment_files import SegmentFiles
+from zerostate.stack.store.segments.format.table import Part
+from zerostate.stack.store.segments.rollups.rollup_codec import KeptSums
+from zerostate.stack.store.segments.write.catalog import Catalog
+from zerostate.stack.store.segments.write.memtable import Recent
+from zerostate.stack.store.segments.write.retention_clock import MachineClock, StoreTime
 from zerostate.stack.traceql import parse
 
 SEGMENT_SPANS = 65_536

@@ -39,7 +39,7 @@ index="${PIP_INDEX_URL:-$("${pip[@]}" config get global.index-url 2>/dev/null ||
 load() { PYTHONPATH=src .venv/bin/python -c "import $1"; }
 load "zerostate.cli.demo.command, zerostate.node.app, zerostate.node.ops.server, \
     zerostate.p2p._libp2p, zerostate.payment.chain._web3, zerostate.payment.devchain" &
-load "zerostate.stack.app, zerostate.execution.worker" &
+load "zerostate.stack.app.stack, zerostate.execution.worker" &
 "${pip[@]}" install --quiet --no-deps --no-build-isolation --editable .
 wait
 

@@ -13,7 +13,7 @@ import time
 
 from zerostate import TelemetryConfig, init_tracer
 from zerostate.telemetry.helper import TraceHelper
-from zerostate.telemetry.marks import record_count, record_success
+from zerostate.telemetry.span_attributes import record_count, record_success
 
 tracing = TraceHelper("shop")
 STOCK = {"apple": 3}

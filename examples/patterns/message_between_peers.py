@@ -21,8 +21,8 @@ from opentelemetry.trace import SpanKind
 from zerostate import TelemetryConfig, init_tracer
 from zerostate.telemetry.decorator import traced
 from zerostate.telemetry.helper import TraceHelper, with_message_type
-from zerostate.telemetry.marks import record_peer_id, record_size
 from zerostate.telemetry.remote import inject_trace_context, with_remote_span
+from zerostate.telemetry.span_attributes import record_peer_id, record_size
 
 tracing = TraceHelper("p2p")
 

@@ -18,7 +18,7 @@ Run it to send the two traces to a stack on this machine.
 
 from zerostate import TelemetryConfig, init_tracer
 from zerostate.telemetry.helper import TraceHelper, with_task_id
-from zerostate.telemetry.marks import record_success
+from zerostate.telemetry.span_attributes import record_success
 
 tracing = TraceHelper("service")
 

@@ -6,6 +6,7 @@ on first use, so that ``import zerostate`` costs next to nothing.
 
 from typing import TYPE_CHECKING
 
+from zerostate import _compat
 from zerostate.compiled import finder
 
 if TYPE_CHECKING:
@@ -19,6 +20,7 @@ __all__ = ["TelemetryConfig", "TelemetryHandle", "__version__", "init_tracer"]
 
 
 finder.install()
+_compat.install()
 
 
 def __getattr__(name: str) -> object:

@@ -19,7 +19,7 @@ from typer.testing import CliRunner
 
 from architecture.repository import ROOT
 from zerostate.cli.main import app
-from zerostate.stack.config import StackConfig
+from zerostate.stack.config.settings import StackConfig
 from zerostate.telemetry.known_variables import READ_HERE
 
 _BIN = Path(sys.executable).parent

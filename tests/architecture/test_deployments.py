@@ -11,7 +11,7 @@ from typing import Any
 import yaml
 
 from architecture.repository import ROOT
-from zerostate.stack.config import StackConfig
+from zerostate.stack.config.settings import StackConfig
 
 DEPLOYMENTS = ROOT / "deployments"
 

@@ -17,9 +17,9 @@ VIOLATIONS = {
     ),
     "the network half is layered": ("telemetry", "zerostate.p2p"),
     "the stack is layered": ("stack.otlp", "zerostate.stack.store"),
-    "receivers, the page and the query API do not know each other": (
-        "stack.collector",
-        "zerostate.stack.query",
+    "the segment store is layered": (
+        "stack.store.segments.format",
+        "zerostate.stack.store.segments.read",
     ),
     "the stack knows nothing of the network half": ("stack", "zerostate.guild"),
     "the network half knows nothing of the stack": ("execution", "zerostate.stack"),

@@ -6,10 +6,10 @@ import pytest
 
 from architecture.markdown import blocks
 from architecture.repository import ROOT
-from zerostate.stack.query.legacy import MAX_SEARCH_TRACES
-from zerostate.stack.tempo.attributes import MAX_VALUES
-from zerostate.stack.tempo.metrics import MAX_POINTS
-from zerostate.stack.tempo.params import MAX_STEPS
+from zerostate.stack.api.jaeger.v1 import MAX_SEARCH_TRACES
+from zerostate.stack.api.tempo.attributes import MAX_VALUES
+from zerostate.stack.api.tempo.metrics import MAX_POINTS
+from zerostate.stack.api.tempo.params import MAX_STEPS
 from zerostate.stack.traceql import parse, parser
 from zerostate.stack.traceql.fields import CONSTANTS, INTRINSICS
 from zerostate.stack.traceql.syntax import Scope

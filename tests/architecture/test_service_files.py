@@ -12,8 +12,8 @@ import yaml
 from architecture.commands import check
 from architecture.repository import ROOT, committed_files
 from kit.processes.requirements import require
-from zerostate.stack.app import DRAIN_DEADLINE_S
-from zerostate.stack.config import StackConfig
+from zerostate.stack.app.stack import DRAIN_DEADLINE_S
+from zerostate.stack.config.settings import StackConfig
 from zerostate.telemetry.known_variables import READ_HERE
 
 DEPLOYMENTS = ROOT / "deployments"

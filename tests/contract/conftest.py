@@ -9,8 +9,8 @@ import pytest
 
 from kit.clickhouse.process import ClickHouseProcess
 from kit.node.hosts import host_opener
+from zerostate.stack.config.store_address import StoreAddress
 from zerostate.stack.store import DurableStore, MemoryStore
-from zerostate.stack.store_address import StoreAddress
 
 
 @pytest.fixture(params=["libp2p", "memory"])

@@ -3,8 +3,8 @@
 from dataclasses import replace
 
 from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
+from zerostate.stack.api.jaeger.json_model import trace_to_jaeger
 from zerostate.stack.otlp import Resource, Scope, SpanKind
-from zerostate.stack.query.jaeger_json import trace_to_jaeger
 from zerostate.stack.store import Dependency, StoredSpan, Trace, TraceQuery
 from zerostate.stack.store.records import SpanOrigin
 from zerostate.stack.store.shared_ids import separate_shared_ids

@@ -12,7 +12,7 @@ from kit.stack.spans import T0_NS, batch, of_service, span
 from zerostate.errors import QuerySyntaxError
 from zerostate.stack.otlp import Event, SpanKind
 from zerostate.stack.store import MemoryStore, SeriesQuery, TraceQuery
-from zerostate.stack.store.clickhouse.texts import attribute_text
+from zerostate.stack.store.clickhouse.stringify import attribute_text
 from zerostate.stack.traceql import parse
 
 NAMES = ["a", "b", "it's", 'q"\\', "select"]

@@ -13,7 +13,7 @@ from kit.stack.spans import batch, trace_id
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store.clickhouse.insert import END_OF_TIMES_NS
 from zerostate.stack.store.clickhouse.store import ClickHouseStore
-from zerostate.stack.store.clickhouse.texts import attribute_text
+from zerostate.stack.store.clickhouse.stringify import attribute_text
 
 _LATEST_START_NS = END_OF_TIMES_NS + 5 * 10**17
 _trace_ids = map(trace_id, itertools.count(1))

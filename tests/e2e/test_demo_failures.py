@@ -14,9 +14,9 @@ import wasmtime
 
 from e2e.demo_of_stubs import FAKES
 from e2e.demo_process import TASKS, span_named
+from zerostate.cli.demo.fork_server import nursery
 from zerostate.cli.demo.inputs import prepare_task
 from zerostate.cli.demo.network import connect_all, nurseries, start_network
-from zerostate.cli.demo.nursery import nursery
 from zerostate.cli.demo.plan import (
     CHAIN_PROGRAM,
     DEFAULT_PORTS,
@@ -27,7 +27,7 @@ from zerostate.cli.demo.plan import (
 )
 from zerostate.cli.demo.processes import Supervisor
 from zerostate.cli.demo.run_dir import run_directory
-from zerostate.cli.demo.story import Story
+from zerostate.cli.demo.scenario import Story
 from zerostate.cli.failures import EXIT_ENVIRONMENT, EXIT_TASK, failure_of
 from zerostate.cli.report import Report
 from zerostate.errors import ZeroStateError

@@ -18,10 +18,10 @@ from kit.node.task_world import IDENTITIES, KNOWN, TASKS, open_world
 from kit.semconv_source import registry
 from zerostate.cli.tracing import DoctorTracer
 from zerostate.execution.examples import sha256_module
-from zerostate.guild.parts import topic_of
+from zerostate.guild.context import topic_of
 from zerostate.node.app import _telemetry_config
 from zerostate.node.config import NodeConfig
-from zerostate.node.task.hiring import WANTED
+from zerostate.node.task.executor_selection import WANTED
 from zerostate.p2p.types import REGISTERED_TYPES
 from zerostate.semconv import attributes as attr
 

@@ -16,9 +16,9 @@ from kit.stack.virtual_time import run_jumping
 from zerostate.stack.access.certificates import Certificates
 from zerostate.stack.access.tls_files import TlsFiles
 from zerostate.stack.collector import GrpcReceiver, Ingest, Ledger
-from zerostate.stack.listening import listen, port_of
+from zerostate.stack.server.http_server import HANDSHAKE_TIMEOUT_S, WebServer
+from zerostate.stack.server.sockets import listen, port_of
 from zerostate.stack.store import MemoryStore
-from zerostate.stack.web import HANDSHAKE_TIMEOUT_S, WebServer
 from zerostate.testing import FakeClock
 
 _EXPORT = "/opentelemetry.proto.collector.trace.v1.TraceService/Export"

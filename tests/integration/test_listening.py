@@ -6,7 +6,7 @@ from contextlib import ExitStack
 import pytest
 
 from zerostate.errors import PortInUseError
-from zerostate.stack.listening import listen_on_all
+from zerostate.stack.server.sockets import listen_on_all
 
 HOST = "127.0.0.1"
 

@@ -19,8 +19,8 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
 
 from kit.stack.spans import batch, of_service, span
 from zerostate.stack.collector import GrpcReceiver, Ingest, Ledger, otlp_http_app
-from zerostate.stack.collector.held_bytes import HeldBytes
-from zerostate.stack.collector.places import Places
+from zerostate.stack.collector.memory_budget import HeldBytes
+from zerostate.stack.collector.receive_slots import Places
 from zerostate.stack.store import MemoryStore
 
 _EXPORT = "/opentelemetry.proto.collector.trace.v1.TraceService/Export"

@@ -8,7 +8,7 @@ import pytest
 from kit.clickhouse.process import PASSWORD, QUOTED_PASSWORD, ClickHouseProcess
 from kit.processes.stack import StackProcess, run_stack
 from kit.stack.spans import batch, of_service, span
-from zerostate.stack.store_address import STORE_VARIABLE
+from zerostate.stack.config.store_address import STORE_VARIABLE
 
 pytestmark = pytest.mark.e2e
 

@@ -9,7 +9,7 @@ import wasmtime
 
 from kit.node.printing_modules import PRINTS_AND_TRAPS
 from zerostate.cli.main import main
-from zerostate.execution.printed import MAX_SHOWN_BYTES
+from zerostate.execution.captured_output import MAX_SHOWN_BYTES
 
 ECHO = """
 (module

@@ -11,12 +11,12 @@ import pytest
 from starlette.responses import PlainTextResponse
 
 from kit.stack.virtual_time import run_jumping
-from zerostate.stack.connections import HEAD_TIMEOUT_S
-from zerostate.stack.descriptors import Descriptors
-from zerostate.stack.left_clients import LeftClients
-from zerostate.stack.listening import listen, port_of
-from zerostate.stack.unread_bodies import LINGER_S
-from zerostate.stack.web import KEEP_ALIVE_S, WebServer
+from zerostate.stack.server.cancel_on_disconnect import LeftClients
+from zerostate.stack.server.connections import HEAD_TIMEOUT_S
+from zerostate.stack.server.descriptors import Descriptors
+from zerostate.stack.server.drain_body import LINGER_S
+from zerostate.stack.server.http_server import KEEP_ALIVE_S, WebServer
+from zerostate.stack.server.sockets import listen, port_of
 
 _GET = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n"
 _DRAIN_S = 1.0

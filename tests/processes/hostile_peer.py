@@ -24,10 +24,10 @@ from zerostate.errors import GuildNotFoundError
 from zerostate.evidence.envelope import seal, unseal
 from zerostate.evidence.identity import Identity
 from zerostate.guild import messages_pb2 as guild_pb
+from zerostate.guild.context import topic_of
 from zerostate.guild.keys import GRACE_S, EpochKey, new_member_key, unwrap_key
 from zerostate.guild.membership import JoinRequest, sign_join
 from zerostate.guild.messaging import seal_body
-from zerostate.guild.parts import topic_of
 from zerostate.ids import GuildId, PeerId, new_guild_id
 from zerostate.p2p import wire_pb2 as pb
 from zerostate.p2p._libp2p.failures import Guard

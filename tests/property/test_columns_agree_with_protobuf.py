@@ -20,8 +20,8 @@ from zerostate.stack.otlp.column_decoder import decode_requests
 from zerostate.stack.otlp.columns import Columns
 from zerostate.stack.otlp.span_extents import SpanExtents
 from zerostate.stack.store.records import SpanOrigin, StoredSpan
-from zerostate.stack.store.segments.stored_spans import stored_spans
-from zerostate.stack.store.segments.table import part_of
+from zerostate.stack.store.segments.format.table import part_of
+from zerostate.stack.store.segments.read.stored_spans import stored_spans
 
 
 def _told(spans: list[StoredSpan]) -> list[str]:

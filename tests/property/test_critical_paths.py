@@ -5,8 +5,8 @@ from itertools import pairwise
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zerostate.clock_skew import TimedSpan, clock_offsets, parents_first
-from zerostate.critical_path import critical_path, time_on_path
+from zerostate.trace_analysis.clock_skew import TimedSpan, clock_offsets, parents_first
+from zerostate.trace_analysis.critical_path import critical_path, time_on_path
 
 _times = st.integers(0, 40)
 

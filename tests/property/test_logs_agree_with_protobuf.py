@@ -13,8 +13,8 @@ from zerostate.stack.otlp import LogRecord
 from zerostate.stack.otlp.log_columns import LogColumns
 from zerostate.stack.otlp.log_decoder import decode_logs
 from zerostate.stack.otlp.protobuf_encode import encode_attributes, encode_value
-from zerostate.stack.store.segments.log_table import log_segment
-from zerostate.stack.store.segments.stored_logs import stored_logs
+from zerostate.stack.store.segments.format.log_table import log_segment
+from zerostate.stack.store.segments.logs.stored_logs import stored_logs
 
 _records = st.builds(
     LogRecord,

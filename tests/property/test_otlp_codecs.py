@@ -1,4 +1,4 @@
-"""The rules of `zerostate.stack.otlp.acceptance`, for every decoder.
+"""The rules of `zerostate.stack.otlp.validation`, for every decoder.
 
 A further decoder joins `_DECODERS`.
 """

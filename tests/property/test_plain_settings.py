@@ -6,7 +6,7 @@ from pathlib import Path
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zerostate.settings_file import parse_settings
+from zerostate._base.settings_file import parse_settings
 
 VALUES = st.recursive(
     st.none() | st.booleans() | st.integers() | st.text(alphabet='",/*\\[]{} \néa'),

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from kit.stack.otlp_bytes import usual
 from zerostate.stack.otlp.column_decoder import decode_requests
 from zerostate.stack.otlp.columns import Columns
-from zerostate.stack.otlp.read_requests import (
+from zerostate.stack.otlp.decode_cache import (
     ReadRequest,
     pack_columns,
     unpack_columns,

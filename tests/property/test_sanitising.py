@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from kit.export.secrets_seen import SECRETS
 from zerostate.telemetry.sanitising import build_sanitiser
-from zerostate.telemetry.sanitising.shapes import SHAPES, fold, may_hold_secret
+from zerostate.telemetry.sanitising.secret_patterns import SHAPES, fold, may_hold_secret
 
 PAIRS = [pair for pairs in SECRETS.values() for pair in pairs]
 ALNUM = string.ascii_letters + string.digits

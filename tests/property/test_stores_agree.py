@@ -18,16 +18,16 @@ from kit.stack.alike_spans import (
 from kit.stack.spans import of_service, span
 from zerostate.stack.otlp import SpanKind, encode_protobuf
 from zerostate.stack.store import MemoryStore, MetricsQuery, TraceQuery
-from zerostate.stack.store.queries import questions
+from zerostate.stack.store.queries import links_and_dependencies
 from zerostate.stack.store.queries.search import Search
 from zerostate.stack.store.queries.span_search import find_spans
-from zerostate.stack.store.segments.catalog import Catalog
 from zerostate.stack.store.segments.engine import Engine
-from zerostate.stack.store.segments.parquet import to_parquet
-from zerostate.stack.store.segments.recent import Recent
-from zerostate.stack.store.segments.rollups import Rollups
-from zerostate.stack.store.segments.segment_files import SegmentFiles
-from zerostate.stack.store.segments.snapshot import Snapshot
+from zerostate.stack.store.segments.format.parquet import to_parquet
+from zerostate.stack.store.segments.format.segment_files import SegmentFiles
+from zerostate.stack.store.segments.read.rollup_cache import Rollups
+from zerostate.stack.store.segments.read.snapshot import Snapshot
+from zerostate.stack.store.segments.write.catalog import Catalog
+from zerostate.stack.store.segments.write.memtable import Recent
 
 _CROWD = [encode_protobuf(crowd)]
 
@@ -209,7 +209,9 @@ def test_what_is_known_of_a_trace_is_the_same(stored, segments, trace_id):
     assert _traces(snapshot.traces([trace_id]).values()) == _traces(
         [trace] if trace else []
     )
-    assert questions.links(snapshot, trace_id) == _result(reader.links(trace_id))
+    assert links_and_dependencies.links(snapshot, trace_id) == _result(
+        reader.links(trace_id)
+    )
     prefix = trace_id.hex()[:2]
     assert snapshot.trace_ids(prefix, 2) == _result(reader.trace_ids(prefix, 2))
 
@@ -230,7 +232,7 @@ def test_services_and_operations_are_the_same(stored, segments):
 def test_the_calls_between_services_are_the_same(stored, segments, times):
     expected = _result(_in_memory(segments).dependencies(*times))
 
-    assert questions.dependencies(stored(segments), *times) == expected
+    assert links_and_dependencies.dependencies(stored(segments), *times) == expected
 
 
 @given(

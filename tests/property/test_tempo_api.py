@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 from starlette.applications import Starlette
 
 from kit.stack.spans import batch, of_service, span
+from zerostate.stack.api.tempo import tempo_routes
 from zerostate.stack.store import MemoryStore
-from zerostate.stack.tempo import tempo_routes
 
 PATHS = [
     *("/api/search", "/api/metrics/query", "/api/metrics/query_range"),

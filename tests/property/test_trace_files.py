@@ -8,12 +8,12 @@ from hypothesis import strategies as st
 
 from kit.stack.otlp_strategies import requests
 from kit.stack.spans import batch, of_service, span
+from zerostate.stack.api.jaeger.json_model import trace_to_jaeger
 from zerostate.stack.otlp import (
     decode_protobuf,
     encode_protobuf,
     resource_spans_to_json,
 )
-from zerostate.stack.query.jaeger_json import trace_to_jaeger
 from zerostate.stack.store import traces_of
 from zerostate.stack.trace_files import read_trace_file, requests_of
 

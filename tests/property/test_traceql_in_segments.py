@@ -16,13 +16,13 @@ from zerostate.stack.otlp.columns import Columns
 from zerostate.stack.store.evaluation.structure import TraceTree
 from zerostate.stack.store.evaluation.values import meets
 from zerostate.stack.store.memory import collapse
+from zerostate.stack.store.queries.backend import SPANS
 from zerostate.stack.store.queries.expressions import condition
-from zerostate.stack.store.queries.stored import SPANS
 from zerostate.stack.store.records import SpanOrigin, StoredSpan, Trace
 from zerostate.stack.store.segments.engine import Engine
-from zerostate.stack.store.segments.fields import SegmentFields
-from zerostate.stack.store.segments.segment import Segment
-from zerostate.stack.store.segments.table import part_of
+from zerostate.stack.store.segments.format.segment import Segment
+from zerostate.stack.store.segments.format.table import part_of
+from zerostate.stack.store.segments.read.fields import SegmentFields
 from zerostate.stack.traceql import parse
 
 KEYS = ["k", "K", "k/l", "$k", 'q"q', "é~"]

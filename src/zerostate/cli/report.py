@@ -12,7 +12,7 @@ from zerostate.cli.options import DEFAULT_UI_URL
 from zerostate.cli.query import LinkedTrace
 from zerostate.cli.text import shown_name
 from zerostate.cli.tree import MAX_NAME_CHARS, path_shares, render_tree
-from zerostate.execution.printed import MAX_SHOWN_BYTES
+from zerostate.execution.captured_output import MAX_SHOWN_BYTES
 from zerostate.verification.traces import Trace, TraceSpan
 
 MAX_PREVIEW_LINES: Final = 8

@@ -9,8 +9,8 @@ from rich.cells import cell_len
 
 from zerostate.cli.failures import one_line
 from zerostate.cli.text import fill, shown_name
-from zerostate.clock_skew import TimedSpan, host_of
-from zerostate.critical_path import critical_path, time_on_path
+from zerostate.trace_analysis.clock_skew import TimedSpan, host_of
+from zerostate.trace_analysis.critical_path import critical_path, time_on_path
 from zerostate.units import format_duration
 from zerostate.verification.traces import Trace, TraceSpan
 

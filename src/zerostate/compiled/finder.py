@@ -13,7 +13,7 @@ from typing import Final
 
 MODULES: Final = (
     "zerostate.telemetry.recorder.wire",
-    "zerostate.telemetry.recorder.clean_texts",
+    "zerostate.telemetry.recorder.sanitised_strings",
     "zerostate.telemetry.recorder.pairs",
     "zerostate.telemetry.recorder.encode",
     "zerostate.stack.otlp.span_extents",

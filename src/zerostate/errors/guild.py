@@ -38,7 +38,7 @@ class GuildEndedError(GuildError):
     """The guild has come to its end while something was under way in it.
 
     Attributes:
-        reason: Why, one of `zerostate.guild.book.END_REASONS`.
+        reason: Why, one of `zerostate.guild.registry.END_REASONS`.
     """
 
     code = "guild_ended"

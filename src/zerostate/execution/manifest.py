@@ -15,9 +15,9 @@ from pydantic import (
     model_validator,
 )
 
+from zerostate._base.settings_file import did_you_mean
 from zerostate.errors import ManifestError
 from zerostate.evidence.receipt import OUTCOME_OK
-from zerostate.settings_file import did_you_mean
 from zerostate.units import Minor
 
 MAX_MANIFEST_BYTES: Final = 16 << 10

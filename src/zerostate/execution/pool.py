@@ -11,7 +11,7 @@ import trio
 from zerostate.clock import Clock
 from zerostate.errors import WorkerLostError
 from zerostate.execution.config import ExecutionConfig
-from zerostate.execution.nursery import WorkerNursery
+from zerostate.execution.fork_server import WorkerNursery
 from zerostate.execution.worker_process import WorkerProcess
 
 _log: Final = logging.getLogger(__name__)

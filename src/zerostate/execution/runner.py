@@ -19,9 +19,9 @@ from zerostate.evidence.receipt import (
 )
 from zerostate.execution._wasmtime.settings import engine_config_sha256, engine_version
 from zerostate.execution.config import ExecutionConfig
+from zerostate.execution.fork_server import worker_nursery
 from zerostate.execution.manifest import COMMAND, Manifest
 from zerostate.execution.modules import CacheCounts, ModuleCache, ModuleStore, mac_key
-from zerostate.execution.nursery import worker_nursery
 from zerostate.execution.order import (
     TaskExecution,
     TaskOrder,

@@ -5,8 +5,8 @@ from typing import Final, Literal, final
 
 from opentelemetry.trace import Span, TracerProvider
 
+from zerostate.execution.captured_output import shown_end
 from zerostate.execution.order import LimitName, NearLimit, Usage
-from zerostate.execution.printed import shown_end
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
 from zerostate.telemetry.propagation import TraceCarrier

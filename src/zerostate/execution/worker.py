@@ -1,6 +1,6 @@
 """A worker process: compiles modules, or runs them, for the node that asked for it.
 
-`zerostate.execution.nursery_process` forks it. Frames come on standard input and go to
+`zerostate.execution.fork_server_main` forks it. Frames come on standard input and go to
 standard output. Commands come one after another: ``compile`` in the role ``compile``;
 ``load``, ``instantiate``, ``execute``, ``measure`` in the role ``run``. One that runs
 strangers' code never compiles: its native code would be kept. A failure of ours ends the
@@ -28,11 +28,11 @@ from zerostate.execution._wasmtime.engine import (
     compile_module,
 )
 from zerostate.execution._wasmtime.guest import Given
-from zerostate.execution._wasmtime.rehearsal import (
+from zerostate.execution._wasmtime.run import Ended, Run, RunLimits
+from zerostate.execution._wasmtime.warm_up import (
     rehearse_compiling,
     rehearse_running,
 )
-from zerostate.execution._wasmtime.run import Ended, Run, RunLimits
 from zerostate.execution.confinement import allow_cpu_s, confine
 from zerostate.execution.frames import (
     PREFIX_BYTES,
@@ -178,7 +178,7 @@ def work(role: str, *, parent_pid: int, artefact: bytes) -> None:
     Args:
         role: ``run`` or ``compile``.
         parent_pid: What forked this process.
-        artefact: From `zerostate.execution._wasmtime.rehearsal.prepare`, there.
+        artefact: From `zerostate.execution._wasmtime.warm_up.prepare`, there.
     """
     os.setsid()
     confine(parent_pid)

@@ -15,6 +15,7 @@ import trio
 from zerostate import errors
 from zerostate.errors import WorkerLostError
 from zerostate.evidence.receipt import OUTCOME_OK
+from zerostate.execution.fork_server import WorkerNursery
 from zerostate.execution.frames import (
     PREFIX_BYTES,
     FrameError,
@@ -22,7 +23,6 @@ from zerostate.execution.frames import (
     decode_prefix,
     encode_frame,
 )
-from zerostate.execution.nursery import WorkerNursery
 
 REAP_TIMEOUT_S: Final = 5.0
 """Longest wait for a killed process to be gone: the kernel has memory to free."""

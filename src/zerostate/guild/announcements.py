@@ -8,8 +8,8 @@ import trio
 
 from zerostate.errors import GuildNotFormedError, ZeroStateError
 from zerostate.guild import messages_pb2 as pb
-from zerostate.guild.book import Guild
-from zerostate.guild.parts import ANNOUNCE_TOPIC, Parts, topic_of
+from zerostate.guild.context import ANNOUNCE_TOPIC, Parts, topic_of
+from zerostate.guild.registry import Guild
 from zerostate.ids import PeerId
 from zerostate.p2p import Published
 from zerostate.p2p.background import open_background

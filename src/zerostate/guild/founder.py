@@ -14,7 +14,14 @@ from zerostate.errors import (
 )
 from zerostate.guild import messages_pb2 as pb
 from zerostate.guild.announcements import Former, Teller
-from zerostate.guild.book import EndReason, Guild
+from zerostate.guild.context import (
+    MIN_HEARTBEAT_INTERVAL_S,
+    Parts,
+    RequestBudget,
+    parse,
+    parse_id,
+    topic_of,
+)
 from zerostate.guild.keys import new_epoch_key, wrap_key
 from zerostate.guild.log import GuildLog
 from zerostate.guild.membership import (
@@ -24,14 +31,7 @@ from zerostate.guild.membership import (
     open_join,
     open_leave,
 )
-from zerostate.guild.parts import (
-    MIN_HEARTBEAT_INTERVAL_S,
-    Parts,
-    RequestBudget,
-    parse,
-    parse_id,
-    topic_of,
-)
+from zerostate.guild.registry import EndReason, Guild
 from zerostate.guild.tracing import DissolveReason
 from zerostate.guild.transitions import (
     MAX_MEMBERS,

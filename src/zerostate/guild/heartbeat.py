@@ -19,10 +19,10 @@ from zerostate.errors import (
     ZeroStateError,
 )
 from zerostate.guild import messages_pb2 as pb
-from zerostate.guild.book import EndReason, Guild
+from zerostate.guild.context import Parts, guild_of, parse, wrapped_for
 from zerostate.guild.keys import unwrap_key
 from zerostate.guild.log import MAX_SINCE_BYTES
-from zerostate.guild.parts import Parts, guild_of, parse, wrapped_for
+from zerostate.guild.registry import EndReason, Guild
 from zerostate.ids import PeerId
 from zerostate.p2p import Message
 from zerostate.units import NS_PER_S

@@ -12,13 +12,8 @@ from zerostate.errors import (
     ZeroStateError,
 )
 from zerostate.guild import messages_pb2 as pb
-from zerostate.guild.book import Guild
 from zerostate.guild.config import MAX_TTL_S
-from zerostate.guild.heartbeat import Heart
-from zerostate.guild.keys import MemberKey, new_member_key, unwrap_key
-from zerostate.guild.log import GuildLog
-from zerostate.guild.membership import JoinRequest, sign_join, sign_leave
-from zerostate.guild.parts import (
+from zerostate.guild.context import (
     MIN_HEARTBEAT_INTERVAL_S,
     Parts,
     RequestBudget,
@@ -26,6 +21,11 @@ from zerostate.guild.parts import (
     parse_id,
     topic_of,
 )
+from zerostate.guild.heartbeat import Heart
+from zerostate.guild.keys import MemberKey, new_member_key, unwrap_key
+from zerostate.guild.log import GuildLog
+from zerostate.guild.membership import JoinRequest, sign_join, sign_leave
+from zerostate.guild.registry import Guild
 from zerostate.ids import GuildId, PeerId
 from zerostate.p2p import Message
 from zerostate.units import NS_PER_S

@@ -31,7 +31,7 @@ from zerostate.errors import (
     UnknownEpochError,
 )
 from zerostate.guild import records_pb2 as pb
-from zerostate.guild.book import Guild
+from zerostate.guild.context import Parts, guild_of, topic_of
 from zerostate.guild.heartbeat import Heart
 from zerostate.guild.keys import (
     NONCE_BYTES,
@@ -41,7 +41,7 @@ from zerostate.guild.keys import (
     bind,
     epoch_bytes,
 )
-from zerostate.guild.parts import Parts, guild_of, topic_of
+from zerostate.guild.registry import Guild
 from zerostate.ids import GuildId, PeerId
 from zerostate.p2p import Message, Published
 from zerostate.telemetry import TraceCarrier

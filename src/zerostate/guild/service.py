@@ -13,14 +13,14 @@ import trio
 from zerostate.clock import Clock
 from zerostate.errors import GuildNotFoundError
 from zerostate.evidence.identity import Identity
-from zerostate.guild.book import GuildBook, GuildView, view_ended, view_open
 from zerostate.guild.config import MAX_TTL_S, GuildConfig
+from zerostate.guild.context import ANNOUNCE_TOPIC, Parts
 from zerostate.guild.founder import Founder
 from zerostate.guild.heartbeat import Heart
 from zerostate.guild.joiner import Joiner
 from zerostate.guild.membership import Membership
 from zerostate.guild.messaging import GuildContinues, GuildHandler, Messenger
-from zerostate.guild.parts import ANNOUNCE_TOPIC, Parts
+from zerostate.guild.registry import GuildBook, GuildView, view_ended, view_open
 from zerostate.guild.tracing import GuildTracer
 from zerostate.ids import GuildId, PeerId
 from zerostate.p2p import PeerNode, Published

@@ -1,6 +1,6 @@
 """``python -m zerostate.node --config FILE``: run one peer as a process.
 
-Standard output is that of `zerostate.launcher`; the ready line has ``peer_id``,
+Standard output is that of `zerostate._base.launcher`; the ready line has ``peer_id``,
 ``addresses``, ``control`` and ``ops``. Logs go to standard error, one JSON object a line,
 with trace and domain ids.
 """
@@ -12,8 +12,8 @@ import sys
 from pathlib import Path
 from typing import Final
 
+from zerostate._base.launcher import launch, report_ready
 from zerostate.errors import UnsupportedPlatformError
-from zerostate.launcher import launch, report_ready
 from zerostate.node.process import ready_facts, run_until_signalled
 from zerostate.telemetry.logs import configure_stdlib_logs
 

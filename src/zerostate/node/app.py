@@ -22,22 +22,22 @@ from zerostate.guild import (
 from zerostate.node.channels import open_payments
 from zerostate.node.config import NodeConfig
 from zerostate.node.control.node import OUTLASTING, Commands
-from zerostate.node.control.resumption import Resumption
+from zerostate.node.control.recovery import Resumption
 from zerostate.node.control.server import ControlServer
 from zerostate.node.control.tasks import TaskCommands
 from zerostate.node.layers import Layers
-from zerostate.node.ops.vitals import Ops, take_vitals
+from zerostate.node.ops.status_snapshot import Ops, take_vitals
 from zerostate.node.storage.archive import TaskArchive
 from zerostate.node.storage.bans import Bans
-from zerostate.node.storage.begun import BegunTasks
 from zerostate.node.storage.data_dir import IDENTITY_NAME, hold_data_dir
 from zerostate.node.storage.earnings import Earnings, open_earnings
 from zerostate.node.storage.history import open_history
 from zerostate.node.storage.identity import load_or_create
+from zerostate.node.storage.pending_tasks import BegunTasks
 from zerostate.node.task.admission import ExecutorTerms
 from zerostate.node.task.bids import Price
+from zerostate.node.task.context import ExecutorParts, Parts
 from zerostate.node.task.executor import Executor
-from zerostate.node.task.parts import ExecutorParts, Parts
 from zerostate.node.task.payment import Debts, TaskPayments
 from zerostate.node.task.proof import WITNESSES, Witness
 from zerostate.node.task.requester import Requester

@@ -7,6 +7,7 @@ from typing import Annotated, Any, Final, Self, cast
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError, field_validator
 
+from zerostate._base.settings_file import read_settings, validation_problems
 from zerostate.errors import ConfigError
 from zerostate.evidence.channel_update import MAX_AMOUNT
 from zerostate.evidence.identity import parse_peer_id
@@ -42,7 +43,6 @@ from zerostate.payment.config import (
     MIN_WINDOW_S,
     USUAL_MAX_WINDOW_S,
 )
-from zerostate.settings_file import read_settings, validation_problems
 from zerostate.telemetry.trust import TrustPolicy
 from zerostate.units import Minor
 

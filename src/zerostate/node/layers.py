@@ -8,8 +8,8 @@ from zerostate.guild import GuildService
 from zerostate.node.channels import Payments
 from zerostate.node.storage.archive import TaskArchive
 from zerostate.node.storage.bans import Bans
-from zerostate.node.storage.begun import BegunTasks
 from zerostate.node.storage.earnings import Earnings
+from zerostate.node.storage.pending_tasks import BegunTasks
 from zerostate.node.task.payment import Debts
 from zerostate.node.task.requester import Requester
 from zerostate.p2p import PeerNode

@@ -9,9 +9,9 @@ from zerostate.clock import Clock
 from zerostate.evidence.identity import Identity
 from zerostate.p2p.background import open_background
 from zerostate.p2p.config import P2PConfig
+from zerostate.p2p.context import Parts
 from zerostate.p2p.host import HostOpener
 from zerostate.p2p.node import PeerNode
-from zerostate.p2p.parts import Parts
 from zerostate.p2p.presence import HostEvents, Presence
 from zerostate.p2p.tracing import P2PTracer
 from zerostate.p2p.trust import AccessList, Trust

@@ -5,12 +5,12 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, fields
 from typing import Final
 
+from zerostate._base.settings_file import no_such_setting, number_problem
 from zerostate.errors import ConfigError
 from zerostate.evidence.envelope import MAX_ENVELOPE_BYTES
 from zerostate.evidence.identity import parse_peer_id
 from zerostate.ids import PeerId
 from zerostate.p2p.address import check_listen_address, parse_peer_address
-from zerostate.settings_file import no_such_setting, number_problem
 from zerostate.telemetry.trust import TrustPolicy
 
 MAX_TIMEOUT_S: Final = 110.0

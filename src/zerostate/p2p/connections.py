@@ -9,9 +9,9 @@ import trio
 from zerostate.errors import OverloadedError, PeerUnreachableError
 from zerostate.ids import PeerId
 from zerostate.p2p.address import PeerAddress, parse_peer_address
+from zerostate.p2p.context import Parts
 from zerostate.p2p.limits import RecentDict
 from zerostate.p2p.messages.requests import RequestStreams
-from zerostate.p2p.parts import Parts
 from zerostate.p2p.presence import Session
 from zerostate.p2p.tracing import CloseReason
 

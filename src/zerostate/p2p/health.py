@@ -20,9 +20,9 @@ from zerostate.errors import P2PError, PeerUnreachableError, RequestTimeoutError
 from zerostate.ids import PeerId
 from zerostate.p2p.clock_offset import ClockMeasurer
 from zerostate.p2p.connections import Connections
+from zerostate.p2p.context import Parts
 from zerostate.p2p.host import Host
 from zerostate.p2p.limits import RecentDict
-from zerostate.p2p.parts import Parts
 from zerostate.p2p.presence import Session
 
 if TYPE_CHECKING:

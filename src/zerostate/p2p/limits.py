@@ -12,7 +12,7 @@ from zerostate.clock import Clock
 from zerostate.errors import OverloadedError
 from zerostate.ids import PeerId
 from zerostate.p2p.config import P2PConfig
-from zerostate.telemetry.budget import BucketTable
+from zerostate.telemetry.token_bucket import BucketTable
 
 MAX_RATED_PEERS: Final = 4096
 """Forwarders, and authors, whose rate is tracked; the least recent is forgotten first.

@@ -6,6 +6,7 @@ from typing import Final, final
 from zerostate.ids import PeerId
 from zerostate.p2p.clock_offset import CLOCK_PROTOCOL, ClockServer
 from zerostate.p2p.connections import Connections
+from zerostate.p2p.context import Parts
 from zerostate.p2p.dht.discovery import Discovery
 from zerostate.p2p.dht.table import Dht
 from zerostate.p2p.gossip.delivery import Gossip, GossipHandler
@@ -15,7 +16,6 @@ from zerostate.p2p.host import MESSAGE_PROTOCOL, ConnectionPath
 from zerostate.p2p.messages.codec import MessageCodec
 from zerostate.p2p.messages.requests import Requests, RequestStreams
 from zerostate.p2p.messages.server import Continues, RequestHandler, RequestServer
-from zerostate.p2p.parts import Parts
 from zerostate.p2p.presence import HostEvents
 from zerostate.p2p.redial import Redial
 from zerostate.p2p.relay import Relay

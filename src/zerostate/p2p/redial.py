@@ -11,7 +11,7 @@ from zerostate.errors import OverloadedError, P2PError
 from zerostate.ids import PeerId
 from zerostate.p2p.address import parse_peer_address
 from zerostate.p2p.config import P2PConfig
-from zerostate.p2p.parts import Parts
+from zerostate.p2p.context import Parts
 
 MAX_KEPT: Final = 256
 """Peers to stay connected with; one more is refused."""

@@ -12,8 +12,8 @@ from zerostate.errors import P2PError
 from zerostate.ids import PeerId
 from zerostate.p2p.address import PeerAddress, parse_peer_address
 from zerostate.p2p.config import P2PConfig
+from zerostate.p2p.context import Parts
 from zerostate.p2p.host import RelayLimits
-from zerostate.p2p.parts import Parts
 from zerostate.p2p.redial import Backoff, Redial
 
 RENEW_AT_RATIO: Final = 0.5

@@ -12,8 +12,8 @@ from zerostate.evidence.ethereum import EthKey, check_backend
 from zerostate.evidence.identity import Identity
 from zerostate.payment.chain import Chain
 from zerostate.payment.chain.account import Account, defer_chain
+from zerostate.payment.channel.context import Parts, Party
 from zerostate.payment.channel.ledger import Ledger
-from zerostate.payment.channel.parts import Parts, Party
 from zerostate.payment.channels import ChannelManager
 from zerostate.payment.config import STORE_FILE, PaymentConfig
 from zerostate.payment.keys.key_file import key_of

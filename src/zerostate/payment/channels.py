@@ -17,11 +17,11 @@ from zerostate.evidence.ethereum import EthAddress
 from zerostate.evidence.receipt import Receipt, receipt_sha256
 from zerostate.ids import ChannelId, PeerId, TaskId
 from zerostate.payment.chain import TxReceipt
+from zerostate.payment.channel.context import Parts
 from zerostate.payment.channel.dispute import WatchtowerFeed
 from zerostate.payment.channel.funding import Opener
 from zerostate.payment.channel.handlers import ChannelHandlers
 from zerostate.payment.channel.ledger import restored
-from zerostate.payment.channel.parts import Parts
 from zerostate.payment.channel.settlement import decode_settlement
 from zerostate.payment.channel.signatures import judge, open_evidence
 from zerostate.payment.channel.stream import PaymentStream

@@ -5,10 +5,10 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
+from zerostate._base.loopback import is_loopback
 from zerostate.errors import ConfigError
 from zerostate.evidence.channel_update import MAX_AMOUNT
 from zerostate.evidence.ethereum import ZERO_ADDRESS, EthAddress
-from zerostate.loopback import is_loopback
 from zerostate.payment.chain.config import LOCAL_CHAIN_ID, ChainConfig
 from zerostate.units import Minor
 

@@ -5,6 +5,6 @@ as the common language; `app` wires them. Nothing here imports the network's hal
 two meet only as OTLP on the wire.
 """
 
-from zerostate.stack.config import StackConfig as StackConfig
-from zerostate.stack.config import StackUrls as StackUrls
-from zerostate.stack.config import default_data_dir as default_data_dir
+from zerostate.stack.config.settings import StackConfig as StackConfig
+from zerostate.stack.config.settings import StackUrls as StackUrls
+from zerostate.stack.config.settings import default_data_dir as default_data_dir

@@ -6,7 +6,7 @@ import sys
 from collections.abc import Mapping
 from pathlib import Path
 
-from zerostate.launcher import launch, report_ready
+from zerostate._base.launcher import launch, report_ready
 from zerostate.stack.access.tls_files import tls_files
 from zerostate.stack.access.variables import (
     OPEN_OTLP_VARIABLE,
@@ -17,8 +17,15 @@ from zerostate.stack.access.variables import (
     is_on,
     path_of,
 )
-from zerostate.stack.bounds import StoreBounds
-from zerostate.stack.config import (
+from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.config.retention import (
+    KEEP_VARIABLE,
+    MAX_DISK_VARIABLE,
+    MAX_LOG_DISK_VARIABLE,
+    MAX_SPANS_VARIABLE,
+    store_bounds,
+)
+from zerostate.stack.config.settings import (
     ALERTS_VARIABLE,
     CONFIG_VARIABLE,
     DEFAULT_HOST,
@@ -26,15 +33,8 @@ from zerostate.stack.config import (
     StackUrls,
     default_data_dir,
 )
-from zerostate.stack.origins import ORIGINS_VARIABLE, split_origins
-from zerostate.stack.retention import (
-    KEEP_VARIABLE,
-    MAX_DISK_VARIABLE,
-    MAX_LOG_DISK_VARIABLE,
-    MAX_SPANS_VARIABLE,
-    store_bounds,
-)
-from zerostate.stack.store_address import STORE_VARIABLE, StoreAddress
+from zerostate.stack.config.store_address import STORE_VARIABLE, StoreAddress
+from zerostate.stack.server.cors import ORIGINS_VARIABLE, split_origins
 
 
 def main(arguments: list[str] | None = None) -> int:
@@ -44,7 +44,7 @@ def main(arguments: list[str] | None = None) -> int:
     def serve() -> None:
         config = _config(options, {} if options.supervised else os.environ)
         # Imported late: the servers take 0.3 s, which a wrong option need not wait for.
-        from zerostate.stack.app import run  # noqa: PLC0415 - see above
+        from zerostate.stack.app.stack import run  # noqa: PLC0415 - see above
 
         as_json = options.ready_json or options.supervised
         run(config, on_ready=_show_json if as_json else _show_text)

@@ -26,20 +26,22 @@ from zerostate.telemetry.helper import with_guild_id as with_guild_id
 from zerostate.telemetry.helper import with_message_type as with_message_type
 from zerostate.telemetry.helper import with_peer_id as with_peer_id
 from zerostate.telemetry.helper import with_task_id as with_task_id
-from zerostate.telemetry.marks import record_channel_id as record_channel_id
-from zerostate.telemetry.marks import record_count as record_count
-from zerostate.telemetry.marks import record_guild_id as record_guild_id
-from zerostate.telemetry.marks import record_message_type as record_message_type
-from zerostate.telemetry.marks import record_peer_id as record_peer_id
-from zerostate.telemetry.marks import record_size as record_size
-from zerostate.telemetry.marks import record_success as record_success
-from zerostate.telemetry.marks import record_task_id as record_task_id
 from zerostate.telemetry.outcome import record_error as record_error
 from zerostate.telemetry.propagation import TraceCarrier as TraceCarrier
 from zerostate.telemetry.provider import TracerProvider as TracerProvider
 from zerostate.telemetry.remote import extract_trace_context as extract_trace_context
 from zerostate.telemetry.remote import inject_trace_context as inject_trace_context
 from zerostate.telemetry.remote import with_remote_span as with_remote_span
+from zerostate.telemetry.span_attributes import record_channel_id as record_channel_id
+from zerostate.telemetry.span_attributes import record_count as record_count
+from zerostate.telemetry.span_attributes import record_guild_id as record_guild_id
+from zerostate.telemetry.span_attributes import (
+    record_message_type as record_message_type,
+)
+from zerostate.telemetry.span_attributes import record_peer_id as record_peer_id
+from zerostate.telemetry.span_attributes import record_size as record_size
+from zerostate.telemetry.span_attributes import record_success as record_success
+from zerostate.telemetry.span_attributes import record_task_id as record_task_id
 from zerostate.telemetry.spans import LayerTracer as LayerTracer
 from zerostate.telemetry.suppression import is_tracing_enabled as is_tracing_enabled
 from zerostate.telemetry.suppression import suppress_tracing as suppress_tracing

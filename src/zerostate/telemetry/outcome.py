@@ -6,7 +6,7 @@ from opentelemetry.trace import Span, Status, StatusCode
 
 from zerostate.errors import RemoteError, ZeroStateError
 from zerostate.semconv import attributes as attr
-from zerostate.telemetry.cuts import CutText
+from zerostate.telemetry.truncation import CutText
 
 MAX_MESSAGE_CHARS: Final = 1024
 """Longest status message and exception message that is kept, in characters."""

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from zerostate.stack.store.clickhouse.texts import attribute_text
+from zerostate.stack.store.clickhouse.stringify import attribute_text
 
 
 def _texts(attributes):

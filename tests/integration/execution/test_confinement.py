@@ -14,7 +14,7 @@ import pytest
 from kit.execution.parents import parent_of
 from zerostate.execution import seccomp
 from zerostate.execution.confinement_report import confinement_report
-from zerostate.execution.nursery import worker_nursery
+from zerostate.execution.fork_server import worker_nursery
 
 FILTERED = pytest.mark.skipif(
     platform.machine() != seccomp.ARCHITECTURE, reason="no filter for this machine"

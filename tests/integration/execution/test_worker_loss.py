@@ -15,7 +15,7 @@ from kit.execution.parents import parent_of
 from zerostate.errors import DeadlineError, ExecutionError, WorkerLostError
 from zerostate.evidence.receipt import open_receipt
 from zerostate.execution.config import ExecutionConfig
-from zerostate.execution.nursery import WorkerNursery
+from zerostate.execution.fork_server import WorkerNursery
 from zerostate.execution.pool import WorkerPool
 from zerostate.testing import assert_trace
 
@@ -349,7 +349,7 @@ def limits_row(limits, name):
 
 def test_a_worker_starts_without_the_nodes_libraries():
     code = (
-        "import sys, zerostate.execution.nursery_process\n"
+        "import sys, zerostate.execution.fork_server_main\n"
         "print({'trio', 'opentelemetry', 'pydantic', 'libp2p'} & set(sys.modules))"
     )
 

@@ -9,7 +9,7 @@ from kit.node.task_world import IDENTITIES, TASKS, open_world
 from zerostate.clock import SystemClock
 from zerostate.node.storage.archive import DEBT_NAME, RECEIPT_NAME
 from zerostate.node.storage.history import ExecutorHistory
-from zerostate.node.task.parts import Parts
+from zerostate.node.task.context import Parts
 from zerostate.node.task.payment import Debts, TaskPayments
 from zerostate.node.task.requester import Requester
 from zerostate.node.tracing import NodeTracer

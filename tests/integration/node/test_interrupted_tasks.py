@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from kit.node.task_world import IDENTITIES, TASKS, open_world
-from zerostate.node.control.resumption import Resumption
+from zerostate.node.control.recovery import Resumption
 from zerostate.node.control.server import CommandError
 from zerostate.node.control.tasks import TaskCommands
 

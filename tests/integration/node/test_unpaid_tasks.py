@@ -1,7 +1,7 @@
 """An executor works on credit only up to a bound, and knows who has paid."""
 
 from kit.node.task_world import TASKS, open_world
-from zerostate.node.ops.vitals import take_vitals
+from zerostate.node.ops.status_snapshot import take_vitals
 from zerostate.node.storage.earnings import Unpaid
 from zerostate.node.task.requester import UNPAID_YET
 

@@ -18,13 +18,13 @@ from kit.export.receiver import Receiver, Reply, Reset, partial_success
 from kit.nobody import NOBODY
 from kit.stack.pipelines import request
 from zerostate.errors import ConfigError
+from zerostate.stack.config.yaml_reader import YamlText
 from zerostate.stack.otlp import Span
 from zerostate.stack.otlp.json_decode import decode_json
 from zerostate.stack.pipelines.exporters.otlp_grpc import GrpcSender, OtlpGrpcSettings
 from zerostate.stack.pipelines.exporters.otlp_http import HttpSender, OtlpHttpSettings
 from zerostate.stack.pipelines.exporters.sending import RejectedError, TryAgainError
 from zerostate.stack.pipelines.settings import SettingsReader
-from zerostate.stack.yaml_text import YamlText
 
 BODY = request(Span(b"\1" * 16, b"\2" * 8, name="a"))
 

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from kit.processes.forks import fork
 from kit.stack.stores import one
-from zerostate.stack.bounds import StoreBounds
+from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.store import DurableStore
 
 SENDERS = 8

@@ -6,8 +6,8 @@ import trio
 
 from zerostate.evidence.identity import Identity
 from zerostate.guild import GuildConfig, GuildTracer, open_guilds
+from zerostate.guild.context import topic_of
 from zerostate.guild.messaging import seal_body
-from zerostate.guild.parts import topic_of
 from zerostate.p2p import P2PConfig, P2PTracer, open_peer_node
 from zerostate.telemetry import TraceCarrier
 from zerostate.testing import SpanRecorder

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from zerostate.evidence.identity import Identity
 from zerostate.ids import new_guild_id
-from zerostate.node.storage.begun import Begun, ExpectedTask
+from zerostate.node.storage.pending_tasks import Begun, ExpectedTask
 
 REQUESTER, EXECUTOR = Identity.generate(), Identity.generate()
 BEGUN = Begun(7, "ab" * 16, f"00-{'ab' * 16}-{'cd' * 8}-01")

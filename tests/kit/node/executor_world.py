@@ -23,8 +23,8 @@ from zerostate.node import messages_pb2 as pb
 from zerostate.node.storage.earnings import Earned
 from zerostate.node.task.admission import ExecutorTerms
 from zerostate.node.task.bids import Price
+from zerostate.node.task.context import ExecutorParts
 from zerostate.node.task.executor import Executor
-from zerostate.node.task.parts import ExecutorParts
 from zerostate.payment import ExpectedPayment
 from zerostate.telemetry import TraceCarrier
 from zerostate.testing import FakeClock

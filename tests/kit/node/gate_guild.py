@@ -2,7 +2,7 @@
 
 import trio
 
-from zerostate.node.task.hiring import WANTED
+from zerostate.node.task.executor_selection import WANTED
 
 TIMEOUT_S = 15
 

@@ -5,7 +5,7 @@ import trio
 
 from zerostate.errors import RemoteError
 from zerostate.execution.examples import sha256_module
-from zerostate.guild.parts import ANNOUNCE_TOPIC
+from zerostate.guild.context import ANNOUNCE_TOPIC
 from zerostate.semconv import attributes as attr
 
 ATTEMPT_S = 0.5

@@ -15,7 +15,7 @@ from zerostate.node.task.assignment import (
     Assignments,
 )
 from zerostate.node.task.bids import Bid, BidTerms, Choice
-from zerostate.node.task.parts import Parts
+from zerostate.node.task.context import Parts
 from zerostate.node.task.report import TaskReport
 from zerostate.node.tracing import NodeTracer, TaskNotes
 

@@ -3,7 +3,7 @@
 For who loads our code once and forks those that run it: loaded there, it works in all forks.
 """
 
-from zerostate.execution.nursery import share_nursery, worker_nursery
+from zerostate.execution.fork_server import share_nursery, worker_nursery
 
 share_nursery()
 

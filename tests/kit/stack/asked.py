@@ -10,10 +10,10 @@ from starlette.applications import Starlette
 
 from zerostate.cli.query import QueryClient
 from zerostate.stack.alerts import AlertsApi
+from zerostate.stack.api.routes import query_routes
+from zerostate.stack.api.tempo import tempo_routes
 from zerostate.stack.otlp import TraceBatch
-from zerostate.stack.query import query_routes
 from zerostate.stack.store import MemoryStore
-from zerostate.stack.tempo import tempo_routes
 
 _Answer = TypeVar("_Answer")
 

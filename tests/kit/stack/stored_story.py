@@ -31,6 +31,7 @@ from zerostate.node.task.requester import TaskReport
 from zerostate.payment.config import KEY_FILE
 from zerostate.payment.keys.key_file import load_or_create_key
 from zerostate.semconv import attributes as attr
+from zerostate.stack.api.routes import query_routes
 from zerostate.stack.otlp import (
     Event,
     Resource,
@@ -40,7 +41,6 @@ from zerostate.stack.otlp import (
     decode_protobuf,
     encode_protobuf,
 )
-from zerostate.stack.query import query_routes
 from zerostate.stack.store import MemoryStore
 
 URL = "http://127.0.0.1"

@@ -9,7 +9,7 @@ from typing import TypeVar
 
 from kit.stack.spans import batch, of_service, span
 from zerostate.clock import Clock
-from zerostate.stack.bounds import StoreBounds
+from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.otlp import TraceBatch
 from zerostate.stack.store import DurableStore, TraceQuery
 

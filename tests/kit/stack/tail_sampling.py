@@ -6,8 +6,8 @@ from pathlib import Path
 
 from kit.stack.pipelines import request
 from zerostate.errors import StoreUnavailableError
+from zerostate.stack.config.yaml_reader import YamlText
 from zerostate.stack.otlp import Resource, Span, decode_protobuf
-from zerostate.stack.pipelines.accounts import PipelineAccount
 from zerostate.stack.pipelines.dropped_spans import DroppedSpans
 from zerostate.stack.pipelines.processors.tail_sampling import (
     TailSampling,
@@ -15,7 +15,7 @@ from zerostate.stack.pipelines.processors.tail_sampling import (
 )
 from zerostate.stack.pipelines.settings import SettingsReader
 from zerostate.stack.pipelines.span_batch import SpanBatch
-from zerostate.stack.yaml_text import YamlText
+from zerostate.stack.pipelines.stats import PipelineAccount
 from zerostate.testing import FakeClock
 
 ERRORS = "{name: errors, type: status_code, status_code: {status_codes: [ERROR]}}"

@@ -2,7 +2,7 @@
 
 import pytest
 
-from zerostate.execution._wasmtime.foreign import advice, described
+from zerostate.execution._wasmtime.format_detection import advice, described
 
 
 @pytest.mark.parametrize(

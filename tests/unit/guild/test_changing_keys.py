@@ -13,9 +13,9 @@ from kit.guild.world import (
     send,
 )
 from zerostate.errors import UnknownEpochError
+from zerostate.guild.context import topic_of
 from zerostate.guild.keys import GRACE_S, EpochKey, KeyRing
 from zerostate.guild.messaging import open_body
-from zerostate.guild.parts import topic_of
 from zerostate.p2p.messages.message import open_message
 
 

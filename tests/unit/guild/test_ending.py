@@ -10,7 +10,7 @@ from zerostate.errors import (
     GuildRoleError,
     PeerUnreachableError,
 )
-from zerostate.guild.parts import topic_of
+from zerostate.guild.context import topic_of
 
 
 async def test_who_leaves_is_struck_off_for_all_and_they_get_a_new_key(autojump_clock):

@@ -7,8 +7,8 @@ from kit.guild.world import WANTED, id_of, open_guild_world
 from zerostate.errors import GuildNotFormedError
 from zerostate.guild import messages_pb2 as pb
 from zerostate.guild.config import MAX_TTL_S
+from zerostate.guild.context import ANNOUNCE_TOPIC
 from zerostate.guild.joiner import MAX_CLOCKS_APART_S
-from zerostate.guild.parts import ANNOUNCE_TOPIC
 from zerostate.units import NS_PER_S
 
 LONGEST_S = MAX_TTL_S + MAX_CLOCKS_APART_S

@@ -15,7 +15,7 @@ from zerostate.errors import (
     RequestTimeoutError,
 )
 from zerostate.evidence.identity import Identity
-from zerostate.guild.parts import topic_of
+from zerostate.guild.context import topic_of
 from zerostate.telemetry import TraceCarrier
 from zerostate.testing import assert_trace
 

@@ -15,11 +15,11 @@ from zerostate.errors import (
     ZeroStateError,
 )
 from zerostate.guild import messages_pb2 as pb
+from zerostate.guild.context import topic_of
 from zerostate.guild.heartbeat import MAX_ANSWER_BYTES
 from zerostate.guild.joiner import IDLE_S
 from zerostate.guild.keys import new_epoch_key, new_member_key, wrap_key
 from zerostate.guild.membership import JoinRequest, sign_join, sign_leave
-from zerostate.guild.parts import topic_of
 from zerostate.guild.transitions import open_transition, sign_transition
 
 WITH_STRANGER = OFFERS | {"s": {}}

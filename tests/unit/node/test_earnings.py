@@ -6,6 +6,7 @@ from contextlib import closing
 import pytest
 import trio
 
+from zerostate._base.sqlite import Schema, open_database
 from zerostate.errors import (
     ConfigError,
     StoreCorruptError,
@@ -23,7 +24,6 @@ from zerostate.node.storage.earnings import (
     open_earnings,
 )
 from zerostate.payment import ExpectedPayment
-from zerostate.sqlite import Schema, open_database
 from zerostate.testing import FakeClock
 from zerostate.units import Minor
 

@@ -8,7 +8,7 @@ from kit.node.begun_tasks import BEGUN, asked
 from zerostate.errors import StoreCorruptError
 from zerostate.execution.manifest import Manifest, PriceTerms
 from zerostate.ids import new_task_id
-from zerostate.node.storage.begun import SUBMISSIONS_NAME, BegunTasks
+from zerostate.node.storage.pending_tasks import SUBMISSIONS_NAME, BegunTasks
 from zerostate.node.submission import TaskFiles, TaskSubmission
 
 FILES = TaskFiles(
@@ -71,7 +71,7 @@ async def test_a_submission_is_deleted_when_it_is_not_needed(tmp_path, end):
 async def test_a_submission_is_not_kept_on_a_disk_that_it_would_fill(
     tmp_path, monkeypatch
 ):
-    monkeypatch.setattr("zerostate.node.storage.begun.MIN_FREE_BYTES", 1 << 62)
+    monkeypatch.setattr("zerostate.node.storage.pending_tasks.MIN_FREE_BYTES", 1 << 62)
     tasks, task_id = BegunTasks(tmp_path), new_task_id()
     await tasks.keep(task_id, BEGUN, (SUBMISSION, FILES))
     assert tasks.get(task_id) == BEGUN

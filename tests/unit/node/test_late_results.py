@@ -11,7 +11,7 @@ from zerostate.evidence.identity import Identity
 from zerostate.ids import new_task_id
 from zerostate.node import messages_pb2 as pb
 from zerostate.node.storage.archive import RECEIPT_NAME, TaskArchive
-from zerostate.node.storage.begun import BegunTasks
+from zerostate.node.storage.pending_tasks import BegunTasks
 from zerostate.node.task.late_results import MAX_IN_PIECES, LateResults
 
 

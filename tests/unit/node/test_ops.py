@@ -14,7 +14,7 @@ from zerostate.errors import ConfigError, PortInUseError
 from zerostate.evidence.identity import Identity
 from zerostate.node.ops.address import ListenAddress
 from zerostate.node.ops.server import MAX_CONNECTIONS, MAX_HEAD_BYTES, serve_ops
-from zerostate.node.ops.vitals import TICK_S, Ops, Pulse, Vitals
+from zerostate.node.ops.status_snapshot import TICK_S, Ops, Pulse, Vitals
 from zerostate.node.storage.earnings import Unpaid
 from zerostate.p2p import HealthReport
 from zerostate.p2p.health import ROUND_TRIP_BOUNDS_S, RoundTrips

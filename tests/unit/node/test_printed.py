@@ -4,9 +4,9 @@ import json
 
 import pytest
 
+from zerostate.execution.captured_output import NOTHING_PRINTED
 from zerostate.execution.frames import MAX_STDERR_BYTES
 from zerostate.execution.manifest import Limits, Manifest, PriceTerms
-from zerostate.execution.printed import NOTHING_PRINTED
 from zerostate.node import messages_pb2 as pb
 from zerostate.node.storage.archive import MAX_FILE_BYTES
 from zerostate.node.task.proof import printed_in

@@ -18,7 +18,7 @@ from zerostate.evidence.receipt import (
 from zerostate.execution.manifest import Limits, Manifest, PriceTerms
 from zerostate.execution.signed_manifest import manifest_sha256, seal_manifest
 from zerostate.ids import GuildId, TaskId, TraceIdHex
-from zerostate.node.storage.begun import ExpectedTask
+from zerostate.node.storage.pending_tasks import ExpectedTask
 from zerostate.node.task.proof import check_receipt
 from zerostate.units import Minor
 

@@ -19,7 +19,7 @@ from zerostate.evidence.channel import verify_cosigned
 from zerostate.evidence.receipt import receipt_sha256
 from zerostate.ids import new_task_id
 from zerostate.payment import ExpectedPayment, ExpectedStream
-from zerostate.payment.channel.parts import Held
+from zerostate.payment.channel.context import Held
 from zerostate.payment.lifecycle import Withdraw
 from zerostate.units import Minor
 

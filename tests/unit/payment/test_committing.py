@@ -8,10 +8,10 @@ import pytest
 import trio
 import trio.testing
 
+from zerostate._base.group_commit import MAX_GATHERED, Committer
+from zerostate._base.sqlite import Schema, open_database
 from zerostate.errors import InternalError, StoreUnavailableError, ZeroStateError
-from zerostate.group_commit import MAX_GATHERED, Committer
 from zerostate.payment.store.index import BloomFilter
-from zerostate.sqlite import Schema, open_database
 
 NUMBERS = Schema(
     "numbers", (("CREATE TABLE numbers (n INTEGER PRIMARY KEY CHECK (n >= 0))",),)

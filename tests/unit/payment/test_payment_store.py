@@ -11,6 +11,7 @@ import trio.testing
 
 from kit.payment.parties import PAYEE, open_pair
 from kit.payment.rows import PROPOSED, TASK, channel_row, proposal, state_of
+from zerostate._base.sqlite import Schema, open_database
 from zerostate.errors import (
     ChannelFrozenError,
     ConfigError,
@@ -34,7 +35,6 @@ from zerostate.payment.store.rows import (
     Role,
 )
 from zerostate.payment.store.schema import SCHEMA
-from zerostate.sqlite import Schema, open_database
 from zerostate.units import Minor
 
 

@@ -7,9 +7,9 @@ from contextlib import closing
 
 import pytest
 
+from zerostate._base.sqlite import open_database
 from zerostate.errors import StoreLockedError
 from zerostate.payment.chain.journal import SCHEMA
-from zerostate.sqlite import open_database
 
 ADD = (
     "INSERT INTO transactions VALUES "

@@ -7,13 +7,13 @@ import pytest
 
 from kit.payment.parties import PAYEE, open_pair
 from kit.payment.waiting_line import waiting_line
+from zerostate._base.sqlite import Schema, open_database
 from zerostate.errors import InternalError
 from zerostate.evidence.receipt import receipt_sha256
 from zerostate.ids import TaskId, new_channel_id
 from zerostate.payment.store.payment_store import PaymentStore
 from zerostate.payment.store.rows import ChannelRow, PaymentRow, PaymentStatus, Role
 from zerostate.payment.store.schema import SCHEMA
-from zerostate.sqlite import Schema, open_database
 from zerostate.units import Minor
 
 

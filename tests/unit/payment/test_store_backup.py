@@ -8,6 +8,7 @@ from contextlib import closing
 import pytest
 
 from kit.payment.parties import PAYEE, PAYER, STRANGER, open_pair
+from zerostate._base.sqlite import open_database
 from zerostate.errors import (
     ChannelFrozenError,
     ConfigError,
@@ -19,7 +20,6 @@ from zerostate.evidence.ethereum import EthKey
 from zerostate.payment.keys.key_file import look_at_key
 from zerostate.payment.store.backup import back_up_store, restore_store
 from zerostate.payment.store.schema import SCHEMA
-from zerostate.sqlite import open_database
 from zerostate.units import Minor
 
 STORE = "payments.db"

@@ -6,6 +6,13 @@ from contextlib import closing
 
 import pytest
 
+from zerostate._base.sqlite import (
+    LOG_PAGES,
+    MAX_BACKUPS,
+    Schema,
+    open_database,
+    transaction,
+)
 from zerostate.errors import (
     ConfigError,
     InternalError,
@@ -17,13 +24,6 @@ from zerostate.payment.chain import journal
 from zerostate.payment.devchain import keyvalue
 from zerostate.payment.store.schema import SCHEMA
 from zerostate.payment.watchtower import store
-from zerostate.sqlite import (
-    LOG_PAGES,
-    MAX_BACKUPS,
-    Schema,
-    open_database,
-    transaction,
-)
 
 OLD = Schema("notes", (("CREATE TABLE notes (text TEXT)",),))
 NEW = Schema(

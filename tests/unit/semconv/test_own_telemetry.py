@@ -2,7 +2,7 @@
 
 from kit.semconv_source import registry
 from zerostate.semconv import attributes as attr
-from zerostate.telemetry import marks
+from zerostate.telemetry import span_attributes
 from zerostate.telemetry.export.metrics import KINDS, metric_points
 from zerostate.telemetry.export.snapshot import (
     DestinationSnapshot,
@@ -65,9 +65,9 @@ def test_the_marks_are_registered():
 
     recorder = SpanRecorder()
     with recorder.provider.get_tracer("t").start_as_current_span("marked") as span:
-        marks.record_success(span, 1.5)
-        marks.record_size(span, 2)
-        marks.record_count(span, 3)
+        span_attributes.record_success(span, 1.5)
+        span_attributes.record_size(span, 2)
+        span_attributes.record_count(span, 3)
 
     assert recorder.named("marked").attributes == {
         attr.DURATION_MS: 1.5,

@@ -19,8 +19,8 @@ from zerostate.telemetry.helper import (
     with_peer_id,
     with_task_id,
 )
-from zerostate.telemetry.marks import record_success
 from zerostate.telemetry.outcome import record_error
+from zerostate.telemetry.span_attributes import record_success
 from zerostate.telemetry.spans import LayerTracer
 from zerostate.testing import SpanRecorder, assert_trace
 

@@ -7,11 +7,11 @@ from opentelemetry.trace import StatusCode
 
 from zerostate.semconv.attributes import TRUNCATED
 from zerostate.telemetry import TelemetryConfig, init_tracer, record_error
-from zerostate.telemetry.cuts import without_middle
 from zerostate.telemetry.export import DestinationConfig, FileTarget
 from zerostate.telemetry.outcome import MAX_MESSAGE_CHARS
 from zerostate.telemetry.recorder import SpanLimits
 from zerostate.telemetry.sanitising import SanitiseConfig
+from zerostate.telemetry.truncation import without_middle
 
 LONG = "p" * 100_000
 DEFAULT_CHARS = 16_384

@@ -12,13 +12,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, final
 
+from zerostate.cli.demo.fork_server import Nursery
 from zerostate.cli.demo.inputs import prepare_task
 from zerostate.cli.demo.network import Network, connect_all, nurseries, start_network
-from zerostate.cli.demo.nursery import Nursery
 from zerostate.cli.demo.plan import MAX_PEERS, MIN_PEERS, NetworkPlan, Programs
 from zerostate.cli.demo.processes import Supervisor
 from zerostate.cli.demo.run_dir import run_directory
-from zerostate.cli.demo.story import Story
+from zerostate.cli.demo.scenario import Story
 from zerostate.cli.failures import (
     EXIT_ENVIRONMENT,
     EXIT_OK,

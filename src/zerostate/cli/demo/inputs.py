@@ -10,7 +10,7 @@ from importlib import resources
 from pathlib import Path
 from typing import Final
 
-from zerostate.cli.demo.story import TASK_DEADLINE_S
+from zerostate.cli.demo.scenario import TASK_DEADLINE_S
 from zerostate.errors import InputFileError
 
 # Nothing heavy is imported above: the demo's own files need no check.

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from zerostate.cli.demo.nursery import Nursery, nursery
+from zerostate.cli.demo.fork_server import Nursery, nursery
 from zerostate.cli.demo.plan import (
     CHAIN,
     MIN_PEERS,
@@ -47,7 +47,7 @@ LOADED_LATER: Final[Mapping[str, tuple[str, ...]]] = {
         "zerostate.payment.chain._web3",
         "zerostate.node.ops.server",
     ),
-    STACK_PROGRAM: ("zerostate.stack.app",),
+    STACK_PROGRAM: ("zerostate.stack.app.stack",),
 }
 """Modules that programs load only when they need them, and those of a demo always do."""
 

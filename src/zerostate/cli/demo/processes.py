@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, TypeVar, final
 
-from zerostate.cli.demo.nursery import Child, Nursery
+from zerostate.cli.demo.fork_server import Child, Nursery
 from zerostate.cli.failures import ReportedError, one_line
 from zerostate.errors import ProcessError
 

@@ -184,7 +184,7 @@ def _named(node: Path | None, environ: Mapping[str, str]) -> tuple[Path, int]:
 def _from_settings(settings: Path) -> NodePlace:
     """Return what a node's settings file says; a relative path is taken from here."""
     # Loads a moment longer than --help should take.
-    from zerostate.settings_file import read_settings  # noqa: PLC0415  # see above
+    from zerostate._base.settings_file import read_settings  # noqa: PLC0415  # see above
 
     try:
         document = read_settings(settings, max_bytes=MAX_SETTINGS_BYTES)

@@ -5,13 +5,13 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final
 
+from zerostate._base.settings_file import read_text
 from zerostate.cli.failures import EXIT_OK, one_line
 from zerostate.cli.options import seconds_of
 from zerostate.cli.output import print_json, print_lines, print_notes, print_text
 from zerostate.cli.query import QueryClient, open_query
 from zerostate.cli.text import columns, counted, number, shown_name, span_of, time_text
 from zerostate.errors import QueryError
-from zerostate.settings_file import read_text
 from zerostate.stack.alerts.rules import parse_rules
 from zerostate.units import NS_PER_S
 

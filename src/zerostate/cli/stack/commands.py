@@ -97,7 +97,7 @@ def mcp(
     Assistants start this command themselves: it speaks the Model Context Protocol on
     standard input and output.
     """
-    from zerostate.cli.stack.assistant import serve
+    from zerostate.cli.stack.mcp_server import serve
 
     return serve(url)
 
@@ -168,8 +168,8 @@ def backup(
     That is traces, logs and tokens. 'zerostate up --data DIR' opens the copy.
     """
     from zerostate.stack.access.tokens import TOKENS_FILE
-    from zerostate.stack.config import default_data_dir
-    from zerostate.stack.store.segments.backup import back_up
+    from zerostate.stack.config.settings import default_data_dir
+    from zerostate.stack.store.segments.write.backup import back_up
 
     with failing_as_json(as_json=as_json):
         made = back_up(data or default_data_dir(), to.absolute(), (TOKENS_FILE,))

@@ -29,7 +29,7 @@ Name = Annotated[
 
 
 def _directory(data: Path | None) -> Path:
-    from zerostate.stack.config import default_data_dir
+    from zerostate.stack.config.settings import default_data_dir
 
     return data or default_data_dir()
 

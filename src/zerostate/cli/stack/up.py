@@ -18,22 +18,22 @@ from zerostate.stack.access.variables import (
     TLS_CLIENT_CA_VARIABLE,
     TLS_KEY_VARIABLE,
 )
-from zerostate.stack.config import (
-    ALERTS_VARIABLE,
-    CONFIG_VARIABLE,
-    PORT_OPTIONS,
-    StackConfig,
-    default_data_dir,
-)
-from zerostate.stack.origins import ORIGINS_VARIABLE, split_origins
-from zerostate.stack.retention import (
+from zerostate.stack.config.retention import (
     KEEP_VARIABLE,
     MAX_DISK_VARIABLE,
     MAX_LOG_DISK_VARIABLE,
     MAX_SPANS_VARIABLE,
     store_bounds,
 )
-from zerostate.stack.store_address import STORE_VARIABLE, StoreAddress
+from zerostate.stack.config.settings import (
+    ALERTS_VARIABLE,
+    CONFIG_VARIABLE,
+    PORT_OPTIONS,
+    StackConfig,
+    default_data_dir,
+)
+from zerostate.stack.config.store_address import STORE_VARIABLE, StoreAddress
+from zerostate.stack.server.cors import ORIGINS_VARIABLE, split_origins
 
 # Nothing heavy is imported above: the command loads what it needs when it is called.
 # ruff: noqa: PLC0415
@@ -237,8 +237,8 @@ def up(
     # Read when gRPC is imported. It would print a line for each client without a certificate.
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
     # Imported late: the servers take 0.3 s, which a wrong option need not wait for.
-    from zerostate.cli.stack.ready import report_ready
-    from zerostate.stack.app import run
+    from zerostate.cli.stack.startup_banner import report_ready
+    from zerostate.stack.app.stack import run
 
     ready = partial(report_ready, settings, data and data_dir, json_logs=json_logs)
     run(settings, on_ready=ready)

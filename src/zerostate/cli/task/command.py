@@ -189,7 +189,7 @@ def try_(
     Needs no node and no network. Without --input, the input is standard input. The output
     goes to standard output; what the module used and would cost, to standard error.
     """
-    from zerostate.cli.task.trial import try_module
+    from zerostate.cli.task.local_run import try_module
 
     options = TaskOptions(
         module=module,

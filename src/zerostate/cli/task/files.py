@@ -149,7 +149,7 @@ def manifest_fields(path: Path | None) -> dict[str, object]:
     """
     if path is None:
         return {}
-    from zerostate.settings_file import parse_settings
+    from zerostate._base.settings_file import parse_settings
 
     try:
         with path.open("rb") as file:

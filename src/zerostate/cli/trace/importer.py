@@ -14,6 +14,7 @@ from urllib.parse import urlsplit
 
 import httpx
 
+from zerostate._base.loopback import is_loopback
 from zerostate.cli.failures import EXIT_OK, Failure, failure_of, one_line
 from zerostate.cli.options import DEFAULT_OTLP_URL
 from zerostate.cli.output import print_json, print_lines, print_notes
@@ -21,7 +22,6 @@ from zerostate.cli.progress import Progress
 from zerostate.cli.query import distrust, open_query
 from zerostate.cli.text import counted
 from zerostate.errors import ConfigError, InputFileError, QueryError, TraceNotFoundError
-from zerostate.loopback import is_loopback
 from zerostate.stack.otlp import TraceBatch, read_export_response, read_status
 from zerostate.stack.trace_files import Portion, read_trace_file, requests_of
 from zerostate.telemetry import TelemetryConfig

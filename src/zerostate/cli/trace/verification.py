@@ -27,9 +27,9 @@ from zerostate.evidence.channel import ChannelStateEvidence, ChannelTerms
 from zerostate.evidence.ethereum import ZERO_ADDRESS, EthKey
 from zerostate.ids import ChannelId
 from zerostate.semconv import spans
+from zerostate.verification.related_traces import StoredStory, judge_story
 from zerostate.verification.rows import Row
 from zerostate.verification.settlement import ChainAnswer, Settlement
-from zerostate.verification.story import StoredStory, judge_story
 from zerostate.verification.traces import Trace
 from zerostate.verification.verdict import TraceVerdict, Verdict
 

@@ -9,7 +9,7 @@ from typing import Final, final
 from wasmtime import Module, WasmtimeError
 
 from zerostate import errors
-from zerostate.execution._wasmtime.foreign import described
+from zerostate.execution._wasmtime.format_detection import described
 from zerostate.execution._wasmtime.host import Host
 from zerostate.execution._wasmtime.imported_memory import import_memory
 from zerostate.execution._wasmtime.linking import Links

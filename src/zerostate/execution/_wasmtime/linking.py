@@ -29,7 +29,7 @@ from wasmtime import (
 from zerostate.execution._wasmtime import clock, errnos
 from zerostate.execution._wasmtime import disk as disk_layout
 from zerostate.execution._wasmtime.errnos import RefusedError
-from zerostate.execution._wasmtime.foreign import advice
+from zerostate.execution._wasmtime.format_detection import advice
 from zerostate.execution._wasmtime.guest import Given, Guest
 from zerostate.execution._wasmtime.host import Host
 from zerostate.execution._wasmtime.imported_memory import OURS, memory_module

@@ -39,7 +39,7 @@ from zerostate.node.control.server import (
 from zerostate.node.control.task_request import MAX_DEADLINE_S, submission_of
 from zerostate.node.layers import Layers
 from zerostate.node.progress import Progress
-from zerostate.node.storage.begun import Begun
+from zerostate.node.storage.pending_tasks import Begun
 from zerostate.node.task.queue import place_in_words
 from zerostate.node.task.report import PaymentReport, TaskReport
 from zerostate.node.task.requester import Keep

@@ -7,7 +7,7 @@ from typing import Final, Self
 
 from typing_extensions import override
 
-from zerostate.loopback import is_loopback
+from zerostate._base.loopback import is_loopback
 
 _MAX_PORT: Final = 65535
 

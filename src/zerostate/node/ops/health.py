@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from zerostate.node.ops.vitals import Ops, Vitals
+from zerostate.node.ops.status_snapshot import Ops, Vitals
 from zerostate.node.storage.earnings import Unpaid
 from zerostate.p2p import HealthReport
 from zerostate.telemetry.export.snapshot import LedgerSnapshot

@@ -15,7 +15,7 @@ from prometheus_client.registry import Collector
 from typing_extensions import override
 
 import zerostate
-from zerostate.node.ops.vitals import Ops, Vitals
+from zerostate.node.ops.status_snapshot import Ops, Vitals
 from zerostate.p2p.health import ROUND_TRIP_BOUNDS_S
 from zerostate.telemetry.export.metrics import KINDS, MetricKind, MetricPoint
 from zerostate.telemetry.export.snapshot import Histogram

@@ -24,12 +24,12 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 from typing_extensions import override
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
+from zerostate._base.loopback import is_loopback
 from zerostate.errors import ConfigError, PortInUseError
-from zerostate.loopback import is_loopback
 from zerostate.node.ops.address import ListenAddress
 from zerostate.node.ops.health import health_report
 from zerostate.node.ops.metrics import CONTENT_TYPE, render_metrics
-from zerostate.node.ops.vitals import Ops
+from zerostate.node.ops.status_snapshot import Ops
 
 MAX_CONNECTIONS: Final = 32
 """Connections kept open; for each further one, that which was silent longest is closed:

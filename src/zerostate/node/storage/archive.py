@@ -12,8 +12,8 @@ from typing import Final, final
 
 import trio
 
+from zerostate._base.files import write_new, write_over
 from zerostate.errors import ConfigError, StoreCorruptError, StoreUnavailableError
-from zerostate.files import write_new, write_over
 from zerostate.ids import TaskId, parse_task_id
 from zerostate.node.storage.disk import (
     DIRECTORY_MODE,

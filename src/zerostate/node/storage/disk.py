@@ -9,8 +9,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, final
 
+from zerostate._base.files import write_new, write_over
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
-from zerostate.files import write_new, write_over
 
 MODULE_NAME: Final = "module"
 """File with the module that a task ran."""

@@ -25,16 +25,16 @@ from typing import Final, final
 
 import trio
 
-from zerostate.clock import Clock
-from zerostate.errors import StoreError, StoreUnavailableError
-from zerostate.ids import PeerId, TaskId
-from zerostate.payment import ExpectedPayment
-from zerostate.sqlite import (
+from zerostate._base.sqlite import (
     Schema,
     mapped_errors,
     open_database,
     transaction,
 )
+from zerostate.clock import Clock
+from zerostate.errors import StoreError, StoreUnavailableError
+from zerostate.ids import PeerId, TaskId
+from zerostate.payment import ExpectedPayment
 from zerostate.units import NS_PER_S, Minor
 
 MAX_EARNINGS: Final = 10_000

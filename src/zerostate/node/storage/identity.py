@@ -4,9 +4,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from zerostate._base.files import create_private, read_private
 from zerostate.errors import ConfigError
 from zerostate.evidence.identity import SEED_BYTES, Identity
-from zerostate.files import create_private, read_private
 
 _MAX_FILE_BYTES: Final = 2 * SEED_BYTES + 64
 """Longest file that is looked at, in bytes: the seed, and what an editor may add."""

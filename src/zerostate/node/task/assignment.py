@@ -22,10 +22,10 @@ from zerostate.execution.signed_manifest import seal_manifest
 from zerostate.ids import GuildId, PeerId, TaskId
 from zerostate.node import messages_pb2 as pb
 from zerostate.node.progress import Progress
-from zerostate.node.storage.begun import ExpectedTask
+from zerostate.node.storage.pending_tasks import ExpectedTask
 from zerostate.node.submission import TaskFiles
 from zerostate.node.task.bids import Bid, Choice, agreed
-from zerostate.node.task.parts import Parts
+from zerostate.node.task.context import Parts
 from zerostate.node.task.report import TaskReport, failure_of, is_silence
 from zerostate.node.task.transfer import OutputPieces, input_for, is_back, parse
 from zerostate.node.tracing import TaskNotes

@@ -31,7 +31,7 @@ from zerostate.execution.signed_manifest import manifest_sha256, open_manifest
 from zerostate.ids import GuildId, PeerId, TaskId, TraceIdHex, parse_task_id
 from zerostate.node import messages_pb2 as pb
 from zerostate.node.task.admission import Credit, Turns
-from zerostate.node.task.parts import ExecutorParts
+from zerostate.node.task.context import ExecutorParts
 from zerostate.node.task.results import bring
 from zerostate.node.task.transfer import fetch_input, parse
 from zerostate.node.tracing import TaskTraces

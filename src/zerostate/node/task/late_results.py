@@ -28,7 +28,7 @@ from zerostate.node.storage.archive import (
     STDOUT_NAME,
     TaskArchive,
 )
-from zerostate.node.storage.begun import Begun, BegunTasks
+from zerostate.node.storage.pending_tasks import Begun, BegunTasks
 from zerostate.node.task.payment import Debts
 from zerostate.node.task.proof import TaskProofs, judge
 from zerostate.node.task.report import TaskReport

@@ -16,9 +16,9 @@ from zerostate.errors import (
 from zerostate.evidence.identity import Identity
 from zerostate.evidence.receipt import OUTCOME_OK, Receipt, open_receipt, receipt_sha256
 from zerostate.evidence.witness import ReceiptWitness, open_witness, seal_witness
+from zerostate.execution.captured_output import Printed
 from zerostate.execution.frames import MAX_STDERR_BYTES
 from zerostate.execution.manifest import Manifest
-from zerostate.execution.printed import Printed
 from zerostate.execution.receipt_check import check_receipt as check_against_manifest
 from zerostate.execution.signed_manifest import open_manifest
 from zerostate.guild import GuildService, Membership
@@ -30,7 +30,7 @@ from zerostate.node.storage.archive import (
     RECEIPT_NAME,
     TaskArchive,
 )
-from zerostate.node.storage.begun import ExpectedTask
+from zerostate.node.storage.pending_tasks import ExpectedTask
 from zerostate.node.task.payment import Debts
 from zerostate.node.task.report import Owed, TaskReport, failure_of
 from zerostate.node.task.transfer import parse

@@ -21,8 +21,8 @@ from zerostate.errors import (
 )
 from zerostate.evidence.receipt import Receipt, open_receipt
 from zerostate.execution.bundle import unpack
+from zerostate.execution.captured_output import NOTHING_PRINTED, Printed
 from zerostate.execution.manifest import PriceTerms
-from zerostate.execution.printed import NOTHING_PRINTED, Printed
 from zerostate.ids import ChannelId, PeerId, TaskId
 from zerostate.node import messages_pb2 as pb
 from zerostate.node.storage.history import Ending

@@ -17,13 +17,13 @@ from zerostate.ids import TaskId, new_task_id
 from zerostate.node.outputs import save_output
 from zerostate.node.progress import Progress
 from zerostate.node.storage.archive import WITNESS_NAME
-from zerostate.node.storage.begun import Begun
 from zerostate.node.storage.disk import INPUT_NAME, MODULE_NAME
+from zerostate.node.storage.pending_tasks import Begun
 from zerostate.node.submission import TaskFiles, TaskSubmission, read_files
 from zerostate.node.task.assignment import Assignment, Assignments
-from zerostate.node.task.hiring import Hired, Hiring, Task
+from zerostate.node.task.context import Parts
+from zerostate.node.task.executor_selection import Hired, Hiring, Task
 from zerostate.node.task.late_results import LateResults
-from zerostate.node.task.parts import Parts
 from zerostate.node.task.proof import TaskProofs, ask_witnesses
 from zerostate.node.task.report import PaymentReport, TaskReport, ending_of, went_away
 from zerostate.node.tracing import TaskNotes

@@ -10,6 +10,7 @@ from typing import Final, final
 import trio
 from google.protobuf.message import DecodeError
 
+from zerostate._base.files import write_over
 from zerostate.clock import Clock
 from zerostate.errors import (
     ConfigError,
@@ -21,7 +22,6 @@ from zerostate.errors import (
     ZeroStateError,
 )
 from zerostate.evidence.receipt import open_receipt, receipt_sha256
-from zerostate.files import write_over
 from zerostate.ids import PeerId, TaskId, parse_task_id
 from zerostate.node import messages_pb2 as pb
 from zerostate.node.storage.disk import (

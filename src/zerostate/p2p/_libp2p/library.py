@@ -7,7 +7,7 @@ WebSockets, mDNS, UPnP, certificates from the internet, and DNS names, which
 
 from typing import Never
 
-from zerostate.standing_in import Unused, standing_in
+from zerostate._base.stub_imports import Unused, standing_in
 
 
 class _NoNames:

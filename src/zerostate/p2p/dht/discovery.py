@@ -12,9 +12,9 @@ import trio
 
 from zerostate.errors import P2PError
 from zerostate.ids import PeerId
+from zerostate.p2p.context import Parts
 from zerostate.p2p.dht.table import Dht, capability_key
 from zerostate.p2p.dht_host import MAX_PROVIDERS, Contact
-from zerostate.p2p.parts import Parts
 
 ADVERTISE_AFTER_S: Final = 2.0
 """From the start, or a change of capabilities, to their advertisement, in seconds: the

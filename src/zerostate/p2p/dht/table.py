@@ -13,6 +13,7 @@ from zerostate.clock import Clock
 from zerostate.errors import OverloadedError, P2PError, RecordRefusedError
 from zerostate.evidence.identity import parse_peer_id
 from zerostate.ids import PeerId
+from zerostate.p2p.context import Parts
 from zerostate.p2p.dht.records import (
     MAX_SEQUENCE,
     MAX_TTL_S,
@@ -25,7 +26,6 @@ from zerostate.p2p.dht.records import (
     validate_record,
 )
 from zerostate.p2p.dht_host import MAX_PROVIDERS, Contact
-from zerostate.p2p.parts import Parts
 from zerostate.units import NS_PER_S
 
 DEFAULT_TTL_S: Final = 3600.0

@@ -9,10 +9,10 @@ from typing import Final, final
 
 from zerostate.errors import MessageRefusedError, OverloadedError, ZeroStateError
 from zerostate.ids import MessageId, PeerId
+from zerostate.p2p.context import Parts
 from zerostate.p2p.limits import FairShares, FloodGate, RecentDict
 from zerostate.p2p.messages.codec import MessageCodec
 from zerostate.p2p.messages.server import Continues
-from zerostate.p2p.parts import Parts
 from zerostate.p2p.types import Message, require_registered
 
 MAX_SEQUENCES: Final = 4096

@@ -7,11 +7,11 @@ import trio
 
 from zerostate.errors import OverloadedError
 from zerostate.ids import MessageId, PeerId, new_message_id
+from zerostate.p2p.context import Parts
 from zerostate.p2p.limits import Pacer, RecentDict
 from zerostate.p2p.messages.codec import MessageCodec
 from zerostate.p2p.messages.frames import check_size
 from zerostate.p2p.messages.message import MAX_TOPIC_CHARS
-from zerostate.p2p.parts import Parts
 from zerostate.p2p.types import Published, require_registered
 
 READY_POLL_S: Final = 0.02

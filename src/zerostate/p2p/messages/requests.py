@@ -23,6 +23,7 @@ from zerostate.errors import (
 )
 from zerostate.ids import MessageId, PeerId, new_message_id
 from zerostate.p2p.config import MAX_TIMEOUT_S
+from zerostate.p2p.context import Parts
 from zerostate.p2p.host import Stream
 from zerostate.p2p.limits import FairShares
 from zerostate.p2p.messages.codec import MessageCodec
@@ -33,7 +34,6 @@ from zerostate.p2p.messages.frames import (
     read_frame,
 )
 from zerostate.p2p.messages.replies import ACK_DUPLICATE
-from zerostate.p2p.parts import Parts
 from zerostate.p2p.types import Message, Published, require_registered
 from zerostate.telemetry.propagation import TraceCarrier
 

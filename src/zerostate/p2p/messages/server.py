@@ -18,6 +18,7 @@ from zerostate.errors import (
     ZeroStateError,
 )
 from zerostate.ids import MessageId, PeerId
+from zerostate.p2p.context import Parts
 from zerostate.p2p.host import Stream
 from zerostate.p2p.limits import FairShares, PeerSlots
 from zerostate.p2p.messages.codec import MessageCodec
@@ -28,7 +29,6 @@ from zerostate.p2p.messages.replies import (
     ReplyCache,
     ReplyWriter,
 )
-from zerostate.p2p.parts import Parts
 from zerostate.p2p.types import Message, require_registered
 from zerostate.units import NS_PER_S
 

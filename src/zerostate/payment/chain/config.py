@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import Any, Final, cast
 from urllib.parse import urlsplit
 
+from zerostate._base.settings_file import no_such_setting, number_problem
 from zerostate.errors import ConfigError
 from zerostate.evidence.ethereum import ZERO_ADDRESS, EthAddress
-from zerostate.settings_file import no_such_setting, number_problem
 
 LOCAL_CHAIN_ID: Final = 31337
 """The chain id of local development chains (anvil's and hardhat's default)."""

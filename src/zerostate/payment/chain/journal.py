@@ -10,16 +10,16 @@ from enum import Enum
 from pathlib import Path
 from typing import Final, final
 
-from zerostate.errors import StoreCorruptError
-from zerostate.evidence.ethereum import EthAddress
-from zerostate.payment.chain.model import BlockHash, BlockRef, TxHash
-from zerostate.payment.chain.transactions import Fees, TxRequest
-from zerostate.sqlite import (
+from zerostate._base.sqlite import (
     Schema,
     mapped_errors,
     open_database,
     transaction,
 )
+from zerostate.errors import StoreCorruptError
+from zerostate.evidence.ethereum import EthAddress
+from zerostate.payment.chain.model import BlockHash, BlockRef, TxHash
+from zerostate.payment.chain.transactions import Fees, TxRequest
 
 KEPT_CONFIRMED: Final = 10_000
 """Confirmed transactions that are kept: the newest 10 MB, far more than a

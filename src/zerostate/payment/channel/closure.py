@@ -21,7 +21,7 @@ from zerostate.ids import ChannelId, PeerId
 from zerostate.payment import wire
 from zerostate.payment.chain import ChannelStatus
 from zerostate.payment.channel import signatures
-from zerostate.payment.channel.parts import Held, Parts
+from zerostate.payment.channel.context import Held, Parts
 from zerostate.payment.channel.payer import Payer
 from zerostate.payment.channel.settlement import Settler, decode_settlement
 from zerostate.payment.contract import CosignedState, FinalState

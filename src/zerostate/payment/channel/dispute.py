@@ -15,8 +15,8 @@ from zerostate.evidence.channel import decode_state
 from zerostate.ids import ChannelId
 from zerostate.payment.chain import ChannelStatus, TxReceipt
 from zerostate.payment.channel.closure import newest_state
+from zerostate.payment.channel.context import Held, Parts
 from zerostate.payment.channel.ledger import Ledger
-from zerostate.payment.channel.parts import Held, Parts
 from zerostate.payment.channel.sync import compare
 from zerostate.payment.lifecycle import Dispute, Life, Phase
 from zerostate.payment.state import ChannelState

@@ -25,7 +25,7 @@ from zerostate.ids import ChannelId, PeerId
 from zerostate.payment import wire
 from zerostate.payment.chain import ChannelStatus, OnChainChannel
 from zerostate.payment.chain.follower import Follower
-from zerostate.payment.channel.parts import Held, Parts
+from zerostate.payment.channel.context import Held, Parts
 from zerostate.payment.channel.signatures import counter_signed, proposed
 from zerostate.payment.config import MAX_TTL_S, MIN_TTL_S
 from zerostate.payment.contract import peer_hash

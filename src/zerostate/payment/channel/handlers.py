@@ -6,10 +6,10 @@ from typing import Final
 from zerostate.ids import PeerId
 from zerostate.payment.chain.follower import Follower
 from zerostate.payment.channel.closure import Closer
+from zerostate.payment.channel.context import Parts
 from zerostate.payment.channel.dispute import Disputer
 from zerostate.payment.channel.funding import Funder
 from zerostate.payment.channel.maintenance import Operations
-from zerostate.payment.channel.parts import Parts
 from zerostate.payment.channel.payee import Payee
 from zerostate.payment.channel.payer import Payer
 from zerostate.payment.channel.settlement import Settler

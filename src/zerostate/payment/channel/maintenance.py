@@ -16,9 +16,9 @@ from zerostate.payment.chain import (
     Withdrawn,
 )
 from zerostate.payment.channel.closure import GRACE_S, Closer
+from zerostate.payment.channel.context import Held, Parts
 from zerostate.payment.channel.dispute import Disputer
 from zerostate.payment.channel.funding import Funder
-from zerostate.payment.channel.parts import Held, Parts
 from zerostate.payment.channel.payee import EXPIRY_GRACE_S
 from zerostate.payment.channel.settlement import Settler
 from zerostate.payment.channel.withdrawal import Withdrawer

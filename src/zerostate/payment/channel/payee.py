@@ -30,9 +30,9 @@ from zerostate.evidence.channel_update import OPENING, ChannelUpdate, TaskPaymen
 from zerostate.evidence.ethereum import recover
 from zerostate.ids import ChannelId, PeerId, TaskId
 from zerostate.payment import wire
+from zerostate.payment.channel.context import Parts
 from zerostate.payment.channel.funding import Funder
 from zerostate.payment.channel.ledger import TraceContexts, agreed_bytes, restored
-from zerostate.payment.channel.parts import Parts
 from zerostate.payment.model import Expects, ExpectsStream
 from zerostate.payment.state import (
     ChannelState,

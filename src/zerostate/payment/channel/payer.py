@@ -19,8 +19,8 @@ from zerostate.evidence.channel import decode_state
 from zerostate.evidence.channel_update import OPENING, ChannelUpdate, TaskPayment
 from zerostate.ids import ChannelId, TaskId
 from zerostate.payment import wire
+from zerostate.payment.channel.context import Parts
 from zerostate.payment.channel.ledger import TraceContexts
-from zerostate.payment.channel.parts import Parts
 from zerostate.payment.channel.signatures import counter_signed, proposed
 from zerostate.payment.channel.sync import compare, is_signing
 from zerostate.payment.model import Payment

@@ -30,7 +30,7 @@ from zerostate.payment.chain import (
 )
 from zerostate.payment.chain.confirmation import WATCHED_BLOCKS
 from zerostate.payment.chain.follower import find_event
-from zerostate.payment.channel.parts import Parts
+from zerostate.payment.channel.context import Parts
 from zerostate.payment.lifecycle import Phase, Settle, SignedFinal
 from zerostate.payment.model import Settlement
 from zerostate.payment.store.rows import any_live

@@ -22,7 +22,7 @@ from zerostate.evidence.channel_update import ChannelUpdate
 from zerostate.evidence.ethereum import EthAddress, recover
 from zerostate.evidence.receipt import Receipt, open_receipt, receipt_sha256
 from zerostate.ids import PeerId
-from zerostate.payment.channel.parts import Held, Party
+from zerostate.payment.channel.context import Held, Party
 from zerostate.payment.contract import close_digest, withdrawal_digest
 from zerostate.payment.lifecycle import Pending, SignedFinal, SignedWithdrawal
 from zerostate.payment.model import Payment, PaymentVerdict

@@ -13,8 +13,8 @@ from zerostate.errors import EvidenceError, StaleStateError
 from zerostate.evidence.channel import decode_state, open_terms, verify_cosigned
 from zerostate.ids import ChannelId, PeerId
 from zerostate.payment import wire
+from zerostate.payment.channel.context import Parts
 from zerostate.payment.channel.ledger import agreed_bytes, agreed_of
-from zerostate.payment.channel.parts import Parts
 from zerostate.payment.lifecycle import Phase, StopSigning
 from zerostate.payment.state import ChannelState, Compare, apply
 from zerostate.payment.store.rows import Role

@@ -18,8 +18,8 @@ from zerostate.ids import ChannelId, PeerId
 from zerostate.payment import wire
 from zerostate.payment.chain import ChainEvent, Challenged, Claimed, Closing, Settled
 from zerostate.payment.chain.follower import Follower
+from zerostate.payment.channel.context import Parts
 from zerostate.payment.channel.maintenance import Inspector, Maintenance, Operations
-from zerostate.payment.channel.parts import Parts
 from zerostate.payment.channel.settlement import Rechecker
 from zerostate.payment.lifecycle import Dispute, LifeChange, NoteTransaction
 from zerostate.payment.store.rows import Role, any_live, due_channels

@@ -23,7 +23,7 @@ from zerostate.payment import wire
 from zerostate.payment.chain import ChannelStatus, TxReceipt
 from zerostate.payment.channel import signatures
 from zerostate.payment.channel.closure import GRACE_S
-from zerostate.payment.channel.parts import Held, Parts
+from zerostate.payment.channel.context import Held, Parts
 from zerostate.payment.channel.payee import EXPIRY_GRACE_S
 from zerostate.payment.channel.payer import Payer
 from zerostate.payment.channel.settlement import Settler

@@ -1,6 +1,6 @@
 """Run a development chain: ``python -m zerostate.payment.devchain --db FILE``.
 
-Standard output is that of `zerostate.launcher`; the ready line has ``url``, ``chain_id``
+Standard output is that of `zerostate._base.launcher`; the ready line has ``url``, ``chain_id``
 and ``contract``. It runs until it is interrupted or terminated. Exit code 2: it could not
 be started.
 """
@@ -12,9 +12,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from zerostate._base.launcher import launch, report_ready
 from zerostate.clock import SystemClock
 from zerostate.evidence.ethereum import EthAddress, address_from_bytes
-from zerostate.launcher import launch, report_ready
 from zerostate.payment.config import KEY_FILE
 from zerostate.payment.contract import channel_contract
 from zerostate.payment.devchain import run_until_signalled, serve_devchain

@@ -11,7 +11,7 @@ Prague compute pairings of BLS12-381, which takes half of the loading time.
 import sys
 from typing import NoReturn
 
-from zerostate.standing_in import standing_in
+from zerostate._base.stub_imports import standing_in
 
 _BLS12: tuple[str, ...] = (
     "bls12_g1_add",

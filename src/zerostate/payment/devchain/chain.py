@@ -29,13 +29,13 @@ from eth.vm.chain_context import ChainContext
 from eth.vm.forks.cancun import CancunVM
 from eth_typing import Address, BlockNumber, Hash32
 
+from zerostate._base.settings_file import read_settings
 from zerostate.clock import Clock
 from zerostate.errors import ConfigError
 from zerostate.evidence.ethereum import EthAddress, address_bytes, keccak256
 from zerostate.payment.chain.config import LOCAL_CHAIN_ID, MAX_CHAIN_ID
 from zerostate.payment.config import MAX_WINDOW_S
 from zerostate.payment.devchain.keyvalue import KeyValueFile
-from zerostate.settings_file import read_settings
 from zerostate.units import NS_PER_S
 
 if TYPE_CHECKING:

@@ -13,7 +13,7 @@ from typing import Final, final
 from eth.db.backends.base import BaseDB
 from typing_extensions import override
 
-from zerostate.sqlite import (
+from zerostate._base.sqlite import (
     Schema,
     mapped_errors,
     open_database,

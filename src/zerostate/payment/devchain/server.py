@@ -9,8 +9,8 @@ from pathlib import Path
 from types import FrameType
 from typing import Any, ClassVar, Final, final
 
+from zerostate._base.loopback_http import LoopbackHandler, LoopbackServer
 from zerostate.clock import Clock
-from zerostate.loopback_http import LoopbackHandler, LoopbackServer
 from zerostate.payment.devchain.chain import DevChain, Genesis
 from zerostate.payment.devchain.keyvalue import KeyValueFile
 from zerostate.payment.devchain.methods import answer

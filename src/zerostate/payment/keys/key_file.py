@@ -6,9 +6,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from zerostate._base.files import create_private, read_any, read_own, remove_durably
 from zerostate.errors import ConfigError
 from zerostate.evidence.ethereum import SECRET_BYTES, EthAddress, EthKey
-from zerostate.files import create_private, read_any, read_own, remove_durably
 from zerostate.payment.config import KEY_FILE, KEYSTORE_FILE
 from zerostate.payment.keys.keystore import (
     MAX_KEYSTORE_BYTES,

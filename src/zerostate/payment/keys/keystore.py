@@ -22,6 +22,7 @@ from cryptography.hazmat.primitives.ciphers.algorithms import AES
 from cryptography.hazmat.primitives.ciphers.modes import CTR
 from typing_extensions import override
 
+from zerostate._base.files import read_private
 from zerostate.errors import ConfigError
 from zerostate.evidence.ethereum import (
     SECRET_BYTES,
@@ -29,7 +30,6 @@ from zerostate.evidence.ethereum import (
     EthKey,
     keccak256,
 )
-from zerostate.files import read_private
 
 MAX_KEYSTORE_BYTES: Final = 16 << 10
 """Largest keystore that is read; usually they have about 500 bytes."""

@@ -14,14 +14,14 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final
 
+from zerostate._base.files import draft_beside, publish
+from zerostate._base.sqlite import mapped_errors, open_database, transaction
 from zerostate.errors import ConfigError, EvidenceError, StoreCorruptError
 from zerostate.evidence.channel import open_terms
 from zerostate.evidence.ethereum import EthAddress
-from zerostate.files import draft_beside, publish
 from zerostate.ids import PeerId
 from zerostate.payment.config import STORE_FILE
 from zerostate.payment.store.schema import SCHEMA
-from zerostate.sqlite import mapped_errors, open_database, transaction
 
 LOCK_WAIT_S: Final = 1.0
 """How long to wait for another process that has the store open, in seconds."""

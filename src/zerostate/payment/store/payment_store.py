@@ -19,8 +19,9 @@ from typing import Final, Self, TypeVar, final
 
 import trio
 
+from zerostate._base.group_commit import Change, Committer
+from zerostate._base.sqlite import mapped_errors, open_database
 from zerostate.errors import ChannelFrozenError, InternalError
-from zerostate.group_commit import Change, Committer
 from zerostate.ids import ChannelId, PeerId, TaskId
 from zerostate.payment.chain import BlockHash, BlockRef
 from zerostate.payment.chain.follower import STEP_BLOCKS
@@ -44,7 +45,6 @@ from zerostate.payment.store.rows import (
     rows_of,
 )
 from zerostate.payment.store.schema import FROZEN, SCHEMA
-from zerostate.sqlite import mapped_errors, open_database
 
 MAX_RECENT: Final = 2048
 """Payments that are cached, at about 1.5 KB each. While a task runs, each of its

@@ -12,9 +12,9 @@ from functools import lru_cache
 from itertools import groupby
 from typing import Any, Final, TypeVar
 
+from zerostate._base.group_commit import Change
 from zerostate.errors import InternalError, StoreCorruptError
 from zerostate.evidence.channel import with_terms, without_terms
-from zerostate.group_commit import Change
 from zerostate.ids import ChannelId, PeerId, TaskId
 from zerostate.payment.lifecycle import Life, Phase, decode_pending, encode_pending
 from zerostate.units import Minor

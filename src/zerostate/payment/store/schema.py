@@ -5,7 +5,7 @@ Never change a released version; add a new one.
 
 from typing import Final
 
-from zerostate.sqlite import Schema
+from zerostate._base.sqlite import Schema
 
 FROZEN: Final = "channel frozen"
 """The beginning of the trigger's message that refuses new states of a frozen

@@ -7,6 +7,7 @@ from typing import Annotated, Final, Self
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError, field_validator
 
+from zerostate._base.settings_file import read_settings, validation_problems
 from zerostate.errors import ConfigError
 from zerostate.payment.chain.config import (
     ChainConfig,
@@ -14,7 +15,6 @@ from zerostate.payment.chain.config import (
     chain_id,
     chain_problems,
 )
-from zerostate.settings_file import read_settings, validation_problems
 
 MAX_CONFIG_BYTES: Final = 1 << 20
 """Largest settings file that is read."""

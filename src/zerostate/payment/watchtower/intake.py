@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, ClassVar, Final, final
 import trio
 from typing_extensions import override
 
+from zerostate._base.loopback_http import LoopbackHandler, LoopbackServer
 from zerostate.errors import ChainError, EvidenceError, PaymentError, StoreError
 from zerostate.evidence.channel import (
     MAX_STATE_BYTES,
@@ -28,7 +29,6 @@ from zerostate.evidence.channel import (
 )
 from zerostate.evidence.ethereum import EthAddress
 from zerostate.ids import ChannelId
-from zerostate.loopback_http import LoopbackHandler, LoopbackServer
 from zerostate.payment.chain import Chain, ChannelStatus, OnChainChannel
 from zerostate.payment.chain.model import NEWEST
 from zerostate.payment.queues import KeyedLocks

@@ -14,16 +14,16 @@ from typing import Final, Self, TypeVar, final
 
 import trio
 
-from zerostate.errors import StoreCorruptError
-from zerostate.evidence.ethereum import EthAddress
-from zerostate.ids import ChannelId
-from zerostate.payment.chain import BlockHash, BlockRef
-from zerostate.sqlite import (
+from zerostate._base.sqlite import (
     Schema,
     mapped_errors,
     open_database,
     transaction,
 )
+from zerostate.errors import StoreCorruptError
+from zerostate.evidence.ethereum import EthAddress
+from zerostate.ids import ChannelId
+from zerostate.payment.chain import BlockHash, BlockRef
 
 KEPT_BLOCKS: Final = 512
 """Blocks that are remembered, to continue from after a reorganisation: an hour and a half

@@ -7,7 +7,7 @@ from typing import Final, final
 
 from zerostate.clock import Clock
 from zerostate.errors import ConfigError
-from zerostate.stack.access.changed_files import ChangedFiles
+from zerostate.stack.access.file_watcher import ChangedFiles
 from zerostate.stack.access.tls_files import TlsFiles
 
 _VERSIONS: Final = {

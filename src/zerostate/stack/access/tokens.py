@@ -9,10 +9,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Literal, final, get_args
 
+from zerostate._base.settings_file import read_settings
 from zerostate.clock import Clock
 from zerostate.errors import ConfigError
-from zerostate.settings_file import read_settings
-from zerostate.stack.access.changed_files import ChangedFiles
+from zerostate.stack.access.file_watcher import ChangedFiles
 
 Permission = Literal["read", "write"]
 """``read`` for the page and its APIs, ``write`` for sending spans."""

@@ -11,16 +11,16 @@ from typing import Final, final
 
 from zerostate.clock import Clock, SystemClock
 from zerostate.errors import StoreUnavailableError, ZeroStateError
-from zerostate.stack.alerts.book import Book
-from zerostate.stack.alerts.judging import Alerts, Notice, judged, notices, resolved
+from zerostate.stack.alerts.evaluation import Alerts, Notice, judged, notices, resolved
 from zerostate.stack.alerts.rules import Group, Rule
 from zerostate.stack.alerts.sender import Post, Sender
+from zerostate.stack.alerts.state_store import Book
 from zerostate.stack.alerts.states import State
 from zerostate.stack.alerts.watched_file import WatchedRules
 from zerostate.stack.alerts.webhook import Webhook
 from zerostate.stack.store import Reader, SeriesQuery
+from zerostate.stack.store.failure_log import Trouble
 from zerostate.stack.store.records import Labels
-from zerostate.stack.store.trouble import Trouble
 from zerostate.units import NS_PER_S
 
 LOOK_S: Final = 5.0

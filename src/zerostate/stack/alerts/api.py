@@ -8,19 +8,19 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import BaseRoute, Route
 
+from zerostate._base.settings_file import MAX_SETTINGS_BYTES, decode_text
 from zerostate.clock import Clock, SystemClock
 from zerostate.errors import ConfigError, InvalidQueryError, QueryError
-from zerostate.settings_file import MAX_SETTINGS_BYTES, decode_text
 from zerostate.stack.alerts.alerting import Alerting, Evaluation
-from zerostate.stack.alerts.behind import search_behind
+from zerostate.stack.alerts.evaluation import Alerts
 from zerostate.stack.alerts.expression import Expression
 from zerostate.stack.alerts.history import Episode, course, episodes
-from zerostate.stack.alerts.judging import Alerts
 from zerostate.stack.alerts.rules import Group, Rule, parse_rules
+from zerostate.stack.alerts.search_link import search_behind
 from zerostate.stack.alerts.states import Alert, State
 from zerostate.stack.alerts.webhook import time_text
-from zerostate.stack.query.answers import answer, v3_errors
-from zerostate.stack.query.params import first, parse_duration_ns
+from zerostate.stack.api.params import first, parse_duration_ns
+from zerostate.stack.api.responses import answer, v3_errors
 from zerostate.stack.store import Reader
 from zerostate.units import NS_PER_S
 

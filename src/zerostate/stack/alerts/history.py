@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from zerostate.stack.alerts.judging import Alerts, judged
+from zerostate.stack.alerts.evaluation import Alerts, judged
 from zerostate.stack.alerts.rules import Group, Rule
 from zerostate.stack.alerts.states import Alert, State
 from zerostate.stack.store import Reader, SeriesQuery

@@ -10,11 +10,11 @@ from urllib.parse import urlsplit
 
 import yaml
 
+from zerostate._base.settings_file import MAX_SETTINGS_BYTES, read_text
 from zerostate.errors import ConfigError, QuerySyntaxError
-from zerostate.settings_file import MAX_SETTINGS_BYTES, read_text
 from zerostate.stack.alerts.expression import Expression
 from zerostate.stack.alerts.templates import Template
-from zerostate.stack.yaml_text import YamlText
+from zerostate.stack.config.yaml_reader import YamlText
 from zerostate.units import NS_PER_MS, NS_PER_S
 
 DEFAULT_RANGE_NS: Final = 300 * NS_PER_S

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final, TypeAlias, final
 
-from zerostate.stack.alerts.book import Book
+from zerostate.stack.alerts.state_store import Book
 from zerostate.stack.alerts.webhook import (
     UnconfirmedError,
     UnreachableError,

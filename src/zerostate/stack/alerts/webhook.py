@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final, final
 from urllib.parse import urlsplit
 
-from zerostate.stack.alerts.judging import Notice
+from zerostate.stack.alerts.evaluation import Notice
 from zerostate.units import NS_PER_S
 
 if TYPE_CHECKING:

@@ -11,9 +11,9 @@ from zerostate.stack.collector.content_coding import (
     MalformedBodyError,
     TooLargeError,
 )
-from zerostate.stack.collector.held_bytes import BodyShare
 from zerostate.stack.collector.ingest import Ingest
 from zerostate.stack.collector.ledger import RefusalReason
+from zerostate.stack.collector.memory_budget import BodyShare
 
 MAX_BODY_BYTES: Final = 8 * 1024 * 1024
 """Longest body as received; a full batch of the SDK is below 1 MiB."""

@@ -7,18 +7,18 @@ from functools import partial
 from typing import Final, TypeVar, final
 
 from zerostate.errors import OtlpDecodeError, StoreUnavailableError
+from zerostate.stack.collector.auth_failure_log import RefusedSenders
 from zerostate.stack.collector.content_coding import (
     decode_body,
     longest_decoded_bytes,
 )
-from zerostate.stack.collector.held_bytes import BodyShare, HeldBytes
 from zerostate.stack.collector.ledger import DropReason, Ledger, Transport
-from zerostate.stack.collector.one_at_a_time import OneAtATime
-from zerostate.stack.collector.refused_senders import RefusedSenders
-from zerostate.stack.collector.short_work import ShortWork
+from zerostate.stack.collector.loop_scheduler import ShortWork
+from zerostate.stack.collector.memory_budget import BodyShare, HeldBytes
+from zerostate.stack.collector.serial_executor import OneAtATime
 from zerostate.stack.otlp import DecodedRequest, count_spans, decode_protobuf
 from zerostate.stack.store import Accepted, ProtobufWriter, Writer
-from zerostate.stack.store.known_requests import KnownRequests
+from zerostate.stack.store.request_dedup import KnownRequests
 
 _INLINE_DECODE_BYTES: Final = 64 * 1024
 """Longest body decoded on the event loop: about 3 ms of work, 50 ms at worst (JSON

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from zerostate.stack.otlp import SignalName
-from zerostate.stack.pipelines.accounts import PipelineAccount
+from zerostate.stack.pipelines.stats import PipelineAccount
 
 DropReason = Literal["malformed_ids", "store_unavailable", "cancelled", "internal"]
 """Why spans of a request that could be read were not stored. Beside these there are the names

@@ -19,12 +19,12 @@ from google.rpc.status_pb2 import (  # type: ignore[import-untyped]  # no py.typ
 
 from zerostate.errors import OtlpDecodeError, PortInUseError, StoreUnavailableError
 from zerostate.stack.access.certificates import Certificates
-from zerostate.stack.access.gates import Gate
-from zerostate.stack.collector.held_bytes import BusyError
+from zerostate.stack.access.ingest_auth import Gate
 from zerostate.stack.collector.ingest import Ingest
+from zerostate.stack.collector.memory_budget import BusyError
 from zerostate.stack.collector.other_signals import OtherSignals
 from zerostate.stack.collector.otlp_http import RETRY_AFTER_S
-from zerostate.stack.collector.places import PATIENCE_S, Places
+from zerostate.stack.collector.receive_slots import PATIENCE_S, Places
 from zerostate.stack.otlp import (
     OTHER_SIGNALS,
     Signal,

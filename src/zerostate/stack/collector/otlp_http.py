@@ -12,9 +12,8 @@ from starlette.responses import PlainTextResponse, Response
 from starlette.routing import Route
 
 from zerostate.errors import OtlpDecodeError, StoreUnavailableError
-from zerostate.stack.access.gates import UNAUTHENTICATED, Gate
+from zerostate.stack.access.ingest_auth import UNAUTHENTICATED, Gate
 from zerostate.stack.collector.health import health_route, readiness_route
-from zerostate.stack.collector.held_bytes import BusyError
 from zerostate.stack.collector.http_body import (
     INVALID_ARGUMENT,
     MAX_BODY_BYTES,
@@ -26,8 +25,8 @@ from zerostate.stack.collector.http_body import (
     read_body,
 )
 from zerostate.stack.collector.ingest import Ingest
+from zerostate.stack.collector.memory_budget import BusyError
 from zerostate.stack.collector.other_signals import OtherSignals
-from zerostate.stack.origins import origins_pattern
 from zerostate.stack.otlp import (
     OTHER_SIGNALS,
     DecodedRequest,
@@ -39,6 +38,7 @@ from zerostate.stack.otlp import (
     status_json,
     status_protobuf,
 )
+from zerostate.stack.server.cors import origins_pattern
 
 __all__ = ["MAX_BODY_BYTES", "MAX_DECODED_BYTES", "RETRY_AFTER_S", "otlp_http_app"]
 

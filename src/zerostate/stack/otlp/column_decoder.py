@@ -12,7 +12,9 @@ import numpy as np
 from opentelemetry.proto.trace.v1 import trace_pb2
 
 from zerostate.errors import OtlpDecodeError
+from zerostate.stack.otlp.attribute_offsets import Pairs
 from zerostate.stack.otlp.columns import Columns, Events, Extents, Links, Spans
+from zerostate.stack.otlp.decode_cache import ReadRequest
 from zerostate.stack.otlp.fields import MARGIN, Fields, Numbers
 from zerostate.stack.otlp.groups import (
     Counts,
@@ -21,10 +23,8 @@ from zerostate.stack.otlp.groups import (
     numbered,
 )
 from zerostate.stack.otlp.model import SPAN_ID_BYTES, TRACE_ID_BYTES
-from zerostate.stack.otlp.pairs import Pairs
 from zerostate.stack.otlp.protobuf_decode import decode_protobuf
 from zerostate.stack.otlp.protobuf_encode import encode_protobuf
-from zerostate.stack.otlp.read_requests import ReadRequest
 from zerostate.stack.otlp.span_extents import SpanExtents, UnusualError
 
 # A field's number and wire type, as they stand in the bytes.

@@ -7,13 +7,6 @@ from dataclasses import field as dataclass_field
 from typing import Final
 
 from zerostate.errors import OtlpDecodeError
-from zerostate.stack.otlp.acceptance import (
-    Tally,
-    dropped_links,
-    parent_id,
-    span_times,
-    takes_link,
-)
 from zerostate.stack.otlp.json_fields import (
     INT64_MAX,
     INT64_MIN,
@@ -53,6 +46,13 @@ from zerostate.stack.otlp.model import (
     ValueMap,
 )
 from zerostate.stack.otlp.protobuf_encode import encode_protobuf
+from zerostate.stack.otlp.validation import (
+    Tally,
+    dropped_links,
+    parent_id,
+    span_times,
+    takes_link,
+)
 
 _KINDS: Final = {
     prefix + kind.name: int(kind) for kind in SpanKind for prefix in ("", "SPAN_KIND_")

@@ -23,7 +23,7 @@ from functools import cache
 from typing import Final
 
 from zerostate.errors import OtlpDecodeError
-from zerostate.stack.otlp.acceptance import valid_text
+from zerostate.stack.otlp.validation import valid_text
 
 JsonObject = Mapping[str, object]
 """A JSON object as ``json.loads`` gives it."""

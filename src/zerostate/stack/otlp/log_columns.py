@@ -7,10 +7,10 @@ from typing import Final, NamedTuple
 import numpy as np
 from opentelemetry.proto.common.v1 import common_pb2
 
+from zerostate.stack.otlp.attribute_offsets import TEXT
 from zerostate.stack.otlp.columns import Joined, Requests
 from zerostate.stack.otlp.fields import Numbers, read_numbers
 from zerostate.stack.otlp.model import AnyValue
-from zerostate.stack.otlp.pairs import TEXT
 from zerostate.stack.otlp.protobuf_decode import value_of
 
 

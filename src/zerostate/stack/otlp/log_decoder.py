@@ -11,6 +11,7 @@ from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
 from opentelemetry.proto.logs.v1 import logs_pb2
 
 from zerostate.errors import OtlpDecodeError
+from zerostate.stack.otlp.attribute_offsets import Pairs
 from zerostate.stack.otlp.fields import MARGIN, Fields, Numbers
 from zerostate.stack.otlp.groups import (
     Counts,
@@ -20,7 +21,6 @@ from zerostate.stack.otlp.groups import (
 )
 from zerostate.stack.otlp.log_columns import LogColumns, Records
 from zerostate.stack.otlp.model import SPAN_ID_BYTES, TRACE_ID_BYTES
-from zerostate.stack.otlp.pairs import Pairs
 from zerostate.stack.otlp.protobuf_text import with_valid_text
 from zerostate.stack.otlp.span_extents import SpanExtents
 

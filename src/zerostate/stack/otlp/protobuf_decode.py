@@ -12,13 +12,6 @@ from opentelemetry.proto.common.v1 import common_pb2
 from opentelemetry.proto.trace.v1 import trace_pb2
 
 from zerostate.errors import OtlpDecodeError
-from zerostate.stack.otlp.acceptance import (
-    Tally,
-    dropped_links,
-    parent_id,
-    span_times,
-    takes_link,
-)
 from zerostate.stack.otlp.model import (
     MAX_VALUE_DEPTH,
     AnyValue,
@@ -37,6 +30,13 @@ from zerostate.stack.otlp.model import (
 )
 from zerostate.stack.otlp.protobuf_encode import encode_protobuf
 from zerostate.stack.otlp.protobuf_text import with_valid_text
+from zerostate.stack.otlp.validation import (
+    Tally,
+    dropped_links,
+    parent_id,
+    span_times,
+    takes_link,
+)
 
 _NO_STATUS = Status()
 

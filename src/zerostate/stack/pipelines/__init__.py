@@ -4,7 +4,6 @@ Configured by the OpenTelemetry Collector's file. A component's module has its s
 dataclass, whose fields are the keys of the file; `components` lists them all.
 """
 
-from zerostate.stack.pipelines.accounts import PipelineAccount as PipelineAccount
 from zerostate.stack.pipelines.configuration import DEFAULT as DEFAULT
 from zerostate.stack.pipelines.configuration import Configuration as Configuration
 from zerostate.stack.pipelines.configuration import (
@@ -13,5 +12,6 @@ from zerostate.stack.pipelines.configuration import (
 from zerostate.stack.pipelines.configuration import (
     read_configuration as read_configuration,
 )
-from zerostate.stack.pipelines.flow import Pipelines as Pipelines
-from zerostate.stack.pipelines.loops import refuse_loops as refuse_loops
+from zerostate.stack.pipelines.loop_detection import refuse_loops as refuse_loops
+from zerostate.stack.pipelines.runtime import Pipelines as Pipelines
+from zerostate.stack.pipelines.stats import PipelineAccount as PipelineAccount

@@ -5,7 +5,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from zerostate.stack.pipelines.accounts import ExporterAccount
 from zerostate.stack.pipelines.consumer import Books, Consumer
 from zerostate.stack.pipelines.exporters import (
     debug_exporter,
@@ -38,6 +37,7 @@ from zerostate.stack.pipelines.processors.tail_sampling import (
     TailSamplingSettings,
 )
 from zerostate.stack.pipelines.receivers.otlp import OtlpSettings
+from zerostate.stack.pipelines.stats import ExporterAccount
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,8 +9,9 @@ from typing import Final, final
 
 import yaml
 
+from zerostate._base.settings_file import MAX_SETTINGS_BYTES, did_you_mean, read_text
 from zerostate.errors import ConfigError
-from zerostate.settings_file import MAX_SETTINGS_BYTES, did_you_mean, read_text
+from zerostate.stack.config.yaml_reader import YamlText
 from zerostate.stack.pipelines.components import (
     HERE,
     KINDS,
@@ -24,7 +25,6 @@ from zerostate.stack.pipelines.components import (
 )
 from zerostate.stack.pipelines.receivers.otlp import OtlpSettings
 from zerostate.stack.pipelines.settings import SettingsReader
-from zerostate.stack.yaml_text import YamlText
 
 _SECTIONS: Final = (*KINDS, "service")
 _PIPELINE_KEYS: Final = ("receivers", "processors", "exporters")

@@ -7,10 +7,10 @@ from pathlib import Path
 from threading import Lock
 from typing import Final, TypeVar, final
 
+from zerostate._base.files import touch_private
+from zerostate._base.sqlite import transaction
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
-from zerostate.files import touch_private
-from zerostate.sqlite import transaction
-from zerostate.stack.pipelines.disk_room import DiskRoom, FreeBytes
+from zerostate.stack.pipelines.disk_space import DiskRoom, FreeBytes
 
 _PAGE_BYTES: Final = 65_536
 """Large, because requests are."""

@@ -24,9 +24,9 @@ from typing import (
 
 import yaml
 
+from zerostate._base.settings_file import did_you_mean
 from zerostate.errors import ConfigError
-from zerostate.settings_file import did_you_mean
-from zerostate.stack.yaml_text import YamlText
+from zerostate.stack.config.yaml_reader import YamlText
 from zerostate.units import NS_PER_MS, NS_PER_S, NS_PER_US
 
 Duration = NewType("Duration", int)

@@ -8,13 +8,13 @@ import numpy as np
 
 from zerostate.errors import OtlpDecodeError
 from zerostate.stack.otlp import AnyValue, Attributes, Resource, Scope
+from zerostate.stack.otlp.attribute_offsets import Pairs
 from zerostate.stack.otlp.column_decoder import decode_requests
 from zerostate.stack.otlp.columns import Columns, Spans
+from zerostate.stack.otlp.decode_cache import ReadRequest
 from zerostate.stack.otlp.fields import Numbers
 from zerostate.stack.otlp.model import KeyValue
-from zerostate.stack.otlp.pairs import Pairs
 from zerostate.stack.otlp.protobuf_encode import with_attributes
-from zerostate.stack.otlp.read_requests import ReadRequest
 from zerostate.stack.pipelines.request_bytes import SpanPlaces, encode_places
 from zerostate.stack.pipelines.span_values import SpanValues
 from zerostate.stack.store import Accepted

@@ -5,12 +5,14 @@ Receives decoded batches from the collector, hands traces to the query API.
 `MemoryStore` the one for those who need no disk.
 """
 
-from zerostate.stack.bounds import StoreBounds as StoreBounds
+from zerostate.stack.config.bounds import StoreBounds as StoreBounds
 from zerostate.stack.store.call_metrics import CallMetrics as CallMetrics
 from zerostate.stack.store.call_metrics import Connection as Connection
 from zerostate.stack.store.contract import ProtobufWriter as ProtobufWriter
 from zerostate.stack.store.contract import Reader as Reader
 from zerostate.stack.store.contract import Writer as Writer
+from zerostate.stack.store.factory import Store as Store
+from zerostate.stack.store.factory import open_store as open_store
 from zerostate.stack.store.index import traces_of as traces_of
 from zerostate.stack.store.logs import LogPage as LogPage
 from zerostate.stack.store.logs import LogQuery as LogQuery
@@ -18,8 +20,6 @@ from zerostate.stack.store.logs import LogReader as LogReader
 from zerostate.stack.store.logs import LogWriter as LogWriter
 from zerostate.stack.store.logs import StoredLog as StoredLog
 from zerostate.stack.store.memory import MemoryStore as MemoryStore
-from zerostate.stack.store.opening import Store as Store
-from zerostate.stack.store.opening import open_store as open_store
 from zerostate.stack.store.outlines import SpanOutline as SpanOutline
 from zerostate.stack.store.outlines import outlines_in as outlines_in
 from zerostate.stack.store.outlines import separate_outlines as separate_outlines

@@ -12,7 +12,7 @@ import pyarrow as pa
 
 from zerostate.stack.otlp import TraceBatch, decode_protobuf
 from zerostate.stack.store.call_metrics import CallMetrics, call_metrics
-from zerostate.stack.store.copies import each_once
+from zerostate.stack.store.dedup import each_once
 from zerostate.stack.store.evaluation import (
     TraceTree,
     measured_series,

@@ -5,11 +5,11 @@ from typing import Final, NamedTuple
 
 import pyarrow as pa
 
-from zerostate.clock_skew import TimedSpan, host_of
 from zerostate.stack.otlp import SpanKind
-from zerostate.stack.store.copies import places_once
+from zerostate.stack.store.dedup import places_once
 from zerostate.stack.store.records import Label, StoredSpan
 from zerostate.stack.store.shared_ids import SpanIds, separated_ids
+from zerostate.trace_analysis.clock_skew import TimedSpan, host_of
 
 
 class SpanOutline(NamedTuple):

@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import Final, TypeAlias
 
 from zerostate.stack.otlp import SpanKind
-from zerostate.stack.store.copies import each_once
+from zerostate.stack.store.dedup import each_once
 from zerostate.stack.store.records import StoredSpan
 
 _TIME_BYTES: Final = 8

@@ -1,4 +1,4 @@
-"""Jaeger's JSON to the model: the way back from `zerostate.stack.query.jaeger_json`.
+"""Jaeger's JSON to the model: the way back from `zerostate.stack.api.jaeger.json_model`.
 
 What Jaeger writes as tags of a span (kind, status, scope, trace state) becomes fields
 again. Warnings are left out: whoever shows the trace finds them anew.
@@ -26,7 +26,6 @@ from zerostate.stack.otlp import (
     StatusCode,
     encode_protobuf,
 )
-from zerostate.stack.otlp.acceptance import Tally, takes_link
 from zerostate.stack.otlp.json_fields import (
     INT64_MAX,
     INT64_MIN,
@@ -43,6 +42,7 @@ from zerostate.stack.otlp.json_fields import (
     to_int,
     to_text,
 )
+from zerostate.stack.otlp.validation import Tally, takes_link
 from zerostate.stack.trace_files.hex_ids import span_id, trace_id
 from zerostate.stack.trace_files.scope_tags import SCOPE_KEYS, scope_of
 from zerostate.units import NS_PER_US

@@ -16,6 +16,7 @@ from zstandard import ZstdError
 
 from zerostate.errors import OtlpDecodeError, TraceFileError
 from zerostate.stack.otlp import decode_protobuf
+from zerostate.stack.trace_files.compression import ZSTD_MAGIC, looked_into, unpacked
 from zerostate.stack.trace_files.documents import (
     NO_SPANS,
     OTLP_JSON,
@@ -23,7 +24,6 @@ from zerostate.stack.trace_files.documents import (
     Portion,
     read_document,
 )
-from zerostate.stack.trace_files.packing import ZSTD_MAGIC, looked_into, unpacked
 
 MAX_PIECE_BYTES: Final = 256 << 20
 """Longest JSON document or protobuf message, in bytes or characters: some 400,000

@@ -23,7 +23,6 @@ from zerostate.stack.otlp import (
     StatusCode,
     encode_protobuf,
 )
-from zerostate.stack.otlp.acceptance import Tally
 from zerostate.stack.otlp.json_fields import (
     UINT64_MAX,
     JsonObject,
@@ -33,6 +32,7 @@ from zerostate.stack.otlp.json_fields import (
     as_text,
     field,
 )
+from zerostate.stack.otlp.validation import Tally
 from zerostate.stack.trace_files.hex_ids import span_id, trace_id
 from zerostate.stack.trace_files.scope_tags import SCOPE_KEYS, scope_of
 from zerostate.units import NS_PER_US

@@ -1,7 +1,7 @@
 """The page: search and trace timeline, and who may look at it.
 
 A last stage without state. The routes hand a browser static files, which then read the
-query API of the same origin (`zerostate.stack.query`); the guard stands before page and
+query API of the same origin (`zerostate.stack.api`); the guard stands before page and
 API alike.
 """
 

@@ -9,8 +9,8 @@ from starlette.requests import Request
 from starlette.responses import PlainTextResponse, RedirectResponse, Response
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from zerostate.loopback import is_loopback
-from zerostate.stack.access.gates import bearer_secret
+from zerostate._base.loopback import is_loopback
+from zerostate.stack.access.ingest_auth import bearer_secret
 from zerostate.stack.access.tokens import (
     Permission,
     Token,

@@ -10,7 +10,7 @@ from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response
 from starlette.routing import BaseRoute, Route
 
-from zerostate.stack.ui.one_script import needed_by, one_script
+from zerostate.stack.ui.bundler import needed_by, one_script
 
 CONTENT_SECURITY_POLICY: Final = (
     "default-src 'self'; base-uri 'none'; object-src 'none'; "
@@ -84,7 +84,7 @@ _STYLES: Final = b"styles.css"
 _THEME: Final = "theme.js"
 _FIRST_MODULE: Final = "app.js"
 _SCRIPT: Final = "page.js"
-_EARLY_MODULE: Final = "search/early.js"
+_EARLY_MODULE: Final = "search/prefetch.js"
 _EARLY_SCRIPT: Final = "early.js"
 
 

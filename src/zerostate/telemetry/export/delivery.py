@@ -8,7 +8,6 @@ from typing import Final, final
 
 from zerostate.clock import Clock
 from zerostate.errors import ConfigError
-from zerostate.telemetry.export.account import DestinationAccount
 from zerostate.telemetry.export.batch import (
     Batch,
     Delivered,
@@ -18,8 +17,9 @@ from zerostate.telemetry.export.batch import (
     Transport,
 )
 from zerostate.telemetry.export.destination import DestinationConfig
+from zerostate.telemetry.export.destination_stats import DestinationAccount
 from zerostate.telemetry.export.overflow import Overflow
-from zerostate.telemetry.export.quiet_log import QuietLog
+from zerostate.telemetry.export.rate_limited_log import QuietLog
 from zerostate.telemetry.export.seconds import MAX_WAIT_S
 from zerostate.telemetry.export.snapshot import DropReason
 from zerostate.units import NS_PER_S

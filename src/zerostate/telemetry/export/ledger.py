@@ -7,7 +7,7 @@ from itertools import repeat, starmap
 from typing import TYPE_CHECKING, final
 
 from zerostate.telemetry.export import metrics
-from zerostate.telemetry.export.account import DestinationAccount
+from zerostate.telemetry.export.destination_stats import DestinationAccount
 from zerostate.telemetry.export.metrics import MetricPoint
 from zerostate.telemetry.export.snapshot import DropReason, LedgerSnapshot
 from zerostate.telemetry.export.tally import Tally

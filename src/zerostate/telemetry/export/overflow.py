@@ -3,10 +3,10 @@
 from typing import TYPE_CHECKING, final
 
 from zerostate.errors import ConfigError
-from zerostate.telemetry.export.account import DestinationAccount
 from zerostate.telemetry.export.batch import Batch, Place
 from zerostate.telemetry.export.destination import DestinationConfig
-from zerostate.telemetry.export.quiet_log import QuietLog
+from zerostate.telemetry.export.destination_stats import DestinationAccount
+from zerostate.telemetry.export.rate_limited_log import QuietLog
 from zerostate.telemetry.export.snapshot import DropReason
 
 if TYPE_CHECKING:

@@ -10,7 +10,7 @@ from typing import Final, final
 
 from opentelemetry.util.types import AnyValue
 
-from zerostate.telemetry.cuts import CUT_TYPES, KEEPS_END, as_cut, without_middle
+from zerostate.telemetry.truncation import CUT_TYPES, KEEPS_END, as_cut, without_middle
 
 PLAIN_TYPES: Final = frozenset((str, bool, int, float))
 """Values of exactly these types are kept as they are: the fast path."""

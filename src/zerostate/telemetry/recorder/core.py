@@ -10,7 +10,7 @@ from opentelemetry.util.types import AnyValue
 from zerostate.telemetry.export.snapshot import DropReason
 from zerostate.telemetry.recorder.bits import ENDING
 from zerostate.telemetry.recorder.limits import SpanLimits
-from zerostate.telemetry.recorder.warned import OnceLogger
+from zerostate.telemetry.recorder.warn_once import OnceLogger
 
 if TYPE_CHECKING:
     from opentelemetry.sdk.resources import Resource

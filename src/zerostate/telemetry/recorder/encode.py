@@ -13,12 +13,11 @@ from typing import TYPE_CHECKING, Final, final
 from opentelemetry.trace import SpanKind
 from opentelemetry.util.types import AnyValue, AttributeValue
 
-from zerostate.telemetry.cuts import CutText
 from zerostate.telemetry.export.batch import Encoded
 from zerostate.telemetry.recorder.bits import PARENT_REMOTE
-from zerostate.telemetry.recorder.clean_texts import CleanText, CleanTexts
 from zerostate.telemetry.recorder.pairs import Pairs
-from zerostate.telemetry.recorder.warned import OnceLogger
+from zerostate.telemetry.recorder.sanitised_strings import CleanText, CleanTexts
+from zerostate.telemetry.recorder.warn_once import OnceLogger
 from zerostate.telemetry.recorder.wire import (
     SMALL_VARINTS,
     count_varint,
@@ -26,6 +25,7 @@ from zerostate.telemetry.recorder.wire import (
     text_bytes,
     varint,
 )
+from zerostate.telemetry.truncation import CutText
 
 if TYPE_CHECKING:
     from opentelemetry.trace import TraceState

@@ -6,9 +6,8 @@ from typing import Final, final
 from opentelemetry.util.types import AnyValue, AttributeValue
 
 from zerostate.semconv.attributes import TRUNCATED
-from zerostate.telemetry.cuts import CUT_TYPES
 from zerostate.telemetry.recorder.attributes import NUMBER_TYPES
-from zerostate.telemetry.recorder.clean_texts import CleanText, CleanTexts
+from zerostate.telemetry.recorder.sanitised_strings import CleanText, CleanTexts
 from zerostate.telemetry.recorder.wire import (
     SMALL_VARINTS,
     any_value,
@@ -17,7 +16,8 @@ from zerostate.telemetry.recorder.wire import (
     text_bytes,
     varint,
 )
-from zerostate.telemetry.sanitising.shapes import find_mark
+from zerostate.telemetry.sanitising.secret_patterns import find_mark
+from zerostate.telemetry.truncation import CUT_TYPES
 
 SPAN_TAG: Final = b"\x4a"
 """Tag of ``Span.attributes``, the most frequent place."""

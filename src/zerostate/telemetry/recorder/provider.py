@@ -11,15 +11,15 @@ from typing_extensions import override
 
 from zerostate.telemetry.locks import ForkSafeLock
 from zerostate.telemetry.recorder.attributes import clean_mapping
+from zerostate.telemetry.recorder.coerce import as_text
 from zerostate.telemetry.recorder.core import RecorderCore, SpanCounter
 from zerostate.telemetry.recorder.ids import RandomIds
 from zerostate.telemetry.recorder.limits import SpanLimits
-from zerostate.telemetry.recorder.plain import as_text
 from zerostate.telemetry.recorder.processors import Processors
+from zerostate.telemetry.recorder.sampling_decision import Verdicts
 from zerostate.telemetry.recorder.scope import Scope
 from zerostate.telemetry.recorder.span import RecordedSpan
 from zerostate.telemetry.recorder.tracer import RecorderTracer
-from zerostate.telemetry.recorder.verdict import Verdicts
 
 if TYPE_CHECKING:
     from opentelemetry.sdk.resources import Resource

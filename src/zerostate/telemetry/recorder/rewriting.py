@@ -14,9 +14,9 @@ from typing_extensions import override
 
 from zerostate.telemetry.recorder.attributes import clean_mapping, evict, store
 from zerostate.telemetry.recorder.bits import FLAGS_MASK, PARENT_REMOTE
+from zerostate.telemetry.recorder.coerce import as_text, as_time_ns
 from zerostate.telemetry.recorder.detail import SpanEvent, SpanLink
 from zerostate.telemetry.recorder.origin import Origin
-from zerostate.telemetry.recorder.plain import as_text, as_time_ns
 from zerostate.telemetry.recorder.readable import ReadableView
 from zerostate.telemetry.recorder.scope import Scope
 

@@ -22,8 +22,8 @@ from zerostate.telemetry.recorder.bits import (
     SAMPLED,
     SETS_STATUS,
 )
+from zerostate.telemetry.recorder.coerce import as_text, as_time_ns
 from zerostate.telemetry.recorder.detail import SpanEvent, SpanLink
-from zerostate.telemetry.recorder.plain import as_text, as_time_ns
 from zerostate.telemetry.recorder.rewriting import RewritableView
 from zerostate.telemetry.recorder.stacktrace import (
     format_exception,
@@ -32,7 +32,7 @@ from zerostate.telemetry.recorder.stacktrace import (
 )
 
 if TYPE_CHECKING:
-    from zerostate.telemetry.recorder.given_links import GivenLinks
+    from zerostate.telemetry.recorder.initial_links import GivenLinks
 
 BACKEND: Final = "python"
 """Which implementation of the hot path this is."""

@@ -17,18 +17,18 @@ from zerostate.telemetry.recorder.bits import (
     SAMPLED,
     SETS_STATUS,
 )
+from zerostate.telemetry.recorder.coerce import as_text, as_time_ns
 from zerostate.telemetry.recorder.current import (
     SPAN_KEY,
     CurrentSpan,
     get_context,
 )
-from zerostate.telemetry.recorder.given_links import GivenLinks, read_links
 from zerostate.telemetry.recorder.ids import SPAN_ID_BITS, TRACE_ID_BITS, random_bits
+from zerostate.telemetry.recorder.initial_links import GivenLinks, read_links
 from zerostate.telemetry.recorder.origin import Origin
-from zerostate.telemetry.recorder.plain import as_text, as_time_ns
+from zerostate.telemetry.recorder.sampling_decision import Verdict, Verdicts
 from zerostate.telemetry.recorder.span import RecordedSpan
 from zerostate.telemetry.recorder.unrecorded import UnrecordedSpan
-from zerostate.telemetry.recorder.verdict import Verdict, Verdicts
 from zerostate.telemetry.suppression import is_suppressed, suppressed_span
 
 if TYPE_CHECKING:

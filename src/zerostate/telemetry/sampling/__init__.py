@@ -12,7 +12,6 @@ from zerostate.telemetry.sampling.basic import (
 )
 from zerostate.telemetry.sampling.basic import ParentBased as ParentBased
 from zerostate.telemetry.sampling.basic import parent_based as parent_based
-from zerostate.telemetry.sampling.ceiling import Ceiling as Ceiling
 from zerostate.telemetry.sampling.contract import DROP as DROP
 from zerostate.telemetry.sampling.contract import KEEP as KEEP
 from zerostate.telemetry.sampling.contract import ComposableSampler as ComposableSampler
@@ -20,6 +19,7 @@ from zerostate.telemetry.sampling.contract import Decision as Decision
 from zerostate.telemetry.sampling.contract import Intent as Intent
 from zerostate.telemetry.sampling.contract import Query as Query
 from zerostate.telemetry.sampling.contract import Sampler as Sampler
+from zerostate.telemetry.sampling.rate_limiting import Ceiling as Ceiling
 from zerostate.telemetry.sampling.restart import (
     restart_trace_state as restart_trace_state,
 )

@@ -20,7 +20,6 @@ from opentelemetry.util.types import AttributeValue
 from typing_extensions import override
 
 from zerostate.clock import Clock, SystemClock
-from zerostate.telemetry.budget import BucketTable
 from zerostate.telemetry.export.tls import TlsConfig
 from zerostate.telemetry.locks import ForkSafeLock
 from zerostate.telemetry.sampling.basic import ConsistentProbability
@@ -36,6 +35,7 @@ from zerostate.telemetry.sampling.strategy import (
     Strategy,
     parse_strategy,
 )
+from zerostate.telemetry.token_bucket import BucketTable
 
 DEFAULT_ENDPOINT: Final = "http://localhost:5778"
 DEFAULT_POLL_S: Final = 60.0

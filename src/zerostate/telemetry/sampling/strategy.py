@@ -13,8 +13,8 @@ from zerostate.telemetry.sampling.basic import (
     AlwaysOn,
     ConsistentProbability,
 )
-from zerostate.telemetry.sampling.ceiling import Ceiling
 from zerostate.telemetry.sampling.contract import ComposableSampler, Intent, Query
+from zerostate.telemetry.sampling.rate_limiting import Ceiling
 
 MAX_OPERATIONS: Final = 10_000
 """Operations with a rate of their own; the others have that of the service."""

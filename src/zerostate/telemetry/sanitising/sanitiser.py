@@ -11,14 +11,6 @@ from opentelemetry.util.types import AttributeValue
 
 from zerostate.semconv.model import Sensitivity
 from zerostate.semconv.sensitivity import SENSITIVITY
-from zerostate.telemetry.cuts import (
-    CUT_TYPES,
-    KEEPS_END,
-    CutBytes,
-    CutText,
-    as_cut,
-    without_middle,
-)
 from zerostate.telemetry.locks import ForkSafeLock
 from zerostate.telemetry.sanitising.config import (
     CLASS_ACTIONS,
@@ -27,7 +19,7 @@ from zerostate.telemetry.sanitising.config import (
     Action,
     SanitiseConfig,
 )
-from zerostate.telemetry.sanitising.shapes import (
+from zerostate.telemetry.sanitising.secret_patterns import (
     REDACTED,
     SHAPES,
     Shape,
@@ -35,6 +27,14 @@ from zerostate.telemetry.sanitising.shapes import (
     may_hold_secret,
     plain_name,
     secret_name_pattern,
+)
+from zerostate.telemetry.truncation import (
+    CUT_TYPES,
+    KEEPS_END,
+    CutBytes,
+    CutText,
+    as_cut,
+    without_middle,
 )
 
 MAX_EVIDENCE_BYTES: Final = 4096

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from zerostate.cli.demo.nursery import nursery
+from zerostate.cli.demo.fork_server import nursery
 from zerostate.cli.demo.processes import (
     MAX_LOG_BYTES,
     TAIL_LINES,
@@ -247,7 +247,7 @@ def test_cancelling_the_start_leaves_no_process(make_spec):
 def test_children_die_with_a_parent_that_is_killed(tmp_path):
     script = f"""
 import asyncio, pathlib, sys
-from zerostate.cli.demo.nursery import nursery
+from zerostate.cli.demo.fork_server import nursery
 from zerostate.cli.demo.processes import ProcessSpec, Supervisor
 async def main(forks):
     spec = ProcessSpec(name="p", program="fake_process", arguments=("stubborn",),

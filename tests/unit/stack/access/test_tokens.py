@@ -7,7 +7,7 @@ import stat
 import pytest
 
 from zerostate.errors import ConfigError
-from zerostate.stack.access.gates import TokenGate
+from zerostate.stack.access.ingest_auth import TokenGate
 from zerostate.stack.access.token_file import MAX_TOKENS, add_token, revoke_token
 from zerostate.stack.access.tokens import (
     TOKENS_FILE,

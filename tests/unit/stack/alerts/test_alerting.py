@@ -14,8 +14,8 @@ from kit.stack.virtual_time import run_jumping
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
 from zerostate.stack.alerts import AlertsApi
 from zerostate.stack.alerts.alerting import LOOK_S
-from zerostate.stack.alerts.book import BOOK_NAME
 from zerostate.stack.alerts.sender import Sender
+from zerostate.stack.alerts.state_store import BOOK_NAME
 from zerostate.stack.alerts.webhook import UnreachableError
 
 

@@ -4,11 +4,11 @@ import pytest
 
 from kit.stack.client import AppClient
 from kit.stack.pipelines import request
+from zerostate.stack.api.jaeger.remote_sampling import sampling_app
 from zerostate.stack.otlp import Resource, Span
 from zerostate.stack.pipelines.adaptive_sampling import AdaptiveSampling
 from zerostate.stack.pipelines.extensions.remote_sampling import AdaptiveSettings
 from zerostate.stack.pipelines.settings import Duration
-from zerostate.stack.remote_sampling import sampling_app
 from zerostate.telemetry.sampling.strategy import parse_strategy
 from zerostate.testing import FakeClock
 from zerostate.units import NS_PER_S

@@ -4,12 +4,12 @@ import pytest
 
 from kit.stack.pipelines import batch
 from zerostate.errors import ConfigError, StoreUnavailableError
-from zerostate.stack.memory_use import release_unused, total_bytes, used_bytes
 from zerostate.stack.otlp import Span
 from zerostate.stack.pipelines.processors.memory_limiter import (
     MemoryLimiter,
     MemoryLimiterSettings,
 )
+from zerostate.stack.server.memory_use import release_unused, total_bytes, used_bytes
 
 MIB = 1 << 20
 SPANS = batch(Span(b"\1" * 16, b"\2" * 8))

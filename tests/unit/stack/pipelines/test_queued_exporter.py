@@ -10,7 +10,6 @@ from kit.stack.stores import files_at_most
 from kit.stack.virtual_time import run_jumping
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
 from zerostate.stack.otlp import Span, decode_protobuf
-from zerostate.stack.pipelines.accounts import ExporterAccount
 from zerostate.stack.pipelines.dropped_spans import DroppedSpans
 from zerostate.stack.pipelines.exporters.queued import DirectExporter, QueuedExporter
 from zerostate.stack.pipelines.exporters.sending import (
@@ -20,6 +19,7 @@ from zerostate.stack.pipelines.exporters.sending import (
     RetrySettings,
     TryAgainError,
 )
+from zerostate.stack.pipelines.stats import ExporterAccount
 
 
 class Destination:

@@ -6,13 +6,13 @@ import pytest
 
 from zerostate.errors import ConfigError
 from zerostate.stack.access.tls_files import TlsFiles
+from zerostate.stack.config.yaml_reader import YamlText
 from zerostate.stack.pipelines.extensions.bearer_token import (
     BearerTokens,
     BearerTokenSettings,
 )
 from zerostate.stack.pipelines.receivers.otlp import OtlpSettings
 from zerostate.stack.pipelines.settings import SettingsReader
-from zerostate.stack.yaml_text import YamlText
 from zerostate.testing import FakeClock
 
 

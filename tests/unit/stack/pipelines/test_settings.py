@@ -5,12 +5,12 @@ from typing import Literal
 import pytest
 
 from zerostate.errors import ConfigError
+from zerostate.stack.config.yaml_reader import YamlText
 from zerostate.stack.pipelines.settings import (
     Duration,
     SettingsReader,
     parse_duration,
 )
-from zerostate.stack.yaml_text import YamlText
 from zerostate.units import NS_PER_MS, NS_PER_S
 
 FIVE_SECONDS = Duration(5 * NS_PER_S)

@@ -28,9 +28,9 @@ from zerostate.stack.otlp import (
     encode_protobuf,
 )
 from zerostate.stack.otlp.column_decoder import decode_requests
-from zerostate.stack.otlp.read_requests import ReadRequest
-from zerostate.stack.pipelines.left_over import left_over
-from zerostate.stack.pipelines.processors.tail_sampling.cutting import cut
+from zerostate.stack.otlp.decode_cache import ReadRequest
+from zerostate.stack.pipelines.orphaned_files import left_over
+from zerostate.stack.pipelines.processors.tail_sampling.split_request import cut
 from zerostate.stack.pipelines.span_batch import SpanBatch
 
 ERROR = Status("", StatusCode.ERROR)

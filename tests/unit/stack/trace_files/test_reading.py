@@ -9,8 +9,8 @@ import zstandard
 
 from kit.stack.spans import batch, of_service, span
 from zerostate.errors import TraceFileError
+from zerostate.stack.api.jaeger.json_model import trace_to_jaeger
 from zerostate.stack.otlp import encode_protobuf, resource_spans_to_json
-from zerostate.stack.query.jaeger_json import trace_to_jaeger
 from zerostate.stack.store import traces_of
 from zerostate.stack.trace_files import read_trace_file
 

@@ -3,8 +3,8 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 
-import { accessTo, exports, keptFor, losses, space, whyDropped } from "./static/about/words.js";
-import { condition, ownLabels, timeOf, valueFormat, worstFirst } from "./static/alerts/words.js";
+import { accessTo, exports, keptFor, losses, space, whyDropped } from "./static/about/labels.js";
+import { condition, ownLabels, timeOf, valueFormat, worstFirst } from "./static/alerts/labels.js";
 
 const RULE = { expr: "{ } | rate() > 5", comparison: ">", threshold: 5, forSeconds: 0, rangeSeconds: 300, labels: {} };
 

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 
-import { apiParams, logsUrl, pairsProblem, readPairs, readSearch, said, saidInShort, severity } from "./static/logs/words.js";
+import { apiParams, logsUrl, pairsProblem, readPairs, readSearch, said, saidInShort, severity } from "./static/logs/params.js";
 
 test("a severity's number decides, and its text where there is none", () => {
   const label = (severityNumber, severityText) => Object.values(severity({ severityNumber, severityText })).join(" ");

@@ -4,9 +4,9 @@ import assert from "node:assert/strict";
 import test from "node:test";
 
 import { quoted } from "./static/base/queries.js";
-import { readSearch, searchUrl } from "./static/search/address.js";
+import { readSearch, searchUrl } from "./static/search/url_state.js";
 import { axesOf, durationTicks, nearest, pixelOf, placeOfPixel, timeTicks } from "./static/search/axes.js";
-import { comparedBy } from "./static/search/common.js";
+import { comparedBy } from "./static/search/common_attributes.js";
 import { fieldOf, literalOf, readConditions, typedOf, writeConditions } from "./static/search/conditions.js";
 import { recentSearches, remember } from "./static/search/recent.js";
 import { placeAt, suggestions } from "./static/search/suggest.js";

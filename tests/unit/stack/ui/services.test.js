@@ -8,7 +8,7 @@ import { share } from "./static/services/figures.js";
 import { around, graphOf } from "./static/services/graph.js";
 import { durationTicks, heatOf, readRegion, regionOf, regionParams, timeTicks } from "./static/services/heat.js";
 import { curve, drawingOf } from "./static/services/layout.js";
-import { serviceUrl, withParams } from "./static/services/places.js";
+import { serviceUrl, withParams } from "./static/services/urls.js";
 import { callQuery, conditionsOf, equals, spansWith, tracesUrl } from "./static/services/queries.js";
 import { filled, stepsOf } from "./static/services/steps.js";
 import { sorted } from "./static/services/table.js";

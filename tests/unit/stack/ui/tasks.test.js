@@ -5,7 +5,7 @@ import test from "node:test";
 
 import { shortPeer } from "./static/base/peers.js";
 import { matches } from "./static/tasks/filter.js";
-import { figureLabel, figureValue, splitFigures } from "./static/tasks/words.js";
+import { figureLabel, figureValue, splitFigures } from "./static/tasks/labels.js";
 
 test("a number of a task has its unit, and what is no number stays as it came", () => {
   assert.equal(figureValue("wall_time_ns", "465000000"), "465 ms");

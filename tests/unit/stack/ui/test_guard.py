@@ -6,7 +6,7 @@ from starlette.requests import Request
 from starlette.responses import PlainTextResponse
 
 from kit.stack.tokens import tokens_of
-from zerostate.loopback import is_loopback
+from zerostate._base.loopback import is_loopback
 from zerostate.stack.access.tokens import Permission
 from zerostate.stack.ui import AccessGuard
 from zerostate.stack.ui.guard import cookie_name

@@ -7,8 +7,8 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
 from opentelemetry.trace import Link, SpanContext, StatusCode
 
 from kit.export.secrets_seen import SECRETS
-from zerostate.telemetry.recorder.clean_texts import MAX_TEXT_CHARS, MAX_TEXTS
 from zerostate.telemetry.recorder.encode import SpanEncoder
+from zerostate.telemetry.recorder.sanitised_strings import MAX_TEXT_CHARS, MAX_TEXTS
 from zerostate.telemetry.sanitising import build_sanitiser
 
 LINKED = SpanContext(7, 8, True)

@@ -8,7 +8,7 @@ providers, and ours is synchronous.
 
 from typing import Literal, NoReturn
 
-from zerostate.standing_in import Unused, standing_in
+from zerostate._base.stub_imports import Unused, standing_in
 
 
 def _not_ours(*_arguments: object, **_options: object) -> NoReturn:

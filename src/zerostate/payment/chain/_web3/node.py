@@ -24,6 +24,7 @@ from web3.exceptions import (
 from web3.middleware import ExtraDataToPOAMiddleware
 from web3.types import RPCEndpoint
 
+from zerostate._base.loopback import is_loopback
 from zerostate.errors import (
     ChainError,
     ChainUnreachableError,
@@ -31,7 +32,6 @@ from zerostate.errors import (
     TransactionRevertedError,
 )
 from zerostate.evidence.ethereum import EthAddress
-from zerostate.loopback import is_loopback
 from zerostate.payment.chain._web3.provider import (
     MAX_TEXT,
     NO_MONEY,

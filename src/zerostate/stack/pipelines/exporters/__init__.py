@@ -4,13 +4,13 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TypeAlias
 
-from zerostate.stack.pipelines.accounts import ExporterAccount
 from zerostate.stack.pipelines.consumer import Consumer
 from zerostate.stack.pipelines.exporters.debug import DebugExporter, DebugSettings
 from zerostate.stack.pipelines.exporters.file import FileExporter, FileSettings
 from zerostate.stack.pipelines.exporters.otlp_grpc import GrpcSender, OtlpGrpcSettings
 from zerostate.stack.pipelines.exporters.otlp_http import HttpSender, OtlpHttpSettings
 from zerostate.stack.pipelines.exporters.queued import DirectExporter, QueuedExporter
+from zerostate.stack.pipelines.stats import ExporterAccount
 
 PathIn: TypeAlias = Callable[[str], Path]
 """Returns the path of an exporter's file in a storage."""

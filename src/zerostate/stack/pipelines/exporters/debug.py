@@ -8,8 +8,8 @@ from typing import Literal, final
 from zerostate.clock import Clock, SystemClock
 from zerostate.stack.otlp import Span, decode_protobuf
 from zerostate.stack.otlp.json_encode import resource_spans_to_json
-from zerostate.stack.pipelines.accounts import ExporterAccount
 from zerostate.stack.pipelines.span_batch import SpanBatch
+from zerostate.stack.pipelines.stats import ExporterAccount
 from zerostate.units import NS_PER_S
 
 

@@ -9,10 +9,10 @@ from pathlib import Path
 from typing import BinaryIO, Final, Literal, final
 
 from zerostate.errors import ConfigError, StoreUnavailableError
-from zerostate.stack.pipelines.accounts import ExporterAccount
 from zerostate.stack.pipelines.exporters.encoding import COMPRESSORS, json_request
 from zerostate.stack.pipelines.settings import Duration
 from zerostate.stack.pipelines.span_batch import SpanBatch
+from zerostate.stack.pipelines.stats import ExporterAccount
 from zerostate.units import NS_PER_S
 
 _MEGABYTE: Final = 1 << 20

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final, final
 
 from zerostate.errors import StoreError
-from zerostate.stack.pipelines.disk_room import FreeBytes, free_bytes
+from zerostate.stack.pipelines.disk_space import FreeBytes, free_bytes
 from zerostate.stack.pipelines.request_file import RequestFile
 
 FORMAT: Final = 1

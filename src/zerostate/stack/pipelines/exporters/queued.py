@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Final, final
 
 from zerostate.errors import StoreError, StoreUnavailableError
-from zerostate.stack.pipelines.accounts import QUEUE_FULL, ExporterAccount
 from zerostate.stack.pipelines.exporters.queue_file import QueueFile, Waiting
 from zerostate.stack.pipelines.exporters.sending import (
     BatchSettings,
@@ -20,8 +19,9 @@ from zerostate.stack.pipelines.exporters.sending import (
     Sender,
     TryAgainError,
 )
-from zerostate.stack.pipelines.partly_taken import PartlyTaken
+from zerostate.stack.pipelines.partial_delivery import PartlyTaken
 from zerostate.stack.pipelines.span_batch import SpanBatch
+from zerostate.stack.pipelines.stats import QUEUE_FULL, ExporterAccount
 from zerostate.units import NS_PER_S
 
 MAX_QUEUE_BYTES: Final = 1 << 30

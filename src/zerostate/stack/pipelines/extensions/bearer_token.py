@@ -7,11 +7,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, final
 
+from zerostate._base.settings_file import read_text
 from zerostate.clock import Clock
 from zerostate.errors import ConfigError
-from zerostate.settings_file import read_text
-from zerostate.stack.access.changed_files import ChangedFiles
-from zerostate.stack.access.gates import UNAUTHENTICATED, Denial
+from zerostate.stack.access.file_watcher import ChangedFiles
+from zerostate.stack.access.ingest_auth import UNAUTHENTICATED, Denial
 from zerostate.stack.access.tokens import MAX_SECRET_CHARS
 
 _DENIAL: Final = Denial(

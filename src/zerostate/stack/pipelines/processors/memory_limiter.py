@@ -7,10 +7,10 @@ from dataclasses import dataclass
 from typing import Final, final
 
 from zerostate.errors import ConfigError, StoreUnavailableError
-from zerostate.stack.memory_use import release_unused, total_bytes, used_bytes
 from zerostate.stack.pipelines.consumer import Books, Consumer
 from zerostate.stack.pipelines.settings import Duration
 from zerostate.stack.pipelines.span_batch import SpanBatch
+from zerostate.stack.server.memory_use import release_unused, total_bytes, used_bytes
 from zerostate.units import NS_PER_S
 
 _MIB: Final = 1 << 20

@@ -5,8 +5,8 @@ from pathlib import Path
 from typing import Final, Literal
 
 from zerostate.stack.access.tls_files import RENEWAL_LOOK_S, TlsFiles, TlsVersion
-from zerostate.stack.origins import origin_problems
 from zerostate.stack.pipelines.settings import Duration, Unneeded
+from zerostate.stack.server.cors import origin_problems
 from zerostate.units import NS_PER_S
 
 MAX_PORT: Final = 65_535

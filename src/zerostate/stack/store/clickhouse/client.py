@@ -14,9 +14,9 @@ import pyarrow as pa
 from clickhouse_connect.driver.exceptions import ClickHouseError, Error
 
 from zerostate.errors import ConfigError, QueryDeadlineError, StoreUnavailableError
-from zerostate.stack.store.queries.stored import ID_COLUMNS
+from zerostate.stack.config.store_address import StoreAddress
+from zerostate.stack.store.queries.backend import ID_COLUMNS
 from zerostate.stack.store.records import DEFAULT_TIMEOUT_S
-from zerostate.stack.store_address import StoreAddress
 
 _TIMEOUT_EXCEEDED: Final = 159
 """ClickHouse's code for a query that its ``max_execution_time`` ended."""

@@ -10,7 +10,7 @@ from sqlglot import exp
 
 from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.otlp.model import UNKNOWN_SERVICE
-from zerostate.stack.store.clickhouse.texts import KINDS, STATUSES
+from zerostate.stack.store.clickhouse.stringify import KINDS, STATUSES
 from zerostate.stack.store.records import TraceQuery
 from zerostate.stack.store.tags import TagCondition
 

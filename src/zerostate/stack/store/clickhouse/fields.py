@@ -10,9 +10,9 @@ from sqlglot import exp, parse_one
 
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.otlp.model import UNKNOWN_SERVICE
-from zerostate.stack.store.clickhouse.texts import KINDS, STATUSES
+from zerostate.stack.store.clickhouse.stringify import KINDS, STATUSES
+from zerostate.stack.store.queries.backend import CLIENTS
 from zerostate.stack.store.queries.expressions import Test, not_null
-from zerostate.stack.store.queries.stored import CLIENTS
 from zerostate.stack.traceql.syntax import Attribute, Field, Intrinsic, Scope, Type
 
 MAPS: Final = {

@@ -10,17 +10,17 @@ import pyarrow.compute as pc
 
 from zerostate.errors import OtlpDecodeError
 from zerostate.stack.otlp import Attributes, service_name
+from zerostate.stack.otlp.attribute_offsets import Pairs
 from zerostate.stack.otlp.columns import Columns, Events, Links, Requests, Spans
 from zerostate.stack.otlp.fields import Numbers
 from zerostate.stack.otlp.groups import Counts
 from zerostate.stack.otlp.log_columns import LogColumns, Records
-from zerostate.stack.otlp.pairs import Pairs
-from zerostate.stack.store.clickhouse.texts import (
+from zerostate.stack.store.clickhouse.stringify import (
     KIND_TEXTS,
     STATUS_TEXTS,
     attribute_text,
 )
-from zerostate.stack.store.grouped_writes import Outcome
+from zerostate.stack.store.group_commit import Outcome
 from zerostate.stack.store.records import Accepted
 from zerostate.units import NS_PER_S
 

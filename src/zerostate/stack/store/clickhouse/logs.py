@@ -20,8 +20,8 @@ from zerostate.stack.store.clickhouse.client import Client
 from zerostate.stack.store.clickhouse.conditions import in_map, started_between
 from zerostate.stack.store.clickhouse.insert import log_rows_of, outcomes_of, too_late
 from zerostate.stack.store.clickhouse.schema import LOGS, Schema, make_logs_table
-from zerostate.stack.store.clickhouse.texts import text_conditions
-from zerostate.stack.store.grouped_writes import GroupedWrites, Outcome
+from zerostate.stack.store.clickhouse.stringify import text_conditions
+from zerostate.stack.store.group_commit import GroupedWrites, Outcome
 from zerostate.stack.store.logs import LogPage, LogQuery, LogVolume, StoredLog
 from zerostate.stack.store.records import Accepted, SpanOrigin
 

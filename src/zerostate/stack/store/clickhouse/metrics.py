@@ -6,7 +6,7 @@ from sqlglot import exp
 
 from zerostate.stack.otlp.model import UNKNOWN_SERVICE
 from zerostate.stack.store.clickhouse.conditions import conditions
-from zerostate.stack.store.clickhouse.texts import KINDS, STATUSES
+from zerostate.stack.store.clickhouse.stringify import KINDS, STATUSES
 from zerostate.stack.store.records import TraceQuery
 from zerostate.stack.store.span_metrics import (
     BUCKETS_AN_OCTAVE,

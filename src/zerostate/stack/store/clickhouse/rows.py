@@ -17,7 +17,7 @@ from zerostate.stack.otlp import (
     Status,
 )
 from zerostate.stack.otlp.model import UNKNOWN_SERVICE
-from zerostate.stack.store.clickhouse.texts import KINDS, STATUSES
+from zerostate.stack.store.clickhouse.stringify import KINDS, STATUSES
 from zerostate.stack.store.records import SpanOrigin, StoredSpan
 
 _TIME_RANGE_NS: Final = 2**64

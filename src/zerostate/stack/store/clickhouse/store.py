@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from math import inf
 from typing import Final, final
 
+from zerostate.stack.config.store_address import StoreAddress
 from zerostate.stack.otlp import TraceBatch
 from zerostate.stack.otlp.column_decoder import decode_requests
 from zerostate.stack.otlp.columns import Columns
@@ -17,11 +18,10 @@ from zerostate.stack.store.clickhouse.insert import (
 from zerostate.stack.store.clickhouse.logs import LogsTable
 from zerostate.stack.store.clickhouse.schema import TRACES, Schema, prepare
 from zerostate.stack.store.clickhouse.table import SpansTable
-from zerostate.stack.store.grouped_writes import GroupedWrites, Outcome
+from zerostate.stack.store.group_commit import GroupedWrites, Outcome
 from zerostate.stack.store.queries.reader import StoredReader
 from zerostate.stack.store.records import Accepted
-from zerostate.stack.store.segments.counters import StoreCounters
-from zerostate.stack.store_address import StoreAddress
+from zerostate.stack.store.segments.write.counters import StoreCounters
 
 _GROUP_BYTES: Final = 8 * 1024 * 1024
 """Requests inserted in one go: some 25,000 spans, enough for the server to work well."""

@@ -12,7 +12,6 @@ from sqlglot import exp, select
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.otlp.model import UNKNOWN_SERVICE
 from zerostate.stack.store.call_metrics import CallMetrics
-from zerostate.stack.store.clickhouse.calls import calls_of, calls_question
 from zerostate.stack.store.clickhouse.client import Client
 from zerostate.stack.store.clickhouse.conditions import (
     conditions,
@@ -30,10 +29,10 @@ from zerostate.stack.store.clickhouse.fields import (
 from zerostate.stack.store.clickhouse.metrics import metrics_of, metrics_question
 from zerostate.stack.store.clickhouse.rows import span_columns, stored_span
 from zerostate.stack.store.clickhouse.schema import TIMES, TRACES, Schema
-from zerostate.stack.store.clickhouse.texts import KINDS, text_conditions
+from zerostate.stack.store.clickhouse.service_graph import calls_of, calls_question
+from zerostate.stack.store.clickhouse.stringify import KINDS, text_conditions
 from zerostate.stack.store.memory import collapse
-from zerostate.stack.store.queries.expressions import computed, condition
-from zerostate.stack.store.queries.stored import (
+from zerostate.stack.store.queries.backend import (
     CALLER_WITHIN_NS,
     CLIENTS,
     LINKING,
@@ -48,6 +47,7 @@ from zerostate.stack.store.queries.stored import (
     sql_over,
     used,
 )
+from zerostate.stack.store.queries.expressions import computed, condition
 from zerostate.stack.store.records import (
     END_OF_TIME_NS,
     Operation,

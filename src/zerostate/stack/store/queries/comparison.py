@@ -6,6 +6,7 @@ from typing import Final
 from sqlglot import exp, select
 
 from zerostate.stack.store.evaluation.series import BASELINE, META, SELECTION, TOTAL
+from zerostate.stack.store.queries.backend import SPANS, Selection
 from zerostate.stack.store.queries.expressions import Column, not_null
 from zerostate.stack.store.queries.points import (
     Point,
@@ -14,7 +15,6 @@ from zerostate.stack.store.queries.points import (
     step_start,
     take_label,
 )
-from zerostate.stack.store.queries.stored import SPANS, Selection
 from zerostate.stack.store.records import SeriesQuery
 from zerostate.stack.traceql.syntax import Attribute, Compare, Field, Type
 

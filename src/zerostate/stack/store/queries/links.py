@@ -10,8 +10,8 @@ from zerostate.stack.store.evaluation.links import (
     MOST_LINKED,
     followed,
 )
-from zerostate.stack.store.queries.selections import selections
-from zerostate.stack.store.queries.stored import SPANS, Stored
+from zerostate.stack.store.queries.backend import SPANS, Stored
+from zerostate.stack.store.queries.planner import selections
 from zerostate.stack.store.records import TraceQuery
 from zerostate.stack.traceql.syntax import Pipeline, Spans
 

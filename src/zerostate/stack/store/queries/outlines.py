@@ -7,7 +7,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from sqlglot import exp, parse_one
 
-from zerostate.stack.long_work import LONG_WORK
+from zerostate.stack.server.cpu_limiter import LONG_WORK
 from zerostate.stack.store.outlines import (
     OUTLINE_COLUMNS,
     SpanOutline,
@@ -16,9 +16,9 @@ from zerostate.stack.store.outlines import (
     outlines_in,
     separate_outlines,
 )
+from zerostate.stack.store.queries.backend import SPANS, Stored, TooManySpansError
 from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.store.queries.points import label_columns, take_label
-from zerostate.stack.store.queries.stored import SPANS, Stored, TooManySpansError
 from zerostate.stack.store.records import Label
 from zerostate.stack.traceql.syntax import (
     Attribute,

@@ -7,15 +7,15 @@ from typing import Final, Protocol, TypeVar, final
 import pyarrow as pa
 
 from zerostate.errors import StoreUnavailableError
-from zerostate.stack.store.askers import ask_aside
 from zerostate.stack.store.call_metrics import CallMetrics
+from zerostate.stack.store.cancellation import ask_aside
 from zerostate.stack.store.outlines import SpanOutline
-from zerostate.stack.store.queries import questions
+from zerostate.stack.store.queries import links_and_dependencies
+from zerostate.stack.store.queries.backend import Stored
 from zerostate.stack.store.queries.outlines import find_outline_table, find_outlines
 from zerostate.stack.store.queries.search import Search
 from zerostate.stack.store.queries.series import find_series
 from zerostate.stack.store.queries.span_search import find_longest, find_spans
-from zerostate.stack.store.queries.stored import Stored
 from zerostate.stack.store.records import (
     Dependency,
     Operation,
@@ -136,14 +136,18 @@ class StoredReader:
 
     async def links(self, trace_id: bytes) -> tuple[TraceLink, ...]:
         """See `Reader.links`. At most `MAX_LINKS`."""
-        return await self._ask(lambda stored: questions.links(stored, trace_id))
+        return await self._ask(
+            lambda stored: links_and_dependencies.links(stored, trace_id)
+        )
 
     async def dependencies(
         self, start_min_ns: int, start_max_ns: int
     ) -> tuple[Dependency, ...]:
         """See `Reader.dependencies`."""
         return await self._ask(
-            lambda stored: questions.dependencies(stored, start_min_ns, start_max_ns)
+            lambda stored: links_and_dependencies.dependencies(
+                stored, start_min_ns, start_max_ns
+            )
         )
 
     def close(self) -> None:

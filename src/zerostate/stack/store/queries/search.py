@@ -8,9 +8,9 @@ from typing import Final, final
 from sqlglot import exp, select
 
 from zerostate.errors import QueryDeadlineError
+from zerostate.stack.store.queries.backend import SPANS, Selection, Stored
 from zerostate.stack.store.queries.links import with_links
-from zerostate.stack.store.queries.selections import fitting, selections
-from zerostate.stack.store.queries.stored import SPANS, Selection, Stored
+from zerostate.stack.store.queries.planner import fitting, selections
 from zerostate.stack.store.records import END_OF_TIME_NS, Trace, TracePage, TraceQuery
 from zerostate.units import NS_PER_US
 

@@ -19,9 +19,11 @@ from zerostate.stack.store.evaluation.series import (
     scaled,
 )
 from zerostate.stack.store.evaluation.values import plain
+from zerostate.stack.store.queries.backend import SPANS, Selection, Stored
 from zerostate.stack.store.queries.comparison import compared
 from zerostate.stack.store.queries.expressions import Column, not_null
 from zerostate.stack.store.queries.links import StoredLinks
+from zerostate.stack.store.queries.planner import started
 from zerostate.stack.store.queries.points import (
     Point,
     label_columns,
@@ -29,8 +31,6 @@ from zerostate.stack.store.queries.points import (
     step_start,
     take_label,
 )
-from zerostate.stack.store.queries.selections import started
-from zerostate.stack.store.queries.stored import SPANS, Selection, Stored
 from zerostate.stack.store.records import Labels, SeriesPage, SeriesQuery
 from zerostate.stack.traceql.syntax import (
     Attribute,

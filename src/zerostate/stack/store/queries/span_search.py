@@ -9,10 +9,10 @@ from sqlglot import exp, select
 
 from zerostate.errors import QueryDeadlineError
 from zerostate.stack.store.memory import longest_first, matching_spans, newest_first
+from zerostate.stack.store.queries.backend import SPANS, Columns, Stored
 from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.store.queries.links import with_links
-from zerostate.stack.store.queries.selections import fitting, selections
-from zerostate.stack.store.queries.stored import SPANS, Columns, Stored
+from zerostate.stack.store.queries.planner import fitting, selections
 from zerostate.stack.store.records import (
     SpanPage,
     StoredSpan,

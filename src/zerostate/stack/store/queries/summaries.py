@@ -8,7 +8,7 @@ from typing import Any, Final
 from sqlglot import exp, parse_one
 
 from zerostate.stack.otlp import StatusCode
-from zerostate.stack.store.queries.stored import SPANS, Stored
+from zerostate.stack.store.queries.backend import SPANS, Stored
 from zerostate.stack.store.records import ServiceSpans, Trace, TraceSummary
 from zerostate.stack.store.summaries import summary_of
 

@@ -7,7 +7,7 @@ import duckdb
 import pyarrow as pa
 from sqlglot import exp
 
-from zerostate.stack.store.queries.stored import SPANS
+from zerostate.stack.store.queries.backend import SPANS
 
 _database: Final = duckdb.connect(config={"threads": 1})
 _database.execute("SET enable_external_access=false")

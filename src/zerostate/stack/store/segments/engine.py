@@ -12,7 +12,7 @@ from sqlglot import exp
 
 from zerostate.errors import QueryDeadlineError, StoreUnavailableError
 from zerostate.stack.otlp import SpanKind
-from zerostate.stack.store.queries.stored import (
+from zerostate.stack.store.queries.backend import (
     CLIENTS,
     LINKING,
     MATCHED,
@@ -22,11 +22,11 @@ from zerostate.stack.store.queries.stored import (
     check_size,
     sql_over,
 )
-from zerostate.stack.store.segments.columns import FIXED, FIXED_OF_LOGS
-from zerostate.stack.store.segments.parquet import read_columns
-from zerostate.stack.store.segments.segment import Segment
-from zerostate.stack.store.segments.segment_files import SegmentFiles
-from zerostate.stack.store.segments.time_limits import TimeLimits
+from zerostate.stack.store.segments.format.columns import FIXED, FIXED_OF_LOGS
+from zerostate.stack.store.segments.format.parquet import read_columns
+from zerostate.stack.store.segments.format.segment import Segment
+from zerostate.stack.store.segments.format.segment_files import SegmentFiles
+from zerostate.stack.store.segments.query_timeout import TimeLimits
 
 _TYPES: Final = {
     "s": "VARCHAR",

@@ -9,22 +9,22 @@ from typing import Final, final
 
 from zerostate.clock import Clock
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
-from zerostate.stack.bounds import StoreBounds
+from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.otlp import TraceBatch
 from zerostate.stack.store.directory import DataDirectory
 from zerostate.stack.store.queries.reader import StoredReader
 from zerostate.stack.store.records import Accepted
-from zerostate.stack.store.segments.catalog import Catalog
-from zerostate.stack.store.segments.contents import SPANS
-from zerostate.stack.store.segments.counters import StoreCounters
-from zerostate.stack.store.segments.large_traces import LargeTraces
-from zerostate.stack.store.segments.log_store import LogStore
-from zerostate.stack.store.segments.migration import import_logs
-from zerostate.stack.store.segments.respondent import SegmentRespondent
-from zerostate.stack.store.segments.rollups import Rollups
-from zerostate.stack.store.segments.segment import Segment
-from zerostate.stack.store.segments.segment_store import SegmentStore
-from zerostate.stack.store.segments.snapshot import Snapshot
+from zerostate.stack.store.segments.format.segment import Segment
+from zerostate.stack.store.segments.legacy.migration import import_logs
+from zerostate.stack.store.segments.logs.log_store import LogStore
+from zerostate.stack.store.segments.read.query_runner import SegmentRespondent
+from zerostate.stack.store.segments.read.rollup_cache import Rollups
+from zerostate.stack.store.segments.read.snapshot import Snapshot
+from zerostate.stack.store.segments.read.summary_cache import LargeTraces
+from zerostate.stack.store.segments.write.catalog import Catalog
+from zerostate.stack.store.segments.write.counters import StoreCounters
+from zerostate.stack.store.segments.write.segment_store import SegmentStore
+from zerostate.stack.store.segments.write.signal import SPANS
 
 _ROUND_S: Final = 60.0
 """Pause between rounds of expiry and merging."""

@@ -15,7 +15,7 @@ from zerostate.stack.pipelines.processors.tail_sampling.settings import (
     SimplePolicy,
     SpanCount,
 )
-from zerostate.stack.pipelines.processors.tail_sampling.span_tests import (
+from zerostate.stack.pipelines.processors.tail_sampling.span_predicates import (
     SpanTest,
     span_test,
 )

@@ -22,9 +22,9 @@ from zerostate.stack.pipelines.processors.tail_sampling.spool import Spool
 from zerostate.stack.pipelines.processors.tail_sampling.tasks import failing_traces
 from zerostate.stack.pipelines.span_batch import SpanBatch
 from zerostate.stack.store import Accepted
-from zerostate.stack.store.grouped_writes import GroupedWrites
-from zerostate.stack.store.known_requests import KnownRequests
-from zerostate.stack.store.trouble import Trouble
+from zerostate.stack.store.failure_log import Trouble
+from zerostate.stack.store.group_commit import GroupedWrites
+from zerostate.stack.store.request_dedup import KnownRequests
 
 ROUND_S: Final = 1.0
 """Between decisions, as in the Collector."""

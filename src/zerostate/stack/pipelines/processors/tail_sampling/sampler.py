@@ -13,8 +13,11 @@ from zerostate.errors import OtlpDecodeError, StoreUnavailableError
 from zerostate.stack.otlp import decode_protobuf
 from zerostate.stack.otlp.column_decoder import decode_requests
 from zerostate.stack.otlp.columns import Columns, Links, Spans
+from zerostate.stack.otlp.decode_cache import pack_columns
 from zerostate.stack.otlp.fields import Numbers
-from zerostate.stack.otlp.read_requests import pack_columns
+from zerostate.stack.pipelines.processors.tail_sampling.decision_cache import (
+    RememberedIds,
+)
 from zerostate.stack.pipelines.processors.tail_sampling.held_traces import (
     NOWHERE,
     HeldTraces,
@@ -23,11 +26,12 @@ from zerostate.stack.pipelines.processors.tail_sampling.held_traces import (
 )
 from zerostate.stack.pipelines.processors.tail_sampling.linked import LinkedTraces
 from zerostate.stack.pipelines.processors.tail_sampling.policies import Policies
-from zerostate.stack.pipelines.processors.tail_sampling.remembered import RememberedIds
 from zerostate.stack.pipelines.processors.tail_sampling.settings import (
     TailSamplingSettings,
 )
-from zerostate.stack.pipelines.processors.tail_sampling.span_tests import has_evidence
+from zerostate.stack.pipelines.processors.tail_sampling.span_predicates import (
+    has_evidence,
+)
 from zerostate.stack.pipelines.processors.tail_sampling.spool import (
     Decision,
     Held,
@@ -35,7 +39,7 @@ from zerostate.stack.pipelines.processors.tail_sampling.spool import (
 )
 from zerostate.stack.pipelines.span_batch import SpanBatch
 from zerostate.stack.store import Accepted
-from zerostate.stack.store.known_requests import KnownRequests
+from zerostate.stack.store.request_dedup import KnownRequests
 
 MAX_MORE_TRACES: Final = 50_000
 """Traces above `num_traces` that may wait until there was time to decide: some 15 MB."""

@@ -11,10 +11,13 @@ from typing import Any, Final, final
 import numpy as np
 
 from zerostate.stack.otlp import count_spans
+from zerostate.stack.otlp.decode_cache import unpack_columns
 from zerostate.stack.otlp.fields import Numbers
-from zerostate.stack.otlp.read_requests import unpack_columns
-from zerostate.stack.pipelines.disk_room import FreeBytes, free_bytes
-from zerostate.stack.pipelines.processors.tail_sampling.cutting import are_among, cut
+from zerostate.stack.pipelines.disk_space import FreeBytes, free_bytes
+from zerostate.stack.pipelines.processors.tail_sampling.split_request import (
+    are_among,
+    cut,
+)
 from zerostate.stack.pipelines.request_file import RequestFile
 from zerostate.stack.pipelines.span_batch import SpanBatch
 

@@ -28,9 +28,9 @@ def failing_traces(request: bytes) -> Iterator[bytes]:
 
 def _fails(trace: Trace) -> bool:
     # Most stacks never see a task, and checking signatures needs libraries of its own.
-    from zerostate.stack.query.tasks.reading import read_trace  # noqa: PLC0415 - above
+    from zerostate.stack.analysis.tasks.convert import read_trace  # noqa: PLC0415 - above
     from zerostate.verification.figures import judgement_of  # noqa: PLC0415 - above
-    from zerostate.verification.story import (  # noqa: PLC0415 - above
+    from zerostate.verification.related_traces import (  # noqa: PLC0415 - above
         StoredStory,
         judge_story,
     )

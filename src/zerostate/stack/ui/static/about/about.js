@@ -2,14 +2,14 @@
 // The stack itself: where it is reached, what it holds, what it did not store, its settings.
 
 /** @import { Page } from "../base/page.js" */
-/** @import { About, Books } from "./words.js" */
+/** @import { About, Books } from "./labels.js" */
 import { getJson } from "../base/api.js";
 import { copyButton, h, notice, outside } from "../base/dom.js";
 import { ago, minute, number, percent, plural } from "../base/format.js";
 import { part, setTitle } from "../base/page.js";
 import { doctor, grpcReachedAs, reachedAs } from "../home/commands.js";
 import { droppedSpans } from "./dropped.js";
-import { accessTo, exports, keptFor, losses, space } from "./words.js";
+import { accessTo, exports, keptFor, losses, space } from "./labels.js";
 
 /** Free space below which the reader is warned. */
 const LITTLE_FREE_BYTES = 1e9;

@@ -1,10 +1,10 @@
 // @ts-check
 // The last spans that pipelines left out or lost, for whoever misses one.
 
-/** @import { DroppedSpan } from "./words.js" */
+/** @import { DroppedSpan } from "./labels.js" */
 import { h, outside } from "../base/dom.js";
 import { minute } from "../base/format.js";
-import { whyDropped } from "./words.js";
+import { whyDropped } from "./labels.js";
 
 /** Rows that are there at once; the others come when asked for. */
 const FIRST_ROWS = 20;

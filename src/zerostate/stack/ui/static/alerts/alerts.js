@@ -2,14 +2,14 @@
 // Rules, what they measure, and the alerts that they have now.
 
 /** @import { Page } from "../base/page.js" */
-/** @import { Alert, Rule } from "./words.js" */
+/** @import { Alert, Rule } from "./labels.js" */
 import { getJson } from "../base/api.js";
 import { copyButton, h, notice, outside } from "../base/dom.js";
 import { ago, plural } from "../base/format.js";
 import { part, setTitle } from "../base/page.js";
 import { address, rangeParams } from "../base/timerange.js";
 import { history, labelChips } from "./history.js";
-import { EXAMPLE, STATES, condition, ownLabels, timeOf, valueFormat, worstFirst } from "./words.js";
+import { EXAMPLE, STATES, condition, ownLabels, timeOf, valueFormat, worstFirst } from "./labels.js";
 
 /** @typedef {{file: string | null, problem: string | null, webhook: {waiting: number, problem: string | null} | null, rules: Rule[]}} Standing */
 

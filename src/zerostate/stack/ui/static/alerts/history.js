@@ -2,14 +2,14 @@
 // What a rule measured in the last day, and when it fired: computed from the stored spans.
 
 /** @import { Page } from "../base/page.js" */
-/** @import { Rule } from "./words.js" */
+/** @import { Rule } from "./labels.js" */
 import { getJson } from "../base/api.js";
 import { timeChart } from "../base/chart.js";
 import { h, outside } from "../base/dom.js";
 import { duration, minute } from "../base/format.js";
 import { part } from "../base/page.js";
 import { address, rangeParams } from "../base/timerange.js";
-import { ownLabels, valueFormat } from "./words.js";
+import { ownLabels, valueFormat } from "./labels.js";
 
 /** Times that it fired, of which is told. */
 const SHOWN = 20;

@@ -10,7 +10,7 @@ import { part, setTitle } from "../base/page.js";
 import { address, rangeParams, rangePicker, readRange } from "../base/timerange.js";
 import { getTasks } from "../tasks/api.js";
 import { FAILED_SPANS, getFailedSpans, getNewest, getOperationSums, getServiceSums } from "./api.js";
-import { firstTrace } from "./first.js";
+import { firstTrace } from "./onboarding.js";
 import { drawFailures, drawKinds, drawSlowest, drawTasks } from "./lists.js";
 import { failures, slowest, stepMinutes } from "./model.js";
 import { drawServices } from "./services.js";

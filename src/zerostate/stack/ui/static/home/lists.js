@@ -10,8 +10,8 @@ import { ago, duration, number, plural, rate } from "../base/format.js";
 import { nanos } from "../base/otlp.js";
 import { peerName } from "../base/peers.js";
 import { quoted, tracesWith } from "../base/queries.js";
-import { serviceUrl } from "../services/places.js";
-import { JUDGEMENTS, STATES } from "../tasks/words.js";
+import { serviceUrl } from "../services/urls.js";
+import { JUDGEMENTS, STATES } from "../tasks/labels.js";
 
 /**
  * @typedef {object} Look

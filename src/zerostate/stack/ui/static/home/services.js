@@ -7,7 +7,7 @@ import { sparkline } from "../base/chart.js";
 import { h, outside } from "../base/dom.js";
 import { duration, number, percent, rate } from "../base/format.js";
 import { quoted, tracesWith } from "../base/queries.js";
-import { serviceUrl } from "../services/places.js";
+import { serviceUrl } from "../services/urls.js";
 import { named } from "./lists.js";
 import { byUrgency, onGrid } from "./model.js";
 

@@ -3,7 +3,7 @@
 
 /** @import { Page } from "../base/page.js" */
 /** @import { Answer } from "./rows.js" */
-/** @import { LogSearch } from "./words.js" */
+/** @import { LogSearch } from "./params.js" */
 import { getJson } from "../base/api.js";
 import { timeChart } from "../base/chart.js";
 import { copyButton, h, notice, outside } from "../base/dom.js";
@@ -11,7 +11,7 @@ import { number } from "../base/format.js";
 import { part, setTitle } from "../base/page.js";
 import { address, rangePicker } from "../base/timerange.js";
 import { logPages } from "./rows.js";
-import { LOWEST, apiParams, logsUrl, pairsProblem, readSearch } from "./words.js";
+import { LOWEST, apiParams, logsUrl, pairsProblem, readSearch } from "./params.js";
 
 /** @type {import("../base/keyboard.js").Key[]} */
 export const KEYS = [["Enter", "Show all of a line"]];

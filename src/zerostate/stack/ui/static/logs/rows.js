@@ -2,7 +2,7 @@
 // Log records as lines, each of which opens to show all of it.
 
 /** @import { Page } from "../base/page.js" */
-/** @import { Log } from "./words.js" */
+/** @import { Log } from "./params.js" */
 import { getJson } from "../base/api.js";
 import { copyButton, h, outside } from "../base/dom.js";
 import { cut, dateTime, shortId, visible } from "../base/format.js";
@@ -10,7 +10,7 @@ import { nanos } from "../base/otlp.js";
 import { failure } from "../base/page.js";
 import { address } from "../base/timerange.js";
 import { attributeTable, longText, section } from "../base/values.js";
-import { said, saidInShort, severity } from "./words.js";
+import { said, saidInShort, severity } from "./params.js";
 
 /** Characters of what was said that a line has; the rest is seen when it is open. */
 const MAX_LINE_CHARS = 400;

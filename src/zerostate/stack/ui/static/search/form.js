@@ -2,12 +2,12 @@
 // Everything above the results: conditions in fields, the same as TraceQL, and the time.
 
 /** @import { Page } from "../base/page.js" */
-/** @import { Search } from "./address.js" */
+/** @import { Search } from "./url_state.js" */
 /** @import { Offer } from "./completion.js" */
 /** @import { Known } from "./names.js" */
 import { h, outside } from "../base/dom.js";
 import { rangePicker } from "../base/timerange.js";
-import { searchUrl } from "./address.js";
+import { searchUrl } from "./url_state.js";
 import { readConditions, writeConditions } from "./conditions.js";
 import { queryEditor } from "./editor.js";
 import { conditionFields } from "./fields.js";

@@ -2,16 +2,16 @@
 // What a search found: how many, as points and as a list, with more to load.
 
 /** @import { Page } from "../base/page.js" */
-/** @import { Search } from "./address.js" */
+/** @import { Search } from "./url_state.js" */
 /** @import { Found } from "./api.js" */
 /** @import { Area, Point } from "./scatter.js" */
 /** @import { Colour } from "./traces.js" */
 import { h, painted } from "../base/dom.js";
 import { plural } from "../base/format.js";
 import { failure } from "../base/page.js";
-import { MAX_PAGE_SIZE, searchUrl } from "./address.js";
+import { MAX_PAGE_SIZE, searchUrl } from "./url_state.js";
 import { findSpans, findTraces } from "./api.js";
-import { inCommon } from "./common.js";
+import { inCommon } from "./common_attributes.js";
 import { scatterChart } from "./scatter.js";
 import { SPAN_ORDERS, askedFields, spanLengthNs, spanPoint, spanRows, spanTable } from "./spans.js";
 import { TRACE_ORDERS, requestNs, tracePoint, traceRows } from "./traces.js";

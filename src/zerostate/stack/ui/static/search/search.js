@@ -3,20 +3,20 @@
 
 /** @import { Key } from "../base/keyboard.js" */
 /** @import { Page } from "../base/page.js" */
-/** @import { Search } from "./address.js" */
+/** @import { Search } from "./url_state.js" */
 /** @import { Found } from "./api.js" */
 /** @import { Area } from "./scatter.js" */
 import { getServices } from "../base/api.js";
 import { serviceColours } from "../base/colours.js";
 import { h } from "../base/dom.js";
 import { failure, setTitle } from "../base/page.js";
-import { hasTags, readSearch, searchUrl } from "./address.js";
+import { hasTags, readSearch, searchUrl } from "./url_state.js";
 import { findSeries, placeOf } from "./api.js";
 import { readConditions, writeConditions } from "./conditions.js";
-import { takeEarly } from "./early.js";
+import { takeEarly } from "./prefetch.js";
 import { searchForm } from "./form.js";
 import { storedNames } from "./names.js";
-import { noMatch, noSpansYet } from "./nothing.js";
+import { noMatch, noSpansYet } from "./empty_state.js";
 import { remember } from "./recent.js";
 import { formOf, resultList } from "./results.js";
 import { isMetrics } from "./tokens.js";

@@ -2,12 +2,12 @@
 // What a query computes, as a chart and as a table whose rows lead to the traces behind them.
 
 /** @import { Page } from "../base/page.js" */
-/** @import { Search } from "./address.js" */
+/** @import { Search } from "./url_state.js" */
 /** @import { FoundSeries } from "./api.js" */
 import { timeChart } from "../base/chart.js";
 import { h, outside } from "../base/dom.js";
 import { duration, plural, shortId } from "../base/format.js";
-import { searchUrl } from "./address.js";
+import { searchUrl } from "./url_state.js";
 import { spansBehind, spoken, unquoted } from "./tokens.js";
 
 /** Most lines that can be told apart; a table has the others. */

@@ -10,10 +10,10 @@ import { number } from "../base/format.js";
 import { part } from "../base/page.js";
 import { partOf } from "./causes.js";
 import { moment, share, time } from "./figures.js";
-import { serviceUrl } from "./places.js";
+import { serviceUrl } from "./urls.js";
 import { conditionsOf, spansWith } from "./queries.js";
 import { sortedTable } from "./table.js";
-import { longestTime } from "./why.js";
+import { longestTime } from "./root_cause.js";
 
 /** Relating spans takes this many times as long as looking at each. */
 const EFFORT = 5;

@@ -16,13 +16,13 @@ import { share, time } from "./figures.js";
 import { readRegion, regionParams } from "./heat.js";
 import { heatMap } from "./heatmap.js";
 import { nodeId } from "./graph.js";
-import { serviceUrl, withParams } from "./places.js";
+import { serviceUrl, withParams } from "./urls.js";
 import { conditionsOf, spansWith, tracesUrl } from "./queries.js";
 import { relatedOperations } from "./related.js";
 import { stepsOf } from "./steps.js";
 import { sortedTable } from "./table.js";
 import { figureColumns, trendColumns } from "./tables.js";
-import { comparison } from "./why.js";
+import { comparison } from "./root_cause.js";
 
 const CHART_POINTS = 120;
 const TREND_POINTS = 40;

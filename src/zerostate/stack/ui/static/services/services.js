@@ -13,7 +13,7 @@ import { doctor } from "../home/commands.js";
 import { getGraph } from "./data.js";
 import { around, fits, graphOf, nodeId } from "./graph.js";
 import { lineStyle, serviceMap } from "./map.js";
-import { serviceUrl, withParams } from "./places.js";
+import { serviceUrl, withParams } from "./urls.js";
 import { stepsOf } from "./steps.js";
 import { callsTable, servicesTable } from "./tables.js";
 

@@ -10,7 +10,7 @@ import { h, outside } from "../base/dom.js";
 import { rate } from "../base/format.js";
 import { share, time } from "./figures.js";
 import { ENDS, durationsOf, sumsOf } from "./graph.js";
-import { serviceUrl } from "./places.js";
+import { serviceUrl } from "./urls.js";
 import { callQuery, conditionsOf, spansWith, tracesUrl } from "./queries.js";
 import { filled } from "./steps.js";
 import { sortedTable } from "./table.js";

@@ -6,7 +6,7 @@ import { getJson } from "../base/api.js";
 import { h, outside } from "../base/dom.js";
 import { cut, number, visible } from "../base/format.js";
 import { share, time } from "./figures.js";
-import { withParams } from "./places.js";
+import { withParams } from "./urls.js";
 import { spansWith } from "./queries.js";
 
 const VERSION = "resource.service.version";

@@ -2,7 +2,7 @@
 // `/api/zs/tasks`: tasks of the peer network.
 
 /** @import { Peer } from "../base/peers.js" */
-/** @import { Figure, Judgement, State } from "./words.js" */
+/** @import { Figure, Judgement, State } from "./labels.js" */
 import { getJson } from "../base/api.js";
 
 /**

@@ -5,7 +5,7 @@
 import { copyButton, h, outside } from "../base/dom.js";
 import { dateTime } from "../base/format.js";
 import { shortPeer } from "../base/peers.js";
-import { figureLabel, grouped } from "./words.js";
+import { figureLabel, grouped } from "./labels.js";
 
 /** Fields of a receipt that the table above does not show, in this order. */
 const RECEIPT_FIELDS = ["outcome", "exit_code", "trap", "engine_version", "started_unix_ns", "module_sha256", "input_sha256", "output_sha256", "sha256"];

@@ -3,16 +3,16 @@
 
 /** @import { Page } from "../base/page.js" */
 /** @import { Task } from "./api.js" */
-/** @import { Figure } from "./words.js" */
+/** @import { Figure } from "./labels.js" */
 import { ApiError } from "../base/api.js";
 import { h, notice, outside } from "../base/dom.js";
 import { cut, dateTime, duration } from "../base/format.js";
 import { setTitle } from "../base/page.js";
 import { peerName } from "../base/peers.js";
 import { getTask } from "./api.js";
-import { guildCard, messagesCard, stagesCard } from "./course.js";
+import { guildCard, messagesCard, stagesCard } from "./timeline.js";
 import { paymentCard, receiptCard } from "./evidence.js";
-import { JUDGEMENTS, STATES, figureLabel, figureValue, grouped, splitFigures } from "./words.js";
+import { JUDGEMENTS, STATES, figureLabel, figureValue, grouped, splitFigures } from "./labels.js";
 
 /** Longest value in the table; the whole one is in its title. */
 const MAX_VALUE_CHARS = 26;

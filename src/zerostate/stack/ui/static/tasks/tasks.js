@@ -10,7 +10,7 @@ import { peerName } from "../base/peers.js";
 import { address, rangeParams, rangePicker, readRange } from "../base/timerange.js";
 import { getTasks } from "./api.js";
 import { matches } from "./filter.js";
-import { JUDGEMENTS, STATES, grouped } from "./words.js";
+import { JUDGEMENTS, STATES, grouped } from "./labels.js";
 
 /** Tasks of one page. */
 const PAGE_SIZE = 100;

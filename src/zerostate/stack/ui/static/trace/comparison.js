@@ -11,7 +11,7 @@ import { h, notice, outside } from "../base/dom.js";
 import { dateTime, duration, number, parseTraceId, percent, plural, shortId } from "../base/format.js";
 import { failure, setTitle } from "../base/page.js";
 import { address } from "../base/timerange.js";
-import { getOutline } from "./calls.js";
+import { getOutline } from "./api.js";
 import { alike, differencesOf, summaryNs, usual } from "./differences.js";
 import { buildTrace, titleSpan } from "./model.js";
 import { operationsOf } from "./operations.js";

@@ -4,8 +4,8 @@
 /** @import { TraceLink } from "../base/api.js" */
 /** @import { KeyValue, OtlpEvent, OtlpSpan } from "../base/otlp.js" */
 /** @import { Answer } from "../logs/rows.js" */
-/** @import { Log } from "../logs/words.js" */
-/** @import { Contents } from "./calls.js" */
+/** @import { Log } from "../logs/params.js" */
+/** @import { Contents } from "./api.js" */
 /** @import { Span, Trace } from "./model.js" */
 /** @import { Stretch } from "./path.js" */
 import { copyButton, h, outside } from "../base/dom.js";

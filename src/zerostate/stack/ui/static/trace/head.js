@@ -8,7 +8,7 @@ import { copyButton, h, outside } from "../base/dom.js";
 import { cut, dateTime, duration, number, percent, plural, shortId, visible } from "../base/format.js";
 import { setTitle } from "../base/page.js";
 import { address } from "../base/timerange.js";
-import { getContents } from "./calls.js";
+import { getContents } from "./api.js";
 import { errorOrigin, titleSpan } from "./model.js";
 import { idleNs, longestWait } from "./path.js";
 

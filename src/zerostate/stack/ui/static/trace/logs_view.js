@@ -1,7 +1,7 @@
 // @ts-check
 // What was logged during the trace, in the order of time.
 
-/** @import { Log } from "../logs/words.js" */
+/** @import { Log } from "../logs/params.js" */
 /** @import { Shown } from "./trace.js" */
 import { getJson } from "../base/api.js";
 import { h, notice, outside } from "../base/dom.js";

@@ -2,7 +2,7 @@
 // A trace as a tree. Pure. Strangers write spans, so that ids may repeat, parents may form
 // rings and trees may be deep: nothing here recurses.
 
-/** @import { Clock, Outline } from "./calls.js" */
+/** @import { Clock, Outline } from "./api.js" */
 import { kindName, statusName } from "../base/otlp.js";
 
 const ID_DIGITS = 16;

@@ -1,7 +1,7 @@
 // @ts-check
 // What the end of a trace waited for. Pure.
 
-/** @import { PathColumns } from "./calls.js" */
+/** @import { PathColumns } from "./api.js" */
 /** @import { Span, Trace } from "./model.js" */
 import { idsOf } from "./model.js";
 import { operationKey } from "./operations.js";

@@ -9,7 +9,7 @@ import { h, outside } from "../base/dom.js";
 import { duration, number, percent, plural } from "../base/format.js";
 import { part } from "../base/page.js";
 import { address } from "../base/timerange.js";
-import { getValues } from "./calls.js";
+import { getValues } from "./api.js";
 import { COLUMNS, figuresOf, sorted } from "./figures.js";
 import { operationKey } from "./operations.js";
 

@@ -7,7 +7,7 @@
 /** @import { Part } from "./zoom.js" */
 /** @import { Shown } from "./trace.js" */
 import { h } from "../base/dom.js";
-import { getContents, getLogs, getMentions } from "./calls.js";
+import { getContents, getLogs, getMentions } from "./api.js";
 import { spanDetail } from "./detail.js";
 import { filterParams, fitting, inTreeOrder, named, readFilter, withAncestors } from "./filters.js";
 import { Overview } from "./overview.js";

@@ -3,7 +3,7 @@
 
 /** @import { TraceLink } from "../base/api.js" */
 /** @import { Key } from "../base/keyboard.js" */
-/** @import { Outline } from "./calls.js" */
+/** @import { Outline } from "./api.js" */
 /** @import { Trace } from "./model.js" */
 /** @import { Page } from "../base/page.js" */
 /** @import { CriticalPath } from "./path.js" */
@@ -13,7 +13,7 @@ import { h, notice, painted } from "../base/dom.js";
 import { minute, parseTraceId, shortId } from "../base/format.js";
 import { setTitle } from "../base/page.js";
 import { address } from "../base/timerange.js";
-import { getOutline, getPath } from "./calls.js";
+import { getOutline, getPath } from "./api.js";
 import { head } from "./head.js";
 import { buildTrace } from "./model.js";
 import { readPath } from "./path.js";

@@ -1,0 +1,239 @@
+"""``zerostate task try``: runs a module in the sandbox, without a node or a network."""
+
+import hashlib
+import os
+import sys
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from zerostate.cli.failures import EXIT_OK, failure_of, require_linux
+from zerostate.cli.output import (
+    failing_as_json,
+    harmless,
+    print_bytes,
+    print_json,
+    print_notes,
+)
+from zerostate.cli.task.files import (
+    STANDARD,
+    OutputPlaces,
+    TaskOptions,
+    chosen_fields,
+    named_files,
+    readable_by_node,
+)
+from zerostate.errors import ConfigError
+from zerostate.units import NS_PER_S
+
+if TYPE_CHECKING:
+    from zerostate.evidence.identity import Identity
+    from zerostate.execution.manifest import Manifest
+    from zerostate.execution.runner import TaskRun
+    from zerostate.node.submission import TaskFiles
+
+# Nothing heavy is imported above: this is loaded for --help, too.
+# ruff: noqa: PLC0415
+
+PREVIEW_BYTES: Final = 256
+"""How much of the output ``--json`` shows, in bytes."""
+
+KEY_NAME: Final = "modules.key"
+"""File beside the compiled modules, with the key under which they are trusted."""
+
+_MIB: Final = 1 << 20
+
+
+def try_module(options: TaskOptions, outputs: OutputPlaces, *, as_json: bool) -> int:
+    """Run a module as an executor would, and show its output and what it used.
+
+    The output goes to standard output, unless `outputs` names another place; all else to
+    standard error, what the module wrote there first. With `as_json`, standard output
+    gets one object instead.
+
+    Args:
+        options: What to run. Without an input it is standard input, or nothing if that
+            is a terminal.
+        outputs: Where the output goes.
+        as_json: Whether a program reads it.
+
+    Raises:
+        ExecutionError: The module did not end well. What it did is shown before.
+        InputFileError: A file cannot be read.
+        OutputError: The output cannot be written.
+        UnsupportedPlatformError: This is not Linux.
+    """
+    from zerostate.execution.bundle import unpack
+    from zerostate.execution.captured_output import end_of
+    from zerostate.node.outputs import save_output
+
+    with failing_as_json(as_json=as_json):
+        require_linux()
+        outputs.check(as_json=as_json)
+        task = _read_task(options, outputs)
+        run = _run(task)
+        has_files = task.manifest.files and run.failure is None
+        put_out = run.output if run.failure is None else run.stdout
+        path = None if outputs.output == STANDARD else outputs.output
+        if path or (outputs.directory and has_files):
+            directory = outputs.directory if has_files else None
+            save_output(put_out, has_files=has_files, path=path, directory=directory)
+    stream = bytes(unpack(put_out).stream) if has_files else put_out
+    if as_json:
+        print_json(_as_json(task.manifest, run, stream))
+    else:
+        if path is None:
+            print_bytes(stream if run.failure is None else end_of(stream))
+        print_notes(harmless(run.stderr).splitlines())
+        print_notes(_lines(task.manifest, run))
+        if has_files and outputs.directory is None and unpack(put_out).files:
+            print_notes(["note: the module wrote files; --output-dir DIR saves them"])
+    if run.failure is not None:
+        raise run.failure
+    return EXIT_OK
+
+
+def module_cache_dir(environ: Mapping[str, str] = os.environ) -> Path | None:
+    """Return where this user's compiled modules are; None if there is no home.
+
+    In ``$XDG_CACHE_HOME``, or ``~/.cache`` (XDG Base Directory Specification 0.8).
+    """
+    configured = Path(environ.get("XDG_CACHE_HOME", ""))
+    home = Path(environ.get("HOME", ""))
+    caches = configured if configured.is_absolute() else home / ".cache"
+    return caches / "zerostate" / "modules" if caches.is_absolute() else None
+
+
+def _read_task(options: TaskOptions, outputs: OutputPlaces) -> "TaskFiles":
+    from zerostate.node.submission import TaskSubmission, load_files
+
+    given = options.input
+    if given is None and sys.stdin is not None and not sys.stdin.isatty():
+        given = STANDARD
+    with readable_by_node(given) as path:
+        return load_files(
+            TaskSubmission(
+                module_path=options.module,
+                input_path=None if path is None else Path(path),
+                files={
+                    name: Path(at) for name, at in named_files(options.files).items()
+                },
+                manifest=chosen_fields(options, outputs),
+                members=options.members,
+                deadline_s=0.0,
+            )
+        )
+
+
+def _run(task: "TaskFiles") -> "TaskRun":
+    import trio
+
+    from zerostate.clock import SystemClock
+    from zerostate.execution.config import MAX_COMPILE_TIMEOUT_S, ExecutionConfig
+    from zerostate.execution.order import TaskOrder, check_order
+    from zerostate.execution.runner import open_runner
+    from zerostate.execution.tracing import ExecutionTracer
+    from zerostate.ids import TraceIdHex, new_guild_id, new_task_id
+
+    cache_dir, identity = _module_cache()
+    # A busy machine compiles slowly, which says little about executors.
+    config = ExecutionConfig(
+        compile_timeout_s=MAX_COMPILE_TIMEOUT_S, cache_dir=cache_dir
+    )
+    order = TaskOrder(
+        task_id=new_task_id(),
+        guild_id=new_guild_id(),
+        requester=identity.peer_id,
+        manifest=task.manifest.canonical_bytes(),
+        module=task.module,
+        input=task.input,
+        trace_id=TraceIdHex(""),
+    )
+    check_order(order, config)
+
+    async def run() -> "TaskRun":
+        async with open_runner(
+            config,
+            identity,
+            tracer=ExecutionTracer(),
+            clock=SystemClock(),
+        ) as runner:
+            return await runner.run_again(task.manifest, task.module, task.input)
+
+    return trio.run(run)
+
+
+def _module_cache() -> "tuple[Path | None, Identity]":
+    """Return where compiled modules are kept, and whose key vouches for them.
+
+    Without a place for them, each run compiles again.
+    """
+    from zerostate.evidence.identity import Identity
+    from zerostate.node.storage.identity import load_or_create
+
+    directory = module_cache_dir()
+    if directory is not None:
+        with suppress(OSError, ConfigError):
+            directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+            return directory, load_or_create(directory / KEY_NAME)
+    # It signs nothing that is kept: any identity does.
+    return None, Identity.generate()
+
+
+def _as_json(manifest: "Manifest", run: "TaskRun", stream: bytes) -> dict[str, object]:
+    """Return the run as ``--json`` shows it, under the names of a receipt."""
+    from zerostate.execution.captured_output import Printed
+
+    usage = run.usage
+    found: dict[str, object] = {
+        "outcome": run.outcome,
+        "exit_code": run.exit_code,
+        "trap": run.trap,
+        "output_bytes": len(run.output),
+        "output_sha256": hashlib.sha256(run.output).hexdigest(),
+        "output_preview": stream[:PREVIEW_BYTES].decode(errors="replace"),
+        **Printed(stderr=run.stderr, stdout=run.stdout).as_json(),
+        "fuel_used": usage.fuel_used,
+        "memory_peak_bytes": usage.memory_peak_bytes,
+        "cpu_time_ns": usage.cpu_time_ns,
+        "wall_time_ns": usage.wall_time_ns,
+        "run_time_ns": run.run_time_ns,
+        "price": manifest.price.price(usage.fuel_used, run.outcome),
+    }
+    if run.failure is not None:
+        found["error"] = failure_of(run.failure).as_json()
+    return found
+
+
+def _lines(manifest: "Manifest", run: "TaskRun") -> Iterator[str]:
+    """Yield what the module used, beside its limits; nothing if it never ran."""
+    from zerostate.execution.config import ExecutionConfig
+
+    if not run.run_time_ns:
+        return
+    usage, limits = run.usage, manifest.limits
+    peak_mib, most_mib = usage.memory_peak_bytes / _MIB, limits.memory_bytes / _MIB
+    run_s, compile_s = (
+        each / NS_PER_S
+        for each in (run.run_time_ns, usage.wall_time_ns - run.run_time_ns)
+    )
+    yield f"outcome  {run.outcome}"
+    if run.outcome not in {"ok", "out_of_fuel"} and usage.fuel_used == limits.fuel:
+        after = "a trap" if run.outcome == "trap" else run.outcome
+        yield f"fuel     unknown after {after}; it counts as the limit, {limits.fuel:,}"
+    else:
+        yield f"fuel     {usage.fuel_used:,} of {limits.fuel:,}"
+    yield f"memory   {peak_mib:,.1f} MiB of {most_mib:,.1f} MiB"
+    if run.outcome == "output_limit":
+        yield f"output   more than {limits.output_bytes:,} bytes"
+    else:
+        yield f"output   {usage.output_bytes:,} bytes of {limits.output_bytes:,}"
+    yield f"time     {run_s:.3f} s of {limits.wall_s:g} s, after {compile_s:.3f} s to compile"
+    yield f"price    {manifest.price.price(usage.fuel_used, run.outcome):,}"
+    usual_s = ExecutionConfig().compile_timeout_s
+    if compile_s > usual_s:
+        yield (
+            f"warning: took long to compile; executors stop after {usual_s:g} s, unless"
+            " compile_timeout_s in their settings is higher"
+        )

@@ -1,0 +1,59 @@
+"""What a requester and an executor work with."""
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
+
+from zerostate.clock import Clock
+from zerostate.evidence.identity import Identity
+from zerostate.execution.runner import TaskRunner
+from zerostate.guild import GuildService
+from zerostate.node.storage.archive import TaskArchive
+from zerostate.node.storage.earnings import Earnings
+from zerostate.node.storage.history import ExecutorHistory
+from zerostate.node.storage.pending_tasks import BegunTasks
+from zerostate.node.task.admission import ExecutorTerms
+from zerostate.node.task.payment import Debts, TaskPayments
+from zerostate.node.task.results import Results
+from zerostate.node.tracing import NodeTracer, TaskTraces
+from zerostate.p2p import Message, PeerNode
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Parts:
+    """The surroundings of one requester."""
+
+    peers: PeerNode
+    guilds: GuildService
+    identity: Identity
+    payments: TaskPayments
+    debts: Debts
+    history: ExecutorHistory
+    archive: TaskArchive
+    begun: BegunTasks
+    clock: Clock
+    tracer: NodeTracer
+
+    traces: TaskTraces = field(default_factory=TaskTraces)
+    """To which trace each of its tasks belongs."""
+
+    @property
+    def continues(self) -> Callable[[Message], bool]:
+        """Returns whether an executor's message is in the trace that its task belongs to."""
+        return partial(self.traces.has_answer, self.peers.peer_id)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ExecutorParts:
+    """The surroundings of one executor."""
+
+    peers: PeerNode
+    guilds: GuildService
+    runner: TaskRunner
+    terms: ExecutorTerms
+
+    earnings: Earnings
+    """What its tasks have earned."""
+
+    results: Results
+    """What they came to, until their requesters have taken it."""

@@ -1,0 +1,1 @@
+"""Analyses of query results, independent of HTTP."""

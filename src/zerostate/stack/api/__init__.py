@@ -1,0 +1,1 @@
+"""HTTP query APIs: Jaeger, Tempo, Prometheus and the native ``/api/zs``."""

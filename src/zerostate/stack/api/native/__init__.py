@@ -1,0 +1,1 @@
+"""The native HTTP API under ``/api/zs``, used by the web UI and the CLI."""

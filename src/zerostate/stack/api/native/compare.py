@@ -1,0 +1,222 @@
+"""What tells some spans apart from others."""
+
+from collections.abc import Iterator, Mapping
+from typing import Final, final
+
+from starlette.datastructures import QueryParams
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import BaseRoute, Route
+
+from zerostate.clock import Clock
+from zerostate.errors import InvalidQueryError, QueryDeadlineError
+from zerostate.stack.analysis.attribute_comparison import (
+    Counts,
+    Difference,
+    Value,
+    differences,
+)
+from zerostate.stack.api.native.changes import calls_of, changes
+from zerostate.stack.api.params import first
+from zerostate.stack.api.responses import answer, build_aside, v3_errors
+from zerostate.stack.api.time_range import range_ns
+from zerostate.stack.store import Reader, SeriesPage, SeriesQuery
+from zerostate.stack.store.evaluation.series import BASELINE, SELECTION, TOTAL
+from zerostate.stack.traceql import parse
+from zerostate.stack.traceql.syntax import (
+    Attribute,
+    Binary,
+    Compare,
+    Expression,
+    Field,
+    Filter,
+    Series,
+    Spans,
+    Unary,
+    is_of_one_span,
+)
+from zerostate.units import NS_PER_S
+
+MAX_VALUES: Final = 500
+"""Values of each attribute that are looked at: the most frequent ones of each set."""
+
+_EVERYTHING: Final = Filter(None)
+_OUTCOME: Final = ("status", "error", "exception", "otel.status")
+"""How the names begin of what tells that, or how, a span failed: whoever selects spans by one
+of these has selected them by the others as well."""
+_OUTCOME_ENDS: Final = ("status_code", "statusMessage")
+
+
+@final
+class CompareApi:
+    """``/api/zs/compare``, with errors in the v3 envelope."""
+
+    def __init__(self, reader: Reader, clock: Clock) -> None:
+        self._reader = reader
+        self._clock = clock
+
+    def routes(self) -> list[BaseRoute]:
+        """Return the route."""
+        return [Route("/api/zs/compare", v3_errors(self._compare))]
+
+    async def _compare(self, request: Request) -> Response:
+        params = request.query_params
+        now_ns = self._clock.wall_ns()
+        among = _spans(params, "q") or _EVERYTHING
+        selection = _spans(params, "selection")
+        if selection is not None and not isinstance(selection, Filter):
+            raise InvalidQueryError(
+                "parameter 'selection' must be one condition in braces, such as "
+                "{ status = error }"
+            )
+        if selection is not None and not is_of_one_span(selection.condition):
+            raise InvalidQueryError(
+                "parameter 'selection' looks at single spans: it cannot be about childCount "
+                "or what begins with “trace”"
+            )
+        times = range_ns(params, now_ns)
+        operations: dict[str, object] = {}
+        if first(params, "baselineStart") or first(params, "baselineEnd"):
+            if selection is not None:
+                raise InvalidQueryError(
+                    "parameter 'selection' does not go with 'baselineStart': add its "
+                    "condition to 'q'"
+                )
+            before = range_ns(params, now_ns, "baselineStart", "baselineEnd")
+            selected, _ = await self._count(among, _EVERYTHING, times)
+            others, _ = await self._count(among, _EVERYTHING, before)
+            operations["operations"] = changes(
+                await calls_of(self._reader, among, times),
+                await calls_of(self._reader, among, before),
+                [(end - start) / NS_PER_S for start, end in (times, before)],
+            )
+        elif selection is None:
+            raise InvalidQueryError(
+                "parameter 'selection', or 'baselineStart' and 'baselineEnd', is required"
+            )
+        else:
+            within = None
+            if first(params, "selectionStart") or first(params, "selectionEnd"):
+                within = range_ns(params, now_ns, "selectionStart", "selectionEnd")
+            selected, others = await self._count(among, selection, times, within)
+        chosen_by = set(_fields(selection.condition)) if selection else set()
+
+        def build() -> Response:
+            found = differences(
+                selected, others, lambda name: _restates(name, chosen_by)
+            )
+            return answer(
+                {
+                    "selection": {"spans": selected.spans},
+                    "baseline": {"spans": others.spans},
+                    "attributes": [_described(one, selected, others) for one in found],
+                    **operations,
+                }
+            )
+
+        return await build_aside(build)
+
+    async def _count(
+        self,
+        among: Spans,
+        selection: Filter,
+        times: tuple[int, int],
+        within: tuple[int, int] | None = None,
+    ) -> tuple[Counts, Counts]:
+        start_ns, end_ns = times
+        selected = Compare(selection, MAX_VALUES, *(within or (None, None)))
+        page = await self._reader.series(
+            SeriesQuery(
+                metrics=Series(among, selected),
+                start_ns=start_ns,
+                end_ns=end_ns,
+                step_ns=end_ns - start_ns,
+            )
+        )
+        if page.is_partial:
+            raise QueryDeadlineError("this took too long; choose a shorter time")
+        return _counts(page, SELECTION), _counts(page, BASELINE)
+
+
+def _spans(params: QueryParams, name: str) -> Spans | None:
+    # A query may be longer than other parameters: names of spans are.
+    query = params.get(name)
+    if not query:
+        return None
+    root = parse(query).root
+    if not isinstance(root, Spans):
+        raise InvalidQueryError(
+            f"parameter '{name}' must select spans, not compute metrics"
+        )
+    return root
+
+
+def _counts(page: SeriesPage, group: str) -> Counts:
+    """Return what a set consists of, from the series of ``compare``."""
+    values: dict[str, dict[Value, int]] = {}
+    spans = 0
+    for series in page.series:
+        (_, kind), (name, value) = series.labels
+        count = round(series.values[0] or 0)
+        if kind == group + TOTAL:
+            # Every span has a name.
+            spans = max(spans, count)
+        elif kind == group and value is not None:
+            values.setdefault(name, {})[value] = count
+    cut = {
+        name: min(known.values())
+        for name, known in values.items()
+        if len(known) >= MAX_VALUES
+    }
+    return Counts(spans, values, cut)
+
+
+def _fields(condition: Expression | None) -> Iterator[str]:
+    """Yield the names of what a condition is about, without their scopes."""
+    match condition:
+        case Attribute(name=name):
+            yield name
+        case Field():
+            yield str(condition)
+        case Unary(operand=operand):
+            yield from _fields(operand)
+        case Binary(left=left, right=right):
+            yield from _fields(left)
+            yield from _fields(right)
+
+
+def _restates(label: str, chosen_by: set[str]) -> bool:
+    name = _plain(label)
+    return name in chosen_by or (_is_outcome(name) and any(map(_is_outcome, chosen_by)))
+
+
+def _plain(label: str) -> str:
+    """Return an attribute's name without its scope."""
+    scope, dot, name = label.partition(".")
+    return name if dot and scope in ("span", "resource") else label
+
+
+def _is_outcome(name: str) -> bool:
+    return name.startswith(_OUTCOME) or name.endswith(_OUTCOME_ENDS)
+
+
+def _described(
+    difference: Difference, selected: Counts, others: Counts
+) -> Mapping[str, object]:
+    return {
+        "attribute": difference.attribute,
+        "score": round(difference.score, 4),
+        "restatesSelection": difference.restates,
+        "values": [
+            {
+                "value": one.value,
+                "selection": _share(one.selected, selected.spans),
+                "baseline": _share(one.others, others.spans),
+            }
+            for one in difference.values
+        ],
+    }
+
+
+def _share(count: int, spans: int) -> Mapping[str, object]:
+    return {"spans": count, "share": round(count / spans, 4)}

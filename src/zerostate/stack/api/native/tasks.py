@@ -1,0 +1,148 @@
+"""Tasks of the peer network: what they claim, against what was signed and paid."""
+
+import asyncio
+from collections.abc import Iterable
+from typing import Final, final
+
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import BaseRoute, Route
+
+from zerostate.clock import Clock
+from zerostate.errors import TraceNotFoundError
+from zerostate.semconv import attributes as attr
+from zerostate.semconv import spans
+from zerostate.stack.api.paging import page_fields, parse_page_token
+from zerostate.stack.api.params import first, parse_int
+from zerostate.stack.api.responses import answer, build_aside, v3_errors
+from zerostate.stack.api.time_range import range_ns
+from zerostate.stack.api.trace_ids import find_trace_id
+from zerostate.stack.store import Reader, Trace, TraceQuery
+from zerostate.stack.store.tags import TagCondition
+
+MAX_TASKS: Final = 200
+"""Most tasks of one answer: each takes some milliseconds to read and to verify."""
+
+DEFAULT_TASKS: Final = 50
+
+MAX_SETTLEMENTS: Final = 8
+"""Settlement traces that are read: payer and payee record one each."""
+
+_OF_TASKS: Final = frozenset(
+    one.name
+    for one in (
+        spans.TASK_RUN,
+        spans.TASK_RESULT,
+        spans.EXECUTION_TASK,
+        spans.GUILD_CREATE,
+        spans.PAYMENT_FLOW,
+    )
+)
+
+
+@final
+class TasksApi:
+    """``/api/zs/tasks``, with errors in the v3 envelope."""
+
+    def __init__(self, reader: Reader, clock: Clock) -> None:
+        self._reader = reader
+        self._clock = clock
+
+    def routes(self) -> list[BaseRoute]:
+        """Return the routes."""
+        return [
+            Route("/api/zs/tasks", v3_errors(self._list)),
+            Route("/api/zs/tasks/{trace_id}", v3_errors(self._task)),
+        ]
+
+    async def _list(self, request: Request) -> Response:
+        params = request.query_params
+        now_ns = self._clock.wall_ns()
+        start_ns, end_ns = range_ns(params, now_ns)
+        given = first(params, "limit")
+        limit = DEFAULT_TASKS if given is None else parse_int(*given, 1, MAX_TASKS)
+        query = TraceQuery(
+            operation=spans.TASK_RUN.name,
+            start_min_ns=start_ns,
+            start_max_ns=end_ns,
+            limit=limit,
+            after=parse_page_token(first(params, "pageToken")),
+        )
+        page = await self._reader.find_page(query)
+        after = None
+        if len(page.traces) == limit:
+            last = page.traces[-1]
+            after = last.spans[0].span.start_ns, last.trace_id
+            start_ns = after[0]
+        if query.after is not None:
+            end_ns = min(end_ns, query.after[0])
+        tasks = [*page.traces, *await self._unended(page.traces, start_ns, end_ns)]
+
+        def build() -> Response:
+            from zerostate.stack.analysis.tasks.serialise import (  # noqa: PLC0415  # see there
+                told_in_short,
+            )
+
+            tasks.sort(key=lambda one: -one.spans[0].span.start_ns)
+            return answer(
+                {
+                    "tasks": [told_in_short(one, now_ns) for one in tasks],
+                    **page_fields(after, is_partial=page.is_partial),
+                }
+            )
+
+        return await build_aside(build)
+
+    async def _unended(
+        self, known: Iterable[Trace], start_ns: int, end_ns: int
+    ) -> list[Trace]:
+        """Return tasks whose requester's span has not arrived: it ends last.
+
+        They are known by the guild that was made for them.
+        """
+        guilds = await self._reader.find_spans(
+            TraceQuery(
+                operation=spans.GUILD_CREATE.name,
+                start_min_ns=start_ns,
+                start_max_ns=end_ns,
+                limit=MAX_TASKS,
+            )
+        )
+        # Without a parent it is a guild that was made for itself.
+        ids = {one.span.trace_id for one in guilds.spans if one.span.parent_span_id}
+        ids -= {one.trace_id for one in known}
+        found = [await self._reader.trace(one) for one in sorted(ids)]
+        return [one for one in found if one and spans.TASK_RUN.name not in _names(one)]
+
+    async def _task(self, request: Request) -> Response:
+        trace_id = await find_trace_id(
+            self._reader, "traceId", request.path_params["trace_id"]
+        )
+        trace = await self._reader.trace(trace_id)
+        if trace is None:
+            raise TraceNotFoundError("No traces found")
+        if not _OF_TASKS & _names(trace):
+            raise TraceNotFoundError("this trace is not that of a task")
+        from zerostate.stack.analysis.tasks.serialise import (  # noqa: PLC0415  # see there
+            channel_of,
+            told,
+        )
+
+        settlements: tuple[Trace, ...] = ()
+        channel_id = await asyncio.to_thread(channel_of, trace)
+        if channel_id is not None:
+            page = await self._reader.find_page(
+                TraceQuery(
+                    operation=spans.PAYMENT_CHANNEL_SETTLE.name,
+                    tags=(TagCondition.from_value(attr.CHANNEL_ID, channel_id),),
+                    start_min_ns=trace.spans[0].span.start_ns,
+                    limit=MAX_SETTLEMENTS,
+                )
+            )
+            settlements = page.traces
+        now_ns = self._clock.wall_ns()
+        return await build_aside(lambda: answer(told(trace, settlements, now_ns)))
+
+
+def _names(trace: Trace) -> set[str]:
+    return {one.span.name for one in trace.spans}

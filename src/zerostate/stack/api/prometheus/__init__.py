@@ -1,0 +1,1 @@
+"""The ``/metrics`` endpoint: span metrics and self-monitoring metrics."""

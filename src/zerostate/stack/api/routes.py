@@ -1,0 +1,61 @@
+"""All routes of the query API."""
+
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import BaseRoute, Route
+
+from zerostate.clock import Clock, SystemClock
+from zerostate.stack.api.jaeger.monitor import MonitorApi
+from zerostate.stack.api.jaeger.transform import transform
+from zerostate.stack.api.jaeger.v1 import LegacyApi
+from zerostate.stack.api.jaeger.v3 import V3Api
+from zerostate.stack.api.native.compare import CompareApi
+from zerostate.stack.api.native.critical_path import CriticalPathApi
+from zerostate.stack.api.native.durations import DurationsApi
+from zerostate.stack.api.native.links import LinksApi
+from zerostate.stack.api.native.network import NetworkApi
+from zerostate.stack.api.native.operations import OperationsApi
+from zerostate.stack.api.native.outlines import OutlinesApi
+from zerostate.stack.api.native.service_graph import ServiceGraphApi
+from zerostate.stack.api.native.spans import SpansApi
+from zerostate.stack.api.native.tasks import TasksApi
+from zerostate.stack.api.responses import (
+    NOT_FOUND,
+    legacy_error,
+    legacy_errors,
+)
+from zerostate.stack.store import Reader
+
+
+def query_routes(reader: Reader, clock: Clock | None = None) -> list[BaseRoute]:
+    """Return the routes of ``/api``, except what others mount before them.
+
+    Anything else under ``/api`` is answered 404 in JSON, so that no page of HTML is
+    taken for data.
+
+    Args:
+        reader: Where the answers come from.
+        clock: Tells what "until now" means; the machine's unless given.
+    """
+    clock = clock or SystemClock()
+    return [
+        *CompareApi(reader, clock).routes(),
+        *CriticalPathApi(reader).routes(),
+        *DurationsApi(reader, clock).routes(),
+        *LinksApi(reader).routes(),
+        *OutlinesApi(reader).routes(),
+        *SpansApi(reader).routes(),
+        *TasksApi(reader, clock).routes(),
+        *V3Api(reader).routes(),
+        *LegacyApi(reader, clock).routes(),
+        *MonitorApi(reader, clock).routes(),
+        *NetworkApi(reader, clock).routes(),
+        *OperationsApi(reader, clock).routes(),
+        *ServiceGraphApi(reader, clock).routes(),
+        Route("/api/transform", legacy_errors(transform), methods=["POST"]),
+        Route("/api/{rest:path}", _unknown),
+    ]
+
+
+async def _unknown(request: Request) -> Response:
+    return legacy_error(NOT_FOUND, f"no such endpoint: {request.url.path}")

@@ -1,0 +1,73 @@
+"""Searches for traces."""
+
+from functools import partial
+from typing import Final, final
+
+from starlette.datastructures import QueryParams
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import BaseRoute, Route
+
+from zerostate.errors import InvalidQueryError
+from zerostate.stack.api.jaeger.v1 import MAX_SEARCH_TRACES
+from zerostate.stack.api.params import MAX_TIME_NS, first, parse_int
+from zerostate.stack.api.responses import answer, build_aside
+from zerostate.stack.api.tempo.errors import text_errors
+from zerostate.stack.api.tempo.legacy_search import parse_tags
+from zerostate.stack.api.tempo.params import parse_spans, search_range_ns
+from zerostate.stack.api.tempo.search_results import summary, summary_with_spans
+from zerostate.stack.api.tempo.values import progress
+from zerostate.stack.store import Reader, TraceQuery
+
+DEFAULT_TRACES: Final = 20
+"""Traces of a search that gives no limit, as in Tempo."""
+
+DEFAULT_SPANS: Final = 3
+"""Spans that are told of each set unless ``spss`` says otherwise, as in Tempo."""
+
+
+@final
+class SearchApi:
+    """``/api/search``: TraceQL in ``q``, or conditions in ``tags``."""
+
+    def __init__(self, reader: Reader) -> None:
+        self._reader = reader
+
+    def routes(self) -> list[BaseRoute]:
+        """Return the route."""
+        return [Route("/api/search", text_errors(self._search))]
+
+    async def _search(self, request: Request) -> Response:
+        params = request.query_params
+        query = params.get("q", "")
+        if query and params.get("tags"):
+            raise InvalidQueryError("give either parameter 'q' or 'tags', not both")
+        spans = parse_spans(query) if query else parse_tags(params)
+        start_min_ns, start_max_ns = search_range_ns(params)
+        limit = _number(params, "limit", 1) or DEFAULT_TRACES
+        page = await self._reader.find_page(
+            TraceQuery(
+                traceql=spans,
+                start_min_ns=start_min_ns,
+                start_max_ns=start_max_ns,
+                limit=min(limit, MAX_SEARCH_TRACES),
+            )
+        )
+        most_spans = _number(params, "spss", 0)
+        if most_spans is None:
+            most_spans = DEFAULT_SPANS
+        told = summary
+        if query:
+            # None at all would be of no use: 0 stands for all.
+            told = partial(summary_with_spans, spans, most_spans or MAX_TIME_NS)
+
+        def found() -> Response:
+            traces = [told(one) for one in page.traces]
+            return answer({"traces": traces, "metrics": progress(page.is_partial)})
+
+        return await build_aside(found)
+
+
+def _number(params: QueryParams, name: str, lowest: int) -> int | None:
+    given = first(params, name)
+    return None if given is None else parse_int(*given, lowest, MAX_TIME_NS)

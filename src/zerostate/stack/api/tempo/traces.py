@@ -1,0 +1,69 @@
+"""One trace by its id."""
+
+from functools import partial
+from typing import Final, final
+
+from google.protobuf.wrappers_pb2 import BytesValue
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import BaseRoute, Route
+
+from zerostate.errors import TraceNotFoundError
+from zerostate.stack.api.jaeger.otlp_json import regrouped
+from zerostate.stack.api.responses import HEADERS, answer, build_aside
+from zerostate.stack.api.tempo.errors import text_errors
+from zerostate.stack.api.trace_ids import find_trace_id
+from zerostate.stack.otlp import encode_protobuf, protobuf_json
+from zerostate.stack.store import Reader, Trace, separate_shared_ids
+
+PROTOBUF: Final = "application/protobuf"
+
+
+@final
+class TracesApi:
+    """``/api/traces/{trace_id}``, alone and wrapped as version 2 has it.
+
+    The whole trace is returned, whatever range ``start`` and ``end`` give to search in.
+    """
+
+    def __init__(self, reader: Reader) -> None:
+        self._reader = reader
+
+    def routes(self) -> list[BaseRoute]:
+        """Return the routes."""
+        return [
+            Route("/api/traces/{trace_id}", text_errors(partial(self._trace, False))),
+            Route("/api/v2/traces/{trace_id}", text_errors(partial(self._trace, True))),
+        ]
+
+    async def _trace(self, is_wrapped: bool, request: Request) -> Response:  # noqa: FBT001 - bound by position
+        trace_id = await find_trace_id(
+            self._reader, "traceID", request.path_params["trace_id"]
+        )
+        trace = await self._reader.trace(trace_id)
+        if trace is None:
+            raise TraceNotFoundError("trace not found")
+        build = _json
+        if PROTOBUF in request.headers.get("accept", ""):
+            build = _protobuf
+        return await build_aside(partial(build, trace, is_wrapped=is_wrapped))
+
+
+def _json(trace: Trace, *, is_wrapped: bool) -> Response:
+    found = protobuf_json(regrouped(_shown(trace)))
+    if is_wrapped:
+        return answer({"trace": found})
+    return answer({"batches": found["resourceSpans"]})
+
+
+def _protobuf(trace: Trace, *, is_wrapped: bool) -> Response:
+    body = encode_protobuf(regrouped(_shown(trace)))
+    if is_wrapped:
+        # Field 1 of ``TraceByIDResponse``: on the wire, a message is like any bytes.
+        body = BytesValue(value=body).SerializeToString()
+    return Response(body, headers=HEADERS, media_type=PROTOBUF)
+
+
+def _shown(trace: Trace) -> Trace:
+    # Grafana draws one bar for each id.
+    return Trace(trace.trace_id, separate_shared_ids(trace.spans))

@@ -1,0 +1,1 @@
+"""Assembly of the stack process: listeners, receivers, store and APIs."""

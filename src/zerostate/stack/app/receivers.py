@@ -1,0 +1,104 @@
+"""The servers of all ports that take spans."""
+
+import asyncio
+from collections.abc import Callable
+from typing import Final, final
+
+from starlette.types import ASGIApp
+
+from zerostate.stack.access.certificates import Certificates
+from zerostate.stack.access.ingest_auth import Gate, TokenGate
+from zerostate.stack.access.tokens import Tokens
+from zerostate.stack.app.ports import ReceiverPort
+from zerostate.stack.collector import (
+    GrpcReceiver,
+    Ingest,
+    OtherSignals,
+    otlp_http_app,
+)
+from zerostate.stack.collector.http_body import BodyBounds
+from zerostate.stack.collector.otlp_grpc import MAX_MESSAGE_BYTES
+from zerostate.stack.pipelines.extensions.bearer_token import BearerTokens
+from zerostate.stack.store import LogWriter, Writer
+
+
+@final
+class Receivers:
+    """Takes spans over HTTP and gRPC, at each port by its own rules."""
+
+    def __init__(
+        self,
+        ingest: Ingest,
+        entry: Callable[[str], Writer],
+        tokens: Tokens,
+        logs: LogWriter | None,
+        *,
+        problem: Callable[[], str],
+        max_connections: int | None = None,
+    ) -> None:
+        """Prepare.
+
+        Args:
+            ingest: The path into the pipelines.
+            entry: Returns where the receiver of a name writes.
+            tokens: Those of the stack.
+            logs: Where log records go; None if they are not stored.
+            problem: Tells why spans cannot be stored; nothing if they can.
+            max_connections: Connections to each port for gRPC; None for no limit.
+        """
+        self._ingest = ingest
+        self._entry = entry
+        self._others = OtherSignals(ingest, logs)
+        self._tokens = tokens
+        self._problem = problem
+        self._max_connections = max_connections
+        self._calls: Final[list[GrpcReceiver]] = []
+
+    def http_app(self, port: ReceiverPort) -> ASGIApp:
+        """Return the application for a port for HTTP.
+
+        Raises:
+            ConfigError: A file with tokens cannot be read.
+        """
+        bounds = BodyBounds(port.max_bytes, port.max_bytes) if port.max_bytes else None
+        return otlp_http_app(
+            self._path(port),
+            cors_origins=port.cors.allowed_origins,
+            cors_headers=port.cors.allowed_headers,
+            cors_max_age_s=port.cors.max_age,
+            others=self._others,
+            problem=self._problem,
+            gate=self._gate(port),
+            bounds=bounds or BodyBounds(),
+        )
+
+    async def take_calls(
+        self, port: ReceiverPort, certificates: Certificates | None
+    ) -> None:
+        """Serve a port for gRPC until `aclose`.
+
+        Raises:
+            ConfigError: A file with tokens cannot be read.
+            PortInUseError: The port cannot be listened on.
+        """
+        receiver = GrpcReceiver(
+            self._path(port),
+            others=self._others,
+            max_connections=self._max_connections,
+            max_message_bytes=port.max_bytes or MAX_MESSAGE_BYTES,
+            gate=self._gate(port),
+        )
+        self._calls.append(receiver)
+        await receiver.start(port.host, port.number, certificates)
+
+    async def aclose(self, grace_s: float) -> None:
+        """Take no more calls and give those under way `grace_s` to end."""
+        await asyncio.gather(*(one.aclose(grace_s) for one in self._calls))
+
+    def _path(self, port: ReceiverPort) -> Ingest:
+        return self._ingest.leading_to(self._entry(port.receiver), port.receiver)
+
+    def _gate(self, port: ReceiverPort) -> Gate | None:
+        if port.authenticator is not None:
+            return BearerTokens(port.authenticator)
+        return TokenGate(self._tokens) if port.protection == "token" else None

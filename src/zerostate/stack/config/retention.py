@@ -1,0 +1,119 @@
+"""How long traces are kept, as people say it: ``7d``, ``20GB``."""
+
+import re
+import shutil
+from pathlib import Path
+from typing import Final
+
+from zerostate.errors import ConfigError
+from zerostate.stack.config.bounds import StoreBounds
+
+KEEP_VARIABLE: Final = "ZEROSTATE_KEEP"
+MAX_DISK_VARIABLE: Final = "ZEROSTATE_MAX_DISK"
+MAX_LOG_DISK_VARIABLE: Final = "ZEROSTATE_MAX_LOG_DISK"
+MAX_SPANS_VARIABLE: Final = "ZEROSTATE_MAX_SPANS"
+"""The environment variables of the options."""
+
+_SECONDS: Final = {
+    **dict.fromkeys(("s", "sec", "second", "seconds"), 1),
+    **dict.fromkeys(("m", "min", "minute", "minutes"), 60),
+    **dict.fromkeys(("h", "hour", "hours"), 3600),
+    **dict.fromkeys(("d", "day", "days"), 86_400),
+    **dict.fromkeys(("w", "week", "weeks"), 604_800),
+    # Its capital tells it from a minute: who asks for 6M wants half a year.
+    **dict.fromkeys(("M", "month", "months"), 30 * 86_400),
+    **dict.fromkeys(("y", "year", "years"), 365 * 86_400),
+}
+_BYTES: Final = {
+    "": 1,
+    "b": 1,
+    "k": 10**3,
+    "m": 10**6,
+    "g": 10**9,
+    "t": 10**12,
+    "kb": 10**3,
+    "mb": 10**6,
+    "gb": 10**9,
+    "tb": 10**12,
+    "kib": 2**10,
+    "mib": 2**20,
+    "gib": 2**30,
+    "tib": 2**40,
+}
+_COUNTS: Final = {"": 1, "k": 10**3, "m": 10**6, "g": 10**9}
+_QUANTITY: Final = re.compile(r"\s*([0-9]{1,15}(?:\.[0-9]{1,9})?)\s*([a-zA-Z]*)\s*")
+
+_LEAST_DISK_BYTES: Final = 10**6
+"""A smaller size lacks its unit: 50 for 50GB would delete all that is stored."""
+
+_DISK_SHARE: Final = 4
+"""Unless told otherwise, the store takes at most this part of the disk: a quarter."""
+
+
+def store_bounds(
+    data_dir: Path,
+    *,
+    keep: str = "",
+    max_disk: str = "",
+    max_log_disk: str = "",
+    max_spans: str = "",
+) -> StoreBounds:
+    """Return the bounds that the options ask for; an empty one takes its default.
+
+    Raises:
+        ConfigError: An option cannot be understood; names every such one.
+    """
+    defaults = StoreBounds()
+    problems: list[str] = []
+
+    def read(
+        option: str, text: str, units: dict[str, int], example: str, least: int = 1
+    ) -> float:
+        quantity = _quantity(text, units)
+        if quantity is None:
+            problems.append(f"{option}: {text!r} cannot be read; write {example}")
+            return least
+        if quantity < least:
+            problems.append(
+                f"{option}: must be at least {least:,}, is {text}; write {example}"
+            )
+            return least
+        return quantity
+
+    def read_size(option: str, text: str, default: int) -> int:
+        example = "20GB or 500MB"
+        size = text and read(option, text, _BYTES, example, _LEAST_DISK_BYTES)
+        return int(size or default)
+
+    keep_s = read("--keep", keep, _SECONDS, "7d or 12h") if keep else defaults.keep_s
+    usual_bytes = _default_max_bytes(data_dir, defaults.max_bytes)
+    max_bytes = read_size("--max-disk", max_disk, usual_bytes)
+    max_log_bytes = read_size("--max-log-disk", max_log_disk, max_bytes)
+    spans = (
+        int(read("--max-spans", max_spans, _COUNTS, "5000000 or 5M"))
+        if max_spans
+        else defaults.max_spans
+    )
+    if problems:
+        raise ConfigError(*problems)
+    return StoreBounds(
+        keep_s=keep_s,
+        max_bytes=max_bytes,
+        max_log_bytes=max_log_bytes,
+        max_spans=spans,
+        # Segments small enough for little to be lost when one goes.
+        generation_spans=max(1, min(defaults.generation_spans, spans // 2)),
+        generation_bytes=max(1, min(defaults.generation_bytes, max_bytes // 2)),
+    )
+
+
+def _quantity(text: str, units: dict[str, int]) -> float | None:
+    match = _QUANTITY.fullmatch(text.replace("_", "").replace(",", ""))
+    unit = units.get(match[2], units.get(match[2].lower())) if match else None
+    return float(match[1]) * unit if match and unit is not None else None
+
+
+def _default_max_bytes(data_dir: Path, most: int) -> int:
+    present = next(one for one in (data_dir, *data_dir.parents) if one.exists())
+    # Some network file systems do not tell their size and say 0.
+    return min(most, shutil.disk_usage(present).total // _DISK_SHARE or most)

@@ -1,0 +1,34 @@
+"""Exporters that would send spans back to where they come from."""
+
+from collections.abc import Collection, Iterable
+from urllib.parse import urlsplit
+
+from zerostate._base.loopback import is_loopback
+from zerostate.errors import ConfigError
+from zerostate.stack.pipelines.configuration import Pipeline
+from zerostate.stack.pipelines.exporters.otlp_grpc import OtlpGrpcSettings
+from zerostate.stack.pipelines.exporters.otlp_http import OtlpHttpSettings
+
+
+def refuse_loops(pipelines: Iterable[Pipeline], ports: Collection[int]) -> None:
+    """Check that no exporter sends to this stack, which listens on `ports`.
+
+    Raises:
+        ConfigError: One does, so that each span would go round for ever.
+    """
+    for pipeline in pipelines:
+        for exporter in pipeline.exporters:
+            match exporter.settings:
+                case OtlpHttpSettings() as settings:
+                    address = settings.url
+                case OtlpGrpcSettings() as settings:
+                    address = f"//{settings.target}"
+                case _:
+                    continue
+            url = urlsplit(address)
+            if url.port in ports and is_loopback(url.hostname or ""):
+                kind = exporter.id.partition("/")[0]
+                raise ConfigError(
+                    f"exporters.{exporter.id}: sends spans back to this stack; "
+                    f"name it {kind}/zerostate to keep them here"
+                )

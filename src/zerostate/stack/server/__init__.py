@@ -1,0 +1,1 @@
+"""HTTP server infrastructure: sockets, connection limits and ASGI middleware."""

@@ -1,0 +1,1 @@
+"""The segment file format: Parquet columns, metadata and Bloom filters."""

@@ -1,0 +1,117 @@
+"""Decoded log records to a segment."""
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from zerostate.stack.otlp import service_name
+from zerostate.stack.otlp.columns import byte_strings, valid_texts
+from zerostate.stack.otlp.fields import Numbers
+from zerostate.stack.otlp.log_columns import LogColumns, Records
+from zerostate.stack.store.records import Operation
+from zerostate.stack.store.segments.format.arrays import (
+    ids_array,
+    table_of,
+    texts_array,
+    texts_or_none,
+)
+from zerostate.stack.store.segments.format.attribute_columns import attribute_columns
+from zerostate.stack.store.segments.format.columns import FIXED_OF_LOGS, REST
+from zerostate.stack.store.segments.format.json_text import (
+    resource_text,
+    scope_text,
+    value_text,
+)
+from zerostate.stack.store.segments.format.segment import Segment, trace_numbers
+from zerostate.stack.store.segments.format.segment_metadata import (
+    Labels,
+    Listing,
+    operations_listing,
+    texts_listing,
+)
+
+_NONE: Listing[str] = Listing(frozenset())
+
+
+def log_segment(columns: LogColumns) -> Segment:
+    """Return log records as a segment in memory.
+
+    Its operations are the severities that occur, as kinds, by service.
+    """
+    records = Records(*columns.records)
+    attributes, rest, rest_keys = attribute_columns(
+        columns.data, records.attributes, columns.attributes
+    )
+    resources, scopes = columns.resource_spans(), columns.scope_spans()
+    # Two numbers each: an id of zeros is none.
+    trace_ids = columns.values(records.trace_id, "V16").view("<u8").reshape(-1, 2)
+    has_trace: Numbers = np.asarray(trace_ids.any(axis=1))
+    bodies, are_json = _bodies(columns)
+    times = columns.starts()
+    resource_texts = list(map(resource_text, resources))
+    scope_texts = list(map(scope_text, scopes))
+    fixed = {
+        "time_ns": times,
+        "observed_ns": columns.values(records.observed, "<u8"),
+        "trace_id": ids_array(columns, records.trace_id, 16, has_trace),
+        "span_id": ids_array(
+            columns, records.span_id, 8, columns.values(records.span_id, "<u8") != 0
+        ),
+        "service": texts_array(
+            records.resource, [service_name(one.resource) for one in resources]
+        ),
+        "severity": records.severity.astype(np.uint32).view(np.int32),
+        "severity_text": texts_or_none(
+            columns.texts(records.severity_text, records.severity_text_end)
+        ),
+        "event_name": texts_or_none(
+            columns.texts(records.event_name, records.event_name_end)
+        ),
+        "body": bodies,
+        "body_is_json": are_json,
+        "resource": texts_array(records.resource, resource_texts),
+        "scope": texts_array(records.scope, scope_texts),
+        "flags": columns.values(records.flags, "<u4"),
+        "dropped_attributes": records.dropped_attributes,
+        REST: rest,
+    }
+    table = table_of(FIXED_OF_LOGS, fixed, attributes)
+    return Segment(
+        span_count=len(columns),
+        first_start_ns=int(times.min()),
+        last_start_ns=int(times.max()),
+        traces=trace_numbers(pc.unique(table["trace_id"].drop_null()).to_pylist()),
+        linked=trace_numbers([]),
+        labels=Labels(
+            columns=Listing(frozenset(attributes)),
+            rest_keys=texts_listing(rest_keys),
+            event_keys=_NONE,
+            link_keys=_NONE,
+            resources=texts_listing(resource_texts),
+            scopes=texts_listing(scope_texts),
+            operations=operations_listing(_severities(table)),
+        ),
+        table=table,
+    )
+
+
+def _bodies(columns: LogColumns) -> tuple[pa.Array, Numbers]:
+    """Return the text of each body, and which are JSON because they are none."""
+    begins, ends, others = columns.text_bodies()
+    texts = valid_texts(byte_strings(columns.data, begins, ends))
+    are_json = np.zeros(len(columns), bool)
+    are_json[others] = True
+    if others:
+        values = pa.array([value_text(columns.body(row)) for row in others])
+        texts = pc.replace_with_mask(texts, are_json, values)
+    records = Records(*columns.records)
+    return pc.if_else(records.body_end > records.body, texts, None), are_json
+
+
+def _severities(table: pa.Table) -> dict[tuple[str, Operation], int]:
+    by = ["service", "severity"]
+    found = table.select(by).group_by(by).aggregate([([], "count_all")])
+    return {
+        (one["service"], Operation("", one["severity"])): one["count_all"]
+        for one in found.to_pylist()
+    }

@@ -1,0 +1,155 @@
+"""Decoded spans to the table that a segment holds."""
+
+from dataclasses import dataclass
+from itertools import pairwise
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+
+from zerostate.stack.otlp import service_name
+from zerostate.stack.otlp.attribute_offsets import Pairs
+from zerostate.stack.otlp.columns import Columns, Events, Links, Spans
+from zerostate.stack.otlp.fields import Numbers
+from zerostate.stack.store.segments.format.arrays import (
+    ids_array,
+    table_of,
+    texts_array,
+    texts_or_none,
+)
+from zerostate.stack.store.segments.format.attribute_columns import attribute_columns
+from zerostate.stack.store.segments.format.columns import FIXED, REST
+from zerostate.stack.store.segments.format.json_text import (
+    member_text,
+    object_text,
+    resource_text,
+    scope_text,
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Part:
+    """Some spans as a table, and the attribute keys that are no columns of it.
+
+    Attributes:
+        table: The columns `FIXED`, and those of attributes.
+        rest_keys: Keys in the column `REST`.
+        event_keys: Keys of attributes of events.
+        link_keys: Keys of attributes of links.
+    """
+
+    table: pa.Table
+    rest_keys: frozenset[str]
+    event_keys: frozenset[str]
+    link_keys: frozenset[str]
+
+
+def part_of(columns: Columns) -> Part:
+    """Return the spans of `columns`."""
+    spans = Spans(*columns.spans)
+    starts = columns.starts()
+    parents = columns.values(spans.parent_id, "<u8") != 0
+    resources, scopes = columns.resource_spans(), columns.scope_spans()
+    status, statuses = columns.statuses()
+    events, event_attributes = _events(columns)
+    links, link_attributes = _links(columns)
+    attributes, rest, rest_keys = attribute_columns(
+        columns.data, spans.attributes, columns.attributes
+    )
+    fixed = {
+        "trace_id": ids_array(columns, spans.trace_id, 16),
+        "span_id": ids_array(columns, spans.span_id, 8),
+        "parent_id": ids_array(columns, spans.parent_id, 8, parents),
+        "start_ns": starts,
+        "duration_ns": (columns.ends() - starts).view(np.int64),
+        "service": texts_array(
+            spans.resource, [service_name(one.resource) for one in resources]
+        ),
+        "operation": columns.texts(spans.name, spans.name_end),
+        "kind": spans.kind.astype(np.uint32).view(np.int32),
+        "status": np.array([one.code for one in statuses], np.int32)[status],
+        "status_message": texts_array(
+            status, [one.message or None for one in statuses]
+        ),
+        "resource": texts_array(spans.resource, list(map(resource_text, resources))),
+        "scope": texts_array(spans.scope, list(map(scope_text, scopes))),
+        "trace_state": texts_or_none(
+            columns.texts(spans.trace_state, spans.trace_state_end)
+        ),
+        "flags": columns.values(spans.flags, "<u4"),
+        "dropped_attributes": spans.dropped_attributes,
+        "dropped_events": spans.dropped_events,
+        "dropped_links": spans.dropped_links,
+        "events": events,
+        "links": links,
+        REST: rest,
+    }
+    return Part(
+        table_of(FIXED, fixed, attributes),
+        rest_keys,
+        event_attributes.keys,
+        link_attributes.keys,
+    )
+
+
+def _events(columns: Columns) -> tuple[pa.Array, "_Told"]:
+    events = Events(*columns.events)
+    told = _told(columns, columns.event_attributes, events.attributes)
+    return _list_of(
+        "events",
+        Spans(*columns.spans).events,
+        [
+            columns.values(events.time, "<u8"),
+            columns.texts(events.name, events.name_end).cast(pa.string()),
+            told.attributes,
+            events.dropped_attributes,
+        ],
+    ), told
+
+
+def _links(columns: Columns) -> tuple[pa.Array, "_Told"]:
+    links = Links(*columns.links)
+    told = _told(columns, columns.link_attributes, links.attributes)
+    return _list_of(
+        "links",
+        Spans(*columns.spans).links,
+        [
+            ids_array(columns, links.trace_id, 16),
+            ids_array(columns, links.span_id, 8),
+            columns.texts(links.trace_state, links.trace_state_end).cast(pa.string()),
+            told.attributes,
+            links.dropped_attributes,
+            columns.values(links.flags, "<u4"),
+        ],
+    ), told
+
+
+@dataclass(frozen=True, slots=True)
+class _Told:
+    """The attributes of events or links as JSON, and their keys."""
+
+    attributes: list[str]
+    keys: frozenset[str]
+
+
+def _told(columns: Columns, extents: Numbers, counts: Numbers) -> _Told:
+    given, pairs = Pairs.distinct(columns.data, *extents)
+    distinct = [pairs.pair(one) for one in range(len(pairs))]
+    members = [member_text(*pair) for pair in distinct]
+    parts = [members[one] for one in given.tolist()]
+    ends = [0, *np.cumsum(counts).tolist()]
+    return _Told(
+        [object_text(parts[begin:end]) for begin, end in pairwise(ends)],
+        frozenset(key for key, _ in distinct),
+    )
+
+
+def _list_of(column: str, counts: Numbers, fields: list[Any]) -> pa.Array:
+    of_type = FIXED.field(column).type.value_type
+    arrays = [
+        pa.array(values, of_type.field(number).type)
+        for number, values in enumerate(fields)
+    ]
+    structs = pa.StructArray.from_arrays(arrays, fields=list(of_type))
+    offsets = np.cumsum(np.concatenate(([0], counts)), dtype=np.int32)
+    return pa.ListArray.from_arrays(pa.array(offsets), structs)

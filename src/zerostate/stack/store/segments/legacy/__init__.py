@@ -1,0 +1,1 @@
+"""Migration of data directories from format version 1."""

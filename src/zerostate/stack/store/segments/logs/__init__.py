@@ -1,0 +1,1 @@
+"""The log record store and its queries."""

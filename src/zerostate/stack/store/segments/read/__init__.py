@@ -1,0 +1,1 @@
+"""The read path: snapshots, segment pruning and SQL generation."""

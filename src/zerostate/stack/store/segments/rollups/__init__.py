@@ -1,0 +1,1 @@
+"""Per-segment pre-aggregations: span metrics and service graph edges."""

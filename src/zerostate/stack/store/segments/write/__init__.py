@@ -1,0 +1,1 @@
+"""The write path: write-ahead log, memtable, compaction, retention and recovery."""

@@ -1,0 +1,49 @@
+"""What a store's segments hold, spans or log records, as far as they differ."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+import pyarrow as pa
+
+from zerostate.errors import OtlpDecodeError
+from zerostate.stack.otlp.column_decoder import decode_requests
+from zerostate.stack.otlp.columns import Columns
+from zerostate.stack.otlp.groups import Counts
+from zerostate.stack.otlp.log_columns import LogColumns
+from zerostate.stack.otlp.log_decoder import decode_logs
+from zerostate.stack.store.segments.format.log_table import log_segment
+from zerostate.stack.store.segments.format.segment import Segment
+from zerostate.stack.store.segments.format.table import part_of
+from zerostate.stack.store.segments.rollups.rollup_codec import KeptSums
+from zerostate.stack.store.segments.rollups.service_graph import Calls
+
+
+@dataclass(frozen=True, slots=True)
+class Contents:
+    """How requests become segments.
+
+    Attributes:
+        decode: Returns what is in some requests as columns, and what became of each.
+        segment: Returns such columns as a segment in memory.
+        sums: Returns what is kept of a segment's table beside it, given its calls if they
+            are known; None if nothing is.
+    """
+
+    decode: Callable[
+        [Sequence[bytes]], tuple[list[Any], list[Counts | OtlpDecodeError]]
+    ]
+    segment: Callable[[Sequence[Any]], Segment]
+    sums: Callable[[pa.Table, Calls | None], KeptSums] | None = None
+
+
+def _span_segment(parts: Sequence[Columns]) -> Segment:
+    return Segment.of(part_of(Columns.join(parts)))
+
+
+def _log_segment(parts: Sequence[LogColumns]) -> Segment:
+    return log_segment(LogColumns.join(parts))
+
+
+SPANS: Final = Contents(decode_requests, _span_segment, KeptSums.of_spans)
+LOG_RECORDS: Final = Contents(decode_logs, _log_segment)

@@ -1,8 +1,0 @@
-"""Where traces are asked for in TraceQL.
-
-Receives the HTTP requests of Grafana's data source for Tempo and of its trace drilldown,
-under ``/tempo``; asks the store's reader; hands on JSON and protobuf in the shapes that
-these know.
-"""
-
-from zerostate.stack.tempo.routes import tempo_routes as tempo_routes

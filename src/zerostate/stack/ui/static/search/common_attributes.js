@@ -1,0 +1,76 @@
+// @ts-check
+// What the spans that were found have in common, and others lack.
+
+/** @import { Page } from "../base/page.js" */
+/** @import { Search } from "./url_state.js" */
+/** @import { Condition } from "./conditions.js" */
+import { getJson } from "../base/api.js";
+import { h } from "../base/dom.js";
+import { part } from "../base/page.js";
+import { partOf } from "../services/causes.js";
+import { differences } from "../services/differences.js";
+import { spansWith } from "../services/queries.js";
+import { longestTime, onlyPart } from "../services/root_cause.js";
+import { SERVICE, readConditions } from "./conditions.js";
+
+/** Fields that say which work a span did. Failed payments are compared with other payments. */
+const WORK = [SERVICE, "name", "kind"];
+
+/** All services together have more spans than one, and more attributes, each counted by itself. */
+const EFFORT_OF_ALL = 5;
+
+/** Fields that other spans decide, by which single spans cannot be chosen. */
+const OF_TRACES = /^(trace|root|childCount|nestedSet)/;
+
+/**
+ * @param {string} query
+ * @returns {{among: string[], selection: string[]} | null} Conditions of all spans that are
+ *   compared, and of those found; null if the query cannot be taken apart like this.
+ */
+export function comparedBy(query) {
+  const conditions = readConditions(query) ?? [];
+  const isWork = (/** @type {Condition} */ { field, operator }) => WORK.includes(field) && operator === "=";
+  const texts = (/** @type {Condition[]} */ some) => some.map(({ field, operator, value }) => `${field} ${operator} ${value}`);
+  const selection = conditions.filter((one) => !isWork(one));
+  if (!selection.length || selection.some(({ field }) => OF_TRACES.test(field))) return null;
+  return { among: texts(conditions.filter(isWork)), selection: texts(selection) };
+}
+
+/**
+ * @param {Page} page
+ * @param {Search} search
+ * @param {number} newestMs When the newest result began. If there are too many spans, those
+ *   around it are compared.
+ * @returns {HTMLElement | null} Computed when it is opened: it takes a second.
+ */
+export function inCommon(page, { query, range }, newestMs) {
+  const compared = comparedBy(query);
+  if (!compared) return null;
+  const { among, selection } = compared;
+  const answer = async () => {
+    const mostMs = await longestTime(page.signal, among.length ? 1 : EFFORT_OF_ALL);
+    const times = partOf(range, mostMs, { startMs: newestMs, endMs: newestMs });
+    const params = {
+      q: spansWith(...among),
+      selection: spansWith(...selection),
+      start: (times.startMs / 1000).toFixed(3),
+      end: (times.endMs / 1000).toFixed(3),
+    };
+    const found = await getJson(`/api/zs/compare?${new URLSearchParams(params)}`, page.signal);
+    return { params, times, found };
+  };
+  const details = h("details", { class: "card in-common" }, h("summary", {}, "What do these spans have in common?"));
+  details.addEventListener("toggle", () => {
+    if (!details.open || details.childElementCount > 1) return;
+    const drawn = part(page, answer(), ({ params, times, found }) => [
+      differences(
+        { titles: ["Found", "Others"], sets: ["the spans found", "the others"], conditions: selection, times, params },
+        found,
+        among,
+      ),
+      times.endMs - times.startMs < range.endMs - range.startMs ? onlyPart(times) : "",
+    ]);
+    details.append(drawn);
+  });
+  return details;
+}

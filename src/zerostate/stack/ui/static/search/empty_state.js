@@ -1,0 +1,91 @@
+// @ts-check
+// What to do about a search that found nothing.
+
+/** @import { Page } from "../base/page.js" */
+/** @import { Search } from "./url_state.js" */
+import { getOldest } from "../base/api.js";
+import { h, notice } from "../base/dom.js";
+import { ago, minute } from "../base/format.js";
+import { LOOKBACKS } from "../base/timerange.js";
+import { doctor } from "../home/commands.js";
+import { searchUrl } from "./url_state.js";
+import { findSpans } from "./api.js";
+import { readConditions, writeConditions } from "./conditions.js";
+import { spanPoint } from "./spans.js";
+import { spansBehind } from "./tokens.js";
+
+/** How far back a query is tried that has to look at whole traces, which takes long. */
+const MAX_SLOW_MS = 86_400_000;
+
+/** How far around the newest match a search for it goes, in ms. */
+const AROUND_MS = 5 * 60_000;
+
+export function noSpansYet() {
+  return notice(
+    "empty",
+    "No traces yet",
+    h("p", {}, "Set ", h("code", {}, "OTEL_EXPORTER_OTLP_ENDPOINT"), " for your service to the address that the stack",
+      " printed when it started. Unless you chose another port, that is ",
+      h("code", {}, `http://${location.hostname}:4318`), "."),
+    h("p", {}, h("code", {}, doctor(location.origin)), " sends a test span and says what is wrong if it does not arrive."),
+  );
+}
+
+/**
+ * @param {Page} page
+ * @param {Search} search
+ */
+export function noMatch(page, search) {
+  const label = LOOKBACKS.find(([key]) => key === search.range.lookback)?.[1];
+  const ways = h("ul", { class: "ways", "aria-busy": "true" }, h("li", { class: "loading" }, "Looking for what would match …"));
+  void waysOut(page, search)
+    .then((found) => ways.replaceChildren(...found))
+    .catch(() => ways.replaceChildren())
+    .finally(() => ways.removeAttribute("aria-busy"));
+  return notice("empty", label ? `Nothing in the last ${label} matches` : "Nothing in this time matches", ways);
+}
+
+/**
+ * Searches that do find something: at another time, or with one condition less.
+ *
+ * @param {Page} page
+ * @param {Search} search
+ * @returns {Promise<HTMLElement[]>}
+ */
+async function waysOut(page, search) {
+  const oldestMs = Number((await getOldest(page.signal)) / 1_000_000n);
+  const conditions = readConditions(search.query) ?? [];
+  const sinceMs = conditions.length ? oldestMs : Math.max(oldestMs, Date.now() - MAX_SLOW_MS);
+  const newest = async (/** @type {string} */ query, /** @type {Search["range"]} */ range) => {
+    const { items } = await findSpans({ query, range }, 1, "", page.signal);
+    return items.length ? spanPoint(items[0]) : null;
+  };
+  const others = await Promise.all(
+    conditions.map(async (left) => {
+      const query = writeConditions(conditions.filter((one) => one !== left));
+      const isThere = conditions.length > 1 && (await newest(query, search.range));
+      const condition = `${left.field} ${left.operator} ${left.value}`;
+      return isThere && way("Search without ", h("code", {}, condition), searchUrl({ ...search, query }));
+    }),
+  );
+  const last = await newest(spansBehind(search.query), { startMs: sinceMs, endMs: Date.now(), lookback: "" });
+  const found = others.filter((one) => one !== false && one !== null);
+  if (last) {
+    const range = { startMs: last.atMs - AROUND_MS, endMs: last.atMs + AROUND_MS, lookback: "" };
+    const atNs = BigInt(Math.floor(last.atMs)) * 1_000_000n;
+    found.unshift(way("The newest match began ", h("time", {}, `${ago(atNs, Date.now())}, ${minute(atNs)}`), searchUrl({ ...search, range })));
+  } else {
+    const since = minute(BigInt(sinceMs) * 1_000_000n);
+    found.unshift(h("li", {}, sinceMs === oldestMs ? `No other time has a match either: stored traces go back to ${since}.` : `There is no match since ${since} either.`));
+  }
+  return found;
+}
+
+/**
+ * @param {string} text
+ * @param {HTMLElement} what
+ * @param {string} url
+ */
+function way(text, what, url) {
+  return h("li", {}, h("a", { href: url, "data-nav": true }, text, what));
+}

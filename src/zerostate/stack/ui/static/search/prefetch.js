@@ -1,0 +1,41 @@
+// @ts-check
+// The search in the address that a tab opens with. This module and its imports come in a small
+// script at the top of the document, so that the stack searches while the browser loads the rest.
+
+/** @import { Page } from "../base/page.js" */
+/** @import { Search } from "./url_state.js" */
+/** @import { Found } from "./api.js" */
+import { getServices } from "../base/api.js";
+import { hasTags, readSearch } from "./url_state.js";
+import { findSpans, findTraces } from "./api.js";
+import { isMetrics } from "./tokens.js";
+
+/** @typedef {{search: Search, found: Promise<Found<any>>, services: Promise<string[]>}} Early */
+
+const opened = new URL(location.href);
+const asking = new AbortController();
+let early = ask();
+
+/** @returns {Early | null} */
+function ask() {
+  // What tags mean depends on the attributes that are stored.
+  if (opened.pathname !== "/search" || hasTags(opened.searchParams)) return null;
+  const search = readSearch(opened.searchParams, [], Date.now());
+  if (isMetrics(search.query)) return null;
+  const found = (search.show === "spans" ? findSpans : findTraces)(search, search.limit, "", asking.signal);
+  const services = getServices(asking.signal);
+  // The view reports a failure, once it is there.
+  for (const answer of [found, services]) answer.catch(() => {});
+  return { search, found, services };
+}
+
+/**
+ * @param {Page} page
+ * @returns {Early | null} What was asked for its address already; only the first time.
+ */
+export function takeEarly({ url, signal }) {
+  const taken = url.href === opened.href ? early : null;
+  early = null;
+  if (taken) signal.addEventListener("abort", () => asking.abort());
+  return taken;
+}

@@ -1,0 +1,1 @@
+"""Analyses of a single trace: pure functions that use only the standard library."""

@@ -1,0 +1,41 @@
+"""launcher: what the program that started a server reads of it."""
+
+import json
+import os
+
+import pytest
+
+from zerostate._base.launcher import launch, report_ready
+from zerostate.errors import PortInUseError
+
+
+def port_in_use():
+    raise PortInUseError("it is taken")
+
+
+def test_a_server_reports_where_it_is(capsys):
+    logged = []
+
+    assert launch(lambda: report_ready({"url": "here"}), log=logged.append) == 0
+    ready = json.loads(capsys.readouterr().out)
+    assert ready == {"event": "ready", "pid": os.getpid(), "url": "here"}
+    assert logged == []
+
+
+def test_a_failure_is_logged_and_reported_with_its_code(capsys):
+    logged = []
+
+    assert launch(port_in_use, log=logged.append, failed_exit_code=2) == 2
+    error = {"code": "port_in_use", "message": "it is taken"}
+    assert json.loads(capsys.readouterr().out) == {"event": "failed", "error": error}
+    assert list(map(str, logged)) == ["it is taken"]
+
+
+def test_the_line_about_a_failure_can_be_left_out(capsys):
+    assert launch(port_in_use, log=str, reports_failure=False) == 1
+    assert capsys.readouterr().out == ""
+
+
+def test_a_bug_keeps_its_traceback():
+    with pytest.raises(ZeroDivisionError):
+        launch(lambda: 1 / 0, log=str)

@@ -1,0 +1,110 @@
+"""Settings files, as people and their editors write them."""
+
+import codecs
+from pathlib import Path
+
+import pytest
+
+from zerostate._base.settings_file import parse_settings, read_settings
+from zerostate.errors import ConfigError
+
+COMMENTED = """\
+// alice's settings
+{
+  "url": "http://127.0.0.1/*:1", // where it is
+  "said": "a \\" // b",
+  /* from
+     here */ "peers": [1, 2, /* three */ ],
+  "chain": {"id": 5,},
+}
+"""
+READ = {
+    "url": "http://127.0.0.1/*:1",
+    "said": 'a " // b',
+    "peers": [1, 2],
+    "chain": {"id": 5},
+}
+TOML = """\
+url = "http://127.0.0.1/*:1"  # where it is
+said = 'a " // b'
+peers = [
+  1,
+  2,
+]
+[chain]
+id = 5
+"""
+
+
+@pytest.mark.parametrize("mark", [b"", codecs.BOM_UTF8], ids=["plain", "marked"])
+@pytest.mark.parametrize("end", ["\n", "\r\n"], ids=["unix", "windows"])
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [("a.json", COMMENTED), ("a", COMMENTED), ("a.toml", TOML), ("A.TOML", TOML)],
+)
+def test_comments_and_marks_are_no_settings(name, text, end, mark):
+    data = mark + text.replace("\n", end).encode()
+
+    assert parse_settings(data, Path(name)) == READ
+
+
+def test_a_date_in_toml_is_text():
+    assert parse_settings(b"until = 2027-01-02", Path("a.toml")) == {
+        "until": "2027-01-02"
+    }
+
+
+@pytest.mark.parametrize(
+    ("data", "says"),
+    [
+        (
+            b'{"a": 1,\n "b" 2}',
+            "not JSON: Expecting ':' delimiter (at line 2, column 6",
+        ),
+        (
+            b'/* a\n b */ {\n// c\n  "a": /* d */ x}',
+            "not JSON: Expecting value (at line 4, column 16)",
+        ),
+        (b'{"a": "\x01"}', "Invalid control character (at line 1, column 8)"),
+        (b'{"a": 1 /* b}', "Expecting ',' delimiter (at line 1, column 9)"),
+        (b"{,}", "(at line 1, column 2)"),
+        (b'{"a": [1,,]}', "not JSON: Expecting value (at line 1, column 10)"),
+        (b"", "not JSON: Expecting value (at line 1, column 1)"),
+        (b"[" * 100_000, "not JSON: "),
+        (b"[1]", "not a JSON object"),
+        (
+            '{"é": 1,\n"é'.encode() + b'\xe9"}',
+            "not UTF-8: byte 0xe9 (at line 2, column 3); save it as UTF-8",
+        ),
+        ("\ufeff{}".encode("utf-16-le"), "is in UTF-16; save it as UTF-8"),
+        ("\ufeff{}".encode("utf-16-be"), "is in UTF-16; save it as UTF-8"),
+        ("{}".encode("utf-16-le"), "is in UTF-16; save it as UTF-8"),
+        ("{}".encode("utf-32"), "is in UTF-32; save it as UTF-8"),
+    ],
+    ids=lambda value: value[:40] if isinstance(value, str) else "",
+)
+def test_what_cannot_be_read_is_told_with_its_cause_and_place(data, says):
+    with pytest.raises(ConfigError) as caught:
+        parse_settings(data, Path("a.json"))
+
+    assert str(caught.value).startswith("a.json: ")
+    assert says in str(caught.value)
+
+
+def test_a_mistake_in_toml_is_told_with_its_place():
+    with pytest.raises(ConfigError) as caught:
+        parse_settings(b"a = 1\nb = x", Path("a.toml"))
+
+    told = "a.toml: not TOML: Invalid value (at line 2, column 5)"
+    assert str(caught.value) == told
+
+
+def test_a_file_that_is_too_large_or_not_there_is_named(tmp_path):
+    path = tmp_path / "a.json"
+    with pytest.raises(ConfigError, match=r"a\.json: cannot be read \(No such file"):
+        read_settings(path)
+
+    path.write_text('{"a": 1}')
+    assert read_settings(path, max_bytes=8) == {"a": 1}
+    with pytest.raises(ConfigError, match=r"a\.json: larger than 7 bytes"):
+        read_settings(path, max_bytes=7)

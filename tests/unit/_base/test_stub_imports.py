@@ -1,0 +1,67 @@
+"""standing_in: a library is loaded without a part of it."""
+
+import subprocess
+import sys
+
+import pytest
+
+from zerostate._base.stub_imports import standing_in
+
+NAME = "zerostate_tests_no_such_module"
+
+
+def run(code):
+    """Run `code` in a fresh interpreter; return what it prints."""
+    return subprocess.run(
+        [sys.executable, "-c", code], capture_output=True, text=True, check=True
+    ).stdout.strip()
+
+
+def test_what_is_imported_in_the_block_gets_the_other_module():
+    with standing_in({NAME: {"answer": 42}}):
+        import zerostate_tests_no_such_module as imported
+
+    assert imported.answer == 42
+    with pytest.raises(ImportError):
+        __import__(NAME)
+
+
+def test_a_module_that_is_loaded_stays_as_it_is():
+    with standing_in({"json": {"dumps": None}}):
+        import json
+
+        assert json.dumps([1]) == "[1]"
+    assert sys.modules["json"] is json
+
+
+def test_it_is_gone_after_a_failure_too():
+    with pytest.raises(RuntimeError, match="broken"), standing_in({NAME: {}}):
+        raise RuntimeError("broken")
+
+    assert NAME not in sys.modules
+
+
+@pytest.mark.parametrize(
+    ("module", "unused"),
+    [
+        ("zerostate.payment.chain._web3", "bls12|aiohttp"),
+        ("zerostate.payment.devchain", "bls12"),
+        ("zerostate.p2p._libp2p", "^(aioquic|dns|requests|zeroconf)"),
+    ],
+)
+def test_what_nobody_uses_is_not_loaded(module, unused):
+    code = (
+        f"import {module}, re, sys; "
+        f"print([m for m in sys.modules if re.search('{unused}', m)])"
+    )
+
+    assert run(code) == "[]"
+
+
+def test_who_imports_the_real_one_afterwards_gets_it():
+    code = (
+        "import zerostate.payment.chain._web3, eth_keyfile; "
+        "print(eth_keyfile.create_keyfile_json.__module__)"
+    )
+
+    assert run(code) == "eth_keyfile.keyfile"

@@ -1,0 +1,198 @@
+"""node.task.hiring in virtual time: a refusal leads on to the other executors."""
+
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import pytest
+import trio
+
+from kit.guild.world import id_of, open_guild_world
+from kit.node.hiring import FILES, NothingBegun, parts_of
+from zerostate.errors import ManifestError, NoExecutorError
+from zerostate.ids import new_task_id
+from zerostate.node import messages_pb2 as pb
+from zerostate.node.storage.history import ExecutorHistory
+from zerostate.node.submission import TaskSubmission
+from zerostate.node.task import executor_selection
+from zerostate.node.task.assignment import Assignments
+from zerostate.node.task.report import TaskReport
+from zerostate.node.tracing import NodeTracer, TaskNotes
+
+ANY_PRICE = {"capabilities": ("wasm",)}
+WITNESS = {"capabilities": ("witness",)}
+
+
+def asking(base):
+    return {**ANY_PRICE, "price_base": base, "price_per_gigafuel": 0}
+
+
+class AmpleMeans:
+    async def require_means(self, _executor, _terms):
+        """Every executor can be paid."""
+
+
+class Network:
+    """The requester "a", and executors that accept unless `refusals` has some left."""
+
+    def __init__(self, world):
+        self.world = world
+        self.refusals = {}
+        self.stages = []
+        parts = parts_of(
+            world,
+            history=ExecutorHistory(),
+            begun=NothingBegun(),
+            payments=AmpleMeans(),
+        )
+        self.hiring = executor_selection.Hiring(parts, Assignments(parts, late=None))
+        for name in world.offers:
+            world.guilds[name].on_message("task_request", self._answering(name))
+
+    def _answering(self, name):
+        async def on_request(_guild_id, message):
+            task_id = pb.TaskRequest.FromString(message.body).task_id
+            kind, body = "task_accept", pb.TaskAccept(task_id=task_id)
+            if self.refusals.get(name):
+                outcome = self.refusals[name].pop()
+                kind, body = (
+                    "task_result",
+                    pb.TaskResult(task_id=task_id, outcome=outcome, message="so it is"),
+                )
+            await self.world.peers[name].request(
+                id_of("a"), kind, body.SerializeToString()
+            )
+
+        return on_request
+
+    def joins_late(self, name):
+        self.world.guilds[name].join_last_if(lambda: True)
+
+    async def find(self, members=1):
+        async def progress(stage, _text, _data=None):
+            self.stages.append(stage)
+
+        report = TaskReport(new_task_id())
+        submission = TaskSubmission(Path(), None, {}, members, deadline_s=60)
+        with NodeTracer(self.world.recorder.provider).trace_task(
+            report.task_id
+        ) as span:
+            self.task = executor_selection.Task(
+                submission, FILES, progress, report, TaskNotes(span)
+            )
+            return await self.hiring.find(self.task)
+
+    @property
+    def guilds(self):
+        return len(self.world.spans("guild.create"))
+
+
+@asynccontextmanager
+async def open_network(**offers):
+    async with open_guild_world(
+        {"a": {}, **offers}, heartbeat_interval_s=1000
+    ) as world:
+        yield Network(world)
+
+
+@pytest.mark.parametrize(
+    "refusal", ["price", "manifest", "unpaid_tasks", "store_unavailable"]
+)
+async def test_the_first_to_join_does_not_decide_for_all(autojump_clock, refusal):
+    first = asking(101) if refusal == "price" else ANY_PRICE
+    async with open_network(first=first, second=ANY_PRICE) as network:
+        network.refusals["first"] = [refusal]
+        network.joins_late("second")
+
+        hired = await network.find()
+
+    assert hired.assignment.executor == id_of("second")
+    assert network.stages == [
+        "guild.formed",
+        "task.declined",
+        "guild.formed",
+        "task.accepted",
+    ]
+
+
+async def test_after_a_refusal_the_guild_has_as_many_members(autojump_clock):
+    async with open_network(first=asking(101), w=WITNESS, second=ANY_PRICE) as network:
+        network.joins_late("second")
+
+        hired = await network.find(members=2)
+
+    assert hired.assignment.executor == id_of("second")
+    assert (network.guilds, len(hired.guild.members)) == (2, 3)
+
+
+async def test_a_task_waits_for_the_busy_executor_that_it_can_afford(autojump_clock):
+    async with open_network(first=asking(101), second=ANY_PRICE) as network:
+        network.refusals["second"] = ["executor_busy"] * 3
+        network.joins_late("second")
+
+        hired = await network.find()
+
+    assert hired.assignment.executor == id_of("second")
+    assert network.guilds == 5
+
+
+async def test_an_executor_at_work_for_us_may_join_very_late(autojump_clock):
+    async with open_network(first=asking(101), second=ANY_PRICE) as network:
+        with network.hiring.at_work(await network.find(), network.task):
+            until_s = trio.current_time() + 3 * executor_selection.FORMING_S
+            network.world.network.loses = lambda _topic, _sender, receiver: (
+                receiver == id_of("second") and trio.current_time() < until_s
+            )
+
+            hired = await network.find()
+
+    assert hired.assignment.executor == id_of("second")
+
+
+@pytest.mark.parametrize("late", ["cheap", "costly"])
+async def test_the_error_names_the_lowest_price_of_all_guilds(autojump_clock, late):
+    async with open_network(cheap=asking(101), costly=asking(999)) as network:
+        network.joins_late(late)
+
+        with pytest.raises(NoExecutorError, match=r'none of 2 .* \(2\).*"base": 101,'):
+            await network.find()
+
+    assert network.guilds == 2
+
+
+async def test_the_error_repeats_why_an_earlier_guild_refused(autojump_clock):
+    async with open_network(small=ANY_PRICE, costly=asking(999)) as network:
+        network.refusals["small"] = ["manifest"]
+        network.joins_late("costly")
+
+        with pytest.raises(NoExecutorError, match=r'"so it is" \(1\), price \(1\);'):
+            await network.find()
+
+
+async def test_the_only_peers_refusal_is_reported_at_once(autojump_clock):
+    async with open_network(only=asking(101)) as network:
+        began_s = trio.current_time()
+
+        with pytest.raises(NoExecutorError, match=r"the only executor .*: price;"):
+            await network.find()
+
+        assert trio.current_time() == began_s
+
+
+async def test_the_refusal_is_reported_if_no_other_executor_joins(autojump_clock):
+    async with open_network(only=ANY_PRICE, w=WITNESS) as network:
+        network.refusals["only"] = ["manifest"]
+        began_s = trio.current_time()
+
+        with pytest.raises(ManifestError):
+            await network.find()
+
+        assert (
+            trio.current_time() - began_s == executor_selection.FORMING_AFTER_REFUSAL_S
+        )
+
+
+async def test_the_search_ends_however_many_refuse(autojump_clock, monkeypatch):
+    monkeypatch.setattr(executor_selection, "MAX_REFUSALS", 2)
+    async with open_network(**dict.fromkeys("bcd", asking(101))) as network:
+        with pytest.raises(NoExecutorError, match="none of 2 "):
+            await network.find()

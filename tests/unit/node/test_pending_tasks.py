@@ -1,0 +1,83 @@
+"""node.storage.begun: a task is known from before its id is told until its end is kept."""
+
+from dataclasses import replace
+
+import pytest
+
+from kit.node.begun_tasks import BEGUN, asked
+from zerostate.errors import ConfigError, StoreCorruptError, StoreUnavailableError
+from zerostate.ids import new_task_id
+from zerostate.node.storage import pending_tasks
+from zerostate.node.storage.pending_tasks import Begun, BegunTasks
+
+
+async def test_what_is_known_of_a_task_outlasts_a_restart(tmp_path):
+    tasks, first, second = BegunTasks(tmp_path), new_task_id(), new_task_id()
+    await tasks.keep(second, replace(asked(second), since_unix_ns=8))
+    await tasks.keep(first, BEGUN)
+    await tasks.keep(first, asked(first))
+
+    again = BegunTasks(tmp_path)
+    assert again.all() == tasks.all()
+    assert list(again.all()) == [first, second]
+    assert again.get(first).asked.manifest == b"\x00\xff signed"
+
+    await again.end(first)
+    assert list(BegunTasks(tmp_path).all()) == [second]
+
+
+async def test_a_disk_that_refuses_says_so_and_keeps_what_was_there(
+    tmp_path, monkeypatch
+):
+    tasks, task_id = BegunTasks(tmp_path), new_task_id()
+    await tasks.keep(task_id, BEGUN)
+
+    def full(*_args, **_kwargs):
+        raise OSError(28, "No space left on device")
+
+    monkeypatch.setattr(pending_tasks, "write_over", full)
+    with pytest.raises(StoreUnavailableError, match="No space left"):
+        await tasks.keep(task_id, asked(task_id))
+    assert tasks.get(task_id) == BegunTasks(tmp_path).get(task_id) == BEGUN
+
+
+async def test_the_oldest_makes_room(tmp_path, monkeypatch):
+    monkeypatch.setattr(pending_tasks, "MAX_BEGUN", 2)
+    tasks, ids = BegunTasks(tmp_path), [new_task_id() for _ in range(3)]
+    for task_id in ids:
+        await tasks.keep(task_id, BEGUN)
+    assert list(tasks.all()) == ids[1:]
+    assert len(BegunTasks(tmp_path)) == 2
+
+
+def test_what_is_no_begun_task_is_passed_over(tmp_path):
+    (tmp_path / new_task_id()).write_bytes(b"{")
+    (tmp_path / "notes.txt").write_bytes(b"somebody's")
+    assert len(BegunTasks(tmp_path)) == 0
+    with pytest.raises(ConfigError, match="data_dir"):
+        BegunTasks(tmp_path / "notes.txt")
+
+
+@pytest.mark.parametrize(
+    "data", [b"", b"[]", b'{"version": 2}', BEGUN.as_bytes().replace(b"null", b"{}")]
+)
+def test_bytes_that_are_no_begun_task_are_refused(data):
+    with pytest.raises(StoreCorruptError):
+        Begun.from_bytes(data)
+
+
+@pytest.mark.parametrize(("flags", "is_recorded"), [("00", False), ("01", True)])
+def test_whether_its_trace_is_recorded_is_known(flags, is_recorded):
+    carried = BEGUN.traceparent[:-2] + flags
+    assert replace(BEGUN, traceparent=carried).is_recorded == is_recorded
+    assert not replace(BEGUN, traceparent="").is_recorded
+
+
+async def test_no_task_is_begun_on_a_disk_that_is_almost_full(tmp_path):
+    task_id = new_task_id()
+    await BegunTasks(tmp_path).keep(task_id, BEGUN)
+    tasks = BegunTasks(tmp_path, min_free_bytes=1 << 62)
+    with pytest.raises(StoreUnavailableError, match="MiB are free on this disk"):
+        await tasks.keep(new_task_id(), BEGUN)
+    await tasks.keep(task_id, asked(task_id))
+    assert list(BegunTasks(tmp_path).all()) == [task_id]

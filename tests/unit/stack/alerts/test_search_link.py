@@ -1,0 +1,36 @@
+import pytest
+
+from zerostate.stack.alerts.expression import Expression
+from zerostate.stack.alerts.search_link import search_behind
+from zerostate.stack.traceql import parse
+
+
+@pytest.mark.parametrize(
+    ("expression", "labels", "search"),
+    [
+        ("{ status = error } | rate() > 1", {}, "{ status = error }"),
+        (
+            "({ status = error } | rate() by (name)) / ({ } | rate() by (name)) > 0.1",
+            {"name": 'a "b"', "severity": "page"},
+            '{ status = error } | { name = "a \\"b\\"" }',
+        ),
+        (
+            '({ name = "rate" } >> { .a }) | quantile_over_time(duration, .9) > 2s',
+            None,
+            '({ name = "rate" } >> { .a })',
+        ),
+        (
+            "({ } | count_over_time() by (status, .code)) > 1",
+            {"status": "error", "code": "500"},
+            '{ } | { status = error } | { .code = "500" || .code = 500 }',
+        ),
+        (
+            '{ } | rate() by (span."user name") > 1',
+            {"span.user name": "Ann"},
+            '{ } | { span."user name" = "Ann" }',
+        ),
+    ],
+)
+def test_the_spans_behind_an_alert_can_be_searched_for(expression, labels, search):
+    assert search_behind(Expression.parse(expression), labels) == search
+    parse(search)

@@ -1,0 +1,62 @@
+"""In which order changed operations are told."""
+
+from zerostate.stack.api.native.changes import MAX_OPERATIONS, Calls, changes
+
+
+def _order(before, now):
+    found = changes(
+        {("a", name, "server"): Calls(*calls) for name, calls in now.items()},
+        {("a", name, "server"): Calls(*calls) for name, calls in before.items()},
+        (60, 60),
+    )
+    return [one["operation"] for one in found]
+
+
+def test_what_fails_more_comes_first_then_what_is_slower():
+    before = {
+        "faster": (100, 0, 2.0),
+        "same": (100, 0, 1.0),
+        "slower": (100, 0, 1.0),
+        "much slower": (100, 1, 0.1),
+        "failing, so faster": (100, 0, 1.0),
+        "gone": (500, 0, 1.0),
+        "rare": (9, 0, 0.001),
+    }
+    now = {
+        "faster": (100, 0, 1.0),
+        "same": (100, 0, 1.0),
+        "slower": (100, 0, 1.5),
+        "much slower": (100, 2, 1.0),
+        "failing, so faster": (100, 50, 0.1),
+        "new": (300, 0, 9.0),
+        "rare": (9, 9, 9.0),
+    }
+    assert _order(before, now) == [
+        "failing, so faster",
+        "much slower",
+        "slower",
+        "gone",
+        "new",
+        "same",
+        "rare",
+        "faster",
+    ]
+
+
+def test_what_did_not_run_has_no_numbers():
+    [one] = changes({}, {("a", "old", "server"): Calls(6, 3, 0.5)}, (60, 3))
+    assert one["selection"] is None
+    assert one["baseline"] == {
+        "calls": 6,
+        "callsPerSecond": 2,
+        "errors": 3,
+        "errorRatio": 0.5,
+        "p95": 500_000,
+    }
+
+
+def test_of_many_operations_those_that_got_worse_are_told():
+    before = {f"{number}": (100, 0, 1.0) for number in range(MAX_OPERATIONS + 9)}
+    found = _order(before, before | {"105": (100, 0, 2.0)})
+    assert len(found) == MAX_OPERATIONS
+    assert found[0] == "105"

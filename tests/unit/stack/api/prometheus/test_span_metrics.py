@@ -1,0 +1,170 @@
+"""What Prometheus reads of a stack."""
+
+import asyncio
+import re
+import subprocess
+
+import pytest
+from starlette.applications import Starlette
+
+from kit.processes.requirements import require
+from kit.stack.client import AppClient
+from kit.stack.spans import T0_NS, batch, of_service, span
+from zerostate.stack.api.prometheus.cumulative_counters import MAX_SERIES
+from zerostate.stack.api.prometheus.span_metrics import PrometheusApi
+from zerostate.stack.otlp import SpanKind
+from zerostate.stack.store import MemoryStore
+from zerostate.testing import FakeClock
+
+CALLS = "traces_span_metrics_calls_total"
+DURATION = "traces_span_metrics_duration_milliseconds"
+MINUTE_MS = 60_000
+MINUTE_NS = MINUTE_MS * 10**6
+
+
+class Stack:
+    """A store, its metrics, and a clock."""
+
+    def __init__(self):
+        self.clock = FakeClock(wall_ns=T0_NS)
+        self.store = MemoryStore()
+        api = PrometheusApi(self.store.reader, self.clock)
+        self._client = AppClient(Starlette(routes=api.routes()))
+
+    def write(self, *spans, service="a"):
+        asyncio.run(self.store.write(batch(of_service(service, *spans))))
+
+    def text(self, accept=""):
+        response = self._client.get("/metrics", headers={"Accept": accept})
+        assert response.status_code == 200
+        return response.text
+
+    def samples(self, name):
+        """Return the values of a metric by the names of spans, or by bounds."""
+        found = re.findall(rf"^{name}{{(.*)}} (\S+)$", self.text(), re.MULTILINE)
+        return {
+            re.search(r'(?:le|span_name)="([^"]*)"(?!.*le=)', labels)[1]: float(value)
+            for labels, value in found
+        }
+
+
+@pytest.fixture
+def stack():
+    return Stack()
+
+
+def test_spans_are_counted_under_the_names_of_the_spanmetrics_connector(stack):
+    stack.write(span(1, 1, 'say "hi"\n', kind=SpanKind.SERVER, error=True))
+    stack.write(*(span(1, n, "x", duration_ms=n) for n in range(2, 12)))
+
+    assert (
+        f'{CALLS}{{service_name="a",span_name="say \\"hi\\"\\n",'
+        'span_kind="SPAN_KIND_SERVER",status_code="STATUS_CODE_ERROR"} 1'
+    ) in stack.text().splitlines()
+    buckets = stack.samples(f"{DURATION}_bucket")
+    assert [buckets[le] for le in ("2.0", "4.0", "10.0", "50.0", "+Inf")] == [
+        *(1, 3, 9, 10, 10)
+    ]
+    assert stack.samples(f"{DURATION}_sum")["x"] == sum(range(2, 12))
+
+
+def test_counters_never_fall_when_spans_expire_and_count_late_ones(stack):
+    stack.write(span(1, 1, "x"), span(1, 2, "x"))
+    assert stack.samples(CALLS) == {"x": 2}
+
+    stack.clock.advance(150 * 60)
+    assert stack.samples(CALLS) == {"x": 2}
+
+    stack.store.reader.generations.clear()
+    assert stack.samples(CALLS) == {"x": 2}
+
+    other = MemoryStore()
+    stack.store.reader.generations.update(other.reader.generations)
+    late = span(2, 3, "x", start_ms=100 * MINUTE_MS)
+    asyncio.run(other.write(batch(of_service("a", late))))
+    stack.clock.advance(10 * 60)
+    assert stack.samples(CALLS) == {"x": 3}
+
+
+def test_most_answers_take_a_look_at_the_last_minutes_only(stack):
+    """A store may have to read all spans of the time that it is asked about."""
+    asked = []
+
+    class Reader:
+        async def operation_metrics(self, query):
+            last = min(query.last_minute, stack.clock.wall_ns() // MINUTE_NS)
+            asked.append(last - query.first_minute + 1)
+            return await stack.store.reader.operation_metrics(query)
+
+        async def call_metrics(self, query):
+            return await stack.store.reader.call_metrics(query)
+
+    api = PrometheusApi(Reader(), stack.clock)
+    client = AppClient(Starlette(routes=api.routes()))
+    for _ in range(90):
+        stack.clock.advance(60)
+        client.get("/metrics")
+    assert sorted(asked)[90 - 1] <= 10
+    assert max(asked) <= 60
+
+
+def test_what_started_before_the_stack_is_not_counted(stack):
+    stack.write(span(1, 1, start_ms=-MINUTE_MS))
+
+    assert stack.samples(CALLS) == {}
+
+
+def test_series_beyond_the_limit_are_one(stack):
+    stack.write(span(1, 1, "x"), span(1, 2, "x"))
+    assert stack.samples(CALLS) == {"x": 2}
+    stack.write(*(span(1, n, f"{n}") for n in range(3, MAX_SERIES + 12)))
+    counted = stack.samples(CALLS)
+
+    assert len(counted) == MAX_SERIES + 1
+    assert (counted["x"], counted["(other operations)"]) == (2, 10)
+
+
+def test_calls_are_counted_under_the_names_of_the_servicegraph_connector(stack):
+    peer = (("peer.service", "bank"),)
+    stack.write(span(1, 1, duration_ms=30, kind=SpanKind.CLIENT), service="web")
+    stack.write(span(1, 9, kind=SpanKind.CLIENT, attributes=peer), service="web")
+    called = span(1, 2, parent=1, kind=SpanKind.SERVER, error=True)
+    stack.write(called, service="shop")
+    labels = '{client="web",server="shop",connection_type=""}'
+    lines = stack.text().splitlines()
+
+    assert f"traces_service_graph_request_total{labels} 1" in lines
+    assert f"traces_service_graph_request_failed_total{labels} 1" in lines
+    assert f"traces_service_graph_request_client_seconds_sum{labels} 0.03" in lines
+    assert f"traces_service_graph_request_server_seconds_count{labels} 1" in lines
+    # The bank's spans may still come.
+    assert "virtual_node" not in stack.text()
+    stack.clock.advance(2 * 60)
+    assert 'server="bank",connection_type="virtual_node"' in stack.text()
+
+
+def test_openmetrics_has_the_slowest_span_as_an_example(stack):
+    stack.write(span(7, 1, duration_ms=5), span(8, 2, duration_ms=3))
+    text = stack.text("application/openmetrics-text;version=1.0.0")
+
+    assert text.endswith("# EOF\n")
+    [line] = [one for one in text.splitlines() if " # " in one]
+    assert 'le="6.0"} 2 # {' in line
+    assert f'trace_id="{7:032x}",span_id="{1:016x}"}} 5.0' in line
+
+
+def test_the_metrics_are_what_promtool_takes_for_good_ones(stack):
+    promtool = require("promtool")
+    stack.write(span(1, 1, kind=SpanKind.CLIENT))
+    stack.write(span(1, 2, parent=1, kind=SpanKind.SERVER))
+    checked = subprocess.run(
+        [promtool, "check", "metrics"],
+        input=stack.text(),
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+
+    # The connector's name is not in seconds.
+    complaints = [one for one in checked.stderr.splitlines() if "base unit" not in one]
+    assert complaints == []

@@ -1,0 +1,87 @@
+"""How people say how long traces are kept, and what becomes of it."""
+
+from pathlib import Path
+
+import pytest
+
+from zerostate.errors import ConfigError
+from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.config.retention import store_bounds
+
+DAY_S = 86_400
+
+
+@pytest.mark.parametrize(
+    ("text", "keep_s"),
+    [
+        ("7d", 7 * DAY_S),
+        (" 12 Hours ", DAY_S / 2),
+        ("1.5d", 1.5 * DAY_S),
+        ("2w", 14 * DAY_S),
+        ("90s", 90),
+        ("5m", 300),
+        ("6M", 180 * DAY_S),
+        ("1 year", 365 * DAY_S),
+    ],
+)
+def test_a_time_may_be_written_in_several_ways(tmp_path, text, keep_s):
+    assert store_bounds(tmp_path, keep=text).keep_s == keep_s
+
+
+@pytest.mark.parametrize(
+    ("text", "size"),
+    [
+        ("20GB", 20 * 10**9),
+        ("500mb", 500 * 10**6),
+        ("1.5 GiB", 3 * 2**29),
+        ("1,000,000", 10**6),
+        ("2g", 2 * 10**9),
+    ],
+)
+def test_a_size_may_be_written_in_several_ways(tmp_path, text, size):
+    assert store_bounds(tmp_path, max_disk=text).max_bytes == size
+
+
+def test_logs_have_as_much_room_as_traces_unless_told_otherwise(tmp_path):
+    assert store_bounds(tmp_path, max_disk="3GB").of_logs().max_bytes == 3 * 10**9
+    bounds = store_bounds(tmp_path, max_disk="3GB", max_log_disk="1MB")
+    assert bounds.max_bytes == 3 * 10**9
+    assert bounds.of_logs().max_bytes == 10**6
+    assert bounds.of_logs().problems() == ()
+
+
+def test_spans_may_be_counted_in_millions(tmp_path):
+    assert store_bounds(tmp_path, max_spans="5M").max_spans == 5_000_000
+
+
+def test_small_bounds_have_small_segments(tmp_path):
+    bounds = store_bounds(tmp_path, max_spans="100", max_disk="1MB")
+
+    assert (bounds.generation_spans, bounds.generation_bytes) == (50, 500_000)
+    assert bounds.problems() == ()
+
+
+def test_without_options_the_defaults_hold_where_no_directory_is_yet(tmp_path):
+    bounds = store_bounds(tmp_path / "not" / "there")
+
+    assert bounds.keep_s == StoreBounds().keep_s
+    assert 0 < bounds.max_bytes <= StoreBounds().max_bytes
+
+
+def test_all_that_cannot_be_read_is_named(tmp_path):
+    with pytest.raises(ConfigError) as caught:
+        store_bounds(tmp_path, keep="7 moons", max_disk="lots", max_spans="0")
+
+    message = str(caught.value)
+    assert "--keep: '7 moons' cannot be read; write 7d or 12h" in message
+    assert "--max-disk: 'lots' cannot be read" in message
+    assert "--max-spans: must be at least 1, is 0" in message
+
+
+def test_a_size_that_lacks_its_unit_deletes_nothing(tmp_path):
+    with pytest.raises(ConfigError, match="at least 1,000,000, is 50; write 20GB or"):
+        store_bounds(tmp_path, max_disk="50")
+
+
+def test_a_disk_that_does_not_tell_its_size_has_the_default():
+    assert store_bounds(Path("/proc/self")).max_bytes == StoreBounds().max_bytes

@@ -1,0 +1,47 @@
+"""What waits on disk leaves room on it, and is forgotten once there is some again."""
+
+from pathlib import Path
+
+import pytest
+
+from kit.stack.stores import files_at_most
+from zerostate.errors import StoreUnavailableError
+from zerostate.stack.pipelines.disk_space import RESERVE_BYTES
+from zerostate.stack.pipelines.exporters.queue_file import QueueFile
+from zerostate.stack.pipelines.processors.tail_sampling.spool import Held, Spool
+
+MIB = 1 << 20
+
+
+def test_the_last_room_on_a_disk_is_not_taken(tmp_path: Path) -> None:
+    free_bytes = RESERVE_BYTES + MIB
+    spool = Spool(tmp_path / "spool.db", lambda _directory: free_bytes)
+    queue = QueueFile(tmp_path / "queue.db", lambda _directory: free_bytes)
+    spool.append([Held(bytes(MIB))])
+    queue.add([(1, bytes(MIB))])
+    free_bytes = RESERVE_BYTES
+    for add in (lambda: spool.append([Held(b"a")]), lambda: queue.add([(1, b"a")])):
+        with pytest.raises(StoreUnavailableError, match="has less than 64 MiB free"):
+            add()
+    # What the database needs no more is room as well.
+    spool.finish(first_request=2, first_decision=1)
+    spool.append([Held(b"a")])
+    spool.close()
+    queue.close()
+
+
+@pytest.mark.parametrize("comes_another", [True, False])
+def test_what_was_sent_while_the_disk_was_full_is_not_sent_again(
+    tmp_path: Path, *, comes_another: bool
+) -> None:
+    queue = QueueFile(tmp_path / "queue.db")
+    [sent, next_] = queue.add([(1, b"a"), (1, b"b")])
+    with files_at_most(0), pytest.raises(StoreUnavailableError):
+        queue.remove([sent])
+    if comes_another:
+        queue.remove([next_])
+    else:
+        queue.close()
+        queue = QueueFile(tmp_path / "queue.db")
+    assert queue.waiting(0, 9) == ([] if comes_another else [next_])
+    queue.close()

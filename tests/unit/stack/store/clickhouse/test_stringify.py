@@ -1,0 +1,43 @@
+import pytest
+
+from zerostate.stack.otlp import ValueMap
+from zerostate.stack.store.clickhouse.stringify import attribute_text, text_conditions
+from zerostate.stack.store.tags import TagCondition
+
+
+@pytest.mark.parametrize(
+    ("value", "text"),
+    [
+        ("a", "a"),
+        (True, "true"),
+        (42, "42"),
+        (42.0, "42"),
+        (2.5, "2.5"),
+        (0.0, "0"),
+        (1e20, "100000000000000000000"),
+        (1e21, "1e+21"),
+        (0.000001, "0.000001"),
+        (1e-7, "1e-7"),
+        (1.5e-10, "1.5e-10"),
+        (b"\x00\xff", "AP8="),
+        (("a", 1), '["a",1]'),
+        (
+            ValueMap((("k", (1, 42.0, 1e-7, None)), ("a", ValueMap(())), ("b", b"\1"))),
+            '{"a":{},"b":"AQ==","k":[1,42,1e-7,null]}',
+        ),
+        (("<é&\u2028",), r'["<é&\u2028"]'),
+        (None, ""),
+    ],
+    ids=repr,
+)
+def test_values_are_written_as_the_collector_writes_them(value, text):
+    assert attribute_text(value) == text
+
+
+@pytest.mark.parametrize("value", ["x", True, 42, 2.5])
+def test_a_condition_is_met_by_the_text_of_what_met_it(value):
+    [condition] = text_conditions([TagCondition.from_value("k", value)])
+
+    assert condition.accepts(attribute_text(value))
+    assert condition.accepts(value)
+    assert not condition.accepts("other")

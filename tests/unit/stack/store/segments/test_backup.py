@@ -1,0 +1,100 @@
+"""A copy of a data directory, taken while its store is open."""
+
+import asyncio
+import json
+
+import pytest
+
+from kit.stack.logs import log_request, said
+from kit.stack.stores import FOUR_A_SEGMENT, numbers, one, with_store, write
+from zerostate.cli.main import main
+from zerostate.errors import StoreUnavailableError
+from zerostate.stack.store.logs import LogQuery
+from zerostate.stack.store.segments.write.backup import back_up
+from zerostate.testing import FakeClock
+
+SEGMENTS = "*.parquet"
+
+
+def test_a_copy_of_an_open_store_holds_its_segments_and_its_log(tmp_path, capsys):
+    data, copy = tmp_path / "data", tmp_path / "copies" / "monday"
+
+    async def copy_while_open(store):
+        await write(*range(1, 11))(store)
+        await store.tidy()
+        (data / "tokens.json").write_text("{}")
+        assert main(["backup", str(copy), "--data", str(data), "--json"]) == 0
+        return await write(11)(store)
+
+    assert with_store(data, copy_while_open, FOUR_A_SEGMENT) == list(range(1, 12))
+    told = json.loads(capsys.readouterr().out)
+    assert told["damaged"] == []
+    assert told["bytes"] == sum(
+        path.stat().st_size for path in copy.rglob("*") if path.is_file()
+    )
+    assert list(copy.glob(SEGMENTS))
+    assert (copy / "tokens.json").read_text() == "{}"
+    assert copy.stat().st_mode & 0o777 == 0o700
+    assert [path.name for path in copy.parent.iterdir()] == ["monday"]
+    assert with_store(copy, numbers, FOUR_A_SEGMENT) == list(range(1, 11))
+
+
+def test_what_expires_meanwhile_is_in_no_copy_and_what_came_meanwhile_may_be(tmp_path):
+    data, copy, clock = tmp_path / "data", tmp_path / "copy", FakeClock()
+
+    async def work(store):
+        await write(*range(1, 13))(store)
+        await store.tidy()
+        loop, changes = asyncio.get_running_loop(), iter([True])
+
+        async def expire():
+            clock.advance(FOUR_A_SEGMENT.keep_s + 1)
+            await store.tidy()
+            await store.tidy()
+            await store.write(one(13))
+
+        def change_once():
+            if next(changes, False):
+                asyncio.run_coroutine_threadsafe(expire(), loop).result()
+
+        made = await asyncio.to_thread(back_up, data, copy, on_copied=change_once)
+        assert made.damaged == ()
+        return await numbers(store)
+
+    left = with_store(data, work, FOUR_A_SEGMENT, clock)
+    assert left[-1] == 13
+    assert left[0] > 1
+    assert with_store(copy, numbers, FOUR_A_SEGMENT, clock) == left
+
+
+def test_logs_are_copied_and_what_is_damaged_is_named(tmp_path, capsys):
+    data, copy = tmp_path / "data", tmp_path / "copy"
+
+    async def write_logs(store):
+        await write(*range(1, 9))(store)
+        await store.logs.write_protobuf(log_request(said("hello", 1)))
+
+    async def said_in(store):
+        page = await store.logs.find(LogQuery())
+        return [found.record.body for found in page.logs]
+
+    with_store(data, write_logs, FOUR_A_SEGMENT)
+    damaged = next(data.glob(SEGMENTS))
+    damaged.write_bytes(b"?" * damaged.stat().st_size)
+
+    assert main(["backup", str(copy), "--data", str(data)]) == 0
+    assert f"{damaged} is damaged and was left out" in capsys.readouterr().err
+    assert with_store(copy, said_in) == ["hello"]
+
+
+def test_a_copy_goes_into_no_directory_with_files_and_comes_from_one_with_traces(
+    tmp_path,
+):
+    (tmp_path / "used").mkdir()
+    (tmp_path / "used" / "file").touch()
+    with pytest.raises(StoreUnavailableError, match="--data names"):
+        back_up(tmp_path / "nothing", tmp_path / "copy")
+    with_store(tmp_path / "data", write(1))
+    with pytest.raises(StoreUnavailableError, match="choose a new directory"):
+        back_up(tmp_path / "data", tmp_path / "used")
+    assert {path.name for path in tmp_path.iterdir()} == {"data", "used"}

@@ -1,0 +1,157 @@
+from functools import partial
+
+import pytest
+
+from kit.stack.logs import log_request, said
+from kit.stack.stores import FOUR_A_SEGMENT, with_store
+from zerostate.errors import StoreUnavailableError
+from zerostate.stack.store import LogQuery, TagCondition
+
+TRACE, SPAN = b"t" * 16, b"s" * 8
+
+
+async def texts(store, **query) -> list[object]:
+    """Return the bodies that a query finds, page by page."""
+    found, after = [], None
+    while True:
+        page = await store.logs.find(LogQuery(**query, after=after))
+        found += [one.record.body for one in page.logs]
+        after = page.after
+        if after is None:
+            return found
+
+
+async def write(store, *requests: bytes) -> None:
+    for one in requests:
+        await store.logs.write_protobuf(one)
+
+
+def test_records_come_back_newest_first_or_oldest_first_in_pages_of_any_size(tmp_path):
+    async def work(store, limit):
+        # Three of each time, spread over segments and memory.
+        for number in range(18):
+            if number not in known:
+                await write(store, log_request(said(f"{number}", 5 + number % 6)))
+                known.add(number)
+        await store.tidy()
+        newest = await texts(store, limit=limit)
+        oldest = await texts(store, limit=limit, oldest_first=True)
+        return newest, oldest
+
+    known = set()
+    for limit in (4, 18):
+        newest, oldest = with_store(
+            tmp_path, partial(work, limit=limit), FOUR_A_SEGMENT
+        )
+        assert sorted(newest, key=int) == sorted(oldest, key=int)
+        assert len(set(newest)) == 18
+        times = [int(one) % 6 for one in newest]
+        assert times == sorted(times, reverse=True)
+        assert [int(one) % 6 for one in oldest] == times[::-1]
+
+
+def test_each_condition_finds_its_records_in_segments_and_in_memory(tmp_path):
+    records = [
+        said("Paid 5.00 (EUR)", 1, severity_number=9, trace_id=TRACE, span_id=SPAN),
+        said("cannot pay", 2, severity_number=17, trace_id=TRACE, span_id=b"o" * 8),
+        said("Grüße", 3, severity_number=13, severity_text="warn"),
+        said("nothing", 4),
+    ]
+    records[2].attributes.add(key="http.route").value.string_value = "/pay"
+    records[2].attributes.add(key="n").value.int_value = 7
+
+    async def work(store):
+        if not await texts(store):
+            await write(store, *(log_request(one) for one in records))
+            await write(store, log_request(said("elsewhere", 9), service="bank"))
+        await store.tidy()
+        return [
+            await texts(store, **query)
+            for query in (
+                {"words": ("PAID", "5.00 (eur)")},
+                {"words": ("paid", "pay")},
+                {"words": ("GRÜSSE",)},
+                {"words": ("grÜ",)},
+                {"severity_min": 13},
+                {"severity_min": 13, "service": "shop", "words": ("pay",)},
+                {"service": "bank"},
+                {"service": "none"},
+                {"trace_id": TRACE, "oldest_first": True},
+                {"trace_id": TRACE, "span_id": SPAN},
+                {"tags": (TagCondition.from_text("n", "7"),)},
+                {"tags": (TagCondition.from_text("service.name", "bank"),)},
+                {"tags": (TagCondition.from_text("n", "8"),)},
+                {"start_ns": 2, "end_ns": 3},
+            )
+        ]
+
+    expected = [
+        ["Paid 5.00 (EUR)"],
+        [],
+        [],
+        ["Grüße"],
+        ["Grüße", "cannot pay"],
+        ["cannot pay"],
+        ["elsewhere"],
+        [],
+        ["Paid 5.00 (EUR)", "cannot pay"],
+        ["Paid 5.00 (EUR)"],
+        ["Grüße"],
+        ["elsewhere"],
+        [],
+        ["Grüße", "cannot pay"],
+    ]
+    assert with_store(tmp_path, work, FOUR_A_SEGMENT) == expected
+    # Once more, read back from the disk.
+    assert with_store(tmp_path, work, FOUR_A_SEGMENT) == expected
+
+
+def test_a_value_that_only_looks_like_the_one_sought_takes_no_place_on_a_page(tmp_path):
+    # In the text of all rare attributes, where a nested member looks like an attribute.
+    records = [said(f"{number}", number + 1) for number in range(6)]
+    for number, record in enumerate(records):
+        for key in range(33):
+            record.attributes.add(key=f"k{key}").value.int_value = 1
+        if number % 2:
+            record.attributes.add(key="rare").value.string_value = "x"
+        else:
+            inner = record.attributes.add(key="other").value.kvlist_value.values
+            inner.add(key="rare").value.string_value = "x"
+
+    async def work(store):
+        await write(store, log_request(*records))
+        tag = TagCondition.from_text("rare", "x")
+        return await texts(store, tags=(tag,), limit=2)
+
+    assert with_store(tmp_path, work) == ["5", "3", "1"]
+
+
+def test_old_records_go_and_small_segments_become_one(tmp_path):
+    async def work(store):
+        for number in range(1, 13):
+            await write(store, log_request(said(f"{number}", number)))
+        await store.tidy()
+        return store.logs.counters
+
+    counted = with_store(tmp_path, work, FOUR_A_SEGMENT)
+    assert (counted.segments, counted.spans) == (2, 12)
+
+    async def narrow(store):
+        await store.tidy()
+        return await texts(store)
+
+    from zerostate.stack.config.bounds import StoreBounds
+
+    bounds = StoreBounds(generation_spans=1, max_spans=2)
+    assert with_store(tmp_path, narrow, bounds) == ["12", "11", "10", "9"]
+
+
+def test_a_closed_store_answers_no_more(tmp_path):
+    async def work(store):
+        await store.aclose()
+        with pytest.raises(StoreUnavailableError):
+            await store.logs.find(LogQuery())
+        with pytest.raises(StoreUnavailableError):
+            await write(store, log_request(said("late")))
+
+    with_store(tmp_path, work)

@@ -1,0 +1,12 @@
+from zerostate.stack.store import Operation
+from zerostate.stack.store.segments.format.segment_metadata import operations_listing
+
+
+def test_of_thousands_of_operations_those_that_recur_are_listed():
+    spans = {("a", Operation(f"order {number}", 0)): 1 for number in range(2000)}
+    recurring = {("a", Operation("pay", 0)): 10, ("b", Operation("ship", 0)): 1}
+
+    listing = operations_listing(spans | recurring)
+
+    assert listing.values == recurring.keys()
+    assert not listing.is_complete

@@ -1,0 +1,174 @@
+"""The critical path of small traces, each as people would draw it."""
+
+import pytest
+
+from zerostate.trace_analysis.clock_skew import TimedSpan
+from zerostate.trace_analysis.critical_path import critical_path, time_on_path
+
+
+def _spans(drawn):
+    """Read lines of ``name<parent start-end [clock] [consumer]``."""
+    spans = []
+    for line in drawn.strip().splitlines():
+        names, times, *more = line.split()
+        name, _, parent = names.partition("<")
+        start, end = map(int, times.split("-"))
+        clock = next((one for one in more if one != "consumer"), "x")
+        spans.append(
+            TimedSpan(name, parent or None, start, end, clock, "consumer" in more)
+        )
+    return spans
+
+
+def _path(drawn):
+    spans = _spans(drawn)
+    return " ".join(
+        f"{spans[one.span].span_id}:{one.start_ns}-{one.end_ns}"
+        for one in critical_path(spans)
+    )
+
+
+_CASES = {
+    "a span alone": ("a 5-9", "a:5-9"),
+    "no spans": ("", ""),
+    "one after the other": (
+        """a 0-100
+        b<a 10-40
+        c<a 40-90""",
+        "a:0-10 b:10-40 c:40-90 a:90-100",
+    ),
+    "of two at once, the slower one": (
+        """a 0-100
+        b<a 10-40
+        c<a 10-90""",
+        "a:0-10 c:10-90 a:90-100",
+    ),
+    "what still ran when the last one began was not waited for": (
+        """main 0-500
+        foo1<main 0-100
+        foo2<main 0-250
+        foo3<main 200-500""",
+        "foo1:0-100 main:100-200 foo3:200-500",
+    ),
+    "a grandchild": (
+        """a 0-100
+        b<a 10-90
+        c<b 20-80""",
+        "a:0-10 b:10-20 c:20-80 b:80-90 a:90-100",
+    ),
+    "a task that its parent started and its grandparent awaited": (
+        """a 0-100
+        b<a 10-30
+        task<b 20-90""",
+        "a:0-10 b:10-20 task:20-90 a:90-100",
+    ),
+    "a task that nobody awaited, beside a sibling of its parent": (
+        """a 0-100
+        b<a 0-30
+        task<b 20-60
+        c<a 30-100""",
+        "b:0-30 c:30-100",
+    ),
+    "work that goes on after the answer": (
+        """request 0-50
+        job<request 40-500""",
+        "request:0-40 job:40-500",
+    ),
+    "a message that waited in a queue": (
+        """send 0-5
+        receive<send 30-80 y consumer""",
+        "send:0-5 receive:30-80",
+    ),
+    "a message whose answer somebody waited for": (
+        """a 0-100
+        send<a 10-15
+        receive<send 30-80 y consumer""",
+        "a:0-10 send:10-15 a:15-30 receive:30-80 a:80-100",
+    ),
+    "several roots, one after the other": (
+        """a 0-40
+        b 50-90""",
+        "a:0-40 b:50-90",
+    ),
+    "several roots at once": (
+        """a 0-60
+        b 50-90""",
+        "a:0-50 b:50-90",
+    ),
+    "spans whose parent is missing": (
+        """a<lost 0-40
+        b<lost 50-90
+        c<b 60-70""",
+        "a:0-40 b:50-60 c:60-70 b:70-90",
+    ),
+    "a root and a span whose parent is missing within it": (
+        """a 0-100
+        b<lost 20-100""",
+        "a:0-100",
+    ),
+    "a clock that is behind": (
+        """a 1000-1100 x
+        call<a 1010-1090 x
+        serve<call 20-80 y
+        query<serve 20-80 y""",
+        "a:1000-1010 call:1010-1020 query:1020-1080 call:1080-1090 a:1090-1100",
+    ),
+    "a call there and back, between two clocks": (
+        """a 1000-1100 x
+        serve<a 0-80 y
+        back<serve 1030-1050 x""",
+        "a:1000-1010 serve:1010-1030 back:1030-1050 serve:1050-1090 a:1090-1100",
+    ),
+    "a child that began before its parent, by the same clock": (
+        """a 10-100
+        queued<a 0-30""",
+        "queued:10-30 a:30-100",
+    ),
+    "a span that ended before it began": (
+        """a 0-100
+        b<a 50-20""",
+        "a:0-100",
+    ),
+    "spans that are their own ancestors": (
+        """a 0-100
+        b<c 0-50
+        c<b 0-50
+        d<d 0-50""",
+        "a:0-100",
+    ),
+    "an id that came twice": (
+        """a 0-100
+        b<a 0-50
+        b<a 60-100""",
+        "b:0-50 a:50-100",
+    ),
+}
+
+
+@pytest.mark.parametrize(("drawn", "path"), _CASES.values(), ids=_CASES)
+def test_the_critical_path_is(drawn, path):
+    assert _path(drawn) == path
+
+
+def test_a_segment_tells_how_to_find_it_by_the_spans_own_clock():
+    spans = _spans("a 1000-1100 x\nb<a 10-90 y")
+    [_, segment, _] = critical_path(spans)
+
+    assert segment.start_ns - segment.clock_offset_ns == 10
+    assert segment.end_ns - segment.clock_offset_ns == 90
+
+
+def test_the_time_of_a_span_is_that_of_all_its_segments():
+    spans = _spans("a 0-100\nb<a 10-40")
+
+    assert time_on_path(critical_path(spans)) == {0: 70, 1: 30}
+
+
+def test_a_long_chain_of_messages_takes_no_longer_for_its_length():
+    count = 20_000
+    chain = [TimedSpan(0, None, 0, 10 * count, "x")]
+    chain += [TimedSpan(n, n - 1, 10 * n, 10 * n + 5, "x") for n in range(1, count)]
+    path = critical_path(chain)
+
+    assert len(path) == 2 * count - 1
+    assert time_on_path(path).total() == 10 * count
