@@ -1,6 +1,7 @@
 """The ``zerostate`` command."""
 
 import itertools
+import os
 import traceback
 from collections.abc import Sequence
 from contextlib import suppress
@@ -40,11 +41,12 @@ from zerostate.cli.stack.commands import (
     services,
 )
 from zerostate.cli.stack.token import token_app
-from zerostate.cli.stack.up import up
+from zerostate.cli.stack.up import VERBOSE_VARIABLE, up
 from zerostate.cli.task.command import task_app
 from zerostate.cli.trace.command import trace_app
 from zerostate.cli.watchtower import watchtower_app
 from zerostate.errors import ConfigError, InternalError, OutputError, ZeroStateError
+from zerostate.stack.access.variables import is_on
 
 # Nothing heavy is imported above: each command loads what it needs when it is called.
 # ruff: noqa: PLC0415
@@ -81,7 +83,7 @@ def main(arguments: Sequence[str]) -> int:
     prepare_output()
     # What follows "--" is somebody else's: a module's arguments.
     own = list(itertools.takewhile("--".__ne__, arguments))
-    verbose = "-v" in own or "--verbose" in own
+    verbose = "-v" in own or "--verbose" in own or is_on(os.environ, VERBOSE_VARIABLE)
     try:
         result = app(list(arguments), prog_name="zerostate", standalone_mode=False)
         flush_output()

@@ -8,7 +8,6 @@ import typer
 from zerostate.cli.failures import EXIT_OK
 from zerostate.cli.options import (
     DEFAULT_UI_URL,
-    DataDir,
     Json,
     StackUrl,
     Verbose,
@@ -28,6 +27,20 @@ from zerostate.cli.output import (
 alerts_app = typer.Typer(help="List alerts, and check alerting rules.")
 
 _MB = 1_000_000
+
+StackDataDir = Annotated[
+    Path | None,
+    typer.Option(
+        "--data",
+        metavar="DIR",
+        envvar="ZEROSTATE_DATA",
+        # The code that opens it reports what is wrong with it.
+        readable=False,
+        callback=from_home,
+        help="The stack's data directory. Default: $XDG_DATA_HOME/zerostate, or"
+        " ~/.local/share/zerostate.",
+    ),
+]
 
 
 def metrics(
@@ -159,7 +172,7 @@ def backup(
         ),
     ],
     *,
-    data: DataDir = None,
+    data: StackDataDir = None,
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:

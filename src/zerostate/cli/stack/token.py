@@ -6,13 +6,14 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from zerostate.cli.failures import EXIT_OK
-from zerostate.cli.options import DataDir, Json, Verbose
+from zerostate.cli.options import Json, Verbose
 from zerostate.cli.output import (
     failing_as_json,
     print_json,
     print_notes,
     print_text,
 )
+from zerostate.cli.stack.commands import StackDataDir
 from zerostate.errors import ConfigError
 
 if TYPE_CHECKING:
@@ -42,7 +43,7 @@ def add(
         bool, typer.Option("--read", help="Let it open the page and use the APIs.")
     ] = False,
     write: Annotated[bool, typer.Option("--write", help="Let it send spans.")] = False,
-    data: DataDir = None,
+    data: StackDataDir = None,
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
@@ -78,7 +79,7 @@ def add(
 @token_app.command("list")
 def list_(
     *,
-    data: DataDir = None,
+    data: StackDataDir = None,
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
@@ -114,7 +115,7 @@ def list_(
 def revoke(
     name: Name,
     *,
-    data: DataDir = None,
+    data: StackDataDir = None,
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:

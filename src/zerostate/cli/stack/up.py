@@ -9,7 +9,8 @@ from typing import Annotated, Final
 import typer
 
 from zerostate.cli.failures import EXIT_OK, require_linux
-from zerostate.cli.options import DataDir, Verbose, from_home
+from zerostate.cli.options import from_home
+from zerostate.cli.stack.commands import StackDataDir
 from zerostate.errors import ConfigError
 from zerostate.stack.access.variables import (
     OPEN_OTLP_VARIABLE,
@@ -37,6 +38,8 @@ from zerostate.stack.server.cors import ORIGINS_VARIABLE, split_origins
 
 # Nothing heavy is imported above: the command loads what it needs when it is called.
 # ruff: noqa: PLC0415
+
+VERBOSE_VARIABLE: Final = "ZEROSTATE_VERBOSE"
 
 _OWN: Final = "ZEROSTATE_"
 """Beginning of the environment variables that are ours alone."""
@@ -93,18 +96,28 @@ OpenOtlp = Annotated[
 def up(
     context: typer.Context,
     *,
-    data: DataDir = None,
+    data: StackDataDir = None,
     host: Annotated[
-        str, typer.Option(metavar="ADDRESS", help="Address to listen on.")
+        str,
+        typer.Option(
+            metavar="ADDRESS", envvar="ZEROSTATE_HOST", help="Address to listen on."
+        ),
     ] = "127.0.0.1",
     otlp_http: Annotated[
-        int, typer.Option(metavar="PORT", help="OTLP over HTTP.")
+        int,
+        typer.Option(
+            metavar="PORT", envvar="ZEROSTATE_OTLP_HTTP", help="OTLP over HTTP."
+        ),
     ] = 4318,
     otlp_grpc: Annotated[
-        int, typer.Option(metavar="PORT", help="OTLP over gRPC.")
+        int,
+        typer.Option(
+            metavar="PORT", envvar="ZEROSTATE_OTLP_GRPC", help="OTLP over gRPC."
+        ),
     ] = 4317,
     ui: Annotated[
-        int, typer.Option(metavar="PORT", help="Page and query API.")
+        int,
+        typer.Option(metavar="PORT", envvar="ZEROSTATE_UI", help="Page and query API."),
     ] = 16686,
     cors_origin: Annotated[
         list[str] | None,
@@ -193,7 +206,15 @@ def up(
             help="Write everything as lines of JSON on standard error.",
         ),
     ] = False,
-    _verbose: Verbose = False,
+    _verbose: Annotated[
+        bool,
+        typer.Option(
+            "-v",
+            "--verbose",
+            envvar=VERBOSE_VARIABLE,
+            help="Show a traceback on errors.",
+        ),
+    ] = False,
 ) -> int:
     """Start the tracing stack and its web page.
 
