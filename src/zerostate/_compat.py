@@ -14,6 +14,10 @@ from typing import Final
 
 ALIASES: Final[dict[str, dict[str, str]]] = {
     "launcher": {"_base.launcher": "launch report_ready"},
+    "payment.store": {
+        "payment.store.payment_store": "PaymentStore",
+        "payment.store.rows": "ChannelRow PaymentRow PaymentStatus Role",
+    },
     "stack.bounds": {"stack.config.bounds": "StoreBounds"},
     "stack.config": {
         "stack.config.settings": "ALERTS_VARIABLE CONFIG_VARIABLE DEFAULT_HOST MAX_PORT"

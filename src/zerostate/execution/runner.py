@@ -52,15 +52,15 @@ class TaskRun:
     started_unix_ns: int
     ended_unix_ns: int
     output: bytes
-    stdout: bytes
+    stdout: bytes = b""
     """What a module that failed had written to standard output; else empty."""
-    stderr: bytes
+    stderr: bytes = b""
     """The end of what the module wrote to standard error."""
     exit_code: int
     trap: str
     usage: Usage
     failure: ExecutionError | None
-    run_time_ns: int
+    run_time_ns: int = 0
     """How long the module ran, as its limit counts: without compiling."""
 
     @property

@@ -1,1 +1,5 @@
-"""Channels and payments on disk."""
+"""SQLite storage of channels and payments."""
+
+from zerostate._compat import alias_getattr
+
+__getattr__ = alias_getattr(__name__)
