@@ -1,9 +1,9 @@
-"""What a release offered to its users is still there."""
+"""Backward compatibility of the public interface with every release."""
 
 import pytest
 
 from architecture.repository import ROOT
-from kit.public_surface import broken, name_of, read_surface, surface_tool
+from kit.public_surface import breaking_changes, name_of, read_surface, surface_tool
 
 RELEASED = sorted((ROOT / "tests/data/released").glob("*/public-surface.txt"))
 SECTIONS = [
@@ -13,36 +13,37 @@ SECTIONS = [
     "HTTP routes",
     "wire protocols",
     "names in traces and metrics",
+    "error codes",
+    "entry points",
 ]
 
 CHANGED: dict[str, str] = {
-    # what the test reports, with or without the module: why nobody's program breaks by it
+    # Reported change (module prefix optional) -> why it breaks no caller.
     **{
-        f"StoreBounds: {change}": "it holds more than it did"
+        f"StoreBounds: {change}": "raises a limit"
         for change in (
-            "max_spans is 1000000000000 unless given, not 100000",
-            "max_bytes is 20000000000 unless given, not 536870912",
-            "generation_spans is 65536 unless given, not 10000",
-            "generation_bytes is 67108864 unless given, not 33554432",
+            "default of max_spans changed from 100000 to 1000000000000",
+            "default of max_bytes changed from 536870912 to 20000000000",
+            "default of generation_spans changed from 10000 to 65536",
+            "default of generation_bytes changed from 33554432 to 67108864",
         )
     },
     **{
-        f"ExecutionConfig: {change}": "it takes more than it did"
+        f"ExecutionConfig: {change}": "raises a limit"
         for change in (
-            "max_input_bytes is 67108864 unless given, not 8388608",
-            "max_module_bytes is 33554432 unless given, not 8388608",
+            "default of max_input_bytes changed from 8388608 to 67108864",
+            "default of max_module_bytes changed from 8388608 to 33554432",
         )
     },
     **{
-        f"{config}: compile_timeout_s is 180.0 unless given, not 20.0": "it takes modules"
-        " that took too long"
+        f"{config}: default of compile_timeout_s changed from 20.0 to 180.0": "raises a limit"
         for config in ("ExecutionConfig", "NodeConfig")
     },
-    "zerostate task submit: deadline is None unless given, not 60.0": "None stands for 60"
-    " seconds, or for more where the module is large",
+    "zerostate task submit: default of deadline changed from 60.0 to None": "None means 60"
+    " seconds, or more for a large module",
     **{
-        f"{made}: {change}": "only open_peer_node makes one"
-        for made, by_place, by_name in (
+        f"{cls}: {change}": "only open_peer_node constructs it"
+        for cls, positional, keyword in (
             (
                 "PeerNode",
                 "peer_id",
@@ -55,13 +56,16 @@ CHANGED: dict[str, str] = {
             ("Dht", "host identity config", "tracer clock counts"),
         )
         for change in (
-            *(f"argument {n} is not {a}" for n, a in enumerate(by_place.split(), 1)),
-            *(f"{a} cannot be given by name" for a in f"{by_place} {by_name}".split()),
-            *(f"{a} must be given" for a in ("parts", "events")),
+            *(f"argument {n} is not {a}" for n, a in enumerate(positional.split(), 1)),
+            *(
+                f"{a} is not accepted as a keyword"
+                for a in f"{positional} {keyword}".split()
+            ),
+            *(f"{a} is required" for a in ("parts", "events")),
         )
     },
-    "SanitiseConfig: max_value_chars is None unless given, not 16384": "None stands for"
-    " 16384, or for the longer values that the limits of spans allow",
+    "SanitiseConfig: default of max_value_chars changed from 16384 to None": "None means"
+    " 16384, or more if the span limits allow it",
 }
 
 
@@ -72,47 +76,49 @@ def present() -> dict[str, list[str]]:
 
 @pytest.mark.parametrize("section", SECTIONS)
 @pytest.mark.parametrize("release", RELEASED, ids=lambda path: path.parent.name)
-def test_everything_released_is_still_there(release, section, present) -> None:
+def test_released_surface_is_preserved(release, section, present) -> None:
     describe = surface_tool().describe
-    now = {name_of(line): line for line in present[section]}
+    lines = {name_of(line): line for line in present[section]}
     problems = []
     for line in read_surface(release)[section]:
         name = name_of(line)
-        # A name may be public still where no document speaks of it any more.
-        there = now.get(name) or (describe(name) if section == "Python" else None)
-        if there is None:
-            problems.append(f"{name}: is gone")
+        # A name that is no longer documented or exported must still resolve.
+        current = lines.get(name) or (describe(name) if section == "Python" else None)
+        if current is None:
+            problems.append(f"{name}: was removed")
         else:
-            problems += [f"{name}: {one}" for one in broken(line, there)]
+            problems += [
+                f"{name}: {problem}" for problem in breaking_changes(line, current)
+            ]
 
     unexplained = [
-        one
-        for one in problems
-        if one not in CHANGED
-        and not one.endswith(tuple(f".{each}" for each in CHANGED))
+        problem
+        for problem in problems
+        if problem not in CHANGED
+        and not problem.endswith(tuple(f".{change}" for change in CHANGED))
     ]
     assert not unexplained, "\n".join(unexplained)
 
 
-def test_every_section_of_a_release_is_compared() -> None:
+def test_all_snapshot_sections_are_compared() -> None:
     assert [list(read_surface(path)) for path in RELEASED] == [SECTIONS] * len(RELEASED)
 
 
 @pytest.mark.parametrize(
     ("released", "present", "problem"),
     [
-        ("f(a)", "f", "cannot be called"),
+        ("f(a)", "f", "is not callable"),
         ("f(a, b)", "f(b, a)", "argument 1 is not a"),
         ("f(a)", "f(*, a)", "argument 1 is not a"),
-        ("f(a)", "f(a, /)", "a cannot be given by name"),
-        ("f(*, a=1)", "f()", "a cannot be given by name"),
-        ("f(a=1)", "f(a)", "a must be given"),
-        ("f(a)", "f(a, b)", "b must be given"),
-        ("f(a=1)", "f(a=2)", "a is 2 unless given, not 1"),
+        ("f(a)", "f(a, /)", "a is not accepted as a keyword"),
+        ("f(*, a=1)", "f()", "a is not accepted as a keyword"),
+        ("f(a=1)", "f(a)", "a is required"),
+        ("f(a)", "f(a, b)", "b is required"),
+        ("f(a=1)", "f(a=2)", "default of a changed from 1 to 2"),
     ],
 )
-def test_a_change_that_breaks_callers_is_found(released, present, problem) -> None:
-    assert problem in broken(released, present)
+def test_breaking_signature_change_is_detected(released, present, problem) -> None:
+    assert problem in breaking_changes(released, present)
 
 
 @pytest.mark.parametrize(
@@ -124,5 +130,5 @@ def test_a_change_that_breaks_callers_is_found(released, present, problem) -> No
         ("CONSTANT", "CONSTANT"),
     ],
 )
-def test_a_change_that_breaks_nobody_is_let_pass(released, present) -> None:
-    assert list(broken(released, present)) == []
+def test_compatible_signature_change_is_accepted(released, present) -> None:
+    assert list(breaking_changes(released, present)) == []

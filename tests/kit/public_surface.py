@@ -1,4 +1,4 @@
-"""What a release offered, held against what the sources offer now."""
+"""Parser and comparison for the snapshots of tools/public_surface.py."""
 
 import ast
 import importlib.util
@@ -14,7 +14,7 @@ TOOL = ROOT / "tools" / "public_surface.py"
 
 
 def surface_tool() -> ModuleType:
-    """Return tools/public_surface.py, which is in no package."""
+    """Import tools/public_surface.py by path."""
     name = f"tools_{TOOL.stem}"
     if name not in sys.modules:
         spec = importlib.util.spec_from_file_location(name, TOOL)
@@ -24,7 +24,7 @@ def surface_tool() -> ModuleType:
 
 
 def read_surface(path: Path) -> dict[str, list[str]]:
-    """Return the lines of each section of a description."""
+    """Return the lines of each section of a snapshot."""
     sections: dict[str, list[str]] = {}
     lines: list[str] = []
     for line in path.read_text().splitlines():
@@ -39,11 +39,11 @@ def read_surface(path: Path) -> dict[str, list[str]]:
 class Parameter:
     name: str
     default: str | None
-    """As text; None where one must be given."""
+    """Source text of the default value; None for a required parameter."""
 
 
-class Call:
-    """How something is called, from its line."""
+class Signature:
+    """Signature parsed from a snapshot line."""
 
     def __init__(self, line: str) -> None:
         _, _, parameters = line.partition("(")
@@ -51,17 +51,19 @@ class Call:
         args = function.args
         both = [*args.posonlyargs, *args.args]
         absent = [None] * (len(both) - len(args.defaults))
-        self.by_place = _parameters(both, [*absent, *args.defaults])
-        self.by_name = {
-            one.name: one
-            for one in (
-                *self.by_place[len(args.posonlyargs) :],
+        self.positional = _parameters(both, [*absent, *args.defaults])
+        self.keyword = {
+            parameter.name: parameter
+            for parameter in (
+                *self.positional[len(args.posonlyargs) :],
                 *_parameters(args.kwonlyargs, args.kw_defaults),
             )
         }
-        self.takes_any_place = args.vararg is not None
-        self.takes_any_name = args.kwarg is not None
-        self.all = {one.name: one for one in self.by_place} | self.by_name
+        self.has_varargs = args.vararg is not None
+        self.has_varkw = args.kwarg is not None
+        self.all = {
+            parameter.name: parameter for parameter in self.positional
+        } | self.keyword
 
 
 def _parameters(names: list[ast.arg], defaults: list[ast.expr | None]):
@@ -72,28 +74,33 @@ def _parameters(names: list[ast.arg], defaults: list[ast.expr | None]):
 
 
 def name_of(line: str) -> str:
-    # `{name:path}` takes all that `{name}` does.
+    # `{name:path}` matches everything that `{name}` matches.
     return line.partition("(")[0].replace(":path}", "}")
 
 
-def broken(released: str, present: str) -> Iterator[str]:
-    """Yield what a caller of `released` could do and cannot do with `present`."""
-    then, now = Call(released), Call(present)
+def breaking_changes(released: str, present: str) -> Iterator[str]:
+    """Yield the changes from `released` to `present` that can break a caller."""
+    old, new = Signature(released), Signature(present)
     if "(" in released and "(" not in present:
-        yield "cannot be called"
+        yield "is not callable"
         return
-    for place, one in enumerate(then.by_place):
-        is_there = (
-            now.by_place[place : place + 1] and now.by_place[place].name == one.name
+    for index, parameter in enumerate(old.positional):
+        is_unchanged = (
+            new.positional[index : index + 1]
+            and new.positional[index].name == parameter.name
         )
-        if not (is_there or now.takes_any_place):
-            yield f"argument {place + 1} is not {one.name}"
-    for name in then.by_name:
-        if name not in now.by_name and not now.takes_any_name:
-            yield f"{name} cannot be given by name"
-    for name, one in now.all.items():
-        before = then.all.get(name)
-        if one.default is None and (before is None or before.default is not None):
-            yield f"{name} must be given"
-        elif before and before.default is not None and before.default != one.default:
-            yield f"{name} is {one.default} unless given, not {before.default}"
+        if not (is_unchanged or new.has_varargs):
+            yield f"argument {index + 1} is not {parameter.name}"
+    for name in old.keyword:
+        if name not in new.keyword and not new.has_varkw:
+            yield f"{name} is not accepted as a keyword"
+    for name, parameter in new.all.items():
+        before = old.all.get(name)
+        if parameter.default is None and (before is None or before.default is not None):
+            yield f"{name} is required"
+        elif (
+            before
+            and before.default is not None
+            and before.default != parameter.default
+        ):
+            yield f"default of {name} changed from {before.default} to {parameter.default}"
