@@ -62,6 +62,8 @@ def test_records_are_found_by_each_condition(ask):
         ({"words": ("PAID", "5.00 (eur)")}, ["Paid 5.00 (EUR)"]),
         ({"words": ("paid", "pay")}, []),
         ({"words": ("grÜ",)}, ["Grüße"]),
+        ({"words": ("GRÜẞE",)}, ["Grüße"]),
+        ({"words": ("ü.", "\\Q")}, []),
         ({"severity_min": 13}, ["Grüße", "cannot pay"]),
         ({"severity_min": 13, "service": "shop", "words": ("pay",)}, ["cannot pay"]),
         ({"service": "bank"}, ["elsewhere"]),

@@ -15,9 +15,9 @@ from zerostate.stack.store import MemoryStore, SeriesQuery, TraceQuery
 from zerostate.stack.store.clickhouse.stringify import attribute_text
 from zerostate.stack.traceql import parse
 
-NAMES = ["a", "b", "it's", 'q"\\', "select"]
+NAMES = ["a", "b", "it's", 'q"\\', "select", "café", "A\nb"]
 LENGTH_MS = 80
-VALUES = [1, 2, 2.5, "a", "x y", True]
+VALUES = [1, 2, 2.5, "a", "x y", "Zürich", "٣", True]
 
 
 def traffic(values):
@@ -86,7 +86,16 @@ def stores(backend, tmp_path_factory):
 
 texts = st.sampled_from([*NAMES, "' or 1=1 --", "\\", "\n"]).map(json.dumps)
 numbers = st.sampled_from(["1", "2", "2.5", "4ms"])
+patterns = st.sampled_from(
+    [r"caf\W", r"\w+", r"\pL+", r"\d", "(?i)a.b", "a|b", r"\Qx y", "[[:alpha:]]", ".*é"]
+)
 conditions = st.one_of(
+    st.builds(
+        "{} {} `{}`".format,
+        st.sampled_from(["name", "span.k", "rootName", "event:name"]),
+        st.sampled_from(["=~", "!~"]),
+        patterns,
+    ),
     st.just(""),
     st.builds("name = {}".format, texts),
     st.builds("span.k = {}".format, texts | numbers | st.just("true")),

@@ -6,6 +6,7 @@ import re
 from typing import Final
 
 from zerostate.stack.otlp import SpanKind, StatusCode
+from zerostate.stack.patterns import anchored
 from zerostate.stack.traceql.cursor import LOGIC, NOT, SUM, Cursor
 from zerostate.stack.traceql.syntax import (
     Attribute,
@@ -18,7 +19,7 @@ from zerostate.stack.traceql.syntax import (
     Type,
     Unary,
 )
-from zerostate.stack.traceql.tokens import Token
+from zerostate.stack.traceql.tokens import Token, surrogate_error
 
 MAX_INTEGER: Final = 2**63 - 1
 MIN_INTEGER: Final = -(2**63)
@@ -66,8 +67,6 @@ _UNITS_NS: Final = {
 _PART_OF_DURATION: Final = re.compile(r"([0-9.]+)([a-zµμ]+)")
 _ESCAPED: Final = re.compile(r'\\(["\\])')
 _QUOTED: Final = re.compile(r'"((?:[^"\\]|\\["\\])*)"')
-_NOT_REGULAR: Final = re.compile(r"\(\?<?[=!]|\(\?>|\[\[:|(?<!\\)(?:\\\\)*\\[1-9]")
-"""What not all engines know: looking around, atomic groups, named classes, references."""
 _SERVICE: Final = "resource.service.name"
 _SERVICE_NAMES: Final = ("service", "service.name", "serviceName", "service_name")
 """What others call it: Jaeger, OpenTelemetry, Tempo's answers, Prometheus."""
@@ -258,15 +257,10 @@ def _is_text(operand: Expression) -> bool:
 
 
 def _check_pattern(cursor: Cursor, operator: Token, right: Expression) -> None:
-    """Raise an error if what follows an operator is no regular expression."""
-    text = str(right.value) if isinstance(right, Literal) else ""
-    if unknown := _NOT_REGULAR.search(text):
-        problem = f"“{unknown.group()}” is not supported in regular expressions"
-        raise cursor.error(operator, problem)
     try:
-        re.compile(text)
-    except (re.error, OverflowError, RecursionError) as error:
-        problem = f"{operator} needs a regular expression, and this is none: {error}"
+        anchored(str(right.value) if isinstance(right, Literal) else "")
+    except ValueError as error:
+        problem = f"invalid RE2 regular expression after {operator}: {error!s:.120}"
         raise cursor.error(operator, problem) from error
 
 
@@ -308,9 +302,12 @@ def _text(cursor: Cursor, token: Token) -> str:
         return token.text[1:-1]
     try:
         # Line breaks and tabs may stand for themselves.
-        return str(json.loads(token.text, strict=False))
+        text = str(json.loads(token.text, strict=False))
     except ValueError:
         problem = (
             'only \\" \\\\ \\n \\r \\t \\b \\f \\/ and \\u0000 can follow a backslash'
         )
         raise cursor.error(token, f"{problem}; or use `…`") from None
+    if invalid := surrogate_error(text):
+        raise cursor.error(token, invalid)
+    return text

@@ -68,6 +68,8 @@ def tokens(query: str) -> Iterator[Token]:
         raise QuerySyntaxError(
             f"the query has {len(query)} characters; the limit is {MAX_QUERY_CHARS}"
         )
+    if invalid := surrogate_error(query):
+        raise QuerySyntaxError(invalid)
     for found in _TOKEN.finditer(query):
         kind: Kind = found.lastgroup  # type: ignore[assignment]  # the groups are the kinds
         if found.lastgroup == "blank":
@@ -76,6 +78,16 @@ def tokens(query: str) -> Iterator[Token]:
             raise at(query, found.start(), _why(found.group()))
         yield Token(kind, found.group(), found.start())
     yield Token("end", "", len(query))
+
+
+def surrogate_error(text: str) -> str | None:
+    """Return an error message if `text` cannot be encoded for a query engine."""
+    try:
+        text.encode()
+    except UnicodeEncodeError as error:
+        code_point = ord(text[error.start])
+        return f"unpaired surrogate U+{code_point:04X}; expected valid Unicode text"
+    return None
 
 
 def at(query: str, start: int, problem: str) -> QuerySyntaxError:

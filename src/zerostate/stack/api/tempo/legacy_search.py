@@ -8,6 +8,7 @@ from starlette.datastructures import QueryParams
 
 from zerostate.errors import InvalidQueryError
 from zerostate.stack.api.params import MAX_TAGS, first, parse_duration_ns
+from zerostate.stack.patterns import escape
 from zerostate.stack.store.evaluation import NUMBER
 from zerostate.stack.traceql.fields import CONSTANTS
 from zerostate.stack.traceql.syntax import (
@@ -23,6 +24,7 @@ from zerostate.stack.traceql.syntax import (
     Spans,
     Type,
 )
+from zerostate.stack.traceql.tokens import surrogate_error
 
 OLD_NAMES: Final = {
     "name": Field(Intrinsic.NAME),
@@ -83,11 +85,14 @@ def _unquoted(text: str) -> str:
     if not text.startswith('"'):
         return text
     try:
-        return str(json.loads(text, strict=False))
+        value = str(json.loads(text, strict=False))
     except ValueError as error:
         raise InvalidQueryError(
             f"parameter 'tags' has an unknown escape in {text[:80]}"
         ) from error
+    if invalid := surrogate_error(value):
+        raise InvalidQueryError(f"parameter 'tags': {invalid}")
+    return value
 
 
 def _condition(key: str, text: str) -> Expression:
@@ -100,7 +105,7 @@ def _condition(key: str, text: str) -> Expression:
                 f"{key} must be unset, ok or error, is {text[:80]!r}"
             )
         return Binary("=", field, constant, _TRUTH)
-    pattern = Literal(f"(?is).*{re.escape(text)}.*", Type.STRING)
+    pattern = Literal(f"(?i).*{escape(text)}.*", Type.STRING)
     found = Binary("=~", field, pattern, _TRUTH)
     if isinstance(field, Attribute):
         if constant is not None and constant.type is Type.BOOLEAN:

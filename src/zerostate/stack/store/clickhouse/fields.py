@@ -3,6 +3,7 @@
 Attributes are text there, whatever they were.
 """
 
+import re
 from collections.abc import Iterator
 from typing import Final, final
 
@@ -10,6 +11,7 @@ from sqlglot import exp, parse_one
 
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.otlp.model import UNKNOWN_SERVICE
+from zerostate.stack.patterns import anchored
 from zerostate.stack.store.clickhouse.stringify import KINDS, STATUSES
 from zerostate.stack.store.queries.backend import CLIENTS
 from zerostate.stack.store.queries.expressions import Test, not_null
@@ -62,6 +64,13 @@ _SAID: Final = (
     "Events.Attributes)))"
 )
 """All that a `Mention` may be in."""
+
+_SIMPLE_PATTERN: Final = re.compile(r"(?:[\w /:,=@.*+-]|\\\.)*", re.ASCII)
+r"""Patterns that may use ClickHouse's substring prefilter, which is many times faster.
+
+The prefilter has its own parser, which misreads ``\x41``, ``\pL`` and ``é*`` and then drops
+matching rows. A leading ``(?-i)`` turns it off without changing the pattern's meaning.
+"""
 
 
 @final
@@ -122,8 +131,8 @@ class TableFields:
 
     def matches(self, text: exp.Expr, pattern: str) -> exp.Expr:
         """See `Fields.matches`."""
-        # Elsewhere a point stands for no line break.
-        return _call("match", text, exp.convert(rf"\A(?-s:{pattern})\z"))
+        prefix = "" if _SIMPLE_PATTERN.fullmatch(pattern) else "(?-i)"
+        return _call("match", text, exp.convert(prefix + anchored(pattern)))
 
     def _list(self, field: Attribute | Field) -> exp.Expr | None:
         """Return the values of all events or links of a span, if it is about these."""

@@ -16,6 +16,7 @@ from zerostate.stack.otlp import LogRecord, Resource, Scope
 from zerostate.stack.otlp.log_columns import LogColumns
 from zerostate.stack.otlp.log_decoder import decode_logs
 from zerostate.stack.otlp.model import UNKNOWN_SERVICE
+from zerostate.stack.patterns import escape
 from zerostate.stack.store.clickhouse.client import Client
 from zerostate.stack.store.clickhouse.conditions import in_map, started_between
 from zerostate.stack.store.clickhouse.insert import log_rows_of, outcomes_of, too_late
@@ -170,20 +171,25 @@ def _condition(query: LogQuery) -> str:
     for name, value in (("TraceId", query.trace_id), ("SpanId", query.span_id)):
         if value:
             found.append(exp.column(name).eq(value.hex()))
-    found += [
-        exp.Anonymous(
-            this="positionCaseInsensitiveUTF8",
-            expressions=[exp.column("Body"), exp.convert(word)],
-        )
-        > 0
-        for word in query.words
-    ]
+    found += map(_body_contains, query.words)
     attributes = ("LogAttributes", "ResourceAttributes", "ScopeAttributes")
     found += [
         exp.or_(*(in_map(exp.column(name), tag) for name in attributes))
         for tag in text_conditions(query.tags)
     ]
     return exp.and_(*found).sql("clickhouse")
+
+
+def _body_contains(word: str) -> exp.Expr:
+    body = exp.column("Body")
+    if word.isascii():
+        # Twice as fast as RE2, but its case folding differs for other letters.
+        arguments = [body, exp.convert(word)]
+        return (
+            exp.Anonymous(this="positionCaseInsensitiveUTF8", expressions=arguments) > 0
+        )
+    pattern = exp.convert(f"(?i){escape(word)}")
+    return exp.Anonymous(this="match", expressions=[body, pattern])
 
 
 def _stored_log(fields: dict[str, Any]) -> StoredLog:

@@ -10,12 +10,12 @@ import math
 import operator
 import re
 from collections.abc import Callable, Iterable, Iterator
-from functools import lru_cache
 from typing import Final, TypeAlias
 
 import numpy as np
 
 from zerostate.stack.otlp import AnyValue, Attributes, SpanKind, StatusCode
+from zerostate.stack.patterns import full_match
 from zerostate.stack.store.evaluation.structure import TraceTree
 from zerostate.stack.store.records import Label, StoredSpan
 from zerostate.stack.traceql.syntax import (
@@ -137,8 +137,7 @@ def _combined(
 
 def _is_true(sign: str, left: Value, right: Value) -> bool:
     if sign in ("=~", "!~"):
-        is_match = _pattern(str(right)).fullmatch(str(left)) is not None
-        return is_match == (sign == "=~")
+        return full_match(str(right), str(left)) == (sign == "=~")
     return COMPARISONS[sign](left, right)
 
 
@@ -278,8 +277,3 @@ def _intrinsic(  # noqa: C901, PLR0912  # a table
             yield root.span.name
         case Intrinsic.TRACE_ROOT_SERVICE if root:
             yield root.origin.service_name
-
-
-@lru_cache(maxsize=256)
-def _pattern(text: str) -> re.Pattern[str]:
-    return re.compile(text)

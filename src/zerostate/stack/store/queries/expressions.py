@@ -86,7 +86,7 @@ class Fields(Protocol):
         """Return the condition of `Mention`; never null."""
 
     def matches(self, text: exp.Expr, pattern: str) -> exp.Expr:
-        """Return the condition that a regular expression fits all of a text."""
+        """Return the condition that `text` matches; see `patterns.anchored`."""
 
 
 def computed(column: Column, fields: Fields) -> exp.Expr:

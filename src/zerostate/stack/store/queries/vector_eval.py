@@ -8,6 +8,7 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from zerostate.stack.patterns import anchored
 from zerostate.stack.store.evaluation.values import ARITHMETIC
 from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.store.queries.forest import Forest, codes, pairs
@@ -205,7 +206,7 @@ class Selecting:
             if wanted is None:
                 found = texts.is_null() if sign == "=" else texts.is_valid()
             elif sign in ("=~", "!~"):
-                found = pc.match_substring_regex(texts, rf"\A(?:{wanted})\z")
+                found = pc.match_substring_regex(texts, anchored(wanted))
                 found = pc.invert(found) if sign == "!~" else found
             else:
                 found = _TEXTS[sign](texts, wanted)

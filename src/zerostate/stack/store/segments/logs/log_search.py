@@ -1,7 +1,6 @@
 """The search for the newest log records, or the oldest, that meet a query."""
 
 import heapq
-import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from time import monotonic
@@ -10,6 +9,7 @@ from typing import Any, Final, TypeAlias, final
 from sqlglot import exp, select
 
 from zerostate.errors import QueryDeadlineError
+from zerostate.stack.patterns import escape
 from zerostate.stack.store.logs import LogPage, LogQuery, StoredLog
 from zerostate.stack.store.queries.backend import SPANS
 from zerostate.stack.store.segments.engine import Engine
@@ -91,7 +91,7 @@ class LogConditions:
                 this="regexp_matches",
                 expressions=[
                     exp.column("body"),
-                    exp.convert(re.escape(word)),
+                    exp.convert(escape(word)),
                     exp.convert("i"),
                 ],
             )

@@ -13,6 +13,7 @@ from typing import Final, final
 from sqlglot import exp, select
 
 from zerostate.stack.otlp import Attributes, SpanKind, StatusCode
+from zerostate.stack.patterns import anchored
 from zerostate.stack.store.queries.backend import CLIENTS
 from zerostate.stack.store.queries.expressions import Test, not_null
 from zerostate.stack.store.segments.format.columns import (
@@ -164,7 +165,7 @@ class SegmentFields:
 
     def matches(self, text: exp.Expr, pattern: str) -> exp.Expr:
         """See `Fields.matches`."""
-        return _call("regexp_full_match", text, exp.convert(pattern))
+        return _call("regexp_full_match", text, exp.convert(anchored(pattern)))
 
     def _intrinsic(self, intrinsic: Intrinsic) -> exp.Expr:
         if name := _OF_SCOPE.get(intrinsic):
