@@ -1,6 +1,7 @@
 """Logs in OTLP/protobuf to columns: see `column_decoder`."""
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final
 
 import numpy as np
@@ -22,7 +23,7 @@ from zerostate.stack.otlp.groups import (
 from zerostate.stack.otlp.log_columns import LogColumns, Records
 from zerostate.stack.otlp.model import SPAN_ID_BYTES, TRACE_ID_BYTES
 from zerostate.stack.otlp.protobuf_text import with_valid_text
-from zerostate.stack.otlp.span_extents import SpanExtents
+from zerostate.stack.otlp.span_extents import SpanExtents, UnusualError
 
 NO_LOGS: Final = "the body has no log records; they belong into resourceLogs[].scopeLogs[].logRecords[]"
 """What the sender of a body with something else in it is told."""
@@ -41,6 +42,7 @@ _OBSERVED: Final = 0x59
 _EVENT_NAME: Final = 0x62
 
 _UINT32: Final = 0xFFFFFFFF
+_NO_TIME: Final = bytes(8)
 
 
 def decode_logs(
@@ -52,6 +54,39 @@ def decode_logs(
     records: what was said matters more than where.
     """
     return decode_in_groups(bodies, _read, _read_by_library)
+
+
+def with_arrival_time(body: bytes, arrival_ns: int) -> bytes:
+    """Return a request in which records without any time were observed at `arrival_ns`.
+
+    The time is written into the request so that it survives a replay of the write-ahead
+    log. A request that needs no change, or is malformed, is returned as it is.
+    """
+    with suppress(UnusualError, IndexError, DecodeError, OtlpDecodeError):
+        # Exporters write the time first, so most requests need not be parsed.
+        extents = SpanExtents()
+        extents.add(body, 0)
+        if all(
+            end > begin
+            and body[begin] in (_TIME, _OBSERVED)
+            and body[begin + 1 : begin + 9] != _NO_TIME
+            for begin, end in zip(extents.begins, extents.ends, strict=True)
+        ):
+            return body
+    try:
+        request = _request(body)
+    except OtlpDecodeError:
+        return body
+    untimed = [
+        record
+        for group in request.resource_logs
+        for scope in group.scope_logs
+        for record in scope.log_records
+        if not record.time_unix_nano and not record.observed_time_unix_nano
+    ]
+    for record in untimed:
+        record.observed_time_unix_nano = arrival_ns
+    return request.SerializeToString() if untimed else body
 
 
 def _read(bodies: Sequence[bytes]) -> tuple[LogColumns, list[int]]:
