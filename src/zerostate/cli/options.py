@@ -1,6 +1,5 @@
 """Options that several commands have, and how their values are read."""
 
-import re
 from enum import StrEnum
 from pathlib import Path
 from typing import Annotated, Final
@@ -8,6 +7,7 @@ from typing import Annotated, Final
 import typer
 
 from zerostate.errors import ConfigError
+from zerostate.units import NS_PER_S, OPTION_UNITS, parse_duration, parse_number
 
 DEFAULT_OTLP_URL: Final = "http://127.0.0.1:4318"
 """Where ``zerostate up`` receives OTLP over HTTP."""
@@ -17,16 +17,6 @@ DEFAULT_UI_URL: Final = "http://127.0.0.1:16686"
 
 URL_VARIABLE: Final = "ZEROSTATE_URL"
 """Names the page of the stack that commands ask, unless ``--url`` does."""
-
-_UNITS_S: Final = {
-    "s": 1,
-    "m": 60,
-    "min": 60,
-    "h": 3_600,
-    "d": 86_400,
-    "w": 7 * 86_400,
-}
-_AGE: Final = re.compile(r"(\d{1,9})\s?(s|min|m|h|d|w)", re.ASCII)
 
 Json = Annotated[
     bool, typer.Option("--json", help="Print one JSON object, nothing else.")
@@ -81,15 +71,40 @@ DataDir = Annotated[
 ]
 
 
-def seconds_of(option: str, age: str) -> int:
-    """Return how many seconds ``90s``, ``15m``, ``2h``, ``7d`` or ``1w`` are.
+def duration_ns_of(option: str, text: str) -> int:
+    """Return the value of a duration option, such as ``90s`` or ``1h30m``.
 
     Raises:
-        ConfigError: `age` is something else, or 0; names `option`.
+        ConfigError: `text` is malformed or ambiguous; names `option`.
     """
-    found = _AGE.fullmatch(age.strip())
-    if found is None or not int(found[1]):
+    try:
+        return parse_duration(text, OPTION_UNITS, strict=False)
+    except ValueError as error:
+        raise ConfigError(f"{option}: {error}") from error
+
+
+def seconds_of(option: str, age: str) -> int:
+    """Return the value of a duration option that must be whole seconds, at least 1.
+
+    Raises:
+        ConfigError: `age` is anything else; names `option`.
+    """
+    seconds, rest_ns = divmod(duration_ns_of(option, age), NS_PER_S)
+    if rest_ns or not seconds:
         raise ConfigError(
-            f"{option}: {age[:80]!r} is not a time such as 90s, 15m or 7d"
+            f"{option}: {age[:80]!r} is not a duration of whole seconds, at least 1s"
         )
-    return int(found[1]) * _UNITS_S[found[2]]
+    return seconds
+
+
+def parse_seconds(value: str | float) -> float:
+    """Return the value, or the default, of an option that takes a number of seconds.
+
+    Typer's own float type accepts ``nan``, and reads ``1.000`` as 1.
+    """
+    if not isinstance(value, str):
+        return value
+    try:
+        return parse_number(value, "a number of seconds, 0 or more")
+    except ValueError as error:
+        raise typer.BadParameter(str(error)) from error

@@ -1,11 +1,12 @@
 """What a setting's text may be, and how it is shown."""
 
 import logging
-import math
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
+
+from zerostate.units import parse_integer, parse_number
 
 MAX_SHOWN_CHARS: Final = 80
 """How much of an invalid value a message repeats."""
@@ -101,19 +102,14 @@ def parse_log_level(text: str) -> int:
 
 def parse_count(text: str) -> int:
     """Return a whole number above 0; `ValueError` for anything else."""
-    if not text.isdecimal() or len(text) > MAX_SHOWN_CHARS or int(text) < 1:
+    count = parse_integer(text, "a whole number above 0")
+    if count < 1:
         raise ValueError(f"{quoted(text)} is not a whole number above 0")
-    return int(text)
+    return count
 
 
 def _parse_ms(text: str) -> float:
-    try:
-        milliseconds = float(text)
-    except ValueError:
-        milliseconds = math.nan
-    if not 0 <= milliseconds < math.inf:
-        raise ValueError(f"{quoted(text)} is not a number of milliseconds")
-    return milliseconds / _MS_PER_S
+    return parse_number(text, "a number of milliseconds") / _MS_PER_S
 
 
 def parse_timeout(longest_s: float) -> Callable[[str], float]:

@@ -8,7 +8,7 @@ import typer
 
 from zerostate.cli.failures import one_line
 from zerostate.cli.node.client import ANSWER_S, NodeOption, parsed, show_from_node
-from zerostate.cli.options import Json, Verbose
+from zerostate.cli.options import Json, Verbose, parse_seconds
 from zerostate.cli.output import Answer, print_notes
 from zerostate.cli.text import columns, span_of
 from zerostate.units import NS_PER_S
@@ -73,12 +73,18 @@ def create_guild(
         typer.Option(
             "--ttl",
             metavar="SECONDS",
+            parser=parse_seconds,
             help="Lifetime of the guild. Default: from the node's settings.",
         ),
     ] = None,
     wait_s: Annotated[
         float,
-        typer.Option("--wait", metavar="SECONDS", help="How long to wait for members."),
+        typer.Option(
+            "--wait",
+            metavar="SECONDS",
+            parser=parse_seconds,
+            help="How long to wait for members.",
+        ),
     ] = 10.0,
     node: NodeOption = None,
     as_json: Json = False,

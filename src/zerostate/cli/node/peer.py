@@ -10,7 +10,7 @@ import typer
 
 from zerostate.cli.failures import EXIT_OK, one_line, require_linux
 from zerostate.cli.node.client import NodeOption, parsed, show_from_node
-from zerostate.cli.options import Json, JsonLines, Verbose
+from zerostate.cli.options import Json, JsonLines, Verbose, parse_seconds
 from zerostate.cli.output import (
     Answer,
     failing_as_json,
@@ -93,6 +93,7 @@ def ban_peer(
         typer.Option(
             "--for",
             metavar="SECONDS",
+            parser=parse_seconds,
             help="Length of the ban. Default: until it is lifted.",
         ),
     ] = None,

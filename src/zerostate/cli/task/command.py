@@ -6,7 +6,7 @@ from typing import Annotated, Final
 import typer
 
 from zerostate.cli.node.client import NodeOption
-from zerostate.cli.options import Json, Verbose
+from zerostate.cli.options import Json, Verbose, parse_seconds
 from zerostate.cli.output import failing_as_json, print_json, print_lines
 from zerostate.cli.task.files import (
     BEYOND_WALL_S,
@@ -124,6 +124,7 @@ def submit(
         typer.Option(
             "--deadline",
             metavar="SECONDS",
+            parser=parse_seconds,
             help=f"How long the task may take. Default: {USUAL_DEADLINE_S:.0f}, or"
             f" limits.wall_s and {BEYOND_WALL_S:.0f} if that is more; and"
             f" {COMPILE_S_PER_MIB} for each MiB of the module.",
@@ -134,6 +135,7 @@ def submit(
         typer.Option(
             "--queue",
             metavar="SECONDS",
+            parser=parse_seconds,
             help="How long to wait for an executor that is free.",
         ),
     ] = QUEUE_S,
@@ -253,7 +255,10 @@ def result(
     wait_s: Annotated[
         float,
         typer.Option(
-            "--wait", metavar="SECONDS", help="How long to wait for the task."
+            "--wait",
+            metavar="SECONDS",
+            parser=parse_seconds,
+            help="How long to wait for the task.",
         ),
     ] = WAIT_S,
     output: OutputFile = None,

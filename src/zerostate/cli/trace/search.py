@@ -10,12 +10,12 @@ from dataclasses import dataclass
 from typing import Final, Self, final
 
 from zerostate.cli.failures import EXIT_OK
-from zerostate.cli.options import seconds_of
+from zerostate.cli.options import duration_ns_of, seconds_of
 from zerostate.cli.output import print_json, print_notes, print_text
 from zerostate.cli.query import QueryClient, open_query
 from zerostate.cli.text import columns, shown_name, time_text
 from zerostate.errors import ConfigError, QueryError
-from zerostate.units import NS_PER_S, format_duration
+from zerostate.units import GO_UNITS, NS_PER_S, format_duration
 
 PAUSE_S: Final = 1.0
 """Pause between two searches for new traces, in seconds, at least."""
@@ -63,7 +63,7 @@ class Conditions:
         """Return the parameters of ``/api/v3/trace-summaries``.
 
         Raises:
-            ConfigError: A tag is not ``key=value``, or a duration has no unit.
+            ConfigError: A tag is not ``key=value``, or a duration is malformed.
         """
         for text in (self.min_duration, self.max_duration):
             if text.strip("0") and text[-1].isdigit():
@@ -73,8 +73,8 @@ class Conditions:
             "serviceName": self.service,
             "operationName": self.operation,
             "attributes": json.dumps(_tag_map(self.tags)) if self.tags else "",
-            "durationMin": self.min_duration.replace(" ", ""),
-            "durationMax": self.max_duration.replace(" ", ""),
+            "durationMin": _go_duration("--min-duration", self.min_duration),
+            "durationMax": _go_duration("--max-duration", self.max_duration),
             "startTimeMin": _rfc3339(start_ns),
             "startTimeMax": _END_OF_TIME,
             "searchDepth": str(limit),
@@ -248,6 +248,15 @@ def _print_all(traces: list[FoundTrace], *, as_json: bool) -> bool:
     if as_json:
         return all(print_json(dataclasses.asdict(one)) for one in traces)
     return print_text(lines_of(traces, has_header=False))
+
+
+def _go_duration(option: str, text: str) -> str:
+    """Return a duration option in the stricter grammar of the query API."""
+    if not text:
+        return ""
+    duration_ns = duration_ns_of(option, text)
+    unit = next(u for u in ("s", "ms", "us", "ns") if not duration_ns % GO_UNITS[u])
+    return f"{duration_ns // GO_UNITS[unit]}{unit}"
 
 
 def _tag_map(tags: tuple[str, ...]) -> Mapping[str, str]:

@@ -6,6 +6,7 @@ import datetime as dt
 import json
 import re
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from typing import Final
 
 from zerostate.errors import InvalidQueryError
@@ -13,7 +14,7 @@ from zerostate.ids import parse_trace_id
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.otlp.model import SPAN_ID_BYTES
 from zerostate.stack.store import TagCondition
-from zerostate.units import NS_PER_MS, NS_PER_S, NS_PER_US
+from zerostate.units import NS_PER_S, QUERY_UNITS, parse_duration
 
 MAX_TAGS: Final = 32
 """Tags in one search; each is looked up in every span that meets the rest."""
@@ -24,21 +25,6 @@ MAX_TEXT_CHARS: Final = 4_096
 MAX_TIME_NS: Final = 2**63 - 1
 """Latest time and longest duration understood, as in Jaeger: a signed 64-bit number."""
 
-_UNITS_NS: Final = {
-    "ns": 1,
-    "us": NS_PER_US,
-    "µs": NS_PER_US,  # the micro sign
-    "\u03bcs": NS_PER_US,  # the Greek letter
-    "ms": NS_PER_MS,
-    "s": NS_PER_S,
-    "m": 60 * NS_PER_S,
-    "h": 3_600 * NS_PER_S,
-    "d": 86_400 * NS_PER_S,
-    "w": 7 * 86_400 * NS_PER_S,
-}
-_TERM: Final = re.compile(
-    r"([0-9]{0,19})(?:\.([0-9]{0,18}))?(ns|us|µs|\u03bcs|ms|s|m|h|d|w)"
-)
 _RFC3339: Final = re.compile(
     r"(\d{4}-\d{2}-\d{2})[Tt](\d{2}:\d{2}:\d{2})(?:\.(\d{1,9}))?([Zz]|[-+]\d{2}:\d{2})",
     re.ASCII,
@@ -85,24 +71,12 @@ def parse_duration_ns(name: str, text: str) -> int:
 
     Days and weeks, which Prometheus has, are understood too.
     """
-    if text == "0":
-        return 0
-    total_ns = position = 0
-    while position < len(text):
-        term = _TERM.match(text, position)
-        if term is None or not (term[1] or term[2]):
-            break
-        unit_ns = _UNITS_NS[term[3]]
-        fraction = term[2] or ""
-        total_ns += int(term[1] or "0") * unit_ns
-        total_ns += int(fraction or "0") * unit_ns // 10 ** len(fraction)
-        position = term.end()
-    if not text or position < len(text) or total_ns > MAX_TIME_NS:
-        raise InvalidQueryError(
-            f"parameter '{name}' must be a duration such as 1.5ms or 2s, "
-            f"is {text[:80]!r}"
-        )
-    return total_ns
+    with suppress(ValueError):
+        if (duration_ns := parse_duration(text, QUERY_UNITS)) <= MAX_TIME_NS:
+            return duration_ns
+    raise InvalidQueryError(
+        f"parameter '{name}' must be a duration such as 1.5ms or 2s, is {text[:80]!r}"
+    )
 
 
 def parse_rfc3339_ns(name: str, text: str) -> int:

@@ -1,12 +1,14 @@
-"""How long traces are kept, as people say it: ``7d``, ``20GB``."""
+"""Parses the retention options, such as ``7d`` and ``20GB``."""
 
-import re
 import shutil
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from zerostate.errors import ConfigError
 from zerostate.stack.config.bounds import StoreBounds
+from zerostate.units import NS_PER_S, OPTION_UNITS, parse_duration, parse_quantity
 
 KEEP_VARIABLE: Final = "ZEROSTATE_KEEP"
 MAX_DISK_VARIABLE: Final = "ZEROSTATE_MAX_DISK"
@@ -14,16 +16,9 @@ MAX_LOG_DISK_VARIABLE: Final = "ZEROSTATE_MAX_LOG_DISK"
 MAX_SPANS_VARIABLE: Final = "ZEROSTATE_MAX_SPANS"
 """The environment variables of the options."""
 
-_SECONDS: Final = {
-    **dict.fromkeys(("s", "sec", "second", "seconds"), 1),
-    **dict.fromkeys(("m", "min", "minute", "minutes"), 60),
-    **dict.fromkeys(("h", "hour", "hours"), 3600),
-    **dict.fromkeys(("d", "day", "days"), 86_400),
-    **dict.fromkeys(("w", "week", "weeks"), 604_800),
-    # Its capital tells it from a minute: who asks for 6M wants half a year.
-    **dict.fromkeys(("M", "month", "months"), 30 * 86_400),
-    **dict.fromkeys(("y", "year", "years"), 365 * 86_400),
-}
+_KEEP_UNITS: Final = OPTION_UNITS | dict.fromkeys(
+    ("M", "month", "months"), 30 * OPTION_UNITS["d"]
+)
 _BYTES: Final = {
     "": 1,
     "b": 1,
@@ -41,7 +36,6 @@ _BYTES: Final = {
     "tib": 2**40,
 }
 _COUNTS: Final = {"": 1, "k": 10**3, "m": 10**6, "g": 10**9}
-_QUANTITY: Final = re.compile(r"\s*([0-9]{1,15}(?:\.[0-9]{1,9})?)\s*([a-zA-Z]*)\s*")
 
 _LEAST_DISK_BYTES: Final = 10**6
 """A smaller size lacks its unit: 50 for 50GB would delete all that is stored."""
@@ -67,11 +61,16 @@ def store_bounds(
     problems: list[str] = []
 
     def read(
-        option: str, text: str, units: dict[str, int], example: str, least: int = 1
+        option: str,
+        text: str,
+        parse: Callable[[str], float],
+        example: str,
+        least: int = 1,
     ) -> float:
-        quantity = _quantity(text, units)
-        if quantity is None:
-            problems.append(f"{option}: {text!r} cannot be read; write {example}")
+        try:
+            quantity = parse(text)
+        except ValueError as error:
+            problems.append(f"{option}: {error} (for example {example})")
             return least
         if quantity < least:
             problems.append(
@@ -82,15 +81,30 @@ def store_bounds(
 
     def read_size(option: str, text: str, default: int) -> int:
         example = "20GB or 500MB"
-        size = text and read(option, text, _BYTES, example, _LEAST_DISK_BYTES)
+        size = text and read(
+            option,
+            text,
+            partial(parse_quantity, units=_BYTES),
+            example,
+            _LEAST_DISK_BYTES,
+        )
         return int(size or default)
 
-    keep_s = read("--keep", keep, _SECONDS, "7d or 12h") if keep else defaults.keep_s
+    keep_s = (
+        read("--keep", keep, _parse_keep_s, "7d or 12h") if keep else defaults.keep_s
+    )
     usual_bytes = _default_max_bytes(data_dir, defaults.max_bytes)
     max_bytes = read_size("--max-disk", max_disk, usual_bytes)
     max_log_bytes = read_size("--max-log-disk", max_log_disk, max_bytes)
     spans = (
-        int(read("--max-spans", max_spans, _COUNTS, "5000000 or 5M"))
+        int(
+            read(
+                "--max-spans",
+                max_spans,
+                partial(parse_quantity, units=_COUNTS),
+                "5000000 or 5M",
+            )
+        )
         if max_spans
         else defaults.max_spans
     )
@@ -107,10 +121,8 @@ def store_bounds(
     )
 
 
-def _quantity(text: str, units: dict[str, int]) -> float | None:
-    match = _QUANTITY.fullmatch(text.replace("_", "").replace(",", ""))
-    unit = units.get(match[2], units.get(match[2].lower())) if match else None
-    return float(match[1]) * unit if match and unit is not None else None
+def _parse_keep_s(text: str) -> float:
+    return parse_duration(text, _KEEP_UNITS, strict=False) / NS_PER_S
 
 
 def _default_max_bytes(data_dir: Path, most: int) -> int:

@@ -60,8 +60,10 @@ def test_traces_are_found_by_traceql_together_with_other_conditions():
     ("conditions", "error", "words"),
     [
         ({"tags": ("user",)}, ConfigError, "--tag: 'user' is not KEY=VALUE"),
+        ({"min_duration": "1.500ms"}, ConfigError, "--min-duration: '1.500' is ambig"),
+        ({"min_duration": "1 5ms"}, ConfigError, "'1 5ms' is not a duration"),
         ({"max_duration": "5"}, ConfigError, "'5' is no duration: write 5ms or 5s"),
-        ({"min_duration": "soon"}, InvalidQueryError, "must be a duration"),
+        ({"min_duration": "soon"}, ConfigError, "is not a duration"),
         ({"traceql": "{ status ="}, InvalidQueryError, "expected a value"),
         ({"traceql": "{} | rate()"}, InvalidQueryError, "a search is for spans"),
     ],
@@ -129,7 +131,7 @@ def test_an_age_is_a_number_and_a_unit(age, seconds):
 def test_an_age_without_a_unit_is_refused(capsys):
     assert main(["trace", "find", "--since", "15", "--json"]) == 2
     told = capsys.readouterr()
-    assert "--since: '15' is not a time such as 90s, 15m or 7d" in told.err
+    assert "--since: '15' is not a duration such as 90s" in told.err
     assert '"code": "config"' in told.out
 
 

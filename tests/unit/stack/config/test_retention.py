@@ -20,6 +20,8 @@ DAY_S = 86_400
         ("2w", 14 * DAY_S),
         ("90s", 90),
         ("5m", 300),
+        ("1,5d", 1.5 * DAY_S),
+        ("1d 12h", 1.5 * DAY_S),
         ("6M", 180 * DAY_S),
         ("1 year", 365 * DAY_S),
     ],
@@ -35,6 +37,8 @@ def test_a_time_may_be_written_in_several_ways(tmp_path, text, keep_s):
         ("500mb", 500 * 10**6),
         ("1.5 GiB", 3 * 2**29),
         ("1,000,000", 10**6),
+        ("1,5GB", 1_500_000_000),
+        ("1\u00a0500 MB", 1_500_000_000),
         ("2g", 2 * 10**9),
     ],
 )
@@ -73,8 +77,8 @@ def test_all_that_cannot_be_read_is_named(tmp_path):
         store_bounds(tmp_path, keep="7 moons", max_disk="lots", max_spans="0")
 
     message = str(caught.value)
-    assert "--keep: '7 moons' cannot be read; write 7d or 12h" in message
-    assert "--max-disk: 'lots' cannot be read" in message
+    assert "--keep: '7 moons' is not a duration" in message
+    assert "--max-disk: 'lots' is not a number" in message
     assert "--max-spans: must be at least 1, is 0" in message
 
 
@@ -85,3 +89,11 @@ def test_a_size_that_lacks_its_unit_deletes_nothing(tmp_path):
 
 def test_a_disk_that_does_not_tell_its_size_has_the_default():
     assert store_bounds(Path("/proc/self")).max_bytes == StoreBounds().max_bytes
+
+
+@pytest.mark.parametrize(
+    "option", [{"max_disk": "1.500GB"}, {"keep": "1,000d"}, {"max_spans": "5.000"}]
+)
+def test_ambiguous_separator_is_rejected(tmp_path, option):
+    with pytest.raises(ConfigError, match="is ambiguous"):
+        store_bounds(tmp_path, **option)
