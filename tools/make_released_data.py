@@ -1,121 +1,119 @@
-"""Keep what a release offers, and the data that it leaves, for the tests of later ones.
+"""Generator of the compatibility fixtures for a release.
 
-    python tools/make_released_data.py COMMIT [--workplace DIRECTORY]
+    python tools/make_released_data.py COMMIT
 
-The commit is checked out into the workplace (a temporary directory unless given) and set
-up there as its users do, which takes minutes. Then it tells tools/released_story.py.
-tests/data/released/COMMIT has afterwards:
+Runs the code of COMMIT through tools/released_stack.py and tools/released_peers.py, with
+the dependencies of the current environment. Writes to tests/data/released/COMMIT:
 
-    public-surface.txt    names, parameters, commands, routes (tools/public_surface.py)
-    facts.json            when it was, and what must be found in the data
-    alice, bob, tower     data directories of two peers and of a watchtower
-    chain                 their chain, and its genesis
-    stack                 data directory of a tracing stack
-    spool                 spans that nobody took
+    public-surface.txt    names, signatures, commands, routes (tools/public_surface.py)
+    facts.json            creation time, and what tests must find in the data
+    responses.json.gz     the release's API responses for the stored data
+    alice, bob, tower     data directories of two peers and a watchtower
+    chain                 their chain and its genesis file
+    stack, config         data directory and configuration of a tracing stack
+    spool                 spans that the library could not export
+
+Large files, which are mostly empty SQLite pages, are stored with gzip as NAME.gz.
 """
 
 import argparse
+import gzip
 import json
 import platform
+import re
 import shutil
-import subprocess
 import sys
 import tempfile
 from pathlib import Path
 from typing import Final
 
-from released_story import Story
+from released_install import ROOT, Installation
+from released_peers import run_peers
+from released_stack import run_stack
 
-ROOT: Final = Path(__file__).resolve().parent.parent
 RELEASED: Final = ROOT / "tests" / "data" / "released"
-FOLDERS: Final = ("alice", "bob", "tower", "chain", "stack", "spool")
+DIRECTORIES: Final = ("alice", "bob", "tower", "chain", "stack", "config", "spool")
 
 MAX_BYTES: Final = 1 << 20
-"""Most that the data of one release may take in the repository."""
+"""Size limit for the fixtures of one release."""
 
-MIN_TELLING_CHARS: Final = 6
-"""Shorter host names are found in compressed data by chance."""
+MAX_UNCOMPRESSED_BYTES: Final = 1 << 16
+"""Larger data files are compressed."""
+
+MIN_HOST_NAME_CHARS: Final = 6
+"""Shorter host names occur in compressed data by chance."""
 
 
 def main() -> int:
-    """Make the data of one release; return the exit code."""
-    parser = argparse.ArgumentParser(description="Keep a release's surface and data.")
+    parser = argparse.ArgumentParser(description="Generate the fixtures of a release.")
     parser.add_argument("commit")
-    parser.add_argument("--workplace", type=Path, help="reused if it is there already")
-    options = parser.parse_args()
-    with tempfile.TemporaryDirectory() as temporary:
-        workplace = (options.workplace or Path(temporary)).resolve()
-        source = _check_out(options.commit, workplace)
-        target = RELEASED / options.commit
-        shutil.rmtree(target, ignore_errors=True)
-        target.mkdir(parents=True)
-        _describe(source, target / "public-surface.txt")
-        _leave_data(source, target)
-        return _check(target, workplace)
-
-
-def _check_out(commit: str, workplace: Path) -> Path:
-    source = workplace / "source"
-    if not source.exists():
-        source.mkdir(parents=True)
-        archive = subprocess.run(
-            ["git", "archive", commit], cwd=ROOT, check=True, stdout=subprocess.PIPE
-        )
-        subprocess.run(["tar", "-x"], cwd=source, check=True, input=archive.stdout)
-    if not (source / ".venv" / ".installed-runtime").exists():
-        subprocess.run(["tools/setup_venv.sh", "runtime"], cwd=source, check=True)
-    return source
-
-
-def _describe(source: Path, target: Path) -> None:
-    python = source / ".venv" / "bin" / "python"
-    with target.open("wb") as file:
-        tool = ROOT / "tools" / "public_surface.py"
-        subprocess.run([python, tool, source], check=True, stdout=file)
-
-
-def _leave_data(source: Path, target: Path) -> None:
-    # Peers note where they keep things: a place that may be on any machine.
-    place = Path(tempfile.gettempdir(), "released")
-    place.mkdir()
+    commit = parser.parse_args().commit
+    # Absolute paths end up in the data, so use one that reveals nothing about the host.
+    prefix = Path(tempfile.gettempdir(), "released")
+    prefix.mkdir()
     try:
-        story = Story(source / ".venv", place, source)
-        story.run()
-        for folder in FOLDERS:
-            shutil.copytree(place / folder, target / folder, ignore=_passing)
+        (prefix / "data").mkdir()
+        _generate(Installation(commit, prefix, prefix / "data"), RELEASED / commit)
     finally:
-        shutil.rmtree(place)
-    (target / "facts.json").write_text(json.dumps(story.facts, indent=1) + "\n")
+        shutil.rmtree(prefix)
+    return _check(RELEASED / commit)
 
 
-def _passing(folder: str, names: list[str]) -> set[str]:
-    """Return what is of use only while a process runs, or on a machine like this one."""
-    paths = [Path(folder, name) for name in names]
+def _generate(release: Installation, target: Path) -> None:
+    tool = ROOT / "tools" / "public_surface.py"
+    surface = release.run(release.python, tool, release.source)
+    routes = re.findall(r"(?m)^/.*", surface.partition("[wire protocols]")[0])
+    facts, responses = run_stack(release, run_peers, routes)
+
+    shutil.rmtree(target, ignore_errors=True)
+    for name in DIRECTORIES:
+        shutil.copytree(release.cwd / name, target / name, ignore=_transient_files)
+    for path in list(target.rglob("*")):
+        if path.is_file() and path.stat().st_size > MAX_UNCOMPRESSED_BYTES:
+            _write_gzip(path, path.read_bytes())
+            path.unlink()
+    (target / "public-surface.txt").write_text(surface)
+    (target / "facts.json").write_text(json.dumps(facts, indent=1) + "\n")
+    _write_gzip(target / "responses.json", json.dumps(responses).encode())
+
+
+def _write_gzip(path: Path, data: bytes) -> None:
+    Path(f"{path}.gz").write_bytes(gzip.compress(data, mtime=0))
+
+
+def _transient_files(directory: str, names: list[str]) -> set[str]:
+    """Return the sockets, lock files and host-specific caches among `names`."""
     return {
-        path.name
-        for path in paths
-        if path.is_socket() or path.name in {"node.lock", "LOCK", "modules"}
+        name
+        for name in names
+        if name in {"node.lock", "LOCK", "modules"} or Path(directory, name).is_socket()
     }
 
 
-def _check(target: Path, workplace: Path) -> int:
-    """Refuse data that is large, or that knows the machine it was made on."""
+def _check(target: Path) -> int:
+    """Return 1 if the fixtures are too large or contain local paths or the host name."""
     files = [path for path in target.rglob("*") if path.is_file()]
-    total = sum(path.stat().st_size for path in files)
-    telling = [str(workplace), str(ROOT), str(Path.home())]
-    if len(platform.node()) >= MIN_TELLING_CHARS:
-        telling.append(platform.node())
+    total_bytes = sum(path.stat().st_size for path in files)
+    private = [str(ROOT), str(Path.home()), sys.prefix]
+    if len(platform.node()) >= MIN_HOST_NAME_CHARS:
+        private.append(platform.node())
     problems = [
-        f"{path.relative_to(target)} names {text}"
+        f"{path.relative_to(target)} contains {text!r}"
         for path in files
-        for text in telling
-        if text.encode() in path.read_bytes()
+        for text in private
+        if text.encode() in _contents(path)
     ]
-    if total > MAX_BYTES:
-        problems.append(f"{total} bytes in all are more than {MAX_BYTES}")
-    print(f"{target.relative_to(ROOT)}: {len(files)} files, {total} bytes")
+    if total_bytes > MAX_BYTES:
+        problems.append(f"total size is {total_bytes} bytes; the limit is {MAX_BYTES}")
+    print(f"{target.relative_to(ROOT)}: {len(files)} files, {total_bytes} bytes")
     print("\n".join(problems))
     return 1 if problems else 0
+
+
+def _contents(path: Path) -> bytes:
+    # Segments are compressed too, but the responses repeat everything in them.
+    data = path.read_bytes()
+    return gzip.decompress(data) if path.suffix == ".gz" else data
 
 
 if __name__ == "__main__":

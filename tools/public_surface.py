@@ -42,7 +42,7 @@ _PROTOCOL: Final = re.compile(
     r"/zerostate/[a-z/-]+/\d+|/opentelemetry\.proto\.[\w.]+/\w+"
 )
 _ROUTE: Final = re.compile(
-    r"/(?:healthz?|readyz?|metrics|sampling|tempo|prometheus"
+    r"/(?:healthz?|readyz?|metrics|sampling|tempo"
     r"|about|alerts|compare|import|logs|network|search|services?|tasks"
     r"|(?:api|v1|task|trace|static)/.*[^/])"
 )

@@ -3,7 +3,7 @@
 import pytest
 
 from architecture.repository import ROOT
-from kit.public_surface import breaking_changes, name_of, read_surface, surface_tool
+from kit.public_surface import breaking_changes, import_tool, name_of, read_surface
 
 RELEASED = sorted((ROOT / "tests/data/released").glob("*/public-surface.txt"))
 SECTIONS = [
@@ -71,13 +71,13 @@ CHANGED: dict[str, str] = {
 
 @pytest.fixture(scope="module")
 def present() -> dict[str, list[str]]:
-    return surface_tool().sections(ROOT)
+    return import_tool("public_surface").sections(ROOT)
 
 
 @pytest.mark.parametrize("section", SECTIONS)
 @pytest.mark.parametrize("release", RELEASED, ids=lambda path: path.parent.name)
 def test_released_surface_is_preserved(release, section, present) -> None:
-    describe = surface_tool().describe
+    describe = import_tool("public_surface").describe
     lines = {name_of(line): line for line in present[section]}
     problems = []
     for line in read_surface(release)[section]:

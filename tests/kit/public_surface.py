@@ -10,14 +10,14 @@ from types import ModuleType
 
 from architecture.repository import ROOT
 
-TOOL = ROOT / "tools" / "public_surface.py"
 
-
-def surface_tool() -> ModuleType:
-    """Import tools/public_surface.py by path."""
-    name = f"tools_{TOOL.stem}"
+def import_tool(stem: str) -> ModuleType:
+    """Import a script from tools/, which is not a package."""
+    name = f"tools_{stem}"
     if name not in sys.modules:
-        spec = importlib.util.spec_from_file_location(name, TOOL)
+        spec = importlib.util.spec_from_file_location(
+            name, ROOT / "tools" / f"{stem}.py"
+        )
         sys.modules[name] = importlib.util.module_from_spec(spec)
         spec.loader.exec_module(sys.modules[name])
     return sys.modules[name]

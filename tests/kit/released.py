@@ -1,6 +1,8 @@
-"""Data that a release left behind, opened at the time when it did."""
+"""Writable copies of the data in tests/data/released, with a clock that matches its age."""
 
+import gzip
 import json
+import os
 import shutil
 import threading
 import time
@@ -8,6 +10,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from pathlib import Path
 
 from architecture.repository import ROOT
+from kit.processes.stack import StackProcess
 from zerostate.evidence.ethereum import EthAddress
 from zerostate.node.app import open_layers
 from zerostate.node.config import NodeConfig
@@ -20,41 +23,48 @@ from zerostate.units import NS_PER_S
 
 RELEASES = sorted(path.parent for path in ROOT.glob("tests/data/released/*/facts.json"))
 
-AN_HOUR_S = 3600
+HOUR_S = 3600
 
 
-class ClockOfThen:
-    """Goes on from an hour after the data was made, whatever day it is."""
+class ReleaseClock:
+    """Clock that starts one hour after the data was generated."""
 
     def __init__(self, created_unix_s: int) -> None:
-        self._ahead_ns = (created_unix_s + AN_HOUR_S) * NS_PER_S - time.monotonic_ns()
+        self._offset_ns = (created_unix_s + HOUR_S) * NS_PER_S - time.monotonic_ns()
 
     def wall_ns(self) -> int:
-        return time.monotonic_ns() + self._ahead_ns
+        return time.monotonic_ns() + self._offset_ns
 
     def monotonic_ns(self) -> int:
         return time.monotonic_ns()
 
 
 class Released:
-    """A copy of a release's data, as private as its owners keep it."""
+    """Copy of a release's data, decompressed and with owner-only permissions."""
 
     def __init__(self, release: Path, directory: Path) -> None:
         self.directory = directory
         shutil.copytree(release, directory, dirs_exist_ok=True)
+        for path in list(directory.rglob("*.gz")):
+            path.with_suffix("").write_bytes(gzip.decompress(path.read_bytes()))
+            path.unlink()
         for path in directory.rglob("*"):
             path.chmod(0o700 if path.is_dir() else 0o600)
         self.facts = json.loads((directory / "facts.json").read_text())
-        self.clock = ClockOfThen(self.facts["created_unix_s"])
+        self.clock = ReleaseClock(self.facts["created_unix_s"])
         self.chain: dict[str, object] = {}
+
+    def stack(self, *arguments, **environ):
+        """Return a stack on the data, with a retention period that outlasts its age."""
+        env = {**os.environ, "ZEROSTATE_KEEP": "50y", **environ}
+        return StackProcess(self.directory / "stack", *arguments, env=env)
 
     @contextmanager
     def running_chain(self):
-        """Run the chain inside the block."""
-        folder = self.directory / "chain"
-        genesis = load_genesis(folder / "genesis.json")
+        chain_dir = self.directory / "chain"
+        genesis = load_genesis(chain_dir / "genesis.json")
         server = serve_devchain(
-            folder / "chain.db",
+            chain_dir / "chain.db",
             genesis=genesis,
             host="127.0.0.1",
             port=0,
@@ -77,7 +87,7 @@ class Released:
 
     @asynccontextmanager
     async def running_peers(self):
-        """Run alice and bob on what they left, connected in memory."""
+        """Run alice and bob on their data directories, connected in memory."""
         network = MemoryNetwork()
         async with AsyncExitStack() as stack:
             peers = []

@@ -5,11 +5,9 @@ from kit.released import RELEASES, Released
 
 @pytest.fixture(params=RELEASES, ids=lambda release: release.name, scope="module")
 def release(request):
-    """Each release in turn."""
     return request.param
 
 
 @pytest.fixture
 def released(release, tmp_path):
-    """A copy of its data."""
     return Released(release, tmp_path)

@@ -1,4 +1,4 @@
-"""What peers of a release left, their present selves go on with."""
+"""Current peers resume from the data directories of a release."""
 
 import json
 
@@ -15,7 +15,7 @@ from zerostate.units import Minor
 TIMEOUT_S = 60
 
 
-async def test_a_channel_is_paid_on_withdrawn_from_and_settled(released):
+async def test_funded_channel_supports_payment_withdrawal_and_settlement(released):
     tasks = released.facts["tasks"]
     channel_id = ChannelId(tasks[0]["channel_id"])
     with released.running_chain(), trio.fail_after(TIMEOUT_S):
@@ -35,12 +35,12 @@ async def test_a_channel_is_paid_on_withdrawn_from_and_settled(released):
             assert settlement.cooperative
             assert settlement.net == before.paid + payment.amount
             assert settlement.claimed == before.deposit - settlement.net
-            while (await payee.view(channel_id)).settlement is None:  # noqa: ASYNC110  # what another peer does has no event
+            while (await payee.view(channel_id)).settlement is None:  # noqa: ASYNC110  # no event for remote state
                 await trio.sleep(0.05)
 
 
 async def paid_task(alice, directory):
-    """Have alice order a task; return how it was paid."""
+    """Submit a task from alice and return its payment."""
     (directory / "input").write_bytes(b"more\n")
     submission = TaskSubmission(
         module_path=TASKS / "word_count.wasm",
@@ -58,27 +58,27 @@ async def paid_task(alice, directory):
     return report.payment
 
 
-async def test_its_tasks_and_bans_are_known(released):
+async def test_task_records_and_bans_are_loaded(released):
     facts = released.facts
     with released.running_chain(), trio.fail_after(TIMEOUT_S):
         async with released.running_peers() as (alice, _):
             assert list(alice.bans.ends()) == facts["banned"]
             for task in facts["tasks"]:
-                record = await alice.archive.read(TaskId(task["id"]), RECORD_NAME)
-                told = TaskRecord.from_bytes(record)
-                assert (told.state, told.result["trace_id"]) == (
+                data = await alice.archive.read(TaskId(task["id"]), RECORD_NAME)
+                record = TaskRecord.from_bytes(data)
+                assert (record.state, record.result["trace_id"]) == (
                     "done",
                     task["trace_id"],
                 )
 
 
-def test_its_receipts_are_verified(released, capsys):
+def test_stored_receipts_verify(released, capsys):
     for task in released.facts["tasks"]:
         receipt = released.directory / "alice" / "tasks" / task["id"] / "receipt"
 
         assert main(["task", "verify", str(receipt), "--json"]) == 0
-        told = json.loads(capsys.readouterr().out)
-        assert (told["verdict"], told["receipt"]["task_id"]) == (
+        report = json.loads(capsys.readouterr().out)
+        assert (report["verdict"], report["receipt"]["task_id"]) == (
             "confirmed",
             task["id"],
         )

@@ -1,4 +1,4 @@
-"""A watchtower that a release ran goes on guarding what it was handed."""
+"""The current watchtower guards the channel states that a release stored."""
 
 import trio
 
@@ -16,7 +16,7 @@ from zerostate.payment.watchtower.config import WatchtowerConfig
 TIMEOUT_S = 60
 
 
-async def test_a_close_by_an_old_state_is_answered_by_the_newest(released):
+async def test_watchtower_disputes_stale_close_with_newest_state(released):
     first, *_, last = released.facts["tasks"]
     channel_id = ChannelId(last["channel_id"])
     with released.running_chain(), trio.fail_after(TIMEOUT_S):
@@ -27,11 +27,14 @@ async def test_a_close_by_an_old_state_is_answered_by_the_newest(released):
             poll_s=0.05,
             tracing=False,
         )
-        async with trio.open_nursery() as nursery, account_of_alice(released) as alice:
-            ready = await nursery.start(watching, config)
+        async with (
+            trio.open_nursery() as nursery,
+            open_alice_account(released) as alice,
+        ):
+            ready = await nursery.start(run_watchtower, config)
             assert ready.channels == 1
 
-            state = await state_that_paid(released, first["id"])
+            state = await payment_state(released, first["id"])
             await alice.confirm(await alice.start_close(channel_id, state))
             newest = len(released.facts["tasks"])
             while (await alice.channel(channel_id)).nonce != newest:  # noqa: ASYNC110  # the chain has no event
@@ -39,15 +42,15 @@ async def test_a_close_by_an_old_state_is_answered_by_the_newest(released):
             nursery.cancel_scope.cancel()
 
 
-async def watching(config, task_status=trio.TASK_STATUS_IGNORED):
+async def run_watchtower(config, task_status=trio.TASK_STATUS_IGNORED):
     async def on_ready(ready):
         task_status.started(ready)
 
     await app.run(config, on_ready)
 
 
-def account_of_alice(released):
-    """Open alice's account on the chain, which her peer does not know of."""
+def open_alice_account(released):
+    """Open alice's account with a transaction journal separate from her peer's."""
     journal = released.directory / "journal"
     journal.mkdir()
     settings = dict(released.chain)
@@ -57,10 +60,10 @@ def account_of_alice(released):
     )
 
 
-async def state_that_paid(released, task_id):
+async def payment_state(released, task_id):
     store = await PaymentStore.open(released.directory / "alice" / STORE_FILE)
     try:
-        paid = await store.payment(TaskId(task_id))
+        payment = await store.payment(TaskId(task_id))
     finally:
         await store.close()
-    return CosignedState.of(decode_state(paid.state))
+    return CosignedState.of(decode_state(payment.state))

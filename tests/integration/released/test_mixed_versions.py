@@ -1,0 +1,91 @@
+"""A peer running released code and a current peer pay each other for tasks."""
+
+import json
+import shutil
+import subprocess
+from contextlib import ExitStack
+
+import pytest
+
+from architecture.repository import ROOT
+from kit.export.receiver import Receiver
+from kit.node.task_world import TASKS
+from kit.processes.nodes import RUN, ask_until, ready_line, running, zerostate
+from kit.processes.requirements import cannot_run
+from kit.public_surface import import_tool
+from kit.released import Released
+from zerostate.clock import SystemClock
+
+pytestmark = pytest.mark.e2e
+
+COMMIT = "14f290e9"
+
+
+@pytest.fixture
+def installation(tmp_path):
+    command = ["git", "cat-file", "-e", f"{COMMIT}^{{commit}}"]
+    if not shutil.which("git") or subprocess.call(command, cwd=ROOT) != 0:
+        cannot_run("history", f"commit {COMMIT} is not in this checkout's Git history")
+    return import_tool("released_install").Installation(
+        COMMIT, tmp_path / "release", tmp_path
+    )
+
+
+def test_released_and_current_peer_complete_paid_tasks_in_both_roles(
+    installation, tmp_path
+):
+    def run_current(*arguments):
+        code, output, errors = zerostate(*arguments, "--json", cwd=tmp_path)
+        assert code == 0, errors
+        return json.loads(output)
+
+    def configure(name, **settings):
+        config = {
+            "service_name": name,
+            "data_dir": name,
+            "chain": fixture.chain,
+            "capabilities": ["wasm"],
+            "channel_window_s": 600,
+            "ops_listen": "127.0.0.1:0",
+            "otlp_endpoint": f"127.0.0.1:{collector.port}",
+        }
+        installation.write_json(f"{name}.json", config | settings)
+        (tmp_path / name).mkdir(mode=0o700)
+        shutil.copy(fixture.directory / name / "payment.key", tmp_path / name)
+        return *RUN, f"{name}.json", "--json"
+
+    # Only the fixture's genesis file and funded keys are used: the peers run on the real
+    # clock, so they need a new chain and new channels.
+    fixture = Released(ROOT / "tests/data/released" / COMMIT, tmp_path / "fixture")
+    fixture.clock = SystemClock()
+    (fixture.directory / "chain/chain.db").unlink()
+    (tmp_path / "input").write_text("one two three\n")
+    locate = "import zerostate; print(zerostate.__file__)"
+    imported = installation.run(installation.python, "-I", "-c", locate)
+    assert imported.startswith(str(installation.source))
+
+    with fixture.running_chain(), Receiver() as collector, ExitStack() as servers:
+        alice = servers.enter_context(
+            installation.serve(*installation.cli, *configure("alice"))
+        )
+        arguments = configure("bob", bootstrap=alice["addresses"])
+        bob = ready_line(servers.enter_context(running(*arguments, cwd=tmp_path)))
+        ask_until(bob["ops"], "/readyz", 200)
+
+        cli = {"alice": installation.zerostate, "bob": run_current}
+        for payer, payee in (("alice", "bob"), ("bob", "alice")):
+            report = cli[payer](
+                *("task", "submit", TASKS / "word_count.wasm", "--input", "input"),
+                *("--node", payer),
+            )
+            payment = report["payment"]
+            task_dir = tmp_path / payer / "tasks" / report["task"]["id"]
+            assert (task_dir / "output").read_text() == "1 3 14\n"
+            verified = cli[payee]("task", "verify", task_dir / "receipt")
+            assert verified["verdict"] == "confirmed"
+
+            channel = cli[payee](
+                "channel", "show", payment["channel_id"], "--node", payee
+            )
+            assert (channel["role"], channel["phase"]) == ("payee", "open")
+            assert channel["paid"] == payment["amount"] > 0

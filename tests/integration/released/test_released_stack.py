@@ -1,0 +1,168 @@
+"""The current stack resumes from a release's segments, logs, tokens, alerts and queues."""
+
+import itertools
+import json
+import re
+from datetime import datetime
+
+import httpx
+import pytest
+from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
+    ExportTraceServiceRequest,
+)
+
+from kit.export.receiver import Receiver
+from kit.released import RELEASES, Released
+
+pytestmark = pytest.mark.e2e
+
+TIMEOUT_S = 60
+
+# a1798dc stored nothing but spans, and has no recorded responses.
+RECORDED = [path for path in RELEASES if (path / "responses.json.gz").exists()]
+
+
+@pytest.fixture(params=RECORDED, ids=lambda release: release.name, scope="module")
+def release(request):
+    return request.param
+
+
+@pytest.fixture(scope="module")
+def client():
+    with httpx.Client(trust_env=False, timeout=TIMEOUT_S) as client:
+        yield client
+
+
+@pytest.fixture(scope="module")
+def upgraded(release, tmp_path_factory):
+    """A running stack on the release's data, shared by tests that do not write."""
+    released = Released(release, tmp_path_factory.mktemp("released"))
+    with released.stack() as stack:
+        yield released, stack
+
+
+def restrict(actual, recorded):
+    """Return `actual` without the JSON keys that were added after the release."""
+    match actual, recorded:
+        case dict(), dict():
+            return {
+                key: restrict(value, recorded[key])
+                for key, value in actual.items()
+                if key in recorded
+            }
+        case list(), list() if len(actual) == len(recorded):
+            return list(map(restrict, actual, recorded))
+    return actual
+
+
+def assert_recorded_responses(released, stack, client):
+    responses = json.loads((released.directory / "responses.json").read_text())
+    for path, recorded in responses.items():
+        actual = client.get(stack.ready["ui"] + path).raise_for_status().json()
+        assert restrict(actual, recorded) == recorded, path
+
+
+def test_spans_logs_and_metrics_match_recorded_responses(upgraded, client):
+    released, stack = upgraded
+
+    assert list(released.directory.glob("stack/*.parquet"))
+    assert list(released.directory.glob("stack/logs/*.parquet"))
+    assert_recorded_responses(released, stack, client)
+
+
+def test_released_routes_are_served(upgraded, client):
+    released, stack = upgraded
+
+    def is_served(route):
+        server, method, path = route.split()
+        status = client.request(method, stack.ready[server] + path).status_code
+        return status not in {404, 405} and status < 500
+
+    assert [route for route in released.facts["routes"] if not is_served(route)] == []
+    assert not is_served("ui GET /api/nonsense")
+    assert not is_served("ui GET /tempo/api/nonsense")
+
+
+def test_new_and_released_data_survive_kill(released, client):
+    trace_id = "ab" * 16
+    # Outside the time range of the recorded responses, which therefore stay valid.
+    time_s = released.facts["created_unix_s"] - 7200
+    ids = {"traceId": trace_id, "spanId": "cd" * 8}
+    time_ns = f"{time_s}000000000"
+    span = {"name": "new", "startTimeUnixNano": time_ns, "endTimeUnixNano": time_ns}
+    record = {"timeUnixNano": time_ns, "body": {"stringValue": "new"}}
+    requests = {
+        "traces": {"resourceSpans": [{"scopeSpans": [{"spans": [ids | span]}]}]},
+        "logs": {"resourceLogs": [{"scopeLogs": [{"logRecords": [ids | record]}]}]},
+    }
+    with released.stack() as stack:
+        for signal, body in requests.items():
+            url = f"{stack.ready['otlp_http']}/v1/{signal}"
+            client.post(url, json=body).raise_for_status()
+        stack.kill()
+
+    with released.stack() as stack:
+        assert_recorded_responses(released, stack, client)
+        (trace,) = stack.get(f"/api/traces/{trace_id}")["data"]
+        assert [span["operationName"] for span in trace["spans"]] == ["new"]
+        (log,) = stack.get("/api/zs/logs", traceId=trace_id)["logs"]
+        assert log["body"] == record["body"]
+
+
+def test_tokens_keep_their_permissions(released, client):
+    def permissions(token):
+        headers = {"Authorization": f"Bearer {token}"}
+        read = client.get(stack.ready["ui"] + "/api/services", headers=headers)
+        url = stack.ready["otlp_http"] + "/v1/traces"
+        return read.is_success, client.post(url, json={}, headers=headers).is_success
+
+    with released.stack(ZEROSTATE_REQUIRE_TOKENS="1") as stack:
+        tokens = released.facts["tokens"]
+        assert {name: permissions(token) for name, token in tokens.items()} == {
+            "reader": (True, False),
+            "writer": (False, True),
+            "revoked": (False, False),
+        }
+
+
+def test_pending_alert_queue_and_sampling_spool_are_delivered(released, client):
+    config = released.directory / "config"
+    rules = config / "alerts.yaml"
+    with Receiver() as webhook, Receiver() as queued, Receiver() as sampled:
+        rules.write_text(re.sub(r"http://\S+", webhook.url, rules.read_text()))
+        with released.stack(
+            *("--config", config / "pipelines.yaml", "--alerts", rules),
+            DECISION_WAIT="1s",
+            QUEUED_URL=f"http://127.0.0.1:{queued.port}",
+            SAMPLED_URL=f"http://127.0.0.1:{sampled.port}",
+        ) as stack:
+            for receiver in (queued, sampled):
+                assert wait_for_spans(receiver, 3) == ["checkout", "deliver", "search"]
+
+            assert webhook.wait_for_requests(1, TIMEOUT_S)
+            (alert,) = json.loads(webhook.requests[0].payload)["alerts"]
+            assert alert["status"] == "firing"
+            assert alert["labels"]["alertname"] == "DeliveryFailed"
+            # The release raised this alert; the current stack did not raise it again.
+            started_s = datetime.fromisoformat(alert["startsAt"]).timestamp()
+            assert started_s <= released.facts["created_unix_s"] + 1
+
+            exposition = client.get(stack.ready["ui"] + "/metrics").text
+            metrics = set(re.findall(r"(?m)^# TYPE (\S+)", exposition))
+            assert metrics >= set(released.facts["metrics"])
+
+
+def wait_for_spans(receiver, count):
+    """Return the sorted names of the first `count` or more spans that arrive."""
+    names = []
+    for index in itertools.count():
+        if len(names) >= count or not receiver.wait_for_requests(index + 1, TIMEOUT_S):
+            break
+        request = ExportTraceServiceRequest.FromString(receiver.requests[index].payload)
+        names += [
+            span.name
+            for resource in request.resource_spans
+            for scope in resource.scope_spans
+            for span in scope.spans
+        ]
+    return sorted(names)
