@@ -44,7 +44,7 @@ def query_routes(reader: Reader, clock: Clock | None = None) -> list[BaseRoute]:
         *DurationsApi(reader, clock).routes(),
         *LinksApi(reader).routes(),
         *OutlinesApi(reader).routes(),
-        *SpansApi(reader).routes(),
+        *SpansApi(reader, clock).routes(),
         *TasksApi(reader, clock).routes(),
         *V3Api(reader).routes(),
         *LegacyApi(reader, clock).routes(),

@@ -1,6 +1,7 @@
-"""Ranges of time in query parameters, as Tempo's clients write them."""
+"""Parses the time range of ``/api/zs`` and of Tempo's metrics routes."""
 
 import re
+from collections.abc import Callable
 from typing import Final
 
 from starlette.datastructures import QueryParams
@@ -13,24 +14,53 @@ from zerostate.stack.api.params import (
     parse_int,
     parse_rfc3339_ns,
 )
-from zerostate.units import NS_PER_S
+from zerostate.units import NS_PER_MS, NS_PER_S, NS_PER_US
 
 DEFAULT_SINCE_NS: Final = 3_600 * NS_PER_S
 """The range unless told otherwise: the last hour, as in Tempo."""
 
 _DECIMAL: Final = re.compile(r"([0-9]{1,10})(?:\.([0-9]{1,9})[0-9]*)?", re.ASCII)
+_UNIT_BY_MAX_DIGITS: Final = ((13, NS_PER_MS), (16, NS_PER_US))
+"""Every time from 1974 to 2262 has a different number of digits in each unit."""
+
+
+def parse_time_ns(name: str, text: str) -> int:
+    """Return a time in RFC 3339, or in seconds, ms, µs or ns since the epoch.
+
+    The unit of a number is inferred from its magnitude.
+    """
+    if text.isascii() and text.isdigit() and decimal_ns(text) is None:
+        for max_digits, unit_ns in _UNIT_BY_MAX_DIGITS:
+            if len(text) <= max_digits:
+                return min(int(text) * unit_ns, MAX_TIME_NS)
+    return parse_tempo_time_ns(name, text)
+
+
+def bounds_ns(
+    params: QueryParams,
+    now_ns: int,
+    start_name: str = "start",
+    end_name: str = "end",
+    parse_time: Callable[[str, str], int] = parse_time_ns,
+) -> tuple[int, int]:
+    """Return ``start`` and ``end``, which default to ``since`` before the end, and now."""
+    start, end, since = (first(params, one) for one in (start_name, end_name, "since"))
+    end_ns = now_ns if end is None else parse_time(*end)
+    since_ns = DEFAULT_SINCE_NS if since is None else parse_duration_ns(*since)
+    if start is None:
+        return max(0, min(end_ns, now_ns) - since_ns), end_ns
+    return parse_time(*start), end_ns
 
 
 def range_ns(
-    params: QueryParams, now_ns: int, start_name: str = "start", end_name: str = "end"
+    params: QueryParams,
+    now_ns: int,
+    start_name: str = "start",
+    end_name: str = "end",
+    parse_time: Callable[[str, str], int] = parse_time_ns,
 ) -> tuple[int, int]:
-    """Return the range from ``start`` to ``end``, or that of ``since`` until now."""
-    start, end, since = (first(params, one) for one in (start_name, end_name, "since"))
-    end_ns = now_ns if end is None else _moment_ns(*end)
-    since_ns = DEFAULT_SINCE_NS if since is None else parse_duration_ns(*since)
-    start_ns = max(0, min(end_ns, now_ns) - since_ns)
-    if start is not None:
-        start_ns = _moment_ns(*start)
+    """Return `bounds_ns`, and reject an empty range."""
+    start_ns, end_ns = bounds_ns(params, now_ns, start_name, end_name, parse_time)
     if end_ns <= start_ns:
         raise not_a_range(str(start_ns), str(end_ns), start_name, end_name)
     return start_ns, end_ns
@@ -54,7 +84,7 @@ def decimal_ns(text: str) -> int | None:
     return int(found[1]) * NS_PER_S + int((found[2] or "").ljust(9, "0"))
 
 
-def _moment_ns(name: str, text: str) -> int:
+def parse_tempo_time_ns(name: str, text: str) -> int:
     """Return a time in seconds, with a fraction or without, nanoseconds or RFC 3339."""
     seconds_ns = decimal_ns(text)
     if seconds_ns is not None:

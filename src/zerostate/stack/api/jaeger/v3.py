@@ -115,8 +115,14 @@ def _answer_traces(traces: Iterable[Trace], raw: tuple[str, str] | None) -> Resp
     return answer(traces_to_otlp(traces if as_stored else map(adjusted, traces)))
 
 
-def parse_query(params: QueryParams) -> TraceQuery:
-    """Return the search that the parameters ``query.*`` describe."""
+def parse_query(
+    params: QueryParams, default_range_ns: tuple[int, int] | None = None
+) -> TraceQuery:
+    """Return the search that the parameters ``query.*`` describe.
+
+    Its time range is required unless there is a `default_range_ns`.
+    """
+    start_ns, end_ns = default_range_ns or (None, None)
     service = _given(params, "serviceName", "service_name")
     operation = _given(params, "operationName", "operation_name")
     tags = _given(params, "attributes")
@@ -128,8 +134,8 @@ def parse_query(params: QueryParams) -> TraceQuery:
         service=None if service is None else service[1],
         operation=None if operation is None else operation[1],
         tags=check_tags(() if tags is None else parse_tag_map(*tags)),
-        start_min_ns=_required_time_ns(params, "startTimeMin", "start_time_min"),
-        start_max_ns=_required_time_ns(params, "startTimeMax", "start_time_max"),
+        start_min_ns=_time_ns(params, "startTimeMin", "start_time_min", start_ns),
+        start_max_ns=_time_ns(params, "startTimeMax", "start_time_max", end_ns),
         duration_min_ns=_duration_ns(params, "durationMin", "duration_min"),
         duration_max_ns=_duration_ns(params, "durationMax", "duration_max"),
         limit=search_limit(depth),
@@ -158,11 +164,14 @@ def _is_longest_first(params: QueryParams) -> bool:
     return order == "longest"
 
 
-def _required_time_ns(params: QueryParams, camel: str, snake: str) -> int:
-    given = _given(params, camel, snake)
-    if given is None:
+def _time_ns(
+    params: QueryParams, camel: str, snake: str, default_ns: int | None
+) -> int:
+    if given := _given(params, camel, snake):
+        return parse_rfc3339_ns(*given)
+    if default_ns is None:
         raise InvalidQueryError(f"parameter 'query.{camel}' is required")
-    return parse_rfc3339_ns(*given)
+    return default_ns
 
 
 def _duration_ns(params: QueryParams, camel: str, snake: str) -> int | None:

@@ -14,12 +14,11 @@ from zerostate.clock import Clock
 from zerostate.errors import InvalidQueryError
 from zerostate.stack.api.jaeger.v1 import kind_name
 from zerostate.stack.api.params import (
-    MAX_TIME_NS,
     first,
     parse_duration_ns,
-    parse_int,
 )
 from zerostate.stack.api.responses import answer, build_aside, v3_errors
+from zerostate.stack.api.time_range import bounds_ns
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.store import Durations, MetricsQuery, OperationMetrics, Reader
 from zerostate.stack.store.span_metrics import MINUTE_NS
@@ -29,8 +28,6 @@ MAX_POINTS: Final = 1_500
 """Points in time of one answer: a day of minutes."""
 
 QUANTILES: Final = {"p50": 0.5, "p95": 0.95, "p99": 0.99}
-
-_HOUR_NS: Final = 60 * MINUTE_NS
 
 
 @final
@@ -53,22 +50,16 @@ class OperationsApi:
 
 
 def read_query(params: QueryParams, now_ns: int) -> MetricsQuery:
-    """Return the query of ``service``, ``start``, ``end`` and ``step``.
+    """Return the query of ``service``, ``start``, ``end``, ``since`` and ``step``.
 
     Raises:
         InvalidQueryError: One of them is malformed, or there would be too many points.
     """
-
-    def minute(name: str, default_ns: int) -> int:
-        given = first(params, name)
-        if given is None:
-            return default_ns // MINUTE_NS
-        return parse_int(*given, 0, MAX_TIME_NS // NS_PER_US) * NS_PER_US // MINUTE_NS
-
-    last = minute("end", now_ns)
+    start_ns, end_ns = bounds_ns(params, now_ns)
+    last = end_ns // MINUTE_NS
     query = MetricsQuery(
         service=params.get("service") or None,
-        first_minute=minute("start", max(0, last * MINUTE_NS - _HOUR_NS)),
+        first_minute=start_ns // MINUTE_NS,
         last_minute=last,
         step_minutes=_step_minutes(params),
     )

@@ -7,18 +7,21 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import BaseRoute, Route
 
+from zerostate.clock import Clock
 from zerostate.stack.api.jaeger.otlp_json import traces_to_otlp
 from zerostate.stack.api.jaeger.v3 import parse_query
 from zerostate.stack.api.paging import page_fields
 from zerostate.stack.api.responses import answer, build_aside, v3_errors
+from zerostate.stack.api.time_range import range_ns
 from zerostate.stack.store import Reader, SpanPage, Trace
 
 
 @final
 class SpansApi:
-    """``/api/zs/spans``; parameters as for ``/api/v3/traces``."""
+    """``/api/zs/spans``; parameters as for ``/api/v3/traces``, or `range_ns` for the time."""
 
-    def __init__(self, reader: Reader) -> None:
+    def __init__(self, reader: Reader, clock: Clock) -> None:
+        self._clock = clock
         self._reader = reader
 
     def routes(self) -> list[BaseRoute]:
@@ -26,7 +29,8 @@ class SpansApi:
         return [Route("/api/zs/spans", v3_errors(self._search))]
 
     async def _search(self, request: Request) -> Response:
-        query = parse_query(request.query_params)
+        params = request.query_params
+        query = parse_query(params, range_ns(params, self._clock.wall_ns()))
         page = await self._reader.find_spans(query)
         after = None
         if len(page.spans) == query.limit and not query.longest_first:

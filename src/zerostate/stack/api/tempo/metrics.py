@@ -16,7 +16,7 @@ from zerostate.stack.api.tempo.errors import text_errors
 from zerostate.stack.api.tempo.exemplars import exemplars, find_examples
 from zerostate.stack.api.tempo.params import parse_metrics, step_ns
 from zerostate.stack.api.tempo.values import JsonDict, label
-from zerostate.stack.api.time_range import range_ns
+from zerostate.stack.api.time_range import parse_tempo_time_ns, range_ns
 from zerostate.stack.store import Labels, Reader, SeriesPage, SeriesQuery, Trace
 from zerostate.stack.traceql.syntax import Measure, Metrics, Narrowed, Series
 from zerostate.units import NS_PER_MS
@@ -44,7 +44,9 @@ class MetricsApi:
 
     async def _range(self, request: Request) -> Response:
         params = request.query_params
-        start_ns, end_ns = range_ns(params, self._clock.wall_ns())
+        start_ns, end_ns = range_ns(
+            params, self._clock.wall_ns(), parse_time=parse_tempo_time_ns
+        )
         length_ns = step_ns(params, end_ns - start_ns)
         if length_ns < end_ns - start_ns:
             # So that points stay where they are while somebody reloads.
@@ -65,7 +67,9 @@ class MetricsApi:
 
     async def _instant(self, request: Request) -> Response:
         params = request.query_params
-        start_ns, end_ns = range_ns(params, self._clock.wall_ns())
+        start_ns, end_ns = range_ns(
+            params, self._clock.wall_ns(), parse_time=parse_tempo_time_ns
+        )
         query = SeriesQuery(
             metrics=parse_metrics(params),
             start_ns=start_ns,
