@@ -9,12 +9,16 @@ import tomllib
 from collections.abc import Iterable, Iterator
 from difflib import get_close_matches
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeVar, get_args
 
+from zerostate._base.control_characters import (
+    describe_invisible,
+    looks_ascii_but_is_not,
+)
 from zerostate.errors import ConfigError
 
 if TYPE_CHECKING:
-    from pydantic import ValidationError
+    from pydantic import BaseModel, ValidationError
 
 MAX_SETTINGS_BYTES: Final = 1 << 20
 """Largest file that is read by default."""
@@ -24,6 +28,40 @@ _COMMENT: Final = re.compile(
     rf"{_TEXT}|//[^\r\n]*|/\*.*?(?:(?P<end>\*/)|\Z)", re.DOTALL
 )
 _LAST_COMMA: Final = re.compile(rf"{_TEXT}|[\[{{,]\s*,|,(?=\s*[\]}}])", re.DOTALL)
+_TOML_PLACE: Final = re.compile(r"at line (\d+), column (\d+)")
+_THOUSANDS: Final = re.compile(r"""\b(\w++)["']?\s*[:=]\s*["']?([1-9]\d{0,2})\.000\b""")
+
+_Model = TypeVar("_Model", bound="BaseModel")
+
+
+def read_model(model: type[_Model], path: Path, *, max_bytes: int) -> _Model:
+    """Return the settings in a file as a pydantic model.
+
+    Raises:
+        ConfigError: As for `read_settings`, or with every invalid setting.
+    """
+    from pydantic import ValidationError  # noqa: PLC0415  # not a dependency of the stack
+
+    data = _read(path, max_bytes)
+    settings = parse_settings(data, path)
+    # pydantic would convert 5.000, which is 5000 in many locales, to the integer 5.
+    for name, digits in _THOUSANDS.findall(decode_text(data, path)):
+        value = settings.get(name)
+        is_converted = isinstance(value, float) or value == f"{digits}.000"
+        field = model.model_fields.get(name)
+        if is_converted and field and _is_integer_type(field.annotation):
+            raise ConfigError(
+                f"{name}: {digits}.000 is ambiguous, because '.' can separate thousands"
+                f" or decimals: write {digits}000 or {digits}"
+            )
+    try:
+        return model.model_validate_json(json.dumps(settings))
+    except ValidationError as exc:
+        raise ConfigError(*validation_problems(exc, model.model_fields)) from exc
+
+
+def _is_integer_type(annotation: object) -> bool:
+    return annotation is int or any(map(_is_integer_type, get_args(annotation)))
 
 
 def read_settings(
@@ -76,13 +114,41 @@ def parse_settings(data: bytes, path: Path) -> dict[str, object]:
         # Some causes end in "at", before the position.
         place = f"(at line {exc.lineno}, column {exc.colno})"
         cause = f"{exc.msg.removesuffix(' at')} {place}"
+        cause += _invisible_at(text, exc.lineno, exc.colno)
         raise ConfigError(f"{path}: not JSON: {cause}") from exc
     except (RecursionError, ValueError) as exc:
         language = "TOML" if is_toml else "JSON"
-        raise ConfigError(f"{path}: not {language}: {exc}") from exc
+        at = _TOML_PLACE.search(str(exc))
+        note = _invisible_at(text, int(at[1]), int(at[2])) if at else ""
+        raise ConfigError(f"{path}: not {language}: {exc}{note}") from exc
     if not isinstance(settings, dict):
         raise ConfigError(f"{path}: not a JSON object")
+    _check_keys(settings, text, path)
     return settings
+
+
+def _invisible_at(text: str, line: int, column: int) -> str:
+    """Return the end of a message that names an invisible character at a position."""
+    char = "".join(text.split("\n")[line - 1 : line])[column - 1 : column]
+    return (
+        f"; remove the {describe_invisible(char)}" if describe_invisible(char) else ""
+    )
+
+
+def _check_keys(settings: dict[str, object], text: str, path: Path) -> None:
+    """Reject a key that looks like ASCII but contains an invisible character."""
+    pending = [settings]
+    while pending:
+        for key, value in pending.pop().items():
+            # A key with an escape sequence is not in the text, and is deliberate.
+            if looks_ascii_but_is_not(key) and (index := text.find(key)) >= 0:
+                line = text.count("\n", 0, index) + 1
+                raise ConfigError(
+                    f"{path}: line {line}: remove the {describe_invisible(key)} from"
+                    f" the key {key[:80]!r}"
+                )
+            if isinstance(value, dict):
+                pending.append(value)
 
 
 def decode_text(data: bytes, path: Path) -> str:

@@ -1,13 +1,12 @@
 """What an operator writes to run one peer."""
 
-import json
 import re
 from pathlib import Path
 from typing import Annotated, Any, Final, Self, cast
 
-from pydantic import BaseModel, ConfigDict, Field, ValidationError, field_validator
+from pydantic import BaseModel, ConfigDict, Field, field_validator
 
-from zerostate._base.settings_file import read_settings, validation_problems
+from zerostate._base.settings_file import read_model
 from zerostate.errors import ConfigError
 from zerostate.evidence.channel_update import MAX_AMOUNT
 from zerostate.evidence.identity import parse_peer_id
@@ -401,11 +400,7 @@ class NodeConfig(BaseModel):
         Raises:
             ConfigError: It cannot be read, or with every problem in it.
         """
-        settings = read_settings(path, max_bytes=MAX_CONFIG_BYTES)
-        try:
-            config = cls.model_validate_json(json.dumps(settings))
-        except ValidationError as exc:
-            raise ConfigError(*validation_problems(exc, cls.model_fields)) from exc
+        config = read_model(cls, path, max_bytes=MAX_CONFIG_BYTES)
         socket = str(config.control_socket.absolute())
         if len(socket.encode()) > MAX_SOCKET_PATH_BYTES:
             raise ConfigError(

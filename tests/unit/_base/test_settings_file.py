@@ -4,8 +4,9 @@ import codecs
 from pathlib import Path
 
 import pytest
+from pydantic import BaseModel
 
-from zerostate._base.settings_file import parse_settings, read_settings
+from zerostate._base.settings_file import parse_settings, read_model, read_settings
 from zerostate.errors import ConfigError
 
 COMMENTED = """\
@@ -108,3 +109,33 @@ def test_a_file_that_is_too_large_or_not_there_is_named(tmp_path):
     assert read_settings(path, max_bytes=8) == {"a": 1}
     with pytest.raises(ConfigError, match=r"a\.json: larger than 7 bytes"):
         read_settings(path, max_bytes=7)
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("a.json", '{\n"a":\u200b1}'),
+        ("a.json", '{"b": {\n"a\u200b": 1}}'),
+        ("a.toml", "b = 1\na\u200b = 1"),
+        ("a.toml", "b = 1\na = 1\u200b"),
+    ],
+)
+def test_invisible_character_is_named_with_its_line(name, text):
+    with pytest.raises(ConfigError, match=r"line 2.*U\+200B \(ZERO WIDTH SPACE\)"):
+        parse_settings(text.encode(), Path(name))
+
+
+class _Limits(BaseModel):
+    deposit: int | None = None
+    ratio: float = 0
+
+
+@pytest.mark.parametrize("value", ["5.000", '"5.000"'])
+def test_integer_setting_with_a_thousands_point_is_rejected(tmp_path, value):
+    path = tmp_path / "a.toml"
+    path.write_text(f"ratio = 1.000\ndeposit = {value}")
+    with pytest.raises(ConfigError, match=r"deposit: 5\.000 is ambiguous.*5000 or 5"):
+        read_model(_Limits, path, max_bytes=100)
+
+    path.write_text("ratio = 1.000\ndeposit = 5000 # was: deposit = 5.000")
+    assert read_model(_Limits, path, max_bytes=100) == _Limits(deposit=5000, ratio=1)

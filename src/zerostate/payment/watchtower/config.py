@@ -1,14 +1,12 @@
 """The settings of a watchtower."""
 
 import ipaddress
-import json
 from pathlib import Path
 from typing import Annotated, Final, Self
 
-from pydantic import BaseModel, ConfigDict, Field, ValidationError, field_validator
+from pydantic import BaseModel, ConfigDict, Field, field_validator
 
-from zerostate._base.settings_file import read_settings, validation_problems
-from zerostate.errors import ConfigError
+from zerostate._base.settings_file import read_model
 from zerostate.payment.chain.config import (
     ChainConfig,
     chain_config,
@@ -105,11 +103,7 @@ class WatchtowerConfig(BaseModel):
         Raises:
             ConfigError: It cannot be read, or contains problems, which are listed.
         """
-        settings = read_settings(path, max_bytes=MAX_CONFIG_BYTES)
-        try:
-            return cls.model_validate_json(json.dumps(settings))
-        except ValidationError as exc:
-            raise ConfigError(*validation_problems(exc, cls.model_fields)) from exc
+        return read_model(cls, path, max_bytes=MAX_CONFIG_BYTES)
 
 
 def _address(text: str) -> tuple[str, int]:

@@ -1,12 +1,19 @@
 """YAML as people write it: nodes that know their lines, and messages that help."""
 
 import re
+import unicodedata
+from bisect import bisect_right
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final, final
 
 import yaml
 
+from zerostate._base.control_characters import (
+    describe_invisible,
+    is_invisible,
+    looks_ascii_but_is_not,
+)
 from zerostate._base.settings_file import did_you_mean
 from zerostate.errors import ConfigError
 
@@ -14,6 +21,12 @@ _UNQUOTED: Final = re.compile(r"^[\s-]*([\w.]+):\s*\{(?!\s*[\w.]+:\s)")
 """A text that begins with a brace, which YAML takes for names with values."""
 
 _TAB: Final = re.compile(r"^ *\t")
+_SYNTAX_SPACE: Final = re.compile(r"(?:^|^-|^[\w.]+:)[^\0-\x7f]|[^\0-\x7f](?:#|$)")
+"""A non-ASCII space where YAML would have taken an ordinary one as syntax."""
+
+_MAX_DIAGNOSED_CHARS: Final = 100_000
+"""Finding the invisible cause of a syntax error parses the text up to 18 times."""
+
 _NULL: Final = "tag:yaml.org,2002:null"
 
 
@@ -29,24 +42,33 @@ class YamlText:
         """
         self._path = path
         self._lines = re.split(r"\r\n|\r|\n", text)
+        # PyYAML's line numbers also count U+0085, U+2028 and U+2029; editors do not.
+        self._line_starts = [end.end() for end in re.finditer(r"\r\n|\r|\n", text)]
         try:
             # The slower one of two parsers: the other has no limit of nesting.
             self.root: Final = yaml.compose(text, Loader=yaml.SafeLoader)
         except yaml.MarkedYAMLError as error:
-            raise self._not_yaml(error) from error
+            raise self._not_yaml(error, text) from error
+        except yaml.reader.ReaderError as error:
+            raise self._invisible(error.position, text[error.position]) from error
         except RecursionError as error:
             raise ConfigError(f"{path}: nested too deeply") from error
-        except yaml.YAMLError as error:
-            cause = str(error).splitlines()[0]
-            raise ConfigError(f"{path}: not YAML: {cause}") from error
+        if not text.isascii():
+            self._check_unquoted(text)
 
     def error(self, node: yaml.Node | None, problem: str) -> ConfigError:
-        """Return the error for a problem with `node`."""
+        """Return the error for a problem with `node`, naming any invisible character."""
+        if isinstance(node, yaml.ScalarNode) and describe_invisible(node.value):
+            problem += f"; it contains the {describe_invisible(node.value)}"
         return ConfigError(self.place(node) + problem)
 
     def place(self, node: yaml.Node | None) -> str:
         """Return the beginning of a message about `node`: its file, and its line if any."""
-        return f"{self._path}: " if node is None else self._place(node.start_mark.line)
+        return f"{self._path}: " if node is None else self._place(node.start_mark.index)
+
+    def line(self, node: yaml.Node) -> int:
+        """Return the number of the line on which `node` starts, from 1."""
+        return bisect_right(self._line_starts, node.start_mark.index) + 1
 
     def is_null(self, node: yaml.Node) -> bool:
         """Return whether `node` has no value."""
@@ -120,10 +142,36 @@ class YamlText:
             raise self.error(node, f"{what}: expected text, found {found}{hint}")
         return str(node.value)
 
-    def _not_yaml(self, error: yaml.MarkedYAMLError) -> ConfigError:
+    def _check_unquoted(self, text: str) -> None:
+        """Reject an invisible character that changes an unquoted key or ASCII value.
+
+        Such a key or value would silently match nothing. Prose keeps its no-break spaces.
+        """
+        for token in yaml.scan(text, Loader=yaml.SafeLoader):
+            if not (isinstance(token, yaml.ScalarToken) and token.plain):
+                continue
+            start = token.start_mark.index
+            written = text[start : token.end_mark.index]
+            if not looks_ascii_but_is_not(written):
+                continue
+            for offset, char in enumerate(written):
+                if not char.isascii() and unicodedata.category(char) != "Zs":
+                    raise self._invisible(start + offset, char)
+            if space := _SYNTAX_SPACE.search(written):
+                raise self._invisible(start + space.end() - 1, space[0])
+
+    def _invisible(self, index: int, text: str) -> ConfigError:
+        return ConfigError(
+            f"{self._place(index)}{describe_invisible(text)}; delete it, or replace it"
+            " with an ordinary space"
+        )
+
+    def _not_yaml(self, error: yaml.MarkedYAMLError, text: str) -> ConfigError:
         mark = error.problem_mark or error.context_mark
-        number = mark.line if mark else 0
-        line = self._lines[number] if number < len(self._lines) else ""
+        index = mark.index if mark else 0
+        line = self._lines[bisect_right(self._line_starts, index)]
+        if (culprit := _invisible_cause(text)) is not None:
+            return self._invisible(culprit, text[culprit])
         if _TAB.match(line):
             cause = "indented with a tab; YAML is indented with blanks"
         elif unquoted := _UNQUOTED.match(line):
@@ -134,10 +182,39 @@ class YamlText:
             cause = f"not YAML: {error.problem or error.context}"
             if "mapping values" in cause:
                 cause += "; text with a colon and a blank in it needs quotes"
-        return ConfigError(self._place(number) + cause)
+        return ConfigError(self._place(index) + cause)
 
-    def _place(self, line: int) -> str:
-        return f"{self._path}: line {line + 1}: "
+    def _place(self, index: int) -> str:
+        return f"{self._path}: line {bisect_right(self._line_starts, index) + 1}: "
+
+
+def _invisible_cause(text: str) -> int | None:
+    """Return the index of an invisible character that breaks the syntax, if any.
+
+    The parser may fail lines later, and such characters are harmless in comments and
+    values. So this bisects over how many of them can be kept while the text still parses.
+    """
+    indexes = [index for index, char in enumerate(text) if is_invisible(char)]
+    if not indexes or len(text) > _MAX_DIAGNOSED_CHARS:
+        return None
+    replacements = {
+        ord(text[index]): " " if text[index].isspace() else "" for index in indexes
+    }
+
+    def parses(keep: int) -> bool:
+        split = indexes[keep - 1] + 1 if keep else 0
+        try:
+            repaired = text[:split] + text[split:].translate(replacements)
+            yaml.compose(repaired, Loader=yaml.SafeLoader)
+        except (yaml.YAMLError, RecursionError):
+            return False
+        return True
+
+    if not parses(0):
+        return None
+    return indexes[
+        bisect_right(range(1, len(indexes)), False, key=lambda n: not parses(n))
+    ]
 
 
 def _described(node: yaml.Node) -> str:

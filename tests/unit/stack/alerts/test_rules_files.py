@@ -97,7 +97,7 @@ _SECOND = """\
         (_RULE + "groups: []\n", 6, "groups is given twice"),
         (_RULE + "webhook: example.org\n", 6, "webhook: expected an address"),
         ("[" * 5_000, None, "nested too deeply"),
-        ("a: \x07", None, "not YAML"),
+        ("a: \x07", 1, "invisible character U+0007"),
     ],
 )
 def test_mistakes_are_told_with_file_line_and_what_was_expected(text, line, told):

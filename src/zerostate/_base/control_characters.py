@@ -1,0 +1,64 @@
+"""Makes control and invisible characters visible in terminals, logs and error messages."""
+
+import logging
+import unicodedata
+from typing import Final, final
+
+from typing_extensions import override
+
+_JOINERS: Final = "\u200c\u200d"
+"""Invisible, but part of words in some scripts, and of emoji."""
+
+
+def escape(text: str, *, keep: str = "") -> str:
+    """Return `text` with unprintable characters, except those in `keep`, as escapes.
+
+    These include terminal controls, line breaks and bidirectional controls. Escaping
+    twice changes nothing.
+    """
+    if text.isprintable():
+        return text
+    kept = _JOINERS + keep
+    return "".join(
+        char if char.isprintable() or char in kept else ascii(char)[1:-1]
+        for char in text
+    )
+
+
+def is_invisible(char: str) -> bool:
+    """Return whether an editor shows `char` as nothing, or as an ordinary space."""
+    return not char.isprintable() and char not in "\t\r\n"
+
+
+def looks_ascii_but_is_not(text: str) -> bool:
+    """Return whether `text` has non-ASCII characters, all of which are invisible."""
+    return not text.isascii() and all(c.isascii() or is_invisible(c) for c in text)
+
+
+def describe_invisible(text: str) -> str:
+    """Return the code point and name of the first invisible character, or ``""``."""
+    char = next(filter(is_invisible, text), None)
+    if char is None:
+        return ""
+    name = unicodedata.name(char, "control character")
+    return f"invisible character U+{ord(char):04X} ({name})"
+
+
+@final
+class EscapingFormatter(logging.Formatter):
+    """Prevents logged text from controlling a terminal or forging a log line."""
+
+    @override
+    def formatMessage(self, record: logging.LogRecord) -> str:
+        return escape(super().formatMessage(record))
+
+    @override
+    def format(self, record: logging.LogRecord) -> str:
+        # A traceback needs its line breaks, and may quote a sender: indent it.
+        return escape(super().format(record), keep="\n").replace("\n", "\n  ")
+
+
+def escape_default_logs() -> None:
+    """Escape the records that Python writes when no log handler is configured."""
+    if logging.lastResort is not None:
+        logging.lastResort.setFormatter(EscapingFormatter())
