@@ -9,13 +9,14 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final, TextIO
 
+from zerostate._base.control_characters import escape, escape_default_logs
 from zerostate.cli.failures import EXIT_OK, failure_of
 from zerostate.errors import OutputError, ZeroStateError
 
 _RED: Final = "\x1b[31m"
 _PLAIN: Final = "\x1b[0m"
 _STANDARD_ERROR: Final = 2
-_OBEYED: Final = re.compile("[\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
+_OBEYED: Final = re.compile("[\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]")
 """Characters that terminals obey and JSON may have in its texts."""
 
 
@@ -50,6 +51,7 @@ def prepare_output() -> None:
         reconfigure = getattr(stream, "reconfigure", None)
         if reconfigure is not None:
             reconfigure(errors="backslashreplace")
+    escape_default_logs()
 
 
 def print_json(document: Mapping[str, object]) -> bool:
@@ -65,7 +67,7 @@ def print_json(document: Mapping[str, object]) -> bool:
 def print_lines(lines: Iterable[tuple[str, bool]]) -> bool:
     """Write lines, each with whether it is about an error; False if nobody reads.
 
-    Errors are red on a terminal, unless NO_COLOR is set (no-color.org).
+    Control characters are escaped. Errors are red on a terminal, unless NO_COLOR is set (no-color.org).
 
     Raises:
         OutputError: They cannot be written.
@@ -73,7 +75,9 @@ def print_lines(lines: Iterable[tuple[str, bool]]) -> bool:
     coloured = sys.stdout.isatty() and not os.environ.get("NO_COLOR")
     return _write(
         "".join(
-            f"{_RED}{text}{_PLAIN}\n" if is_error and coloured else f"{text}\n"
+            f"{_RED}{_escape_line(text)}{_PLAIN}\n"
+            if is_error and coloured
+            else f"{_escape_line(text)}\n"
             for text, is_error in lines
         )
     )
@@ -116,10 +120,10 @@ def flush_output() -> bool:
 
 
 def print_notes(lines: Iterable[str]) -> None:
-    """Write lines to standard error, as far as it takes them."""
+    """Write lines to standard error with control characters escaped; ignore failures."""
     with suppress(OSError):
         for line in lines:
-            print(line, file=sys.stderr, flush=True)
+            print(_escape_line(line), file=sys.stderr, flush=True)
 
 
 @contextmanager
@@ -194,6 +198,10 @@ def show_answer(
         return EXIT_OK
 
     return run_async(show(), as_json=as_json)
+
+
+def _escape_line(line: str) -> str:
+    return escape(line, keep="\t")
 
 
 def _write(shown: str | bytes) -> bool:

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final, final
 
+from zerostate._base.control_characters import escape
 from zerostate.cli.failures import Failure, one_line
 
 if TYPE_CHECKING:
@@ -33,7 +34,8 @@ class Progress:
         self.line(f"{elapsed_s:6.2f} s  {one_line(text)}")
 
     def line(self, text: str) -> None:
-        """Write a line as it is."""
+        """Write text with its control characters, except line breaks, escaped."""
+        text = escape(text, keep="\n\t")
         try:
             if self._console is not None:
                 self._console.print(text, markup=False, highlight=False, soft_wrap=True)
@@ -45,7 +47,10 @@ class Progress:
     def doing(self, text: str) -> None:
         """Say what happens now; shown on a terminal only."""
         if self._status is not None:
-            self._status.update(one_line(text))
+            from rich.text import Text  # noqa: PLC0415  # only for a terminal
+
+            # Rich would parse a plain string as markup.
+            self._status.update(Text(one_line(text)))
 
     def show_failure(self, failure: Failure) -> None:
         """Write the error, and the hint if there is one."""

@@ -14,6 +14,7 @@ from mcp.server.mcpserver.exceptions import ToolError
 from mcp_types import ToolAnnotations
 
 from zerostate import __version__
+from zerostate._base.control_characters import escape
 from zerostate.cli.failures import EXIT_OK, one_line
 from zerostate.cli.options import seconds_of
 from zerostate.cli.query import QueryClient, open_query, trace_prefix
@@ -258,7 +259,7 @@ def bounded(lines: Iterable[str], advice: str) -> str:
         lines: The whole answer.
         advice: What to do for the rest; empty for nothing.
     """
-    every = list(lines)
+    every = [escape(line, keep="\t") for line in lines]
     kept: Sequence[str] = every
     size = 0
     for number_of, line in enumerate(every):

@@ -12,6 +12,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from zerostate._base.control_characters import EscapingFormatter
 from zerostate._base.launcher import launch, report_ready
 from zerostate.clock import SystemClock
 from zerostate.evidence.ethereum import EthAddress, address_from_bytes
@@ -29,7 +30,9 @@ deposit and gas."""
 def main() -> int:
     """Run a chain; return the exit code."""
     arguments = _parser().parse_args()
-    logging.basicConfig(level=logging.WARNING, stream=sys.stderr)
+    handler = logging.StreamHandler()
+    handler.setFormatter(EscapingFormatter(logging.BASIC_FORMAT))
+    logging.basicConfig(level=logging.WARNING, handlers=[handler])
 
     def serve() -> None:
         server = serve_devchain(
