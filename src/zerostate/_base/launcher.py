@@ -3,7 +3,7 @@
 The program that started the process reads lines of JSON on its standard output:
 ``{"event": "ready", "pid", ...}`` once the server can be used, and ``{"event": "failed",
 "error": {"code", "message"}}`` if it cannot start or continue. The code shows what that
-program can do about it, such as choosing another port.
+program can do about it, such as choosing another port. The error may also have a ``hint``.
 """
 
 import json
@@ -11,6 +11,7 @@ import os
 import sys
 from collections.abc import Callable, Mapping
 
+from zerostate._base.control_characters import escape_default_logs
 from zerostate.errors import ZeroStateError
 
 
@@ -29,12 +30,15 @@ def launch(
         reports_failure: Whether standard output gets the line about a failure.
         failed_exit_code: The exit code after such an error.
     """
+    escape_default_logs()
     try:
         serve()
     except ZeroStateError as error:
         log(error)
         if reports_failure:
-            _write("failed", {"error": {"code": error.code, "message": str(error)}})
+            fields = {"code": error.code, "message": str(error)}
+            hint = {"hint": error.hint} if error.hint else {}
+            _write("failed", {"error": fields | hint})
         return failed_exit_code
     return 0
 

@@ -4,6 +4,7 @@ import sys
 from dataclasses import dataclass
 from typing import Final
 
+from zerostate._base.control_characters import escape
 from zerostate.cli.extras import MISSING_PACKAGE
 from zerostate.errors import ProcessError, UnsupportedPlatformError, ZeroStateError
 
@@ -81,7 +82,8 @@ _HINTS: Final = {
     "exit_code": "the module itself ended with this exit code; what it printed may say why. "
     "It can open files only with --file or --output-dir",
     "out_of_fuel": "the module used up its fuel; does it loop forever?",
-    "deadline": "the module ran out of time; does it loop forever?",
+    "deadline": "if the module was running, check for an endless loop; if it was still "
+    "compiling, try a smaller module, another executor, or a larger compile_timeout_s",
     "peer_lost": "a peer's process ended during the task; submit the task again. The trace "
     "has what that peer had sent, and shows the rest as a missing parent",
     "process": "run again with -v to see the logs of the processes",
@@ -129,22 +131,6 @@ _HINTS: Final = {
     "internal": "this is a bug in zerostate; please report it with the output of -v",
 }
 
-_HINTS_BY_BEGINNING: Final = {
-    "the certificate of ": "one that you made yourself is its own authority: copy the file "
-    "that the stack has as --tls-cert (not the key), and name the copy",
-    "done, and not paid yet": "nothing is lost: receipt and output are in tasks/ of the "
-    "node's data directory, and zerostate task result ID shows when it is paid",
-    "no result within": "the executor accepted the task, but did not answer in time; "
-    "--deadline allows more",
-    "module, input and files have": "that is the most for one task; split the work into "
-    "several",
-    "still compiling after": "try a smaller module, another executor, or a larger "
-    "compile_timeout_s in the executor's settings",
-    "receipt ": "RECEIPT is the file named receipt in tasks/ID of the node's data "
-    "directory, or that directory",
-}
-"""Hint on each beginning of a message that says more than the error's code."""
-
 
 @dataclass(frozen=True, slots=True)
 class Failure:
@@ -157,6 +143,9 @@ class Failure:
     message: str
     """One line for people."""
 
+    specific_hint: str | None = None
+    """The error's own hint, which replaces the hint for its code."""
+
     @property
     def exit_code(self) -> int:
         """What the process ends with."""
@@ -165,38 +154,36 @@ class Failure:
     @property
     def hint(self) -> str | None:
         """What the user can do about it, if that can be said."""
-        for beginning, hint in _HINTS_BY_BEGINNING.items():
-            if self.message.startswith(beginning):
-                return hint
-        return _HINTS.get(self.code)
+        return self.specific_hint or _HINTS.get(self.code)
 
     def as_json(self) -> dict[str, str]:
         """Return the failure as ``--json`` shows it."""
-        return {"code": self.code, "message": self.message}
+        hint = {"hint": self.specific_hint} if self.specific_hint else {}
+        return {"code": self.code, "message": self.message, **hint}
 
     def lines(self) -> list[str]:
         """Return the one or two lines that standard error gets."""
         lines = [f"error: {one_line(self.message)}"]
-        return [*lines, f"hint: {self.hint}"] if self.hint else lines
+        return [*lines, f"hint: {one_line(self.hint)}"] if self.hint else lines
 
 
 class ReportedError(ProcessError):
     """A process of ours reported an error over its ready line or control socket.
 
     Attributes:
-        reported: The error's code and message, as that process gave them.
+        reported: The error's code, message and hint, as that process gave them.
     """
 
-    def __init__(self, code: str, message: str) -> None:
+    def __init__(self, code: str, message: str, hint: object = None) -> None:
         super().__init__(message)
-        self.reported = Failure(code, message)
+        self.reported = Failure(code, message, hint if isinstance(hint, str) else None)
 
 
 def failure_of(error: ZeroStateError) -> Failure:
     """Return what to say about `error`."""
     if isinstance(error, ReportedError):
         return error.reported
-    return Failure(error.code, str(error) or type(error).__name__)
+    return Failure(error.code, str(error) or type(error).__name__, error.hint)
 
 
 def require_linux(platform: str = sys.platform) -> None:
@@ -212,8 +199,6 @@ def require_linux(platform: str = sys.platform) -> None:
 
 
 _MAX_LINE_CHARS: Final = 1000
-_JOINERS: Final = "\u200c\u200d"
-"""Invisible, but parts of words in some scripts, and of emoji."""
 
 
 def one_line(text: str) -> str:
@@ -222,12 +207,7 @@ def one_line(text: str) -> str:
     Control characters (a terminal obeys some of them) come out as escapes: messages,
     span names and attributes may have been written by strangers.
     """
-    shown = "".join(
-        char
-        if char.isprintable() or char in _JOINERS
-        else char.encode("unicode_escape").decode()
-        for char in text[: _MAX_LINE_CHARS + 1]
-    )
+    shown = escape(text[: _MAX_LINE_CHARS + 1])
     if len(shown) > _MAX_LINE_CHARS:
         return shown[: _MAX_LINE_CHARS - 1] + "…"
     return shown

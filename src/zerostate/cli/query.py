@@ -193,9 +193,8 @@ class QueryClient:
             async with asking as response:
                 body = await _read_bounded(response, max_bytes)
         except (httpx.ConnectError, httpx.ConnectTimeout) as exc:
-            problem = distrust(self.base_url, exc)
-            raise QueryError(
-                problem or f"no tracing stack answers at {self.base_url}"
+            raise connection_error(
+                self.base_url, exc, f"no tracing stack answers at {self.base_url}"
             ) from exc
         except httpx.HTTPError as exc:
             reason = str(exc) or type(exc).__name__
@@ -304,14 +303,18 @@ def trusting(
     return context
 
 
-def distrust(url: str, error: Exception) -> str | None:
-    """Return a message if `error` is about the certificate at `url`, or None."""
+def connection_error(url: str, error: Exception, message: str) -> QueryError:
+    """Return the error for a failed connection: an untrusted certificate, or `message`."""
+    # httpx passes on only the text of OpenSSL's error.
     if "CERTIFICATE_VERIFY_FAILED" not in str(error):
-        return None
+        return QueryError(message)
     reason = str(error).partition("verify failed: ")[2].partition(" (")[0]
-    return (
+    return QueryError(
         f"the certificate of {url} is not trusted ({reason or error}); "
         f"{AUTHORITY_VARIABLES[-1]} names the file with the authority that signed it"
+    ).with_hint(
+        "a self-signed certificate is its own authority: copy the stack's --tls-cert"
+        " file (not the key), and name the copy"
     )
 
 

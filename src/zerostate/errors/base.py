@@ -1,6 +1,6 @@
 """What every error has, and those that any package may raise."""
 
-from typing import ClassVar
+from typing import ClassVar, Self
 
 
 class ZeroStateError(Exception):
@@ -8,6 +8,14 @@ class ZeroStateError(Exception):
 
     code: ClassVar[str] = "zerostate"
     retryable: ClassVar[bool] = False
+
+    hint: str | None = None
+    """The remedy, if this error has a more specific one than others with its code."""
+
+    def with_hint(self, hint: str) -> Self:
+        """Set `hint` and return this error."""
+        self.hint = hint
+        return self
 
 
 class ConfigError(ZeroStateError):

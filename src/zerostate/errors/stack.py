@@ -45,6 +45,9 @@ class InvalidQueryError(QueryError):
 
     code = "invalid_query"
 
+    candidates: tuple[str, ...] = ()
+    """The matching trace ids, if the query had an ambiguous id prefix."""
+
 
 class QuerySyntaxError(InvalidQueryError):
     """A query in a query language cannot be understood.

@@ -112,7 +112,7 @@ def load_files(submission: TaskSubmission) -> TaskFiles:
     if left_bytes < 0:
         raise InputFileError(
             f"module, input and files have more than {MAX_TASK_BYTES >> 20} MiB together"
-        )
+        ).with_hint("that is the limit for one task; split the work into several")
     if manifest.files:
         task_input = pack(task_input, files)
     if submission.output_dir is not None:

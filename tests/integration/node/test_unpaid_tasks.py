@@ -30,6 +30,7 @@ async def test_who_leaves_tasks_unpaid_gets_no_further_one_until_it_has_paid(tmp
         for one in unpaid:
             assert one.outcome == "ok"
             assert one.error_message.startswith(f"{UNPAID_YET}: ")
+            assert "when it is paid" in one.error_hint
             assert (one.error_code, one.receipt_verified) == ("price", True)
         refused = await world.run(WORD_COUNT, manifest=ASKING)
 

@@ -15,11 +15,11 @@ from zerostate.cli.failures import (
 )
 from zerostate.errors import (
     ERROR_CODES,
+    PeerUnreachableError,
     PortInUseError,
     TrapError,
     UnsupportedPlatformError,
 )
-from zerostate.node.task.requester import UNPAID_YET
 
 
 def test_every_code_in_the_table_exists():
@@ -84,24 +84,21 @@ def test_a_lost_trace_is_no_good_end():
     assert Failure("trace_incomplete", "x").exit_code == EXIT_ENVIRONMENT
 
 
-def test_a_long_compilation_is_not_blamed_on_a_loop():
-    told = "still compiling after the 20 s that this executor allows"
-    assert "compile_timeout_s" in Failure("deadline", told).hint
-    assert "loop" in Failure("deadline", "wall clock").hint
+def test_deadline_hint_covers_compilation_and_execution():
+    hint = Failure("deadline", "x").hint
+    assert "compile_timeout_s" in hint
+    assert "loop" in hint
 
 
-def test_who_waits_for_a_result_is_not_told_to_submit_again():
-    assert "--deadline" in Failure("task_deadline", "no result within 60 s").hint
-    assert Failure("task_deadline", "task-1 has not ended within 1 s").hint is None
+def test_hint_does_not_depend_on_the_message():
+    assert "path" in Failure("input_file", "receipt x: missing").hint
 
 
-def test_a_task_that_was_done_is_not_blamed_on_a_firewall():
-    told = f"{UNPAID_YET}: 12D3KooWa opened no stream: MuxedStreamEOF: Stream closed"
-    failure = Failure("peer_unreachable", told)
+def test_hint_of_an_error_replaces_the_hint_for_its_code():
+    failure = failure_of(PeerUnreachableError("x").with_hint("wait\x1b"))
 
-    assert failure.exit_code == EXIT_TASK
-    assert "when it is paid" in failure.hint
-    assert "firewall" not in failure.hint
+    assert failure.lines() == ["error: x", "hint: wait\\x1b"]
+    assert failure_of(ReportedError(**failure.as_json())) == failure
     assert "firewall" in Failure("peer_unreachable", "cannot reach").hint
 
 

@@ -356,8 +356,11 @@ def _parse_ready(name: str, line: bytes) -> Mapping[str, object]:
     match said:
         case {"event": "ready"}:
             return dict(said)
-        case {"event": "failed", "error": {"code": str(code), "message": str(message)}}:
-            raise ReportedError(code, f"{name}: {message}")
+        case {
+            "event": "failed",
+            "error": {"code": str(code), "message": str(message), **rest},
+        }:
+            raise ReportedError(code, f"{name}: {message}", rest.get("hint"))
         case _:
             shown = line[:200].decode("utf-8", "replace").strip()
             raise ProcessError(f"{name} said {shown!r} in place of a ready line")

@@ -27,8 +27,10 @@ class ControlError(ReportedError):
         data: What else the node had to say, e.g. the trace id of a failed task.
     """
 
-    def __init__(self, code: str, message: str, data: Mapping[str, object]) -> None:
-        super().__init__(code, message)
+    def __init__(
+        self, code: str, message: str, data: Mapping[str, object], hint: object = None
+    ) -> None:
+        super().__init__(code, message, hint)
         self.data = data
 
 
@@ -119,7 +121,9 @@ class ControlClient:
                 case {"result": dict(result)}:
                     return result
                 case {"error": {"code": str(code), "message": str(message), **rest}}:
-                    raise ControlError(code, message, _object(rest.get("data")))
+                    raise ControlError(
+                        code, message, _object(rest.get("data")), rest.get("hint")
+                    )
                 case _:
                     raise ProcessError(
                         f"{self._name} answered {method!r} with nonsense"

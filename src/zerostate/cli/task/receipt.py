@@ -226,7 +226,14 @@ def read_proof(files: ProofFiles) -> ProofBytes:
         ConfigError: It names no manifest.
         InputFileError: A file cannot be read.
     """
-    receipt = _read("receipt", files.receipt)
+    try:
+        receipt = _read("receipt", files.receipt)
+    except InputFileError as error:
+        error.hint = (
+            "RECEIPT is the file named receipt in tasks/ID of the node's data"
+            " directory, or that directory"
+        )
+        raise
     if files.manifest is None:
         raise ConfigError(
             f"no manifest lies beside {files.receipt}: name it (--manifest)"

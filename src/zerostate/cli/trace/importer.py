@@ -19,7 +19,7 @@ from zerostate.cli.failures import EXIT_OK, Failure, failure_of, one_line
 from zerostate.cli.options import DEFAULT_OTLP_URL
 from zerostate.cli.output import print_json, print_lines, print_notes
 from zerostate.cli.progress import Progress
-from zerostate.cli.query import distrust, open_query
+from zerostate.cli.query import connection_error, open_query
 from zerostate.cli.text import counted
 from zerostate.errors import ConfigError, InputFileError, QueryError, TraceNotFoundError
 from zerostate.stack.otlp import TraceBatch, read_export_response, read_status
@@ -148,9 +148,8 @@ class SpanSender:
         try:
             return self._client.post(self._url, content=request, headers=headers)
         except (httpx.ConnectError, httpx.ConnectTimeout) as exc:
-            problem = distrust(self._url, exc)
-            raise QueryError(
-                problem or f"nothing receives spans at {self._url}"
+            raise connection_error(
+                self._url, exc, f"nothing receives spans at {self._url}"
             ) from exc
         except httpx.HTTPError as exc:
             reason = str(exc) or type(exc).__name__

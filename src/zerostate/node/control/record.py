@@ -48,6 +48,8 @@ class TaskRecord:
     """The whole report, once it has ended; without the output."""
     error: tuple[str, str] | None = None
     """Code and message, once it has failed."""
+    hint: str | None = field(default=None, kw_only=True)
+    """The hint of that error."""
     changed: trio.Event = field(default_factory=trio.Event)
     """Set, and replaced, when anything changes."""
 
@@ -95,6 +97,7 @@ class TaskRecord:
             "stages": [asdict(stage) for stage in self.stages],
             "result": result,
             "error": error,
+            "hint": self.hint,
         }
         # A stage may contain anything; that must not cost the record.
         return json.dumps(document, default=str).encode()
@@ -112,9 +115,16 @@ class TaskRecord:
                 "stages": list(stages),
                 "result": dict(result),
                 "error": None | [str(), str()] as error,
+                **optional,
             }:
                 known = [_stage(stage) for stage in stages[:MAX_STAGES]]
-                return cls(known, result, None if error is None else tuple(error))
+                hint = optional.get("hint")
+                return cls(
+                    known,
+                    result,
+                    None if error is None else tuple(error),
+                    hint=hint if isinstance(hint, str) else None,
+                )
         raise StoreCorruptError("not a task's record, or not of version 1")
 
 

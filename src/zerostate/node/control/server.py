@@ -2,7 +2,8 @@
 
 A request is ``{"id", "method", "params"}``. Any number of ``{"id", "progress":
 {"stage", "text", "data"}}`` may follow, then one ``{"id", "result"}`` or ``{"id", "error":
-{"code", "message", "data"}}``. One request at a time on a connection; several
+{"code", "message", "data"}}``, which may have a ``hint``.
+One request at a time on a connection; several
 connections concurrently. Users who may open the socket's directory may command the node. A
 request is cancelled when its caller disconnects, unless its method has to finish.
 """
@@ -83,8 +84,15 @@ class CommandError(ZeroStateError):
 
     code = "command"
 
-    def __init__(self, code: str, message: str, data: Mapping[str, object]) -> None:
+    def __init__(
+        self,
+        code: str,
+        message: str,
+        data: Mapping[str, object],
+        hint: str | None = None,
+    ) -> None:
         super().__init__(message)
+        self.hint = hint
         self.reported_code = code
         self.data = data
 
@@ -261,7 +269,10 @@ def _unheard(progress: Progress) -> Progress:
 
 
 def _error(code: str, exc: Exception, data: Mapping[str, object]) -> dict[str, object]:
-    return {"code": code, "message": str(exc), "data": data}
+    error: dict[str, object] = {"code": code, "message": str(exc), "data": data}
+    if isinstance(exc, ZeroStateError) and exc.hint:
+        error["hint"] = exc.hint
+    return error
 
 
 async def _lines(stream: trio.SocketStream) -> AsyncGenerator[bytes, None]:

@@ -127,7 +127,7 @@ class TaskCommands:
         if not task.stages and task.error is not None:
             # It was not even begun, and no restart would know its id.
             self._records.forget(report.task_id)
-            raise CommandError(*task.error, task.result or {})
+            raise CommandError(*task.error, task.result or {}, task.hint)
         return {"task_id": report.task_id, **self._trace_of(report)}
 
     async def run(self, params: Params, progress: Progress) -> Mapping[str, object]:
@@ -343,9 +343,9 @@ class TaskCommands:
         result, error = {**report.as_json(), **self._trace_of(report)}, None
         if report.error_code is not None:
             error = (report.error_code, report.error_message)
-        return await self._records.end(
-            report.task_id, task or TaskRecord(), result, error
-        )
+        task = task or TaskRecord()
+        task.hint = report.error_hint
+        return await self._records.end(report.task_id, task, result, error)
 
     async def _follow(
         self, task_id: TaskId, task: TaskRecord, progress: Progress
@@ -396,7 +396,7 @@ def _ended(task: TaskRecord) -> Mapping[str, object]:
     """
     result = task.result or {}
     if task.error is not None:
-        raise CommandError(*task.error, result)
+        raise CommandError(*task.error, result, task.hint)
     return result
 
 

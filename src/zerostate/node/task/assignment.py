@@ -262,7 +262,10 @@ class Assignments:
             raise PeerLostError(
                 f"executor {assignment.executor} went away during the task"
             )
-        raise TaskDeadlineError(f"no result within {deadline_s:.0f} s")
+        raise TaskDeadlineError(f"no result within {deadline_s:.0f} s").with_hint(
+            "the executor accepted the task, but did not respond in time;"
+            " --deadline allows more"
+        )
 
     async def _ask(
         self, guild_id: GuildId, files: TaskFiles, bid: Bid, report: TaskReport

@@ -115,11 +115,13 @@ class TaskReport:
     """Whether an executor has accepted the task and may still send its result."""
     error_code: str | None = None
     error_message: str = ""
+    error_hint: str | None = None
 
     def fail(self, failure: ZeroStateError) -> None:
         """Say why the task failed."""
         self.error_code = getattr(failure, "remote_code", failure.code)
         self.error_message = str(failure)
+        self.error_hint = failure.hint
 
     def in_short(self) -> dict[str, object]:
         """Return what a list of tasks shows of it."""

@@ -34,6 +34,11 @@ UNPAID_YET: Final = (
 )
 """How the message begins of what kept a task that went well from being paid immediately."""
 
+_UNPAID_HINT: Final = (
+    "nothing is lost: receipt and output are in tasks/ of the node's data directory,"
+    " and zerostate task result ID shows when it is paid"
+)
+
 MAX_EXECUTORS: Final = 3
 """Executors that run one task, one after the other, if each goes away: a module that
 brings them down must not go round all."""
@@ -272,6 +277,8 @@ class Requester:
             if task.report.outcome == "ok":
                 # Only the message: code, type and what else it carries say what failed.
                 exc.args = (f"{UNPAID_YET if later else 'done, and not paid'}: {exc}",)
+                if later:
+                    exc.hint = _UNPAID_HINT
             raise
         await task.progress("payment.done", f"paid {owed.due}")
 

@@ -10,7 +10,13 @@ import pyarrow.compute as pc
 from starlette.requests import Request
 from starlette.responses import Response
 
-from zerostate.errors import QueryError, StoreUnavailableError, TraceNotFoundError
+from zerostate.errors import (
+    InvalidQueryError,
+    QueryError,
+    QuerySyntaxError,
+    StoreUnavailableError,
+    TraceNotFoundError,
+)
 from zerostate.stack.server.cpu_limiter import LONG_WORK
 
 Endpoint = Callable[[Request], Awaitable[Response]]
@@ -87,9 +93,9 @@ def legacy_answer(
     return answer(envelope | {"errors": list(errors) or None}, status)
 
 
-def legacy_error(status: int, message: str) -> Response:
+def legacy_error(status: int, message: str, **fields: object) -> Response:
     """Return an error in the legacy API's envelope."""
-    errors = [{"code": status, "msg": message}]
+    errors = [{"code": status, "msg": message, **fields}]
     return legacy_answer(None, errors=errors, status=status)
 
 
@@ -117,7 +123,9 @@ def legacy_errors(endpoint: Endpoint) -> Endpoint:
         try:
             response = await endpoint(request)
         except (QueryError, StoreUnavailableError) as error:
-            response = legacy_error(error_status(error), str(error))
+            response = legacy_error(
+                error_status(error), str(error), **_error_fields(error)
+            )
         return await _indented_if_asked(request, response)
 
     return guarded
@@ -134,11 +142,24 @@ def v3_errors(endpoint: Endpoint) -> Endpoint:
             response = await endpoint(request)
         except (QueryError, StoreUnavailableError) as error:
             status = error_status(error)
-            details = {"httpCode": status, "message": str(error)}
+            details = {
+                "httpCode": status,
+                "message": str(error),
+                **_error_fields(error),
+            }
             response = answer({"error": details}, status)
         return await _indented_if_asked(request, response)
 
     return guarded
+
+
+def _error_fields(error: Exception) -> dict[str, object]:
+    """Return the details that clients would otherwise parse out of the message."""
+    if isinstance(error, QuerySyntaxError):
+        return {"position": error.start}
+    if isinstance(error, InvalidQueryError) and error.candidates:
+        return {"candidates": list(error.candidates)}
+    return {}
 
 
 async def _indented_if_asked(request: Request, response: Response) -> Response:

@@ -42,9 +42,11 @@ async def find_trace_id(reader: Reader, name: str, text: str) -> bytes:
         stored.update(await reader.trace_ids(short, MAX_CANDIDATES + 1))
     found = sorted(stored)
     if len(found) > 1:
-        candidates = ", ".join(each.hex() for each in found[:MAX_CANDIDATES])
+        candidates = tuple(trace_id.hex() for trace_id in found[:MAX_CANDIDATES])
         more = " and more" if len(found) > MAX_CANDIDATES else ""
-        raise InvalidQueryError(
-            f"several trace ids begin with {prefix}: {candidates}{more}"
+        error = InvalidQueryError(
+            f"several trace ids begin with {prefix}: {', '.join(candidates)}{more}"
         )
+        error.candidates = candidates
+        raise error
     return found[0] if found else padded

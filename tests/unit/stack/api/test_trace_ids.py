@@ -90,3 +90,10 @@ def test_a_beginning_that_no_trace_has_is_404(client, place):
 @pytest.mark.parametrize("text", ["0" * 32, "a" * 33, "xyz"])
 def test_what_can_be_no_trace_id_is_400(client, place, text):
     assert client.get(place.format(text)).status_code == 400
+
+
+def test_ambiguous_prefix_error_has_a_candidates_field(client):
+    v3 = client.get("/api/v3/traces/cd").json()["error"]
+    [v1] = client.get("/api/traces/cd").json()["errors"]
+
+    assert v3["candidates"] == v1["candidates"] == list(TWINS)

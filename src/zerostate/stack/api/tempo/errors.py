@@ -3,7 +3,7 @@
 from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response
 
-from zerostate.errors import QueryError, StoreUnavailableError
+from zerostate.errors import QueryError, QuerySyntaxError, StoreUnavailableError
 from zerostate.stack.api.responses import HEADERS, Endpoint, error_status
 
 
@@ -14,7 +14,11 @@ def text_errors(endpoint: Endpoint) -> Endpoint:
         try:
             return await endpoint(request)
         except (QueryError, StoreUnavailableError) as error:
-            return text_answer(str(error), error_status(error))
+            response = text_answer(str(error), error_status(error))
+            if isinstance(error, QuerySyntaxError):
+                # Tempo's errors are plain text, which has no room for fields.
+                response.headers["ZeroState-Error-Position"] = str(error.start)
+            return response
 
     return guarded
 

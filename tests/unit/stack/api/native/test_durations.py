@@ -114,3 +114,19 @@ def test_spans_are_compared_whatever_the_length_of_their_names(client):
     response = client.get("/api/zs/compare", params=params)
 
     assert response.json()["selection"] == {"spans": 0}
+
+
+@pytest.mark.parametrize("unit_ns", [10**9, 10**6, 10**3, 1])
+def test_time_range_is_accepted_in_every_unit(client, unit_ns):
+    times = {"start": T0_NS // unit_ns, "end": (T0_NS + 70 * 10**9) // unit_ns}
+
+    assert _ask(client, service="shop", **times)["calls"] == 5
+    assert "clean up" in client.get("/api/zs/spans", params=times).text
+    before = {"end": T0_NS // unit_ns - 10**9 // unit_ns, "since": "5m"}
+    assert "clean up" not in client.get("/api/zs/spans", params=before).text
+
+
+def test_syntax_error_has_a_position_field(client):
+    response = client.get("/api/zs/spans", params={"query.traceql": "{\n.a = }"})
+
+    assert response.json()["error"]["position"] == 7

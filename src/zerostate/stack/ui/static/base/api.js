@@ -33,10 +33,14 @@ export class ApiError extends Error {
   /**
    * @param {number} status HTTP status; 0 when there was no answer at all.
    * @param {string} message
+   * @param {{position?: number, candidates?: string[]}} [fields] The offset of a syntax
+   *   error in code points, and the trace ids that match an ambiguous prefix.
    */
-  constructor(status, message) {
+  constructor(status, message, { position, candidates } = {}) {
     super(message);
     this.status = status;
+    this.position = position;
+    this.candidates = candidates;
   }
 }
 
@@ -59,11 +63,28 @@ export async function getJson(path, signal) {
   }
   // The token was revoked, or the stack started again. Its document asks for another one.
   if (response.status === 401) location.reload();
-  if (!response.ok) throw new ApiError(response.status, errorMessage(text, response.status));
+  if (!response.ok) throw new ApiError(response.status, errorMessage(text, response.status), errorFields(text, response));
   try {
     return JSON.parse(text);
   } catch {
     throw new ApiError(response.status, "The stack's answer is not JSON.");
+  }
+}
+
+/**
+ * The structured fields of an error: in Jaeger's envelopes, or in a header on Tempo's routes.
+ *
+ * @param {string} text
+ * @param {Response} response
+ */
+function errorFields(text, response) {
+  const position = response.headers.get("ZeroState-Error-Position");
+  if (position) return { position: Number(position) };
+  try {
+    const body = JSON.parse(text);
+    return body?.error ?? body?.errors?.[0] ?? {};
+  } catch {
+    return {};
   }
 }
 

@@ -165,18 +165,14 @@ export async function getValues(field, query, { startMs, endMs }, signal) {
 }
 
 /**
- * Where an error of the query is, by what the stack says: "line 2, column 5: …".
+ * The position of a syntax error in the query.
  *
  * @param {unknown} error
  * @param {string} query
  * @returns {number} In characters from the start of the query; -1 if it is about no place in it.
  */
 export function placeOf(error, query) {
-  const found = error instanceof ApiError && /^(?:line (\d+), )?column (\d+): /.exec(error.message);
-  if (!found) return -1;
-  const lines = query.split("\n");
-  const line = Number(found[1] ?? 1) - 1;
-  // The stack counts an emoji as one character, browsers as two.
-  const before = [...(lines[line] ?? "")].slice(0, Number(found[2]) - 1).join("");
-  return lines.slice(0, line).reduce((sum, one) => sum + one.length + 1, 0) + before.length;
+  if (!(error instanceof ApiError) || error.position === undefined) return -1;
+  // The stack counts code points, browsers count UTF-16 code units.
+  return [...query].slice(0, error.position).join("").length;
 }

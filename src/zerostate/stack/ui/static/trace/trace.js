@@ -143,9 +143,8 @@ function failure(error, page, traceId, oldest) {
     return notice("error", "No such trace is stored", id, h("p", {}, text, search, "."), retry);
   }
   const message = error instanceof Error ? error.message : String(error);
-  const candidates = message.match(/\b[0-9a-f]{32}\b/g);
-  if (error instanceof ApiError && error.status === 400 && candidates) {
-    const links = candidates.map((each) => h("li", {}, h("a", { href: `/trace/${each}`, "data-nav": true, class: "mono" }, each)));
+  if (error instanceof ApiError && error.candidates) {
+    const links = error.candidates.map((each) => h("li", {}, h("a", { href: `/trace/${each}`, "data-nav": true, class: "mono" }, each)));
     return notice("error", `Several trace ids begin with ${traceId}`, h("ul", {}, ...links));
   }
   return notice("error", "The trace could not be read", id, h("p", {}, message), retry);
