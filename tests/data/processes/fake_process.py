@@ -1,5 +1,5 @@
-"""A child process for supervision tests; argument 1 says how it behaves."""
-# ruff: noqa: T201  # its output is what the tests look at
+"""Child process for supervision tests; the first argument selects its behaviour."""
+# ruff: noqa: T201  # tests read its output
 
 import json
 import os
@@ -23,7 +23,7 @@ def wait() -> None:
         signal.pause()
 
 
-def main() -> None:  # noqa: C901  # one behaviour after another
+def main() -> None:  # noqa: C901  # one branch per behaviour
     behaviour = sys.argv[1]
     if behaviour == "good":
         print("up and running", file=sys.stderr, flush=True)
@@ -34,7 +34,7 @@ def main() -> None:  # noqa: C901  # one behaviour after another
         ready()
         wait()
     elif behaviour == "tells order":
-        # Ends on SIGTERM only after noting it where the test looks.
+        # Record SIGTERM in a file for the test, then exit.
         def note(_number: int, _frame: object) -> None:
             with Path(sys.argv[2]).open("a", encoding="utf-8") as file:
                 file.write(sys.argv[3] + "\n")
@@ -67,7 +67,7 @@ def main() -> None:  # noqa: C901  # one behaviour after another
         print("done talking", file=sys.stderr, flush=True)
         wait()
     elif behaviour == "family":
-        # Same process group, as a careless child would be. Both only wait to be killed.
+        # The grandchild stays in this process group. Both wait to be killed.
         child = subprocess.Popen([sys.executable, "-c", "import time; time.sleep(600)"])
         say({"event": "ready", "pid": os.getpid(), "child": child.pid})
         while True:

@@ -1,8 +1,8 @@
-"""A chain as the demo sees one: it is there."""
+"""Stub chain for demo tests: reports readiness and waits for a signal."""
 
 import signal
 
 
 def main() -> None:
-    print('{"event": "ready", "url": "http://127.0.0.1:0"}', flush=True)  # noqa: T201  # what the demo waits for
+    print('{"event": "ready", "url": "http://127.0.0.1:0"}', flush=True)  # noqa: T201  # readiness line
     signal.pause()

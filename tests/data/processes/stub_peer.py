@@ -1,6 +1,6 @@
-"""A peer as the demo sees one: it says yes to all, and tells of a task with one span.
+"""Stub peer for demo tests: accepts every request and exports one span per task.
 
-The environment variable STUB_TASK says how a task ends: ``hangs`` or ``fails``; else well.
+STUB_TASK selects the outcome of a task: ``hangs``, ``fails``, or success by default.
 """
 
 import http.client
@@ -17,18 +17,18 @@ TRACE_ID, SPAN_ID = secrets.token_hex(16), secrets.token_hex(8)
 IDS = {"trace_id": TRACE_ID, "task_id": "task-" + "0" * 32}
 TASK = {"id": IDS["task_id"], "outcome": "ok", "output_sha256": None}
 config: dict[str, str] = {}
-begun_ns: list[int] = []
+started_ns: list[int] = []
 
 
 def export() -> None:
-    """Send the span of the task that has begun, if one has."""
-    if not begun_ns:
+    """Export the span of the started task, if any."""
+    if not started_ns:
         return
     span = {
         "traceId": TRACE_ID,
         "spanId": SPAN_ID,
         "name": "task.run",
-        "startTimeUnixNano": str(begun_ns[0]),
+        "startTimeUnixNano": str(started_ns[0]),
         "endTimeUnixNano": str(time.time_ns()),
     }
     name = {"key": "service.name", "value": {"stringValue": config["service_name"]}}
@@ -43,8 +43,8 @@ def export() -> None:
         raise RuntimeError("the stack did not take the span")
 
 
-class Answers(socketserver.StreamRequestHandler):
-    """Answers one request."""
+class Handler(socketserver.StreamRequestHandler):
+    """Handler for one control request."""
 
     def handle(self) -> None:
         method = json.loads(self.rfile.readline())["method"]
@@ -56,7 +56,7 @@ class Answers(socketserver.StreamRequestHandler):
             self.say({"result": {}})
 
     def run_task(self) -> None:
-        begun_ns.append(time.time_ns())
+        started_ns.append(time.time_ns())
         self.say({"progress": {"stage": "task.started", "text": "begun", "data": IDS}})
         match os.environ.get("STUB_TASK"):
             case "hangs":
@@ -86,10 +86,10 @@ def main() -> None:
     config.update(json.loads(path.read_text()))
     signal.signal(signal.SIGTERM, end)
     socket = Path(config["data_dir"]) / "control.sock"
-    # A demo that found a port taken starts its peers again, as a real one does.
+    # The demo restarts its peers after a port conflict, which leaves a stale socket.
     socket.unlink(missing_ok=True)
-    with Server(str(socket), Answers) as server:
+    with Server(str(socket), Handler) as server:
         ready = {"peer_id": config["service_name"], "addresses": ["/stub"]}
         line = json.dumps({"event": "ready", **ready, "control": str(socket)})
-        print(line, flush=True)  # noqa: T201  # what the demo waits for
+        print(line, flush=True)  # noqa: T201  # readiness line
         server.serve_forever()
