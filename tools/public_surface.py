@@ -15,7 +15,9 @@ literal is written as `...`.
 import ast
 import enum
 import inspect
+import json
 import re
+import subprocess
 import sys
 import tomllib
 from collections.abc import Iterator
@@ -233,13 +235,15 @@ def _default(value: object) -> object:
 
 
 def commands() -> Iterator[str]:
-    """Yield the signature of each CLI command."""
+    """Yield the signature of each CLI command and MCP tool."""
     typer = import_module("typer")
     app = import_module("zerostate.cli.main").app
     pending: list[tuple[str, Any]] = [("zerostate", typer.main.get_command(app))]
     while pending:
         name, command = pending.pop()
         yield f"{name}({', '.join(_options(command.params))})"
+        if name == "zerostate mcp":
+            yield from mcp_tools()
         if hasattr(command, "list_commands"):
             # Unlike `command.commands`, this includes lazily loaded subcommands.
             context = typer.Context(command)
@@ -247,6 +251,36 @@ def commands() -> Iterator[str]:
                 (f"{name} {child}", command.get_command(context, child))
                 for child in command.list_commands(context)
             ]
+
+
+def mcp_tools() -> Iterator[str]:
+    """Yield the signature of each tool that `zerostate mcp` lists."""
+    client = {"name": "surface", "version": "1"}
+    hello = {"protocolVersion": "2025-06-18", "capabilities": {}, "clientInfo": client}
+    requests = (
+        {"id": 1, "method": "initialize", "params": hello},
+        {"method": "notifications/initialized"},
+        {"id": 2, "method": "tools/list"},
+    )
+    # Listing the tools does not contact the stack.
+    code = "from zerostate.cli import entry_point; entry_point()"
+    command = [sys.executable, "-c", code, "mcp", "--url", "http://127.0.0.1:1"]
+    pipe = subprocess.PIPE
+    with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True) as server:
+        for request in requests:
+            line = json.dumps({"jsonrpc": "2.0", **request})
+            print(line, file=server.stdin, flush=True)
+        replies = map(json.loads, server.stdout or ())
+        listing = next(
+            reply for reply in replies if reply.get("id") == requests[-1]["id"]
+        )
+    for tool in listing["result"]["tools"]:
+        parameters = [
+            f"{name}={schema['default']!r}" if "default" in schema else name
+            for name, schema in sorted(tool["inputSchema"]["properties"].items())
+        ]
+        keywords = ", ".join(["*", *parameters]) if parameters else ""
+        yield f"MCP tool {tool['name']}({keywords})"
 
 
 def _options(params: list[Any]) -> Iterator[str]:
@@ -299,7 +333,7 @@ def error_codes() -> set[str]:
 
 
 def entry_points(root: Path) -> Iterator[str]:
-    """Yield the scripts, plugin entry points, extras and executable packages."""
+    """Yield the scripts, plugin entry points, extras and `python -m` commands with options."""
     project = tomllib.loads((root / "pyproject.toml").read_text())["project"]
     groups = {
         "script": project["scripts"],
@@ -308,7 +342,10 @@ def entry_points(root: Path) -> Iterator[str]:
     }
     yield from (f"{group} {name}" for group in groups for name in groups[group])
     for path in (root / "src").rglob("__main__.py"):
-        yield "python -m " + ".".join(path.parent.relative_to(root / "src").parts)
+        command = "python -m " + ".".join(path.parent.relative_to(root / "src").parts)
+        yield command
+        options = set(re.findall(r'"(--[a-z-]+)"', path.read_text()))
+        yield from (f"{command} {option}" for option in options)
 
 
 def _matching(literals: set[str], pattern: re.Pattern[str]) -> list[str]:

@@ -1,8 +1,8 @@
 """Aliases that keep released import paths working after a move or rename.
 
 A module that no longer exists is synthesised by an import hook. A module that still
-exists opts in with ``__getattr__ = alias_getattr(__name__)``. Targets are imported on
-first access.
+exists opts in with ``__getattr__ = alias_getattr(__name__)``, and so does a package whose
+import used to load a module that has since moved. Targets are imported on first access.
 """
 
 import sys
@@ -45,7 +45,7 @@ _PREFIX: Final = "zerostate."
 def _targets(module: str) -> dict[str, tuple[str, str]]:
     return {
         entry.partition("=")[0]: (_PREFIX + target, entry.rpartition("=")[2])
-        for target, entries in ALIASES[module.removeprefix(_PREFIX)].items()
+        for target, entries in ALIASES.get(module.removeprefix(_PREFIX), {}).items()
         for entry in entries.split()
     }
 
@@ -57,8 +57,14 @@ def alias_getattr(module: str) -> Callable[[str], object]:
         targets = _targets(module)
         if name == "__all__":
             # Star imports must see the aliases as well as the module's own names.
-            own = (key for key in vars(sys.modules[module]) if not key.startswith("_"))
+            own = (
+                key
+                for key, value in vars(sys.modules[module]).items()
+                if not key.startswith("_") and value is not alias_getattr
+            )
             return sorted({*own, *targets})
+        if f"{module}.{name}".removeprefix(_PREFIX) in ALIASES:
+            return import_module(f"{module}.{name}")
         if name not in targets:
             raise AttributeError(f"module {module!r} has no attribute {name!r}")
         target, attribute = targets[name]

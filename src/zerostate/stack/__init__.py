@@ -1,10 +1,15 @@
-"""The observing half: one process that receives, keeps and shows traces.
+"""The tracing stack: one process that receives, stores and displays traces and logs.
 
-The path of a span, in module names: `collector` → `store` → `query` → `ui`, with `otlp`
-as the common language; `app` wires them. Nothing here imports the network's half: the
-two meet only as OTLP on the wire.
+It never imports the peer network; the two communicate only over OTLP.
 """
 
+from typing import TYPE_CHECKING
+
+from zerostate import _compat
 from zerostate.stack.config.settings import StackConfig as StackConfig
 from zerostate.stack.config.settings import StackUrls as StackUrls
 from zerostate.stack.config.settings import default_data_dir as default_data_dir
+
+# A visible __getattr__ would hide misspelt names from type checkers.
+if not TYPE_CHECKING:
+    __getattr__ = _compat.alias_getattr(__name__)
