@@ -17,7 +17,9 @@ from typing_extensions import override
 
 from zerostate.semconv import attributes as attr
 from zerostate.telemetry.bound_ids import bound_ids
+from zerostate.telemetry.json_text import shorten_json
 from zerostate.telemetry.outcome import error_type, first_failure, message_of
+from zerostate.telemetry.truncation import CutText
 
 Sanitise = Callable[[str, AttributeValue], AttributeValue | None]
 """Given an attribute's name and value, returns the value to write; None: drop it."""
@@ -87,7 +89,9 @@ class Cleaner:
 
     def text(self, key: str, text: str) -> str:
         """Return `text` after sanitising; ``[removed]`` if the sanitiser drops it."""
-        cleaned = self._clean(key, str.__str__(text))
+        cleaned = self._clean(key, text if type(text) is CutText else str.__str__(text))
+        if isinstance(cleaned, str):
+            return cleaned
         return "[removed]" if cleaned is None else str(cleaned)
 
     def describe(self, value: object) -> str:
@@ -144,7 +148,12 @@ class Cleaner:
         except Exception:  # noqa: BLE001  # foreign code; counted, and nothing leaks
             self.failed_values += 1
             return _NOT_SANITISED
-        return None if cleaned is None else self._plain(cleaned)
+        if cleaned is None:
+            return None
+        plain = self._plain(cleaned)
+        return (
+            CutText(plain) if type(value) is CutText and type(plain) is str else plain
+        )
 
     def _plain(self, value: AttributeValue) -> JsonValue:
         if isinstance(value, list | tuple):
@@ -157,9 +166,14 @@ class Cleaner:
 
 
 def shortened(text: str, limit_chars: int = MAX_TEXT_CHARS) -> str:
-    """Return `text`, cut to `limit_chars` with a note of its length."""
+    """Return `text`, cut to `limit_chars` with a note of its length.
+
+    JSON stays valid. It has no room for the note, so it is returned as a `CutText`.
+    """
     if len(text) <= limit_chars:
         return text
+    if short := shorten_json(text, limit_chars):
+        return CutText(short)
     return f"{text[:limit_chars]}… ({len(text)} characters)"
 
 
@@ -253,6 +267,8 @@ class JsonLineFormatter(logging.Formatter):
             self._add_exception(entry, exc)
         if stack := given.get("stack" if is_structlog else "stack_info"):
             entry["stack"] = self._cleaner.text("stack", _end_of(str(stack)))
+        if cut := [key for key, value in entry.items() if _has_cut(value)]:
+            entry[attr.TRUNCATED] = cut
         return {key: value for key, value in entry.items() if value is not None}
 
     def _message(
@@ -304,6 +320,14 @@ class JsonLineFormatter(logging.Formatter):
             "type": f"{kind.__module__}.{kind.__qualname__}".removeprefix("builtins."),
             "message": self._cleaner.text("exception.message", message_of(exc)),
         }
+
+
+def _has_cut(value: JsonValue) -> bool:
+    if isinstance(value, dict):
+        return any(map(_has_cut, value.values()))
+    if isinstance(value, list):
+        return any(map(_has_cut, value))
+    return type(value) is CutText
 
 
 def _head(record: logging.LogRecord) -> dict[str, JsonValue]:

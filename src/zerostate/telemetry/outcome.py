@@ -6,7 +6,7 @@ from opentelemetry.trace import Span, Status, StatusCode
 
 from zerostate.errors import RemoteError, ZeroStateError
 from zerostate.semconv import attributes as attr
-from zerostate.telemetry.truncation import CutText
+from zerostate.telemetry.truncation import truncate
 
 MAX_MESSAGE_CHARS: Final = 1024
 """Longest status message and exception message that is kept, in characters."""
@@ -51,7 +51,7 @@ def message_of(failure: BaseException) -> str:
         return f"<{type(failure).__name__}; its str() raised {type(exc).__name__}>"
     if len(message) <= MAX_MESSAGE_CHARS:
         return message
-    return CutText(message[:MAX_MESSAGE_CHARS])
+    return truncate(message, MAX_MESSAGE_CHARS)
 
 
 def error_type(failure: BaseException) -> str:

@@ -9,6 +9,8 @@ from typing import Final, final
 
 from opentelemetry.util.types import AnyValue
 
+from zerostate.telemetry.json_text import shorten_json
+
 KEEPS_END: Final = ("stacktrace", "stack_trace", "traceback", ".stack")
 """How the keys of texts end whose last lines matter most: there stands the exception."""
 
@@ -63,6 +65,11 @@ def as_cut(value: AnyValue) -> AnyValue:
     return value
 
 
+def truncate(text: str, max_chars: int) -> CutText:
+    """Return the first `max_chars` of `text`, or valid JSON if `text` is JSON."""
+    return CutText(shorten_json(text, max_chars) or text[:max_chars])
+
+
 def without_middle(text: str, max_chars: int) -> CutText:
     """Return beginning and end of `text`, whole lines where it has them, and a mark.
 
@@ -70,6 +77,8 @@ def without_middle(text: str, max_chars: int) -> CutText:
         text: Longer than `max_chars`.
         max_chars: Longest text returned.
     """
+    if short := shorten_json(text, max_chars):
+        return CutText(short)
     if max_chars < _LEAST_CHARS_FOR_BOTH:
         return CutText(text[len(text) - max_chars :])
     half = (max_chars - len(_MARK.format(len(text)))) // 2

@@ -10,7 +10,13 @@ from typing import Final, final
 
 from opentelemetry.util.types import AnyValue
 
-from zerostate.telemetry.truncation import CUT_TYPES, KEEPS_END, as_cut, without_middle
+from zerostate.telemetry.truncation import (
+    CUT_TYPES,
+    KEEPS_END,
+    as_cut,
+    truncate,
+    without_middle,
+)
 
 PLAIN_TYPES: Final = frozenset((str, bool, int, float))
 """Values of exactly these types are kept as they are: the fast path."""
@@ -152,7 +158,7 @@ class _Cleaner:
         if self._max_chars is None or len(text) <= self._max_chars:
             return text
         self.has_cut = True
-        return text[: self._max_chars]
+        return str.__str__(truncate(text, self._max_chars))
 
     def _sequence(self, value: Sequence[object], depth: int) -> AnyValue:
         if depth > MAX_DEPTH:

@@ -10,7 +10,7 @@ from zerostate.telemetry.sanitising.config import Audience as Audience
 from zerostate.telemetry.sanitising.config import SanitiseConfig as SanitiseConfig
 from zerostate.telemetry.sanitising.sanitiser import Sanitiser as Sanitiser
 from zerostate.telemetry.sanitising.sanitiser import build_sanitiser as build_sanitiser
-from zerostate.telemetry.sanitising.secret_patterns import REDACTED as REDACTED
+from zerostate.telemetry.sanitising.secret_names import REDACTED as REDACTED
 
 __all__ = [
     "REDACTED",

@@ -5,13 +5,14 @@ import re
 import sys
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from functools import cache, partial
 from typing import Any, Final, Literal, final, get_args
 
 from opentelemetry.util.types import AttributeValue
 
 from zerostate.semconv.model import Sensitivity
 from zerostate.semconv.sensitivity import SENSITIVITY
-from zerostate.telemetry.locks import ForkSafeLock
+from zerostate.telemetry.json_text import is_json, shorten_json, starts_like_json
 from zerostate.telemetry.sanitising.config import (
     CLASS_ACTIONS,
     DEFAULT_VALUE_CHARS,
@@ -19,14 +20,19 @@ from zerostate.telemetry.sanitising.config import (
     Action,
     SanitiseConfig,
 )
-from zerostate.telemetry.sanitising.secret_patterns import (
+from zerostate.telemetry.sanitising.json_redaction import redact_json
+from zerostate.telemetry.sanitising.secret_names import (
     REDACTED,
+    SecretNames,
+    is_schema,
+    is_secret_number,
+)
+from zerostate.telemetry.sanitising.secret_patterns import (
+    PRIVATE_KEY,
     SHAPES,
     Shape,
     fold,
     may_hold_secret,
-    plain_name,
-    secret_name_pattern,
 )
 from zerostate.telemetry.truncation import (
     CUT_TYPES,
@@ -34,6 +40,7 @@ from zerostate.telemetry.truncation import (
     CutBytes,
     CutText,
     as_cut,
+    truncate,
     without_middle,
 )
 
@@ -50,6 +57,9 @@ the cut is whole when it is looked for."""
 
 MAX_KEYS: Final = 4096
 """Attribute keys whose rule is remembered."""
+
+MAX_JSON_LEVELS: Final = 8
+"""Levels of JSON inside JSON strings that are parsed; deeper ones are plain text."""
 
 UNREGISTERED: Final[Sensitivity] = "guild"
 """Class of an attribute that the registry does not know: a user's own."""
@@ -79,12 +89,12 @@ class Sanitiser:
     __slots__ = (
         "_config",
         "_hash_key",
-        "_lock",
         "_max_chars",
+        "_may_hold_secret",
         "_patterns",
         "_plans",
         "_quick_chars",
-        "_secret_name",
+        "_secret_names",
         "_shapes",
         "sanitised",
     )
@@ -94,14 +104,16 @@ class Sanitiser:
     ) -> None:
         self.sanitised: Final[Counter[str]] = Counter()
         self._config: Final = config
-        self._lock: Final = ForkSafeLock()
         self._hash_key: Final = config.hash_key or os.urandom(32)
         self._patterns: Final = [
             (f"pattern.{name}", re.compile(text))
             for name, text in config.patterns.items()
         ]
         self._shapes: Final[tuple[Shape, ...]] = SHAPES if config.enabled else ()
-        self._secret_name: Final = secret_name_pattern(config.secret_names)
+        self._secret_names: Final = SecretNames(config.secret_names)
+        self._may_hold_secret: Final = (
+            _is_json_or_may_hold_secret if config.secret_names else may_hold_secret
+        )
         self._plans: Final[dict[str, _Plan]] = {}
         if "hash" in config.attributes.values() or config.audience != "operator":
             # Here, not on the exporting thread: a fork during an import would leave
@@ -127,14 +139,16 @@ class Sanitiser:
                 kind = type(value)
                 if kind is str:
                     text: str = value  # type: ignore[assignment]  # as just seen
-                    if len(text) <= self._quick_chars and not may_hold_secret(text):
+                    if len(text) <= self._quick_chars and not self._may_hold_secret(
+                        text
+                    ):
                         return text
                     return self._cleaned(text, keeps_end=key.endswith(KEEPS_END))
                 if kind is int or kind is bool or kind is float:
                     return value
                 if kind is CutText:
                     return self._cleaned(value, keeps_end=key.endswith(KEEPS_END))  # type: ignore[arg-type]  # as just seen
-            return self._by_plan(plan, value, 0)  # type: ignore[return-value]  # as given
+            return self._by_plan(plan, key, value, 0)  # type: ignore[return-value]  # as given
         except Exception:  # noqa: BLE001  # export goes on; counted, and nothing leaves
             self._count("error")
             return None
@@ -172,22 +186,27 @@ class Sanitiser:
             return action
         sensitivity = SENSITIVITY.get(key)
         if sensitivity is None:
-            if self._config.enabled and self._secret_name.search(plain_name(key)):
+            if self._config.enabled and self._secret_names.matches_attribute(key):
                 return "mask"
             sensitivity = UNREGISTERED
+        return self._class_plan(sensitivity)
+
+    def _class_plan(self, sensitivity: Sensitivity) -> _Plan:
         action = CLASS_ACTIONS[self._config.audience][sensitivity]
         return "evidence" if (sensitivity, action) == ("evidence", "keep") else action
 
     # What a rule does
 
-    def _by_plan(self, plan: _Plan, value: object, depth: int) -> object:
+    def _by_plan(self, plan: _Plan, key: str, value: object, depth: int) -> object:
         if plan == "drop":
             self._count("drop")
             return None
         if plan == "evidence" and isinstance(value, bytes):
             return self._evidence(value)
-        if plan == "mask" and not isinstance(value, bool | None):
-            return self._masked(value)
+        if plan == "mask":
+            if _is_secret(key, value):
+                return self._masked(value)
+            plan = self._class_plan(UNREGISTERED)
         if isinstance(value, list | tuple | Mapping):
             return self._nested(plan, value, depth + 1)
         return self._leaf(plan, value)
@@ -217,13 +236,14 @@ class Sanitiser:
                 {
                     self.clean_text(str(key)): self._by_plan(
                         max(plan, self._plan(str(key)), key=_STRICTNESS.index),
+                        str(key),
                         item,
                         depth,
                     )
                     for key, item in value.items()
                 }
             )
-        items = [self._by_plan(plan, item, depth) for item in value]
+        items = [self._by_plan(plan, "", item, depth) for item in value]
         if all(new is old for new, old in zip(items, value, strict=True)):
             return value
         return _with_cuts_known(items if isinstance(value, list) else tuple(items))
@@ -243,11 +263,11 @@ class Sanitiser:
         return self._text(plan, str(value))
 
     def _bytes(self, plan: _Plan, value: bytes) -> object:
-        # Every byte is a character of Latin-1, so that what is kept stays as it is.
-        text = self._text(plan, value.decode("latin-1"))
+        encoding = _encoding_of(value)
+        text = self._text(plan, value.decode(encoding))
         if plan == "hash":
             return text
-        left = text.encode("latin-1")
+        left = text.encode(encoding, "backslashreplace")
         if left == value:
             return value
         return CutBytes(left) if type(text) is CutText else left
@@ -259,7 +279,7 @@ class Sanitiser:
         cleaned = self._cleaned(text)
         if plan == "truncate" and len(cleaned) > self._config.truncate_chars:
             self._count("truncate")
-            return CutText(cleaned[: self._config.truncate_chars])
+            return truncate(cleaned, self._config.truncate_chars)
         return cleaned
 
     def _hashed(self, text: str) -> str:
@@ -275,7 +295,18 @@ class Sanitiser:
         if len(text) <= limit:
             return self._scrubbed(text)
         self._count("too_long")
+        if (short := self._short_json(text)) is not None:
+            return short
         return self._both_ends(text) if keeps_end else self._beginning(text)
+
+    def _short_json(self, text: str) -> CutText | None:
+        # Redacted before it is shortened, since a cut may go through a secret.
+        most = max(2 * self._max_chars, MAX_VALUE_CHARS)
+        bounded = shorten_json(text, most) if len(text) > most else text
+        if bounded is None or not is_json(bounded):
+            return None
+        short = shorten_json(self._scrubbed(bounded), self._max_chars, keeps_ends=True)
+        return None if short is None else CutText(short)
 
     def _beginning(self, text: str) -> CutText:
         window = text[: self._max_chars + OVERLAP_CHARS]
@@ -295,12 +326,34 @@ class Sanitiser:
             return cleaned
         return without_middle(cleaned, self._max_chars)
 
-    def _scrubbed(self, text: str) -> str:
-        if self._shapes and may_hold_secret(text):
+    def _scrubbed(self, text: str, json_level: int = 0) -> str:
+        is_suspect = bool(self._shapes) and self._may_hold_secret(text)
+        if not (is_suspect or self._patterns):
+            return text
+        if json_level < MAX_JSON_LEVELS and is_json(text):
+            return self._scrubbed_json(text, json_level + 1)
+        if is_suspect:
             text = self._without_shapes(text)
         for name, pattern in self._patterns:
             text = self._replaced(name, pattern.sub(REDACTED, text), text)
         return text
+
+    def _scrubbed_json(self, text: str, json_level: int) -> str:
+        # These may span several values: a key and its value, or the lines of a PEM file.
+        matches = [m.span() for _, rule in self._patterns for m in rule.finditer(text)]
+        if self._shapes:
+            matches += [m.span() for m in PRIVATE_KEY.pattern.finditer(text) if m[1]]
+        names = self._secret_names
+        return redact_json(
+            text,
+            # Keys and short values repeat in every element of an array.
+            clean=cache(partial(self._scrubbed, json_level=json_level)),
+            is_secret_key=cache(
+                lambda k: self._config.enabled and names.matches_member(k)
+            ),
+            matches=matches,
+            count_masked=partial(self._count, "secret_name"),
+        )
 
     def _without_shapes(self, text: str) -> str:
         folded = fold(text)
@@ -318,8 +371,10 @@ class Sanitiser:
         return new
 
     def _count(self, rule: str) -> None:
-        with self._lock:
-            self.sanitised[rule] += 1
+        # No lock: a finaliser or signal handler may end a span in the middle of this.
+        # With the key present, the increment makes no call at which threads switch.
+        self.sanitised.setdefault(rule, 0)
+        self.sanitised[rule] += 1
 
 
 def build_sanitiser(
@@ -335,6 +390,28 @@ def build_sanitiser(
     """
     longest = max(allowed_chars or 0, DEFAULT_VALUE_CHARS)
     return Sanitiser(config if config is not None else SanitiseConfig(), longest)
+
+
+def _is_json_or_may_hold_secret(text: str) -> bool:
+    return starts_like_json(text) is not None or may_hold_secret(text)
+
+
+def _is_secret(key: str, value: object) -> bool:
+    """Return whether `value` is masked, given that `key` names a secret."""
+    if isinstance(value, bool | None):
+        return False
+    if isinstance(value, int | float):
+        return is_secret_number(key, value)
+    return not is_schema(value)
+
+
+def _encoding_of(value: bytes) -> str:
+    """Return UTF-8 for JSON, otherwise Latin-1, which preserves every byte."""
+    try:
+        is_utf8_json = value.startswith((b"{", b"[")) and is_json(value.decode())
+    except UnicodeDecodeError:
+        is_utf8_json = False
+    return "utf-8" if is_utf8_json else "latin-1"
 
 
 def _with_cuts_known(value: dict[str, Any] | Sequence[Any]) -> object:

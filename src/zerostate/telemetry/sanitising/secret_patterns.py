@@ -12,24 +12,15 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-REDACTED: Final = "[redacted]"
-"""Stands where a secret stood."""
+from zerostate.telemetry.sanitising.assignments import (
+    assignment_pattern,
+    redact_assignments,
+)
+from zerostate.telemetry.sanitising.secret_names import NAMES, PLACEHOLDER, REDACTED
 
 _Replacement = str | Callable[[re.Match[str]], str]
 
 _ASCII_LOWER: Final = {upper: upper + 32 for upper in range(ord("A"), ord("Z") + 1)}
-
-_QUOTE: Final = r"(?:\\{0,3}[\"'])?+"
-_SPACE: Final = r"[ \t]*+"
-_GIVES: Final = rf"{_SPACE}(?:[:=]|%3[ad]){_SPACE}"
-_QUOTED: Final = r"\\{0,3}\"[^\"]*+\"?|\\{0,3}'[^']*+'?"
-_VALUE: Final = rf"(?:{_QUOTED}|(?!\[redacted\])[^\s&;\"'<>]++)"
-_LINE: Final = rf"(?:{_QUOTED}|(?!\[redacted\])[^\r\n\"']++)"
-_NAMES: Final = (
-    r"(?:pass(?:word|wd|phrase)|pwd|credentials?|mnemonic|seed[_-]?phrase"
-    r"|(?:api|access|auth|private|secret|signing|encryption|account)[_-]?key"
-    r"|secret(?:[_-]?access[_-]?key)?)[0-9]{0,2}"
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,18 +36,15 @@ class Shape:
     pattern: re.Pattern[str]
 
     replacement: _Replacement | None
-    """None: the pattern is for folded text, and all but its first group is secret. (A
-    pattern that ignores case is some ten times slower.)"""
+    """None: the pattern is an `assignment_pattern`, for folded text. (A pattern that
+    ignores case is some ten times slower.)"""
 
     def removed(self, text: str, folded: str) -> str:
         """Return `text` with what matches replaced; `folded` is `fold` of it."""
         if self.replacement is not None:
             return self.pattern.sub(self.replacement, text)
-        parts, end = [], 0
-        for match in self.pattern.finditer(folded):
-            parts += [text[end : match.end(1)], REDACTED]
-            end = match.end()
-        return "".join([*parts, text[end:]])
+        is_header = self.name == "header"
+        return redact_assignments(self.pattern, text, folded, to_line_end=is_header)
 
 
 def fold(text: str) -> str:
@@ -76,6 +64,8 @@ def may_hold_secret(text: str) -> bool:  # noqa: PLR0911  # one question after t
         return False  # an id: all other shapes need a mark or a space
     if "eyJ" in text or ("://" in text and "@" in text):
         return True
+    if "\\" in text and ("\\u00" in text or "\\/" in text):
+        return True  # JSON escapes can hide any of the marks below
     if ("_" in text or "-" in text) and any(mark in text for mark in _MARKS):
         return True
     folded = text.lower()
@@ -91,7 +81,7 @@ of ``AKIA``, ``ASIA`` and ``AIza``, the J of ``eyJ``. Most names and paths have 
 
 _GIVEN: Final = (
     *("pass", "key", "token", "secret", "authorization", "cookie", "pwd"),
-    *("credential", "mnemonic", "phrase", "sig"),
+    *("credential", "mnemonic", "phrase", "sig", "jwt"),
 )
 _MARKS: Final = (
     "gh",
@@ -122,17 +112,19 @@ def _shape(
     return Shape(name, tuple(triggers.split("|")), compiled, replacement)
 
 
+PRIVATE_KEY: Final = _shape(
+    "private_key",
+    "private key",
+    r"(?s:-----BEGIN [A-Z0-9 ]{0,40}PRIVATE KEY[A-Z ]{0,10}-----.*?"
+    r"(?:(-----END [A-Z0-9 ]{0,40}PRIVATE KEY[A-Z ]{0,10}-----)|\Z))",
+)
+
 SHAPES: Final = (
-    _shape(
-        "private_key",
-        "private key",
-        r"(?s:-----BEGIN [A-Z0-9 ]{0,40}PRIVATE KEY[A-Z ]{0,10}-----.*?"
-        r"(?:-----END [A-Z0-9 ]{0,40}PRIVATE KEY[A-Z ]{0,10}-----|\Z))",
-    ),
+    PRIVATE_KEY,
     _shape(
         "header",
         "authorization|cookie",
-        rf"((?:authorization|cookie){_QUOTE}{_GIVES}){_LINE}",
+        assignment_pattern("authorization|cookie"),
         None,
     ),
     _shape(
@@ -153,14 +145,14 @@ SHAPES: Final = (
         "glpat-|xox|k_live_|k_test_|aiza|sk-",
         r"glpat-[A-Za-z0-9_-]{16,}+|xox[abeoprs]-[A-Za-z0-9-]{8,}+"
         r"|[srp]k_(?:live|test)_[A-Za-z0-9]{12,}+|AIza[A-Za-z0-9_-]{35,}+"
-        r"|(?<![A-Za-z0-9])sk-(?=[A-Za-z_-]*+[0-9])[A-Za-z0-9_-]{20,}+",
+        r"|(?<![A-Za-z0-9])sk-(?=[A-Za-z_-]{0,256}+[0-9])[A-Za-z0-9_-]{20,}+",
     ),
     _shape(
         "bearer",
         "bearer",
         # A plain word after "bearer" is prose, unless it is longer than words are.
         r"([Bb][Ee][Aa][Rr][Ee][Rr](?:[ \t]|%20){1,4}+)"
-        r"(?![A-Za-z]?[a-z]{0,18}+(?![A-Za-z0-9._~+/=-]))[A-Za-z0-9._~+/=-]{8,}+",
+        r"(?![A-Za-z]?[a-z]{0,18}+\.?(?![A-Za-z0-9._~+/=-]))[A-Za-z0-9._~+/=-]{8,}+",
         rf"\1{REDACTED}",
     ),
     _shape(
@@ -172,45 +164,23 @@ SHAPES: Final = (
     _shape(
         "assignment",
         "pass|pwd|credential|mnemonic|phrase|key|secret",
-        rf"({_NAMES}{_QUOTE}{_GIVES}){_VALUE}",
+        assignment_pattern(NAMES),
         None,
     ),
     _shape(
         "token",
         "token|sig",
         # "unexpected token: x" is prose; "token=x" and '"token": x' are not.
-        rf"((?:token|(?<=[?&])sig|x-(?:amz|goog)-signature)"
-        rf"(?:{_QUOTE}{_SPACE}(?:=|%3d)|\\{{0,3}}[\"']{_SPACE}:){_SPACE}){_VALUE}",
+        assignment_pattern(
+            "token|(?<=[?&])sig|x-(?:amz|goog)-signature", needs_quote_for_colon=True
+        ),
         None,
     ),
     _shape(
         "url_password",
         "://",
-        r"(://[^\s/:@?#\"']*+:)(?!\[redacted\]@)[^\s/\"'<>]+(?=@)",
-        None,
+        rf"(://[^\s/:@?#\"']*+:)(?!(?:{PLACEHOLDER})@)[^\s/\"'<>]+(?=@)",
+        rf"\1{REDACTED}",
     ),
 )
 """All known shapes, in the order in which they are tried: the longest first."""
-
-_TELLING: Final = (
-    r"pass(?:word|wd|phrase)|pwd|secret|secret_access_key|token|jwt|authorization"
-    r"|(?:set_)?cookie|credentials?|mnemonic|seed_phrase"
-    r"|(?:api|access|auth|private|secret|signing|encryption|account)_?key"
-)
-_HUMP: Final = re.compile(r"(?<=[a-z0-9])(?=[A-Z])")
-_NOT_ALNUM: Final = re.compile(r"[^a-z0-9]+")
-
-
-def plain_name(key: str) -> str:
-    """Return `key` in one spelling: ``X-Api-Key`` and ``xApiKey`` are ``x_api_key``."""
-    return _NOT_ALNUM.sub("_", _HUMP.sub("_", key).lower()).strip("_")
-
-
-def secret_name_pattern(more: tuple[str, ...] = ()) -> re.Pattern[str]:
-    """Return what finds, in a `plain_name`, that it names a secret.
-
-    Args:
-        more: Names beside the known ones.
-    """
-    known = "|".join([_TELLING, *(re.escape(plain_name(name)) for name in more)])
-    return re.compile(rf"(?:^|_)(?:{known})[0-9]{{0,2}}$", re.ASCII)

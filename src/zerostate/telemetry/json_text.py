@@ -1,0 +1,174 @@
+"""Recognises JSON text and shortens it without making it invalid.
+
+Works on slices of the source, so numbers, escapes and duplicate keys that are kept stay
+exactly as they were written.
+"""
+
+import json
+import re
+from typing import Final
+
+MAX_JSON_CHARS: Final = 1 << 24
+"""Longest text treated as JSON. Validation builds the whole document in memory."""
+
+MAX_DEPTH: Final = 32
+"""Deepest level that is shortened; each level scans its text again. A deeper value that
+does not fit is omitted."""
+
+ELLIPSIS: Final = "[...]"
+"""Replaces the characters removed from a string."""
+
+STRING: Final = r'"(?:[^"\\]++|\\.)*+"'
+"""Pattern of a string in valid JSON."""
+
+_EMBEDDED_DEPTH: Final = 6
+"""Levels charged for JSON inside a string, which is shortened in several attempts."""
+
+_MIN_ELEMENT_CHARS: Final = 200
+"""Old array elements are omitted instead of being shortened below this length."""
+
+_MIN_MEMBER_CHARS: Final = 24
+"""The same for object members. Any double fits."""
+
+# Numbers are not converted: int() rejects more than 4,300 digits.
+DECODER: Final = json.JSONDecoder(parse_int=len, parse_float=len)
+_STRING_OR_SPACE: Final = re.compile(rf"({STRING})|\s++")
+
+starts_like_json: Final = re.compile(r'[ \t\r\n]*+[{\["]').match
+
+
+def is_json(text: str) -> bool:
+    """Return whether `text` is one JSON object, array or string."""
+    if len(text) > MAX_JSON_CHARS or not starts_like_json(text):
+        return False
+    try:
+        DECODER.decode(text)
+    except (ValueError, RecursionError):
+        return False
+    return True
+
+
+def shorten_json(text: str, max_chars: int, *, keeps_ends: bool = False) -> str | None:
+    """Return valid JSON of at most `max_chars`; None if `text` is not JSON or none fits.
+
+    Long strings are shortened first. If that is not enough, arrays lose their first
+    elements and objects their last members. The last element of an array, which is the
+    newest message of a conversation, stays complete if it fits.
+
+    Args:
+        text: Any text.
+        max_chars: Maximum length of the result.
+        keeps_ends: Remove the middle of a string instead of its end. Only for redacted
+            text: the end could hold a secret whose name was in the middle.
+    """
+    return _Shortener(keeps_ends=keeps_ends).document(text, max_chars, 0)
+
+
+class _Shortener:
+    """Each method returns JSON of at most `budget` characters, or None if none fits."""
+
+    def __init__(self, *, keeps_ends: bool) -> None:
+        self._keeps_ends = keeps_ends
+
+    def document(self, text: str, budget: int, depth: int) -> str | None:
+        if not is_json(text):
+            return None
+        compact = "".join(filter(None, _STRING_OR_SPACE.split(text)))
+        try:
+            return self._value(compact, budget, depth, is_newest=True)
+        except RecursionError:  # nested just below the limit of the decoder
+            return None
+
+    def _value(
+        self, text: str, budget: int, depth: int, *, is_newest: bool
+    ) -> str | None:
+        if len(text) <= budget:
+            return text
+        if budget < len("[]") or depth > MAX_DEPTH:
+            return None
+        if text[0] == '"':
+            return self._string(text, budget, depth)
+        if text[0] == "[":
+            return self._array(text, budget, depth + 1, is_newest=is_newest)
+        if text[0] == "{":
+            return self._object(text, budget, depth + 1, is_newest=is_newest)
+        return None
+
+    def _string(self, text: str, budget: int, depth: int) -> str:
+        content: str = DECODER.decode(text)
+        chars = min(budget - len('""'), len(content))
+        embedded: str | None = content
+        while chars >= len(ELLIPSIS):
+            if embedded is not None:
+                embedded = self.document(embedded, chars, depth + _EMBEDDED_DEPTH)
+            short = embedded or self._elided(content, chars)
+            encoded = json.dumps(short, ensure_ascii=text.isascii())
+            if len(encoded) <= budget:
+                return encoded
+            # Escapes took more room. The extra 2% bounds the number of attempts.
+            chars = len(short) * budget * 49 // (len(encoded) * 50)
+        return '""'
+
+    def _elided(self, content: str, chars: int) -> str:
+        kept = chars - len(ELLIPSIS)
+        tail = kept // 2 if self._keeps_ends else 0
+        return content[: kept - tail] + ELLIPSIS + content[len(content) - tail :]
+
+    def _array(self, text: str, budget: int, depth: int, *, is_newest: bool) -> str:
+        *older, last = _children(text)
+        room = budget - len("[]")
+        reserved = len(last) if is_newest and len(last) <= room else room // 2
+        reserved = min(reserved, len(last))
+        count, needed = 0, reserved
+        for element in reversed(older):
+            needed += min(len(element), _MIN_ELEMENT_CHARS) + len(",")
+            if needed > room:
+                break
+            count += 1
+        shares = self._share(
+            older[len(older) - count :], room - reserved - count, depth, is_newest=False
+        )
+        kept = [element for element in shares if element]
+        room -= sum(map(len, kept)) + len(kept)
+        if newest := self._value(last, room, depth, is_newest=is_newest):
+            kept.append(newest)
+        return f"[{','.join(kept)}]"
+
+    def _object(self, text: str, budget: int, depth: int, *, is_newest: bool) -> str:
+        children = _children(text)
+        keys, values = [], []
+        room = spare = budget - len("{}") + len(",")  # the last member has no comma
+        for key, value in zip(children[::2], children[1::2], strict=True):
+            overhead = len(key) + len(":,")
+            needed = overhead + min(len(value), _MIN_MEMBER_CHARS)
+            if needed <= spare:
+                spare -= needed
+                room -= overhead
+                keys.append(key)
+                values.append(value)
+        shares = self._share(values, room, depth, is_newest=is_newest)
+        members = [f"{k}:{v}" for k, v in zip(keys, shares, strict=True) if v]
+        return f"{{{','.join(members)}}}"
+
+    def _share(
+        self, values: list[str], room: int, depth: int, *, is_newest: bool
+    ) -> list[str | None]:
+        """Divide `room` equally; what a short value leaves goes to the longer ones."""
+        results: list[str | None] = [None] * len(values)
+        by_length = sorted(range(len(values)), key=lambda index: len(values[index]))
+        for done, index in enumerate(by_length):
+            share = room // (len(values) - done)
+            result = self._value(values[index], share, depth, is_newest=is_newest)
+            results[index] = result
+            room -= len(result or "")
+        return results
+
+
+def _children(container: str) -> list[str]:
+    """Return the elements of a compact array, or the keys and values of an object."""
+    children, start = [], 1
+    while start < len(container) - 1:
+        _, end = DECODER.raw_decode(container, start)
+        children.append(container[start:end])
+        start = end + 1
+    return children
