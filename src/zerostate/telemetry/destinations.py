@@ -40,6 +40,11 @@ def destinations(config: EffectiveConfig) -> tuple[DestinationConfig, ...]:
     return given
 
 
+def logs_destination(config: EffectiveConfig) -> DestinationConfig:
+    """Return the destination of log records: that of spans, without its spool."""
+    return replace(_otlp(config), name="logs", target=logs_target(config), spool=None)
+
+
 def logs_target(config: EffectiveConfig) -> Target:
     """Return where log records go: to the receiver of spans.
 

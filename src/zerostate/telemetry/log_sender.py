@@ -1,17 +1,18 @@
 """Sends what a process logs over OTLP, to where its spans go."""
 
 import logging
-import os
-import threading
-from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from struct import Struct
 from typing import Final, final
 
+from opentelemetry.context import _SUPPRESS_INSTRUMENTATION_KEY, get_value
 from opentelemetry.util.types import AnyValue
 from typing_extensions import override
 
-from zerostate.telemetry.export.batch import Retryable, Transport
+from zerostate.telemetry.export import DestinationConfig, ExportPipeline, SpanLedger
+from zerostate.telemetry.export.batch import Encoded
+from zerostate.telemetry.export.snapshot import DropReason
 from zerostate.telemetry.log_lines import JsonLineFormatter, JsonValue
 from zerostate.telemetry.recorder.wire import (
     any_value,
@@ -23,14 +24,15 @@ from zerostate.telemetry.recorder.wire import (
 )
 from zerostate.units import NS_PER_S
 
-MAX_WAITING: Final = 2048
-"""Records that wait to be sent; more are lost, and counted. The same as for spans."""
 
-MAX_BATCH: Final = 512
-"""Records sent at once."""
+@dataclass(frozen=True, slots=True)
+class _Limits:
+    """The `BatchLimits` of log records."""
 
-DELAY_S: Final = 1.0
-"""Longest wait for more before some are sent, in seconds; also between two attempts."""
+    max_queue_spans: int = 2048
+    max_batch_spans: int = 512
+    delay_s: float = 1.0
+
 
 _SEVERITIES: Final = (
     (logging.CRITICAL, 21),
@@ -53,99 +55,55 @@ _pack_flags: Final = Struct("<BI").pack
 
 @final
 class LogSender(logging.Handler):
-    """Takes records from loggers and sends them from a thread of its own.
+    """Encodes log records and hands them to an export pipeline of their own.
 
-    Neither blocks nor fails whoever logs. Records that a receiver refuses, or that do not
-    fit while it cannot be reached, are counted in `lost_records`.
+    Never blocks or fails the caller. Retries, forks and the exit of the process are
+    handled as for spans.
+
+    Args:
+        destination: Where records go.
+        resource: Returns the redacted resource, which changes after a fork.
+        lines: Selects and redacts the fields of a record.
+        logger: Receives the pipeline's own messages, which are not exported.
     """
 
     def __init__(
         self,
-        transport: Transport,
-        resource: Mapping[str, AnyValue],
+        destination: DestinationConfig,
+        resource: Callable[[], Mapping[str, AnyValue]],
         lines: JsonLineFormatter,
-        timeout_s: float,
+        logger: logging.Logger,
     ) -> None:
-        """Begin; `lines` says what of a record leaves."""
         super().__init__()
-        self.lost_records = 0
-        self._transport = transport
-        self._resource = delimited(b"\x0a", key_values(b"\x0a", resource))
+        self._resource = resource
         self._lines = lines
-        self._timeout_s = timeout_s
-        self._pid = os.getpid()
-        self._waiting: deque[tuple[str, bytes]] = deque()
-        self._changed = threading.Condition()
-        self._is_closed = False
-        self._thread = threading.Thread(
-            target=self._run, name="zerostate-logs", daemon=True
+        self.ledger: Final = SpanLedger("log records")
+        self.pipeline: Final = ExportPipeline(
+            self._encode, [destination], _Limits(), self.ledger, logger
         )
-        self._thread.start()
 
     @override
     def emit(self, record: logging.LogRecord) -> None:
-        # A forked child has no thread that would send them.
-        if self._is_closed or os.getpid() != self._pid:
+        if _is_from_export_thread(record):
             return
-        if threading.get_ident() == self._thread.ident:
-            return
+        self.ledger.started()
+        self.ledger.ended()
         try:
             encoded = record.name, encode_record(record, self._lines.entry(record))
         except Exception:  # noqa: BLE001  # a log call must not fail its caller; counted
-            self.lost_records += 1
-            return
-        with self._changed:
-            if len(self._waiting) >= MAX_WAITING:
-                self.lost_records += 1
-                return
-            self._waiting.append(encoded)
-            if len(self._waiting) == MAX_BATCH:
-                self._changed.notify()
+            self.ledger.dropped(DropReason.ENCODING)
+        else:
+            self.pipeline.put(encoded)
 
-    def stop(self, timeout_s: float) -> None:
-        """Send what waits, for that long at most, and end."""
-        with self._changed:
-            self._is_closed = True
-            self._changed.notify()
-        if os.getpid() == self._pid:
-            self._thread.join(timeout_s)
-            self._transport.abort()
-            self._thread.join(timeout_s)
-            self.lost_records += len(self._waiting)
-        self.close()
+    def _encode(self, batch: Sequence[tuple[str, bytes]]) -> Encoded:
+        resource = delimited(b"\x0a", key_values(b"\x0a", self._resource()))
+        return Encoded(encode_request(resource, batch))
 
-    def _run(self) -> None:
-        try:
-            while batch := self._next_batch():
-                self._send(batch)
-        finally:
-            self._transport.close()
 
-    def _next_batch(self) -> list[tuple[str, bytes]]:
-        """Return what is to be sent next; nothing at the end."""
-        with self._changed:
-            while not self._is_closed:
-                self._changed.wait_for(self._is_due, DELAY_S)
-                if self._waiting:
-                    break
-            size = min(len(self._waiting), MAX_BATCH)
-            return [self._waiting.popleft() for _ in range(size)]
-
-    def _is_due(self) -> bool:
-        return self._is_closed or len(self._waiting) >= MAX_BATCH
-
-    def _send(self, batch: Sequence[tuple[str, bytes]]) -> None:
-        body = self._transport.prepare(encode_request(self._resource, batch))
-        while True:
-            outcome = self._transport.send(body, self._timeout_s)
-            if not isinstance(outcome, Retryable):
-                break
-            with self._changed:
-                if self._changed.wait_for(lambda: self._is_closed, DELAY_S):
-                    # Whoever ends the process waits, and nobody answers.
-                    self.lost_records += len(batch)
-                    return
-        self.lost_records += getattr(outcome, "rejected_spans", len(batch))
+def _is_from_export_thread(record: logging.LogRecord) -> bool:
+    # Exporting the report of a failed export would cause the next one.
+    is_ours = (record.threadName or "").startswith("zerostate-")
+    return is_ours and bool(get_value(_SUPPRESS_INSTRUMENTATION_KEY))
 
 
 def encode_request(resource: bytes, batch: Sequence[tuple[str, bytes]]) -> bytes:

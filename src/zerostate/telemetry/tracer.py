@@ -4,6 +4,7 @@ import logging
 import os
 import threading
 import weakref
+from time import monotonic
 from types import TracebackType
 from typing import TYPE_CHECKING, Final, Self, final
 
@@ -11,14 +12,15 @@ from opentelemetry.trace import Tracer, TracerProvider
 
 from zerostate.telemetry import provider as process_provider
 from zerostate.telemetry.config import TelemetryConfig
-from zerostate.telemetry.destinations import destinations, logs_target
+from zerostate.telemetry.destinations import destinations, logs_destination
 from zerostate.telemetry.effective import EffectiveConfig, begin_log, resolve
 from zerostate.telemetry.export import ExportPipeline, LedgerSnapshot, SpanLedger
 from zerostate.telemetry.propagators import install_configured_propagator
 from zerostate.telemetry.recorder import RecordedSpan, RecorderProvider
 from zerostate.telemetry.recorder.encode import SpanEncoder
+from zerostate.telemetry.recorder.redaction import Redactor
 from zerostate.telemetry.resource import of_this_process, resource_attributes
-from zerostate.telemetry.sanitising import build_sanitiser
+from zerostate.telemetry.sanitising import Sanitiser, build_sanitiser
 from zerostate.telemetry.variables import reset_warnings
 
 if TYPE_CHECKING:
@@ -33,7 +35,7 @@ MAX_WAIT_S: Final = 86_400.0
 """Longest wait that can be asked for, in seconds: a day stands for ever."""
 
 _LOGS_TIMEOUT_S: Final = 2.0
-"""Longest that `TelemetryHandle.shutdown` waits for the last log records, in seconds."""
+"""Longest that a flush or shutdown waits for log records, in seconds."""
 
 DEFAULT_TIMEOUT_S: Final = 30.0
 """Longest that `TelemetryHandle.force_flush` and `shutdown` wait unless told."""
@@ -56,7 +58,16 @@ class TelemetryHandle:
         self._handed_over = True
         self._logs: LogSender | None = None
         self._ledger = SpanLedger()
-        self._recorder = _recorder(config, self._ledger) if config.enabled else None
+        limits = config.limits
+        self._sanitiser = build_sanitiser(
+            config.sanitising,
+            allowed_chars=max(
+                limits.max_value_chars or 0, limits.max_detail_chars or 0
+            ),
+        )
+        self._recorder = (
+            _recorder(config, self._ledger, self._sanitiser) if config.enabled else None
+        )
         self.provider: Final[TracerProvider] = (
             self._recorder or process_provider.OffProvider(resource_attributes(config))
         )
@@ -86,6 +97,10 @@ class TelemetryHandle:
         """Return what became of every span so far, to the span."""
         return self._ledger.snapshot()
 
+    def log_stats(self) -> LedgerSnapshot | None:
+        """Return `stats` for log records; None unless `send_logs` was called."""
+        return None if self._logs is None else self._logs.ledger.snapshot()
+
     def metrics(self) -> "Iterator[MetricPoint]":
         """Yield `stats` as OpenTelemetry's ``otel.sdk.*`` metrics, now."""
         return self._ledger.metrics()
@@ -111,7 +126,8 @@ class TelemetryHandle:
         Raises:
             ConfigError: It is not known where the receiver takes logs.
         """
-        if not self.is_enabled or self._logs is not None:
+        recorder = self._recorder
+        if recorder is None or self._is_shut_down or self._logs is not None:
             return
         from zerostate.telemetry.log_lines import (  # noqa: PLC0415  # most do without
             JsonLineFormatter,
@@ -121,30 +137,33 @@ class TelemetryHandle:
         )
 
         config = self._config
-        lines = JsonLineFormatter(
-            service=config.service_name, sanitise=build_sanitiser(config.sanitising)
-        )
+        redactor = Redactor(self._sanitiser)
         self._logs = LogSender(
-            logs_target(config).open(),
-            resource_attributes(config),
-            lines,
-            config.timeout_s,
+            logs_destination(config),
+            lambda: redactor.attributes(recorder.resource_attributes),
+            JsonLineFormatter(service=config.service_name, sanitise=self._sanitiser),
+            config.logger,
         )
         self._logs.setLevel(level)
         logging.getLogger().addHandler(self._logs)
 
     def force_flush(self, timeout_s: float = DEFAULT_TIMEOUT_S) -> bool:
-        """Export what has ended so far.
+        """Export what has ended so far, and wait up to 2 seconds for log records.
 
         Returns:
-            True if all was handed over within `timeout_s` seconds.
+            True if all spans were handed over within `timeout_s` seconds.
         """
         recorder = self._recorder
         if recorder is None:
             return True
         if self._is_shut_down:
             return self._wait_for_end(timeout_s)
-        return recorder.force_flush(max(1, int(_bounded_s(timeout_s) * 1000)))
+        deadline_s = monotonic() + _bounded_s(timeout_s)
+        is_flushed = recorder.force_flush(max(1, int(_bounded_s(timeout_s) * 1000)))
+        if self._logs is not None:
+            left_s = max(0.0, deadline_s - monotonic())
+            self._logs.pipeline.force_flush(min(left_s, _LOGS_TIMEOUT_S))
+        return is_flushed
 
     def shutdown(self, timeout_s: float = DEFAULT_TIMEOUT_S) -> bool:
         """Export what is left and stop. Safe to call twice, and from any thread.
@@ -162,7 +181,8 @@ class TelemetryHandle:
             return self._wait_for_end(timeout_s)
         if self._logs is not None:
             logging.getLogger().removeHandler(self._logs)
-            self._logs.stop(min(_bounded_s(timeout_s), _LOGS_TIMEOUT_S))
+            self._logs.pipeline.shutdown(min(_bounded_s(timeout_s), _LOGS_TIMEOUT_S))
+            self._logs.close()
         try:
             process_provider.uninstall(self.provider)
             reset_warnings()
@@ -220,17 +240,13 @@ def init_tracer(config: TelemetryConfig | None = None) -> TelemetryHandle:
     return handle
 
 
-def _recorder(config: EffectiveConfig, ledger: SpanLedger) -> RecorderProvider:
+def _recorder(
+    config: EffectiveConfig, ledger: SpanLedger, sanitiser: Sanitiser
+) -> RecorderProvider:
     resource = resource_attributes(config)
-    limits = config.limits
     encoder = SpanEncoder(
         resource,
-        sanitise=build_sanitiser(
-            config.sanitising,
-            allowed_chars=max(
-                limits.max_value_chars or 0, limits.max_detail_chars or 0
-            ),
-        ),
+        sanitise=sanitiser,
         logger=config.logger,
         count_cuts=ledger.truncated,
     )
@@ -244,8 +260,10 @@ def _recorder(config: EffectiveConfig, ledger: SpanLedger) -> RecorderProvider:
         sampler=config.sampler,
         sink=pipeline,
         ledger=ledger,
-        limits=limits,
+        limits=config.limits,
         logger=config.logger,
+        sanitiser=sanitiser,
+        export_urls=[getattr(one.target, "url", "") for one in found],
     )
     _RECORDERS[recorder] = encoder
     return recorder

@@ -1,40 +1,21 @@
 import logging
+from collections import deque
 
 import pytest
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
     ExportLogsServiceRequest,
 )
 
+from kit.export.fakes import FakeTarget
 from zerostate.errors import ConfigError
 from zerostate.telemetry import TelemetryConfig
 from zerostate.telemetry.destinations import logs_target
 from zerostate.telemetry.effective import resolve
+from zerostate.telemetry.export import DestinationConfig
 from zerostate.telemetry.export.batch import Delivered, Refused, Retryable
 from zerostate.telemetry.log_lines import JsonLineFormatter
 from zerostate.telemetry.log_sender import LogSender
 from zerostate.testing import SpanRecorder
-
-
-class FakeTransport:
-    """Keeps what is sent, and answers as it is told."""
-
-    def __init__(self, *answers) -> None:
-        self.bodies = []
-        self.is_closed = False
-        self._answers = list(answers)
-
-    def prepare(self, payload):
-        return payload
-
-    def send(self, body, timeout_s):
-        self.bodies.append(body)
-        return self._answers.pop(0) if self._answers else Delivered()
-
-    def abort(self):
-        pass
-
-    def close(self):
-        self.is_closed = True
 
 
 @pytest.fixture
@@ -46,14 +27,16 @@ def logger():
     logger.handlers.clear()
 
 
-def _sender(transport, sanitise=None):
+def _sender(target, sanitise=None):
     lines = JsonLineFormatter(service="shop", sanitise=sanitise)
-    return LogSender(transport, {"service.name": "shop"}, lines, timeout_s=1)
+    destination = DestinationConfig(target=target, name="logs")
+    own = logging.getLogger("shop.orders.telemetry")
+    return LogSender(destination, lambda: {"service.name": "shop"}, lines, own)
 
 
 def test_a_record_is_sent_whole_with_the_ids_of_its_span_and_without_secrets(logger):
-    transport = FakeTransport()
-    sender = _sender(transport, lambda key, value: None if key == "card" else value)
+    target = FakeTarget()
+    sender = _sender(target, lambda key, value: None if key == "card" else value)
     logger.addHandler(sender)
     with (
         SpanRecorder()
@@ -68,9 +51,9 @@ def test_a_record_is_sent_whole_with_the_ids_of_its_span_and_without_secrets(log
         except KeyError:
             logger.exception("failed")
     logger.debug("outside")
-    sender.stop(10)
+    assert sender.pipeline.shutdown(10)
 
-    (body,) = transport.bodies
+    (body,) = target.bodies
     (group,) = ExportLogsServiceRequest.FromString(body).resource_logs
     assert group.resource.attributes[0].value.string_value == "shop"
     (scope,) = group.scope_logs
@@ -90,23 +73,30 @@ def test_a_record_is_sent_whole_with_the_ids_of_its_span_and_without_secrets(log
         one.key for one in second.attributes
     }
     assert (third.severity_number, third.trace_id, third.flags) == (5, b"", 0)
-    assert transport.is_closed
-    assert sender.lost_records == 0
+    assert sender.ledger.snapshot().destinations["logs"].exported == 3
 
 
 @pytest.mark.parametrize(
-    ("answer", "lost"),
-    [(Refused("400"), 2), (Delivered(rejected_spans=1), 1), (Retryable("503"), 2)],
+    ("outcome", "dropped"),
+    [
+        (Refused("400"), {"refused": 2}),
+        (Delivered(rejected_spans=1), {"rejected": 1}),
+        (Retryable("503", retry_after_s=60), {"shutdown": 2}),
+    ],
 )
-def test_what_is_not_taken_is_counted(logger, answer, lost):
-    sender = _sender(FakeTransport(answer))
+def test_lost_records_are_counted_and_logged(logger, caplog, outcome, dropped):
+    sender = _sender(FakeTarget(deque([outcome])))
     logger.addHandler(sender)
     logger.info("one")
     logger.info("two")
-    sender.stop(10)
-    logger.info("too late")
+    sender.pipeline.force_flush(10)
+    ended = sender.ledger.snapshot().ended
+    logger.removeHandler(sender)
+    sender.pipeline.shutdown(10)
 
-    assert sender.lost_records == lost
+    assert ended == 2, "the exporter's own warning is not exported"
+    assert sender.ledger.snapshot().destinations["logs"].dropped == dropped
+    assert "log records dropped" in caplog.text
 
 
 def test_logs_go_beside_the_spans():

@@ -59,10 +59,12 @@ class Delivery:
         logger: Logger,
         jitter: Callable[[], float],
         max_batch_spans: int = 1,
+        items: str = "spans",
     ) -> None:
         """Open transport and spool.
 
-        Batches that wait are sent together, up to `max_batch_spans`.
+        Batches that wait are sent together, up to `max_batch_spans`. Log messages call
+        their contents `items`.
 
         Raises:
             ConfigError: One of them cannot be used as configured.
@@ -73,6 +75,7 @@ class Delivery:
         self._logger = logger
         self._quiet = QuietLog(logger, clock)
         self._jitter = jitter
+        self._items = items
         self._max_batch_spans = max_batch_spans
         url = getattr(config.target, "url", "")  # a file, or one's own, may have none
         self._where = f" at {url.partition('?')[0]}" if url else ""
@@ -284,7 +287,7 @@ class Delivery:
             self._drop(batch, DropReason.REFUSED)
             return
         if self._failures:
-            self._logger.info("telemetry: %s takes spans again", self.name)
+            self._logger.info("telemetry: %s takes %s again", self.name, self._items)
         if outcome.message:
             self._quiet.warning(
                 "partial", "telemetry: %s: %s", self.name, outcome.message
@@ -331,9 +334,10 @@ class Delivery:
         if self._failures == 0:
             self._quiet.warning(
                 outcome.error_type,
-                "telemetry: %s%s does not take spans: %s",
+                "telemetry: %s%s does not take %s: %s",
                 self.name,
                 self._where,
+                self._items,
                 outcome.message or outcome.error_type,
             )
 

@@ -46,7 +46,9 @@ class DropReport:
             f"{name + ' ' if name else ''}{reason}={spans}"
             for (name, reason), spans in news.items()
         ]
-        self._logger.warning("telemetry: spans dropped: %s", ", ".join(parts))
+        self._logger.warning(
+            "telemetry: %s dropped: %s", self._ledger.items, ", ".join(parts)
+        )
 
     def after_fork(self) -> None:
         """Start anew, in a forked child."""

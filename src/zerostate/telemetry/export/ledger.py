@@ -23,9 +23,13 @@ class SpanLedger:
     `started`, `ended` and `sampled_out` are for the traced threads: no lock, no Python
     frame, never blocking, and safe to keep as bound callables. All else takes a lock
     for microseconds and belongs to background threads and readers.
+
+    Args:
+        items: What log messages call the counted items.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, items: str = "spans") -> None:
+        self.items = items
         self._started = Tally()
         self._ended = Tally()
         self._sampled_out = Tally()

@@ -120,6 +120,7 @@ class ExportPipeline(Generic[SpanT]):
                 logger=logger,
                 jitter=jitter,
                 max_batch_spans=batch.max_batch_spans,
+                items=ledger.items,
             )
             for config in destinations
         ]

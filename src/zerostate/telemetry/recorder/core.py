@@ -10,6 +10,7 @@ from opentelemetry.util.types import AnyValue
 from zerostate.telemetry.export.snapshot import DropReason
 from zerostate.telemetry.recorder.bits import ENDING
 from zerostate.telemetry.recorder.limits import SpanLimits
+from zerostate.telemetry.recorder.redaction import NO_REDACTION, Redactor
 from zerostate.telemetry.recorder.warn_once import OnceLogger
 
 if TYPE_CHECKING:
@@ -21,12 +22,13 @@ class Snapshotable(Protocol):
     """A span that can be had as the SDK's ``ReadableSpan``, and changed by way of it."""
 
     bits: int
+    name: str
 
     def snapshot(self) -> "ReadableSpan":
         """Return the span as it is now."""
 
-    def take_over(self, snapshot: "ReadableSpan", before: Mapping[str, object]) -> None:
-        """Become what was made of `snapshot`, whose ``vars`` were `before`."""
+    def take_over(self, snapshot: "ReadableSpan", before: Mapping[str, object]) -> bool:
+        """Adopt the changes to `snapshot`; return whether any text was changed."""
 
 
 class SpanCounter(Protocol):
@@ -58,10 +60,12 @@ class RecorderCore:
         "count_sampled_out",
         "count_started",
         "dropped",
+        "is_observed",
         "limits",
         "once",
         "processors",
         "put",
+        "redactor",
         "resource_attributes",
         "sdk_resource",
     )
@@ -74,12 +78,16 @@ class RecorderCore:
         ledger: SpanCounter,
         limits: SpanLimits,
         logger: logging.Logger,
+        redactor: Redactor = NO_REDACTION,
     ) -> None:
+        self.redactor: Final = redactor
         self.resource_attributes = resource_attributes
         self.sdk_resource: Resource | None = None
         self.limits: Final = limits
         self.once: Final = OnceLogger(logger)
         self.processors: tuple[SpanProcessor, ...] = ()
+        self.is_observed = False
+        """Whether a processor was ever added. It may keep spans after its shutdown."""
         self.put: Final = put
         self.count_started = ledger.started
         self.count_ended = ledger.ended
@@ -87,17 +95,20 @@ class RecorderCore:
         self.dropped = ledger.dropped
 
     def resource(self) -> "Resource":
-        """Return the SDK's form of the resource. Loads the SDK at the first call."""
+        """Return the redacted resource in the SDK's form. Loads the SDK at the first call."""
         if self.sdk_resource is None:
             from opentelemetry.sdk.resources import (  # noqa: PLC0415  # heavy; seldom
                 Resource,
             )
 
-            self.sdk_resource = Resource(self.resource_attributes)
+            self.sdk_resource = Resource(
+                self.redactor.attributes(self.resource_attributes)
+            )
         return self.sdk_resource
 
-    def on_start(self, span: object, parent_context: Context | None) -> None:
+    def on_start(self, span: Snapshotable, parent_context: Context | None) -> None:
         """Show the live span to foreign processors; what they raise is logged once."""
+        span.name = self.redactor.text(span.name)
         for processor in self.processors:
             try:
                 processor.on_start(span, parent_context)  # type: ignore[arg-type]  # ours stands in for the SDK's Span
@@ -111,6 +122,7 @@ class RecorderCore:
         genuine ``ReadableSpan``. What they raise is logged once.
         """
         processors = self.processors
+        span.name = self.redactor.text(span.name)
         span.bits |= ENDING
         for processor in processors:
             on_ending = getattr(processor, "_on_ending", None)
@@ -122,16 +134,25 @@ class RecorderCore:
                 self._processor_failed(exc, processor, "_on_ending")
         span.bits &= ~ENDING
         readable = span.snapshot()
-        before = vars(readable).copy()
         for processor in processors:
+            before = vars(readable).copy()
             try:
                 processor.on_end(readable)
             except Exception as exc:  # noqa: BLE001  # foreign code on our caller's thread; logged
                 self._processor_failed(exc, processor, "on_end")
+            self._take_over(span, readable, before)
+
+    def _take_over(
+        self, span: Snapshotable, readable: "ReadableSpan", before: Mapping[str, object]
+    ) -> None:
         try:
-            span.take_over(readable, before)
+            if span.take_over(readable, before):
+                # What one processor wrote is redacted for the others. In place, because
+                # a batch processor may already have queued this object.
+                vars(readable).update(vars(span.snapshot()))
         except Exception as exc:  # noqa: BLE001  # foreign code left anything there; logged
             self.once.failed(exc, "changed", "telemetry: a changed span is unreadable")
+            vars(readable).update(vars(span.snapshot()))
 
     def _processor_failed(
         self, error: Exception, processor: object, method: str

@@ -3,11 +3,12 @@
 import atexit
 import threading
 import weakref
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from time import monotonic
 from typing import TYPE_CHECKING, Final, final
 
 from zerostate.telemetry.locks import ForkSafeLock
+from zerostate.telemetry.recorder.exporter_endpoints import endpoints_of, parse_endpoint
 
 if TYPE_CHECKING:
     from opentelemetry.sdk.trace import SpanProcessor
@@ -27,18 +28,31 @@ class Processors:
     still is a tracer or a span of the provider. None is shut down twice.
     """
 
-    def __init__(self, core: "RecorderCore") -> None:
+    def __init__(self, core: "RecorderCore", export_urls: Iterable[str] = ()) -> None:
         self._core: Final = core
+        self._endpoints: Final = set(map(parse_endpoint, export_urls))
         self._lock: Final = ForkSafeLock()
         self._at_exit: Callable[[], None] | None = None
 
     def add(self, processor: "SpanProcessor") -> None:
         """Show `processor` the spans that start from now on."""
+        endpoints = set(endpoints_of(processor))
         with self._lock:
+            duplicates = endpoints & self._endpoints
+            self._endpoints.update(endpoints)
+            self._core.is_observed = True
             self._core.processors += (processor,)
             if self._at_exit is None:
                 self._at_exit = _exit_hook(weakref.ref(self._core))
                 atexit.register(self._at_exit)
+        for endpoint in duplicates:
+            self._core.once.warn(
+                f"duplicate exporter {endpoint}",
+                "telemetry: a second exporter for %s was added, so every span is sent"
+                " there twice; remove it, or turn off the framework's own export (for"
+                " FastAPI, unset FASTAPI_OTEL_AUTO_CONFIGURE)",
+                endpoint,
+            )
 
     def force_flush(self, timeout_s: float) -> bool:
         """Make all hand over what has ended; True if they did within `timeout_s`."""

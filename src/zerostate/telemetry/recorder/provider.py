@@ -1,7 +1,7 @@
 """The tracer provider: what `init_tracer` installs, and where tracers come from."""
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from time import monotonic
 from typing import TYPE_CHECKING, Final, Protocol, final, runtime_checkable
 
@@ -16,6 +16,7 @@ from zerostate.telemetry.recorder.core import RecorderCore, SpanCounter
 from zerostate.telemetry.recorder.ids import RandomIds
 from zerostate.telemetry.recorder.limits import SpanLimits
 from zerostate.telemetry.recorder.processors import Processors
+from zerostate.telemetry.recorder.redaction import Redactor
 from zerostate.telemetry.recorder.sampling_decision import Verdicts
 from zerostate.telemetry.recorder.scope import Scope
 from zerostate.telemetry.recorder.span import RecordedSpan
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
     from opentelemetry.sdk.trace import SpanProcessor
 
     from zerostate.telemetry.sampling import Sampler
+    from zerostate.telemetry.sanitising import Sanitiser
 
 MAX_TRACERS: Final = 1024
 """Tracers that are kept to be handed out again; more scopes than that work, but each
@@ -72,6 +74,8 @@ class RecorderProvider(TracerProvider):
         ledger: Told of every start and end.
         limits: Bounds of each span.
         logger: Where misuse is told, once for each kind.
+        sanitiser: Redacts what span processors read. None: they see everything.
+        export_urls: Where `sink` sends spans; another exporter for one causes a warning.
     """
 
     def __init__(
@@ -83,6 +87,8 @@ class RecorderProvider(TracerProvider):
         ledger: SpanCounter,
         limits: SpanLimits,
         logger: logging.Logger | None = None,
+        sanitiser: "Sanitiser | None" = None,
+        export_urls: Iterable[str] = (),
     ) -> None:
         self._sink: Final = sink
         self._core: Final = RecorderCore(
@@ -91,8 +97,9 @@ class RecorderProvider(TracerProvider):
             ledger=ledger,
             limits=limits,
             logger=logger or logging.getLogger("zerostate.telemetry"),
+            redactor=Redactor(sanitiser),
         )
-        self._processors: Final = Processors(self._core)
+        self._processors: Final = Processors(self._core, export_urls)
         self._verdicts: Final = Verdicts(sampler, self._core.once)
         self._lock: Final = ForkSafeLock()
         self._tracers: dict[_Key, RecorderTracer] = {}
@@ -148,7 +155,8 @@ class RecorderProvider(TracerProvider):
         """Show spans to `span_processor` too, from those that start now on.
 
         ``on_start`` gets the live span, ``on_end`` a genuine SDK ``ReadableSpan``, both
-        on the traced thread. Building that costs about what the SDK spends on a span.
+        on the traced thread and both redacted. Building that costs about what the SDK
+        spends on a span.
         Where nobody calls `shutdown`, it is shut down when the program ends, which
         waits for that no longer than five seconds.
         """

@@ -2,6 +2,7 @@
 
 Instrumentations, samplers and span processors written for the SDK read these. None of
 it is on the hot path; what needs the SDK's classes loads the SDK when it is asked for.
+Once the provider has a span processor, everything read here is redacted.
 """
 
 from collections.abc import Mapping, Sequence
@@ -14,6 +15,7 @@ from opentelemetry.util.types import AnyValue
 
 from zerostate.telemetry.recorder.bits import FLAGS_MASK, TRACE_FLAGS
 from zerostate.telemetry.recorder.detail import SpanDetail
+from zerostate.telemetry.recorder.redaction import NO_REDACTION, Redactor
 
 if TYPE_CHECKING:
     from opentelemetry.sdk.resources import Resource
@@ -95,6 +97,12 @@ class ReadableView:
         return self.detail
 
     @property
+    def redactor(self) -> Redactor:
+        """What readers see the span through."""
+        core = self.origin.core
+        return core.redactor if core.is_observed else NO_REDACTION
+
+    @property
     def context(self) -> SpanContext:
         """The span's own context."""
         return self.get_span_context()
@@ -117,7 +125,7 @@ class ReadableView:
     @property
     def attributes(self) -> Mapping[str, AnyValue]:
         """What is set now; cannot be written to."""
-        return MappingProxyType(self.raw_attributes.copy())
+        return MappingProxyType(self.redactor.attributes(self.raw_attributes))
 
     @property
     def status(self) -> Status:
@@ -125,7 +133,8 @@ class ReadableView:
         detail = self.detail
         if detail is None or detail.code is StatusCode.UNSET:
             return _UNSET
-        return Status(detail.code, detail.description)
+        description = detail.description
+        return Status(detail.code, description and self.redactor.text(description))
 
     @property
     def events(self) -> "Sequence[Event]":
@@ -160,7 +169,7 @@ class ReadableView:
     @property
     def instrumentation_scope(self) -> "InstrumentationScope":
         """The tracer's scope, as the SDK has it."""
-        return self.origin.scope.sdk_scope
+        return self.redactor.scope(self.origin.scope).sdk_scope
 
     @property
     def instrumentation_info(self) -> "InstrumentationInfo | None":
@@ -183,24 +192,32 @@ class ReadableView:
         )
         from opentelemetry.sdk.util import BoundedList  # noqa: PLC0415  # ditto
 
-        detail = self.detail
+        detail, redactor = self.detail, self.redactor
         events: BoundedList[Event] = BoundedList(None)
         links: BoundedList[Link] = BoundedList(None)
         if detail is not None:
             for event in detail.events[:]:
-                attributes = _bounded(event.attributes, event.dropped_attributes)
-                events.append(Event(event.name, attributes, event.time_ns))
+                attributes = _bounded(
+                    redactor.attributes(event.attributes), event.dropped_attributes
+                )
+                events.append(
+                    Event(redactor.text(event.name), attributes, event.time_ns)
+                )
             for link in detail.links[:]:
-                attributes = _bounded(link.attributes, link.dropped_attributes)
+                attributes = _bounded(
+                    redactor.attributes(link.attributes), link.dropped_attributes
+                )
                 links.append(Link(link.context, attributes))
             events.dropped = detail.dropped_events
             links.dropped = detail.dropped_links
         return ReadableSpan(
-            name=self.name,
+            name=redactor.text(self.name),
             context=self.get_span_context(),
             parent=self.parent,
             resource=self.resource,
-            attributes=_bounded(self.raw_attributes.copy(), self.dropped_attributes),
+            attributes=_bounded(
+                redactor.attributes(self.raw_attributes), self.dropped_attributes
+            ),
             events=events,
             links=links,
             kind=self.kind,

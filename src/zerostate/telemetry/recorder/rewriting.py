@@ -45,19 +45,25 @@ class RewritableView(ReadableView):
 
     __slots__ = ()
 
-    def take_over(self, snapshot: "ReadableSpan", before: Mapping[str, object]) -> None:
-        """Become what span processors made of `snapshot`.
+    def take_over(self, snapshot: "ReadableSpan", before: Mapping[str, object]) -> bool:
+        """Adopt the changes to `snapshot`; return whether any text was changed.
 
         Args:
             snapshot: What they were given.
             before: Its ``vars`` before that.
         """
-        after = vars(snapshot)
+        after, texts = vars(snapshot), self._texts()
         for name in _REPLACED:
             if after[name] is not before[name]:
                 setattr(self, name, after[name])
         for name in _CHANGED_INSIDE:
             setattr(self, name, after[name])
+        return self._texts() != texts
+
+    def _texts(self) -> tuple[object, ...]:
+        detail = self.detail
+        details = detail and (detail.description, detail.events, detail.links)
+        return self.name, self.raw_attributes, self.origin.scope, details
 
     @property
     def _name(self) -> str:
@@ -65,7 +71,7 @@ class RewritableView(ReadableView):
 
     @_name.setter
     def _name(self, name: str) -> None:
-        self.name = as_text(name)
+        self.name = self.redactor.text(as_text(name))
 
     @property
     def _kind(self) -> SpanKind:
@@ -148,7 +154,8 @@ class RewritableView(ReadableView):
 
     @_attributes.setter
     def _attributes(self, given: Mapping[str, AnyValue] | None) -> None:
-        self.replace_attributes(given)
+        (restored,) = self.redactor.restore([given], [self.raw_attributes])
+        self.replace_attributes(restored)
 
     def replace_attributes(self, given: Mapping[str, AnyValue] | None) -> None:
         """Have the attributes that are `given`, cleaned, and no others."""
@@ -174,9 +181,14 @@ class RewritableView(ReadableView):
     def _events(self, events: "Iterable[Event]") -> None:
         limits = self.origin.core.limits
         made = []
-        for one in events:
+        given = list(events)
+        restored = self.redactor.restore(
+            [one.attributes for one in given],
+            [one.attributes for one in self.detail.events] if self.detail else [],
+        )
+        for one, attributes in zip(given, restored, strict=True):
             kept, dropped = clean_mapping(
-                one.attributes, limits.max_event_attributes, limits.max_detail_chars
+                attributes, limits.max_event_attributes, limits.max_detail_chars
             )
             dropped += one.dropped_attributes
             time = as_time_ns(one.timestamp)
@@ -192,9 +204,14 @@ class RewritableView(ReadableView):
     def _links(self, links: Iterable[Link]) -> None:
         limits = self.origin.core.limits
         made = []
-        for one in links:
+        given = list(links)
+        restored = self.redactor.restore(
+            [one.attributes for one in given],
+            [one.attributes for one in self.detail.links] if self.detail else [],
+        )
+        for one, attributes in zip(given, restored, strict=True):
             kept, dropped = clean_mapping(
-                one.attributes, limits.max_link_attributes, limits.max_detail_chars
+                attributes, limits.max_link_attributes, limits.max_detail_chars
             )
             made.append(SpanLink(one.context, kept, dropped + one.dropped_attributes))
         if made != (self.detail.links if self.detail else []):
@@ -217,20 +234,31 @@ class LiveAttributes(MutableMapping[str, AnyValue]):
 
     @override
     def __getitem__(self, key: str) -> AnyValue:
-        return self._dict[key]
+        if key in self._dict:
+            redacted = self._span.redactor.attributes({key: self._dict[key]})
+            if key in redacted:
+                return redacted[key]
+        return self._span.attributes[key]
 
     @override
     def __setitem__(self, key: str, value: AnyValue) -> None:
-        self._span.replace_attributes({**self._dict, key: value})
+        old = {key: self._dict[key]} if key in self._dict else {}
+        (restored,) = self._span.redactor.restore([{key: value}], [old])
+        self._span.replace_attributes({**self._dict, **restored})
 
     @override
     def __delitem__(self, key: str) -> None:
-        del self._dict[key]
+        stored = self._dict
+        keys = [k for k in list(stored) if key in (k, self._span.redactor.text(k))]
+        if not keys and key not in self:
+            raise KeyError(key)
+        for stored_key in keys:
+            del stored[stored_key]
 
     @override
     def __iter__(self) -> Iterator[str]:
-        return iter(list(self._dict))
+        return iter(self._span.attributes)
 
     @override
     def __len__(self) -> int:
-        return len(self._dict)
+        return len(self._span.attributes)

@@ -148,7 +148,7 @@ class RecordedSpan(RewritableView, Span):
     def update_name(self, name: str) -> None:
         if self.end_time is not None and self._is_too_late("update_name"):
             return
-        self.name = as_text(name)
+        self.name = self.redactor.text(as_text(name))
 
     @override
     def set_status(

@@ -1,0 +1,98 @@
+"""Applies the sanitiser to what span processors and their exporters read."""
+
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Final, final
+from weakref import WeakKeyDictionary
+
+from opentelemetry.util.types import AnyValue
+
+from zerostate.semconv.attributes import TRUNCATED
+from zerostate.telemetry.recorder.scope import Scope
+from zerostate.telemetry.truncation import CUT_TYPES
+
+if TYPE_CHECKING:
+    from zerostate.telemetry.sanitising import Sanitiser
+
+
+@final
+class Redactor:
+    """Makes redacted copies of the parts of a span.
+
+    The span keeps its original values, because the encoder sanitises them itself and
+    hashing is not idempotent.
+
+    Args:
+        sanitiser: The encoder's, so that hashes agree. None redacts nothing.
+    """
+
+    def __init__(self, sanitiser: "Sanitiser | None") -> None:
+        self._sanitiser: Final = sanitiser
+        self._scopes: Final[WeakKeyDictionary[Scope, Scope]] = WeakKeyDictionary()
+
+    def text(self, text: str) -> str:
+        """Return a name or a status description without secrets."""
+        if self._sanitiser is None:
+            return text
+        cleaned = self._sanitiser.clean_text(text)
+        return text if cleaned == text else cleaned  # keeps the class of a cut text
+
+    def attributes(self, attributes: Mapping[str, AnyValue]) -> dict[str, AnyValue]:
+        """Return a redacted copy, which lists truncated values as the encoder does."""
+        copy = dict(attributes)
+        if self._sanitiser is None:
+            return copy
+        redacted: dict[str, AnyValue] = {}
+        for key, value in copy.items():
+            cleaned = None if value is None else self._sanitiser(key, value)
+            if cleaned is not None or value is None:
+                redacted[self._sanitiser.clean_text(key)] = cleaned
+        if cut := [key for key, value in redacted.items() if type(value) in CUT_TYPES]:
+            redacted[TRUNCATED] = tuple(cut)
+        return redacted
+
+    def scope(self, scope: Scope) -> Scope:
+        """Return a redacted copy of `scope`."""
+        if self._sanitiser is None:
+            return scope
+        redacted = self._scopes.get(scope)
+        if redacted is None:
+            redacted = self._scopes[scope] = Scope(
+                self.text(scope.name),
+                self.text(scope.version),
+                self.text(scope.schema_url),
+                self.attributes(scope.attributes),
+            )
+        return redacted
+
+    def restore(
+        self,
+        written: Sequence[Mapping[str, AnyValue] | None],
+        originals: Sequence[Mapping[str, AnyValue]],
+    ) -> list[dict[str, AnyValue]]:
+        """Return `written` with the original of each value that is still as it was read.
+
+        Args:
+            written: Attributes that a processor wrote back: of the span, or of each of
+                its events or links.
+            originals: The corresponding attributes before that.
+        """
+        copies = [dict(attributes or {}) for attributes in written]
+        if self._sanitiser is None or copies == originals:
+            return copies
+        sources = {}
+        for attributes in originals:
+            for key, value in list(attributes.items()):
+                for shown_key, shown in self.attributes({key: value}).items():
+                    sources[shown_key, repr(shown)] = key, value
+        # The encoder lists truncated values itself.
+        return [
+            dict(
+                sources.get((key, repr(value)), (key, value))
+                for key, value in attributes.items()
+                if key != TRUNCATED
+            )
+            for attributes in copies
+        ]
+
+
+NO_REDACTION: Final = Redactor(None)
