@@ -6,7 +6,7 @@
 import os
 import sqlite3
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -87,6 +87,25 @@ def open_database(
             connection.close()
             raise
     return connection
+
+
+def ensure_temporary_directory(fallback: Path) -> None:
+    """Make SQLite use `fallback` for temporary files if the system has no directory for them.
+
+    On a read-only root, VACUUM and large sorts otherwise fail with "disk I/O error". The
+    system's directory is preferred because it still has space when the data disk is full.
+    The setting is process-wide: call this before any database is opened.
+    """
+    # SQLite's own search order, without its last resort, the working directory.
+    variables = (os.environ.get(name, "") for name in ("SQLITE_TMPDIR", "TMPDIR"))
+    candidates = (*variables, "/var/tmp", "/usr/tmp", "/tmp")  # noqa: S108  # only probed
+    if any(os.access(path, os.W_OK | os.X_OK) for path in candidates):
+        return
+    literal = str(fallback).replace("'", "''")
+    # An unusable directory is reported, with a remedy, when a database in it is opened.
+    with suppress(OSError, sqlite3.Error), closing(sqlite3.connect(":memory:")) as db:
+        fallback.mkdir(mode=0o700, parents=True, exist_ok=True)
+        db.execute(f"PRAGMA temp_store_directory = '{literal}'")
 
 
 @contextmanager

@@ -5,6 +5,7 @@ import zlib
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from pathlib import Path
 from tempfile import TemporaryFile
 from typing import IO, Final, final
 
@@ -53,8 +54,9 @@ class _Found:
 class ImportApi:
     """``POST /api/zs/import``, whose body is a file, with errors in the v3 envelope."""
 
-    def __init__(self, ingest: Ingest) -> None:
-        """Store spans by `ingest`."""
+    def __init__(self, ingest: Ingest, temporary_dir: Path | None = None) -> None:
+        """Buffer uploads in unnamed files in `temporary_dir` (default: the system's)."""
+        self._temporary_dir = temporary_dir
         self._ingest = ingest
         # One file at a time, because of the memory that each takes.
         self._turn = asyncio.Semaphore(1)
@@ -64,7 +66,10 @@ class ImportApi:
         return Route("/api/zs/import", v3_errors(self._import), methods=["POST"])
 
     async def _import(self, request: Request) -> Response:
-        with TemporaryFile() as packed, TemporaryFile() as file:
+        with (
+            TemporaryFile(dir=self._temporary_dir) as packed,
+            TemporaryFile(dir=self._temporary_dir) as file,
+        ):
             received_bytes = 0
             async for part in request.stream():
                 received_bytes += len(part)
