@@ -12,8 +12,9 @@ if [[ "$(uname -s)" != Linux ]]; then
     exit 1
 fi
 
-is_new_enough() {
-    "$1" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null
+# The environment includes the peers' dependencies, which do not install on 3.14.
+is_supported() {
+    "$1" -c 'import sys; sys.exit(not (3, 11) <= sys.version_info < (3, 14))' 2>/dev/null
 }
 
 is_complete() {
@@ -31,7 +32,7 @@ find_python() {
     fi
     # 3.11 first: requirements.lock was resolved with it.
     for candidate in ${PYTHON:-python3.11 python3 python3.12 python3.13}; do
-        if command -v "$candidate" >/dev/null && is_new_enough "$candidate"; then
+        if command -v "$candidate" >/dev/null && is_supported "$candidate"; then
             command -v "$candidate"
             return
         fi
@@ -43,7 +44,7 @@ missing=()
 packages=()
 
 if [[ -z "$python" ]]; then
-    missing+=("Python 3.11 or newer${PYTHON:+ (PYTHON=$PYTHON is not)}")
+    missing+=("Python 3.11 to 3.13${PYTHON:+ (PYTHON=$PYTHON is not)}")
     packages+=(python3 python3-dev python3-venv)
 else
     version="$("$python" -c 'import sys; print("%d.%d" % sys.version_info[:2])')"

@@ -57,7 +57,12 @@ def declared_requirements() -> list[Requirement]:
     ]
     requirements = [Requirement(line) for line in declared]
     # One extra may name another, as a requirement of the project itself.
-    return [each for each in requirements if each.name != project["name"]]
+    return [
+        each
+        for each in requirements
+        if each.name != project["name"]
+        and (each.marker is None or each.marker.evaluate())
+    ]
 
 
 def render(full_lock: str, roots: list[Requirement]) -> str:

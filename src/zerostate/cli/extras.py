@@ -33,6 +33,12 @@ _EXTRAS_OF_MODULES: Final = {"clickhouse_connect": "stack,clickhouse"}
 
 _ANY_COMMAND: Final = "cli"
 
+_NEWEST_PEER_PYTHON: Final = (3, 13)
+"""On later versions the extra ``node`` installs nothing; pyproject.toml has the reason."""
+
+_EVIDENCE_MODULES: Final = {"base58", "eth_keys", "google", "nacl", "sha3"}
+"""What ``trace verify`` needs without ``--chain``; the extra ``stack`` has them too."""
+
 
 def require_modules(*names: str) -> None:
     """Check that modules can be imported, without the time that importing them takes.
@@ -47,12 +53,17 @@ def require_modules(*names: str) -> None:
             raise ModuleNotFoundError(f"No module named {name!r}", name=name)
 
 
-def missing_package(error: Exception, arguments: Sequence[str]) -> str | None:
+def missing_package(
+    error: Exception,
+    arguments: Sequence[str],
+    python: tuple[int, int] = sys.version_info[:2],
+) -> str | None:
     """Return what to install, in one line; None if no package of others' is missing.
 
     Args:
         error: What importing a command, or running it, has raised.
         arguments: The command line, without the program's name.
+        python: Major and minor version of the interpreter.
     """
     if not isinstance(error, ModuleNotFoundError):
         return None
@@ -67,6 +78,15 @@ def missing_package(error: Exception, arguments: Sequence[str]) -> str | None:
         or _EXTRAS.get(command.partition(" ")[0])
     )
     called = " ".join(["zerostate", *words[:1]])
+    if python > _NEWEST_PEER_PYTHON and "node" in (extras or "").split(","):
+        if command != "trace verify" or module not in _EVIDENCE_MODULES:
+            newest = ".".join(map(str, _NEWEST_PEER_PYTHON))
+            return (
+                f"{called} needs the extra 'node', which supports Python 3.11 to {newest}; "
+                f"this is Python {python[0]}.{python[1]}: install 'zerostate[{extras}]' "
+                f"in a Python {newest} environment"
+            )
+        extras = "stack"
     return (
         f"{called} needs the module {module}, which is not installed: "
         f"pip install 'zerostate[{extras or _ANY_COMMAND}]'"

@@ -1,20 +1,26 @@
-"""Ethereum's keys, addresses and recoverable signatures, on libsecp256k1 alone.
+"""Ethereum's keys, addresses and recoverable signatures.
 
-``eth_account`` would do the same after importing for more than a second of processor
-time, and falls back to pure Python (28 times slower to sign) without a word when
-coincurve is missing. Here coincurve is the only way; ``eth_account`` is the tests'
-oracle.
+Signing always uses libsecp256k1 (coincurve): pure Python is slow and not constant-time.
+Recovery handles only public data, so it falls back to ``eth_keys`` where coincurve cannot
+be installed (Python 3.14 and later), and the stack can still verify evidence there.
+``eth_account``, which takes over a second to import, is the tests' oracle.
 """
 
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final, NewType, Self, final
 
-from coincurve import PrivateKey, PublicKey
 from sha3 import keccak_256  # type: ignore[import-untyped]  # it has no stubs
 from typing_extensions import override
 
 from zerostate.errors import InternalError, SignatureError
+
+try:
+    from coincurve import PublicKey
+except ModuleNotFoundError:
+    _HAS_COINCURVE = False
+else:
+    _HAS_COINCURVE = True
 
 EthAddress = NewType("EthAddress", str)
 """``0x`` and 40 lower-case hex digits: the account of a secp256k1 key."""
@@ -34,7 +40,8 @@ SIGNATURE_BYTES: Final = 65
 ZERO_ADDRESS: Final = EthAddress("0x" + "00" * ADDRESS_BYTES)
 """Stands for the contract while there is none."""
 
-_HALF_ORDER: Final = 0x7FFFFFFFFFFFFFFFFFFFFFFFFFFFFFFF5D576E7357A4501DDFE92F46681B20A0
+_ORDER: Final = 0xFFFFFFFFFFFFFFFFFFFFFFFFFFFFFFFEBAAEDCE6AF48A03BBFD25E8CD0364141
+_HALF_ORDER: Final = _ORDER // 2
 _V_OFFSET: Final = 27
 _V_VALUES: Final = (27, 28)
 _ADDRESS_OF_KEY_ONE: Final = "0x7e5f4552091a69125d5dfcb7b8c2659029395bdf"
@@ -57,15 +64,21 @@ class EthKey:
     """A secp256k1 secret key. Its ``repr`` shows the address only."""
 
     def __init__(self, secret: bytes) -> None:
+        from coincurve import PrivateKey  # noqa: PLC0415  # only peers have it
+
         if len(secret) != SECRET_BYTES:
             raise ValueError(f"secret of {len(secret)} bytes; secp256k1 has 32")
         self._key = PrivateKey(secret)
         self._secret = secret
-        self.address: Final = _address_of(self._key.public_key)
+        self.address: Final = _address_of(
+            self._key.public_key.format(compressed=False)[1:]
+        )
 
     @classmethod
     def generate(cls) -> Self:
         """Return a fresh random key."""
+        from coincurve import PrivateKey  # noqa: PLC0415  # only peers have it
+
         return cls(PrivateKey().secret)
 
     @property
@@ -113,10 +126,10 @@ def recover(digest: bytes, signature: bytes) -> RecoveredSignature:
         raise SignatureError("s is in the upper half of the order (malleable)")
     compact = signature[:64] + bytes((signature[64] - _V_OFFSET,))
     try:
-        key = PublicKey.from_signature_and_message(compact, digest, hasher=None)
+        point = _recover_point(digest, compact)
     except ValueError as exc:
         raise SignatureError("no key can have made this signature") from exc
-    return RecoveredSignature(signature, digest, _address_of(key))
+    return RecoveredSignature(signature, digest, _address_of(point))
 
 
 def address_bytes(address: EthAddress) -> bytes:
@@ -150,11 +163,36 @@ def check_backend() -> None:
         raise InternalError("libsecp256k1 does not recover what it signed")
 
 
-def _address_of(key: PublicKey) -> EthAddress:
-    return _address_of_point(key.format(compressed=False))
+# The task list verifies the same signatures on every refresh, at milliseconds each.
+@lru_cache(maxsize=4096)
+def recover_point_in_python(digest: bytes, compact: bytes) -> bytes:
+    """Return the signer's public key (x, y) for r, s and a recovery id of 0 or 1.
+
+    Raises:
+        ValueError: No key matches; libsecp256k1 rejects the same inputs.
+    """
+    # Imported late: it loads pydantic, which the stack does not otherwise need.
+    from eth_keys.backends.native import ecdsa  # noqa: PLC0415
+    from eth_keys.exceptions import BadSignature  # noqa: PLC0415
+
+    r, s = int.from_bytes(compact[:32]), int.from_bytes(compact[32:64])
+    # eth_keys would reduce these modulo the order.
+    if len(digest) != DIGEST_BYTES or max(r, s) >= _ORDER:
+        raise ValueError("digest, r or s is out of range")
+    try:
+        return ecdsa.ecdsa_raw_recover(digest, (compact[64], r, s))
+    except BadSignature as exc:
+        raise ValueError(str(exc)) from exc
+
+
+def _recover_point(digest: bytes, compact: bytes) -> bytes:
+    if not _HAS_COINCURVE:
+        return recover_point_in_python(digest, compact)
+    key = PublicKey.from_signature_and_message(compact, digest, hasher=None)
+    return key.format(compressed=False)[1:]
 
 
 # The same few parties sign again and again.
 @lru_cache(maxsize=1024)
-def _address_of_point(uncompressed: bytes) -> EthAddress:
-    return address_from_bytes(keccak256(uncompressed[1:])[-ADDRESS_BYTES:])
+def _address_of(point: bytes) -> EthAddress:
+    return address_from_bytes(keccak256(point)[-ADDRESS_BYTES:])

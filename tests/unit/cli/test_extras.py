@@ -43,6 +43,20 @@ def test_the_command_decides_what_to_install(arguments, module, told):
 
 
 @pytest.mark.parametrize(
+    ("arguments", "module", "expected"),
+    [
+        (["node", "run"], "trio", "supports Python 3.11 to 3.13; this is Python 3.14"),
+        (["demo"], "libp2p", "'zerostate[node,stack]' in a Python 3.13 environment"),
+        (["trace", "verify", "--chain"], "trio", "supports Python 3.11 to 3.13"),
+        (["trace", "verify"], "nacl", "pip install 'zerostate[stack]'"),
+        (["up"], "duckdb", "pip install 'zerostate[stack]'"),
+    ],
+)
+def test_only_peer_commands_reject_python_3_14(arguments, module, expected):
+    assert expected in missing_package(missing(module), arguments, (3, 14))
+
+
+@pytest.mark.parametrize(
     "error",
     [missing("zerostate.nowhere"), missing("sqlite3"), ImportError("x"), ValueError()],
     ids=["ours", "python's", "no module", "no import"],
