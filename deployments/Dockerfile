@@ -11,7 +11,8 @@ FROM python:3.11-slim-bookworm
 RUN apt-get update && apt-get install -y --no-install-recommends libgmp10 \
     && rm -rf /var/lib/apt/lists/* && install -d -o 10001 -g 10001 -m 700 /data
 COPY --from=build /opt/zerostate /opt/zerostate
-ENV PATH=/opt/zerostate/bin:$PATH XDG_DATA_HOME=/data ZEROSTATE_JSON_LOGS=1
+# /data may be the only writable directory, also for commands run with `kubectl exec`.
+ENV PATH=/opt/zerostate/bin:$PATH XDG_DATA_HOME=/data TMPDIR=/data ZEROSTATE_JSON_LOGS=1
 USER 10001:10001
 VOLUME /data
 ENTRYPOINT ["zerostate"]

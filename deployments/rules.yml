@@ -2,16 +2,23 @@ groups:
   - name: tracing
     rules:
       - alert: SpansAreLost
-        # With _total or without it: that depends on the Collector's version.
-        expr: sum by (exporter) (rate({__name__=~"otelcol_exporter_(send|enqueue)_failed_spans(_total)?"}[5m])) > 0
+        # rate() drops the metric name, so each counter needs its own selector and a label that
+        # keeps it distinct. The suffix _total depends on the Collector's version.
+        expr: >-
+          sum by (exporter) (
+            label_replace(rate(otelcol_exporter_send_failed_spans[5m])
+              or rate(otelcol_exporter_send_failed_spans_total[5m]), "stage", "send", "", "")
+            or label_replace(rate(otelcol_exporter_enqueue_failed_spans[5m])
+              or rate(otelcol_exporter_enqueue_failed_spans_total[5m]), "stage", "enqueue", "", "")
+          ) > 0
         for: 5m
         annotations:
           summary: "{{ $labels.exporter }} loses {{ $value | humanize }} spans per second"
       - alert: CollectorIsAway
-        expr: up{job="otel-collector"} == 0
+        expr: up{job=~"otel-collector|zerostate"} == 0
         for: 2m
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
+          summary: "{{ $labels.instance }} is down"
       - alert: ServiceFails
         expr: >-
           sum by (service_name) (rate(traces_span_metrics_calls_total{span_kind="SPAN_KIND_SERVER", status_code="STATUS_CODE_ERROR"}[5m]))
@@ -19,3 +26,8 @@ groups:
         for: 5m
         annotations:
           summary: "{{ $value | humanizePercentage }} of the requests to {{ $labels.service_name }} fail"
+      - alert: StoreIsDamaged
+        expr: zerostate_store_damaged_files > 0
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value }} damaged or missing files of {{ $labels.signal }}"
+          description: Query results are partial. Restore the files, or stop the stack and run `zerostate repair`.

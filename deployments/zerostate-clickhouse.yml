@@ -2,10 +2,12 @@
 #   docker compose -f zerostate.yml -f zerostate-clickhouse.yml up -d
 services:
   zerostate:
-    command: [up, --store, "clickhouse://127.0.0.1:8123/default"]
-    environment: &user
-      CLICKHOUSE_USER: zerostate
-      CLICKHOUSE_PASSWORD: ${CLICKHOUSE_PASSWORD:?choose one}
+    # Compose merges `environment` across files, but replaces `command`.
+    environment:
+      ZEROSTATE_STORE: clickhouse://127.0.0.1:8123/default
+      <<: &user
+        CLICKHOUSE_USER: zerostate
+        CLICKHOUSE_PASSWORD: ${CLICKHOUSE_PASSWORD:?choose one}
     depends_on:
       clickhouse:
         condition: service_healthy

@@ -3,6 +3,10 @@
 #   docker compose -f zerostate.yml -f zerostate-tls.yml up -d
 services:
   zerostate:
-    command: [up, --host, 0.0.0.0, --tls-cert, /tls/cert.pem, --tls-key, /tls/key.pem]
+    # Compose merges `environment` across files, but replaces `command`.
+    environment:
+      ZEROSTATE_HOST: 0.0.0.0
+      ZEROSTATE_TLS_CERT: /tls/cert.pem
+      ZEROSTATE_TLS_KEY: /tls/key.pem
     volumes:
       - ${TLS_DIRECTORY:?names the directory with cert.pem and key.pem}:/tls:ro

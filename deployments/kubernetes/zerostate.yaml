@@ -28,6 +28,8 @@ spec:
       labels: { app: zerostate }
     spec:
       automountServiceAccountToken: false
+      # The Service would inject ZEROSTATE_PORT and others, which look like misspelt options.
+      enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001

@@ -18,12 +18,16 @@ _CANDIDATES: Final = {
         "chromium",
         "chromium-browser",
     ),
+    "bwrap": ("bwrap",),
+    "docker-compose": ("docker-compose",),
     "node": ("node", "nodejs"),
     "promtool": ("promtool",),
 }
 
 
-def require(name: Literal["chromium", "node", "promtool"]) -> str:
+def require(
+    name: Literal["bwrap", "chromium", "docker-compose", "node", "promtool"],
+) -> str:
     """Return the path of program `name`, or end the test.
 
     Without it the test is skipped with a reason; where ``ZEROSTATE_REQUIRE`` names it,
@@ -47,4 +51,6 @@ def cannot_run(name: str, reason: str) -> NoReturn:
 
 
 def _package(name: str) -> str:
-    return {"node": "nodejs", "promtool": "prometheus"}.get(name, name)
+    return {"bwrap": "bubblewrap", "node": "nodejs", "promtool": "prometheus"}.get(
+        name, name
+    )
