@@ -10,7 +10,7 @@ from zerostate.stack.access.tls_files import TlsFiles
 from zerostate.stack.collector.otlp_http import PREFLIGHT_MAX_AGE_S
 from zerostate.stack.config.settings import PORT_OPTIONS, StackConfig
 from zerostate.stack.pipelines import Configuration
-from zerostate.stack.pipelines.configuration import Component
+from zerostate.stack.pipelines.components import Component
 from zerostate.stack.pipelines.extensions.bearer_token import BearerTokenSettings
 from zerostate.stack.pipelines.extensions.remote_sampling import RemoteSamplingSettings
 from zerostate.stack.pipelines.receivers.otlp import (
@@ -77,7 +77,7 @@ def receiver_ports(
     """
     receivers = {
         one.id: one.settings
-        for pipeline in file.pipelines
+        for pipeline in file.all_pipelines
         for one in pipeline.receivers
         if isinstance(one.settings, OtlpSettings)
     }

@@ -18,6 +18,7 @@ from zerostate.stack.collector import (
 )
 from zerostate.stack.collector.http_body import BodyBounds
 from zerostate.stack.collector.otlp_grpc import MAX_MESSAGE_BYTES
+from zerostate.stack.pipelines import Pipelines
 from zerostate.stack.pipelines.extensions.bearer_token import BearerTokens
 from zerostate.stack.store import LogWriter, Writer
 
@@ -31,7 +32,7 @@ class Receivers:
         ingest: Ingest,
         entry: Callable[[str], Writer],
         tokens: Tokens,
-        logs: LogWriter | None,
+        pipelines: Pipelines | LogWriter | None,
         *,
         problem: Callable[[], str],
         max_connections: int | None = None,
@@ -42,13 +43,16 @@ class Receivers:
             ingest: The path into the pipelines.
             entry: Returns where the receiver of a name writes.
             tokens: Those of the stack.
-            logs: Where log records go; None if they are not stored.
+            pipelines: Where log records go.
             problem: Tells why spans cannot be stored; nothing if they can.
             max_connections: Connections to each port for gRPC; None for no limit.
         """
         self._ingest = ingest
         self._entry = entry
-        self._others = OtherSignals(ingest, logs)
+        self._others = OtherSignals(ingest)
+        self._pipelines = pipelines
+        if isinstance(pipelines, Pipelines):
+            pipelines.on_logs_stored = ingest.ledger.store_logs
         self._tokens = tokens
         self._problem = problem
         self._max_connections = max_connections
@@ -66,7 +70,7 @@ class Receivers:
             cors_origins=port.cors.allowed_origins,
             cors_headers=port.cors.allowed_headers,
             cors_max_age_s=port.cors.max_age,
-            others=self._others,
+            others=self._other_signals(port),
             problem=self._problem,
             gate=self._gate(port),
             bounds=bounds or BodyBounds(),
@@ -83,7 +87,7 @@ class Receivers:
         """
         receiver = GrpcReceiver(
             self._path(port),
-            others=self._others,
+            others=self._other_signals(port),
             max_connections=self._max_connections,
             max_message_bytes=port.max_bytes or MAX_MESSAGE_BYTES,
             gate=self._gate(port),
@@ -97,6 +101,12 @@ class Receivers:
 
     def _path(self, port: ReceiverPort) -> Ingest:
         return self._ingest.leading_to(self._entry(port.receiver), port.receiver)
+
+    def _other_signals(self, port: ReceiverPort) -> OtherSignals:
+        if not isinstance(self._pipelines, Pipelines):
+            return OtherSignals(self._ingest, self._pipelines)
+        logs = self._pipelines.log_entry(port.receiver)
+        return self._others.for_pipelines(logs, self._pipelines.redact_name)
 
     def _gate(self, port: ReceiverPort) -> Gate | None:
         if port.authenticator is not None:

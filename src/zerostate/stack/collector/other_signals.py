@@ -9,14 +9,15 @@ one that says something. Logs are treated like that where there is no place for 
 
 import logging
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from copy import copy
 from functools import partial
 from typing import Final, final
 
 from zerostate.errors import OtlpDecodeError, StoreUnavailableError
 from zerostate.stack.collector.ingest import Ingest
 from zerostate.stack.otlp import Signal, SignalName, logs_from_json
-from zerostate.stack.otlp.log_decoder import NO_LOGS
+from zerostate.stack.otlp.log_decoder import NO_LOGS, with_arrival_time
 from zerostate.stack.store import LogWriter
 
 MAX_SERVICES: Final = 10_000
@@ -40,6 +41,20 @@ class OtherSignals:
         self._ingest = ingest
         self._logs = logs
         self._told: set[tuple[SignalName, str]] = set()
+        self._counts_stored = True
+        self._redact: Callable[[str], str] = str
+
+    def for_pipelines(
+        self, logs: LogWriter | None, redact: Callable[[str], str]
+    ) -> "OtherSignals":
+        """Return a view for one receiver, whose log records go to the pipelines `logs`.
+
+        The pipelines count what is stored, because they may filter or forward records.
+        `redact` masks the service names in warnings.
+        """
+        view = copy(self)
+        view._logs, view._redact, view._counts_stored = logs, redact, False  # noqa: SLF001  # same class
+        return view
 
     async def accept(self, signal: Signal, body: bytes, *, is_json: bool) -> bytes:
         """Store what is in `body`, or count it, and return the answer in its encoding.
@@ -72,6 +87,9 @@ class OtherSignals:
             decode = partial(logs_from_json, observed_ns=time.time_ns())
             given, body = body, await self._ingest.decode(body, decode)
             problem = "" if body or given == b"{}" else NO_LOGS
+        else:
+            stamp = partial(with_arrival_time, arrival_ns=time.time_ns())
+            body = await self._ingest.decode(body, stamp)
         try:
             accepted = await logs.write_protobuf(body)
         except OtlpDecodeError:
@@ -80,7 +98,7 @@ class OtherSignals:
         except StoreUnavailableError:
             ledger.refuse("store_unavailable")
             raise
-        if not accepted.is_repeated:
+        if self._counts_stored and not accepted.is_repeated:
             ledger.store_logs(accepted.span_count)
         return accepted.rejected_spans, accepted.rejected_because or problem
 
@@ -92,5 +110,10 @@ class OtherSignals:
         self._told |= new
         for _, service in sorted(new):
             advice = _KEEPING.get(signal, "")
-            _log.warning("%s sends %s, which are dropped%s", service, signal, advice)
+            _log.warning(
+                "%s sends %s, which are dropped%s",
+                self._redact(service),
+                signal,
+                advice,
+            )
         return True

@@ -1,85 +1,194 @@
-"""Attributes changed wherever a request has some: spans, events, scopes and resources."""
+"""Rewrites the attributes and text fields of serialized trace and log requests."""
 
-from collections.abc import Callable, Sequence
-from typing import Any, Final, TypeAlias, final
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, Final, Literal, Protocol, TypeAlias, final
 
+from google.protobuf.message import DecodeError
+from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
+    ExportLogsServiceRequest,
+)
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
     ExportTraceServiceRequest,
 )
 from opentelemetry.proto.common.v1 import common_pb2
+from opentelemetry.proto.trace.v1 import trace_pb2
 
-from zerostate.stack.otlp.model import Attributes, KeyValue
-from zerostate.stack.otlp.protobuf_decode import attribute_of
-from zerostate.stack.otlp.protobuf_encode import encode_attributes
+from zerostate.stack.otlp.model import AnyValue, Attributes, KeyValue
+from zerostate.stack.otlp.protobuf_decode import attribute_of, value_of
+from zerostate.stack.otlp.protobuf_encode import encode_attributes, encode_value
+from zerostate.stack.otlp.protobuf_text import with_valid_text
 
-Change: TypeAlias = Callable[[KeyValue], tuple[str, KeyValue | None]]
-"""Returns a mark, and what an attribute becomes: None if it is removed. Empty marks are not
-reported."""
+PipelineSignal: TypeAlias = Literal["traces", "logs"]
 
-Report: TypeAlias = Callable[[Sequence[tuple[str, str]]], Attributes]
-"""Returns attributes to add to the others, for the marks and keys of some of them."""
+AttributeEdit: TypeAlias = Callable[[Attributes], Attributes]
 
-_MAX_KNOWN: Final = 50_000
-_MAX_KNOWN_BYTES: Final = 200
+Marks: TypeAlias = Sequence[tuple[str, str]]
+"""Pairs of what was done and the key that it was done to."""
+
+_MAX_CACHED: Final = 50_000
+_MAX_CACHED_BYTES: Final = 200
+
+_UNCHANGED: Final = common_pb2.KeyValue()
+
+
+class RewriteRules(Protocol):
+    """Decides what replaces each part of a request. Results must be deterministic."""
+
+    def attribute(self, attribute: KeyValue) -> tuple[str, KeyValue | None]:
+        """Return a mark (empty for none) and the replacement; None removes it."""
+
+    def body(self, body: AnyValue) -> tuple[Marks, AnyValue]:
+        """Return marks and the replacement for the body of a log record."""
+
+    def text(self, text: str) -> str:
+        """Return the replacement for a text field, such as a name."""
+
+    def summary(self, marks: Marks) -> Attributes:
+        """Return the attributes to add for `marks`."""
 
 
 @final
-class AttributeChanges:
-    """Changes attributes; equal ones are only looked at once."""
+class RequestRewriter:
+    """Applies rules to every attribute, body and text field, caching short results."""
 
-    def __init__(self, change: Change, report: Report) -> None:
-        """Change by `change`, and add what `report` says."""
-        self._change = change
-        self._report = report
-        self._known: dict[bytes, tuple[str, common_pb2.KeyValue | None]] = {}
+    def __init__(self, rules: RewriteRules) -> None:
+        """Rewrite according to `rules`."""
+        self._rules = rules
+        self._attributes: dict[bytes, tuple[str, common_pb2.KeyValue | None]] = {}
+        self._texts: dict[str, str] = {}
 
-    def apply(self, request: bytes) -> bytes:
-        """Return an ``ExportTraceServiceRequest`` with changed attributes."""
-        message = ExportTraceServiceRequest.FromString(request)
-        for resource in message.resource_spans:
-            self._apply(resource.resource.attributes)
-            for scope in resource.scope_spans:
-                self._apply(scope.scope.attributes)
-                for span in scope.spans:
-                    self._apply(span.attributes)
-                    for event in span.events:
-                        self._apply(event.attributes)
-        return message.SerializeToString()
+    def apply(self, request: bytes, signal: PipelineSignal) -> bytes:
+        """Return the rewritten request, without unknown fields, which no rule can check."""
+        message = parse_request(request, signal)
+        message.DiscardUnknownFields()
+        for group in _groups(message, signal):
+            self._fields(group, "schema_url")
+            self._rewrite(group.resource.attributes)
+            for entity in group.resource.entity_refs:
+                self._fields(entity, "schema_url", "type")
+                for keys in (entity.id_keys, entity.description_keys):
+                    keys[:] = [self._rules.text(key) for key in keys]
+            for scope in group.scope_logs if signal == "logs" else group.scope_spans:
+                self._fields(scope, "schema_url")
+                self._fields(scope.scope, "name", "version")
+                self._rewrite(scope.scope.attributes)
+                if signal == "logs":
+                    self._records(scope.log_records)
+                else:
+                    self._spans(scope.spans)
+        rewritten: bytes = message.SerializeToString()
+        return rewritten
 
-    def _apply(self, attributes: Any) -> None:  # noqa: ANN401  # protobuf's own list
+    def _spans(self, spans: Iterable[trace_pb2.Span]) -> None:
+        for span in spans:
+            self._fields(span, "name", "trace_state")
+            self._fields(span.status, "message")
+            self._rewrite(span.attributes)
+            for event in span.events:
+                self._fields(event, "name")
+                self._rewrite(event.attributes)
+            for link in span.links:
+                self._fields(link, "trace_state")
+                self._rewrite(link.attributes)
+
+    def _records(self, records: Iterable[Any]) -> None:
+        for record in records:
+            self._fields(record, "severity_text", "event_name")
+            self._rewrite(record.attributes)
+            marks, body = self._rules.body(value_of(record.body))
+            if marks:
+                record.body.CopyFrom(encode_value(body))
+                record.attributes.extend(encode_attributes(self._rules.summary(marks)))
+
+    def _fields(self, message: object, *names: str) -> None:
+        for name in names:
+            if not (text := getattr(message, name)):
+                continue
+            replacement = self._texts.get(text)
+            if replacement is None:
+                replacement = self._rules.text(text)
+                if len(self._texts) >= _MAX_CACHED:
+                    self._texts.clear()
+                if len(text) <= _MAX_CACHED_BYTES:
+                    self._texts[text] = replacement
+            if replacement != text:
+                setattr(message, name, replacement)
+
+    def _rewrite(self, attributes: Any) -> None:  # noqa: ANN401  # a repeated field
         marks = []
         removed = []
-        for place, one in enumerate(attributes):
-            mark, changed = self._changed(one)
+        for index, attribute in enumerate(attributes):
+            mark, replacement = self._replacement(attribute)
             if mark:
-                marks.append((mark, one.key))
-            if changed is None:
-                removed.append(place)
-            elif changed is not _SAME:
-                one.CopyFrom(changed)
-        for place in reversed(removed):
-            del attributes[place]
+                marks.append((mark, attribute.key))
+            if replacement is None:
+                removed.append(index)
+            elif replacement is not _UNCHANGED:
+                attribute.CopyFrom(replacement)
+        for index in reversed(removed):
+            del attributes[index]
         if marks:
-            attributes.extend(encode_attributes(self._report(marks)))
+            attributes.extend(encode_attributes(self._rules.summary(marks)))
 
-    def _changed(
+    def _replacement(
         self, attribute: common_pb2.KeyValue
     ) -> tuple[str, common_pb2.KeyValue | None]:
         data = attribute.SerializeToString()
-        if known := self._known.get(data):
-            return known
-        given = attribute_of(attribute)
-        mark, left = self._change(given)
-        changed = None
-        if left is given:
-            changed = _SAME
-        elif left is not None:
-            [changed] = encode_attributes((left,))
-        if len(self._known) >= _MAX_KNOWN:
-            self._known.clear()
-        if len(data) <= _MAX_KNOWN_BYTES:
-            self._known[data] = mark, changed
-        return mark, changed
+        if cached := self._attributes.get(data):
+            return cached
+        original = attribute_of(attribute)
+        mark, result = self._rules.attribute(original)
+        replacement = None
+        if result is original:
+            replacement = _UNCHANGED
+        elif result is not None:
+            [replacement] = encode_attributes((result,))
+        if len(self._attributes) >= _MAX_CACHED:
+            self._attributes.clear()
+        if len(data) <= _MAX_CACHED_BYTES:
+            self._attributes[data] = mark, replacement
+        return mark, replacement
 
 
-_SAME: Final = common_pb2.KeyValue()
+def parse_request(request: bytes, signal: PipelineSignal) -> Any:  # noqa: ANN401  # depends on the signal
+    """Parse an already validated export request, repairing invalid UTF-8."""
+    kind = ExportLogsServiceRequest if signal == "logs" else ExportTraceServiceRequest
+    try:
+        return kind.FromString(request)
+    except DecodeError:
+        return kind.FromString(with_valid_text(request, kind.DESCRIPTOR.full_name))
+
+
+def edit_attributes(owner: Any, edit: AttributeEdit) -> None:  # noqa: ANN401  # any message with attributes
+    """Replace the attributes of a message in place."""
+    edited = edit(tuple(map(attribute_of, owner.attributes)))
+    del owner.attributes[:]
+    owner.attributes.extend(encode_attributes(edited))
+
+
+def edit_resources(
+    request: bytes, signal: PipelineSignal, edit: AttributeEdit
+) -> bytes:
+    """Return an export request with edited resource attributes."""
+    message = parse_request(request, signal)
+    for group in _groups(message, signal):
+        edit_attributes(group.resource, edit)
+    edited: bytes = message.SerializeToString()
+    return edited
+
+
+def edit_span(
+    span: bytes, attributes: Attributes, edit_nested: AttributeEdit | None
+) -> bytes:
+    """Return a ``Span`` with new attributes, and those of events and links edited."""
+    message = trace_pb2.Span.FromString(span)
+    del message.attributes[:]
+    message.attributes.extend(encode_attributes(attributes))
+    if edit_nested:
+        for owner in (*message.events, *message.links):
+            edit_attributes(owner, edit_nested)
+    return message.SerializeToString()
+
+
+def _groups(message: Any, signal: PipelineSignal) -> Any:  # noqa: ANN401  # depends on the signal
+    return message.resource_logs if signal == "logs" else message.resource_spans

@@ -108,14 +108,6 @@ def _link(model: Link) -> trace_pb2.Span.Link:
     )
 
 
-def with_attributes(span: bytes, attributes: Attributes) -> bytes:
-    """Return a ``Span`` with other attributes, and all else as it was sent."""
-    message = trace_pb2.Span.FromString(span)
-    del message.attributes[:]
-    message.attributes.extend(encode_attributes(attributes))
-    return message.SerializeToString()
-
-
 def encode_attributes(attributes: Attributes) -> list[common_pb2.KeyValue]:
     """Return the messages for `attributes`."""
     return [

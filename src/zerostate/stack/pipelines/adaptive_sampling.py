@@ -2,7 +2,7 @@
 
 import math
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Final, final
 
@@ -39,8 +39,14 @@ class _Rate:
 class AdaptiveSampling:
     """Watches requests, and tells each service how much to sample."""
 
-    def __init__(self, settings: AdaptiveSettings, clock: Clock | None = None) -> None:
-        """Know of no traces yet."""
+    def __init__(
+        self,
+        settings: AdaptiveSettings,
+        clock: Clock | None = None,
+        redact: Callable[[str], str] = str,
+    ) -> None:
+        """Begin empty; operations whose names `redact` changes are never reported."""
+        self._redact = redact
         self._settings = settings
         self._clock = clock or SystemClock()
         self._interval_s = settings.calculation_interval / NS_PER_S
@@ -111,6 +117,8 @@ class AdaptiveSampling:
         now_ns = self._clock.monotonic_ns()
         rate = self._rates.get((service, operation))
         if rate is None:
+            if self._redact(operation) != operation:
+                return
             if len(self._rates) >= MAX_OPERATIONS:
                 self._forget(now_ns)
             if len(self._rates) >= MAX_OPERATIONS:

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from zerostate.stack.otlp.attribute_changes import PipelineSignal
 from zerostate.stack.pipelines.consumer import Books, Consumer
 from zerostate.stack.pipelines.exporters import (
     debug_exporter,
@@ -21,6 +22,8 @@ from zerostate.stack.pipelines.extensions.remote_sampling import RemoteSamplingS
 from zerostate.stack.pipelines.processors.attributes import (
     AttributeActions,
     AttributesSettings,
+    ResourceActions,
+    ResourceSettings,
 )
 from zerostate.stack.pipelines.processors.filter import Filter, FilterSettings
 from zerostate.stack.pipelines.processors.memory_limiter import (
@@ -51,14 +54,44 @@ class Kind:
         holder: The same for a processor that also needs the path of a file of its own.
         exporter: Makes an exporter of its settings, its account, and what returns the
             path of its own file in a storage extension, or in the stack's directory for "".
+        supports_logs: Whether it may be part of a logs pipeline.
     """
 
     settings: type[object]
-    processor: Callable[[str, Any, Consumer, Books], Consumer] | None = None
-    holder: Callable[[str, Any, Consumer, Books, Path], Consumer] | None = None
+    processor: Callable[[str, Any, Consumer[Any], Books], Consumer[Any]] | None = None
+    holder: Callable[[str, Any, Consumer[Any], Books, Path], Consumer[Any]] | None = (
+        None
+    )
     exporter: (
-        Callable[[Any, ExporterAccount, Callable[[str], Path]], Consumer] | None
+        Callable[[Any, ExporterAccount, Callable[[str], Path]], Consumer[Any]] | None
     ) = None
+    supports_logs: bool = True
+
+
+@dataclass(frozen=True, slots=True)
+class Component:
+    """One component of the file.
+
+    Attributes:
+        id: Its name there: ``otlp``, or ``otlp/second``.
+        kind: What it is.
+        settings: What it was given, of the type that `kind` names.
+    """
+
+    id: str
+    kind: Kind
+    settings: object
+
+
+@dataclass(frozen=True, slots=True)
+class Pipeline:
+    """The components that spans or log records pass through, in this order."""
+
+    id: str
+    receivers: tuple[Component, ...]
+    processors: tuple[Component, ...]
+    exporters: tuple[Component, ...]
+    signal: PipelineSignal = "traces"
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,10 +118,13 @@ KINDS: Final[Mapping[str, Mapping[str, Kind]]] = {
         "filter": Kind(FilterSettings, Filter),
         "memory_limiter": Kind(MemoryLimiterSettings, MemoryLimiter),
         "probabilistic_sampler": Kind(
-            ProbabilisticSamplerSettings, ProbabilisticSampler
+            ProbabilisticSamplerSettings, ProbabilisticSampler, supports_logs=False
         ),
         "redaction": Kind(RedactionSettings, Redaction),
-        "tail_sampling": Kind(TailSamplingSettings, holder=TailSampling),
+        "resource": Kind(ResourceSettings, ResourceActions),
+        "tail_sampling": Kind(
+            TailSamplingSettings, holder=TailSampling, supports_logs=False
+        ),
     },
     "exporters": {
         "debug": Kind(DebugSettings, exporter=debug_exporter),

@@ -1,7 +1,6 @@
 """The OpenTelemetry Collector's configuration file, as far as the stack runs it."""
 
 import os
-import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -12,6 +11,7 @@ import yaml
 from zerostate._base.settings_file import MAX_SETTINGS_BYTES, did_you_mean, read_text
 from zerostate.errors import ConfigError
 from zerostate.stack.config.yaml_reader import YamlText
+from zerostate.stack.otlp.attribute_changes import PipelineSignal
 from zerostate.stack.pipelines.components import (
     HERE,
     KINDS,
@@ -20,47 +20,22 @@ from zerostate.stack.pipelines.components import (
     SENDERS,
     STORE,
     UNNEEDED,
-    Kind,
+    Component,
     NoSettings,
+    Pipeline,
 )
+from zerostate.stack.pipelines.exporters.file import FileSettings
+from zerostate.stack.pipelines.extensions.bearer_token import BearerTokenSettings
+from zerostate.stack.pipelines.extensions.remote_sampling import RemoteSamplingSettings
 from zerostate.stack.pipelines.receivers.otlp import OtlpSettings
+from zerostate.stack.pipelines.references import References
+from zerostate.stack.pipelines.secret_checks import bypass_warnings, spool_errors
 from zerostate.stack.pipelines.settings import SettingsReader
 
 _SECTIONS: Final = (*KINDS, "service")
 _PIPELINE_KEYS: Final = ("receivers", "processors", "exporters")
 _SERVICE_KEYS: Final = ("extensions", "pipelines", "telemetry")
 _SIGNALS: Final = ("traces", "metrics", "logs")
-
-_FOR_LOGS: Final = frozenset({"memory_limiter"})
-"""Processors that log records do without: the receivers limit memory by themselves."""
-
-# ${env:NAME}, ${env:NAME:-default}, ${NAME}; $$ is a dollar sign.
-_REFERENCE: Final = re.compile(r"\$\$|\$\{(?:env:)?([A-Za-z_]\w*)(?::-([^}]*))?\}")
-
-
-@dataclass(frozen=True, slots=True)
-class Component:
-    """One component of the file.
-
-    Attributes:
-        id: Its name there: ``otlp``, or ``otlp/second``.
-        kind: What it is.
-        settings: What it was given, of the type that `kind` names.
-    """
-
-    id: str
-    kind: Kind
-    settings: object
-
-
-@dataclass(frozen=True, slots=True)
-class Pipeline:
-    """What happens to spans, in this order."""
-
-    id: str
-    receivers: tuple[Component, ...]
-    processors: tuple[Component, ...]
-    exporters: tuple[Component, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,25 +46,31 @@ class Configuration:
         pipelines: Those for spans.
         keeps_logs: Whether log records are stored.
         extensions: What serves receivers and exporters.
-        left_out: What the file has and the stack does not run, and what it lacks though
-            the stack can run without, a sentence each.
+        left_out: Startup warnings, such as about components and settings without effect.
+        keeps_logs: Whether log records are stored.
+        log_pipelines: Those for log records.
     """
 
     pipelines: tuple[Pipeline, ...]
     extensions: tuple[Component, ...] = ()
     left_out: tuple[str, ...] = ()
     keeps_logs: bool = True
+    log_pipelines: tuple[Pipeline, ...] = ()
+
+    @property
+    def all_pipelines(self) -> tuple[Pipeline, ...]:
+        """The pipelines of both signals."""
+        return (*self.pipelines, *self.log_pipelines)
+
+
+def _default_pipeline(signal: PipelineSignal) -> Pipeline:
+    receiver = Component("otlp", OTLP, OtlpSettings())
+    exporter = Component("zerostate", STORE, NoSettings())
+    return Pipeline(signal, (receiver,), (), (exporter,), signal)
 
 
 DEFAULT: Final = Configuration(
-    (
-        Pipeline(
-            "traces",
-            (Component("otlp", OTLP, OtlpSettings()),),
-            (),
-            (Component("zerostate", STORE, NoSettings()),),
-        ),
-    )
+    (_default_pipeline("traces"),), log_pipelines=(_default_pipeline("logs"),)
 )
 """Without a file: what comes is stored as it is."""
 
@@ -124,11 +105,11 @@ def parse_configuration(
 class _File:
     def __init__(self, source: YamlText, environ: Mapping[str, str]) -> None:
         self._source = source
-        self._environ = environ
-        self._settings = SettingsReader(source, self._expanded)
+        self._references = References(environ)
+        self._settings = SettingsReader(source, self._references.expand)
         self._problems: list[str] = []
         self._left_out: list[str] = []
-        self._keeps_logs = False
+        self._listed: set[str] = set()
         self._sections: dict[str, dict[str, yaml.Node | None]] = {}
         self._components: dict[tuple[str, str], Component | None] = {}
 
@@ -145,22 +126,50 @@ class _File:
             )
         service = source.entries(top["service"], (), "service")
         extensions = self._named(service, "extensions", "extensions")
-        pipelines = tuple(self._pipelines(service))
+        self._note_listed({"extensions": service.get("extensions")})
+        everything = tuple(self._pipelines(service))
+        pipelines = tuple(pipe for pipe in everything if pipe.signal == "traces")
+        log_pipelines = tuple(pipe for pipe in everything if pipe.signal == "logs")
         if not pipelines and not self._problems:
             problem = "service: there is no pipeline for traces"
             for name in service.keys() - _SERVICE_KEYS:
                 problem += did_you_mean(name, _SERVICE_KEYS)
             self._report(top["service"], problem)
+        self._problems += _mixed_file_errors(pipelines, log_pipelines)
         if self._problems:
             raise ConfigError(*self._problems)
-        if not any(one.kind is STORE for pipe in pipelines for one in pipe.exporters):
+        if not any(_stores(pipe.exporters) for pipe in pipelines):
             self._left_out.append(
                 "no pipeline for traces has the exporter zerostate, so none can be "
                 "searched here"
             )
-        return Configuration(
-            pipelines, extensions, tuple(self._left_out), self._keeps_logs
+        warnings = (
+            *(
+                f"the environment variable {name} is not set, and taken as empty"
+                for name in sorted(self._references.unset)
+            ),
+            *self._left_out,
+            *self._settings.warnings,
+            *self._unused(service),
+            *_unused_extensions(extensions, everything),
+            *bypass_warnings(everything),
         )
+        keeps_logs = any(_stores(pipe.exporters) for pipe in log_pipelines)
+        return Configuration(pipelines, extensions, warnings, keeps_logs, log_pipelines)
+
+    def _unused(self, service: Mapping[str, yaml.Node]) -> Iterator[str]:
+        for key in service:
+            if key == "telemetry":
+                yield "service.telemetry has no effect: the stack serves its own metrics at /metrics"
+            elif key not in _SERVICE_KEYS:
+                hint = did_you_mean(key, _SERVICE_KEYS)
+                yield f"service.{key} has no effect: it is not a known setting{hint}"
+        for section, components in self._sections.items():
+            lister = "service.extensions" if section == "extensions" else "any pipeline"
+            for name in components:
+                key = "exporters" if section == "connectors" else section
+                if f"{key}.{name}" not in self._listed:
+                    yield f"{section}.{name} has no effect: it is not listed in {lister}"
 
     def _pipelines(self, service: Mapping[str, yaml.Node]) -> Iterator[Pipeline]:
         if "pipelines" not in service:
@@ -171,50 +180,56 @@ class _File:
             if signal not in _SIGNALS:
                 expected = f"expected {', '.join(_SIGNALS)}"
                 self._report(node, f"pipeline {name}: {expected}")
-            elif signal == "traces":
-                if pipeline := self._pipeline(name, node):
-                    yield pipeline
-            elif signal == "logs" and self._is_for_store(name, node):
-                self._keeps_logs = True
-            else:
-                why = "metrics are not kept"
-                if signal == "logs":
-                    why = "it has no exporter that keeps logs; zerostate does"
-                self._left_out.append(f"pipeline {name}: {why}")
+                continue
+            self._note_listed(self._source.optional_entries(node, f"pipeline {name}"))
+            if signal == "metrics":
+                self._left_out.append(f"pipeline {name}: metrics are not kept")
+                continue
+            build = self._log_pipeline if signal == "logs" else self._pipeline
+            if pipeline := build(name, node):
+                for problem in (*_signal_errors(pipeline), *spool_errors(pipeline)):
+                    self._report(node, problem)
+                yield pipeline
 
-    def _is_for_store(self, name: str, node: yaml.Node) -> bool:
-        """Return whether a pipeline stores log records; nothing can be done before that."""
+    def _note_listed(self, lists: Mapping[str, yaml.Node | None]) -> None:
+        self._listed.update(
+            f"{key}.{item.value}"
+            for key, items in lists.items()
+            if isinstance(items, yaml.SequenceNode)
+            for item in items.value
+        )
+
+    def _log_pipeline(self, name: str, node: yaml.Node) -> Pipeline | None:
+        """Return a logs pipeline, or None if it is disabled with a warning."""
         entries = self._source.entries(node, _PIPELINE_KEYS, f"pipeline {name}")
         exporters = self._named(entries, "exporters", "exporters", "connectors")
         receivers = self._named(entries, "receivers", "receivers", "connectors")
-        if not receivers or not any(one.kind is STORE for one in exporters):
-            return False
-        for one in self._named(entries, "processors", "processors"):
-            if one.id.partition("/")[0] not in _FOR_LOGS:
-                self._report(node, f"pipeline {name}: {one.id} is for spans only")
-        return True
+        if not (receivers and exporters):
+            missing = "exporters" if receivers else "receivers"
+            self._left_out.append(
+                f"pipeline {name} is disabled: none of its {missing} is supported"
+            )
+            return None
+        processors = self._named(entries, "processors", "processors")
+        return Pipeline(name, receivers, processors, exporters, "logs")
 
     def _pipeline(self, name: str, node: yaml.Node) -> Pipeline | None:
-        """Return a pipeline, or None if it leads nowhere but to metrics."""
+        """Return a traces pipeline, or None if it leads nowhere but to metrics."""
         entries = self._source.entries(node, _PIPELINE_KEYS, f"pipeline {name}")
-        parts = {
-            key: (
-                self._named(entries, key, "receivers", "connectors")
-                if key == "receivers"
-                else self._named(entries, key, "exporters", "connectors")
-                if key == "exporters"
-                else self._named(entries, key, key)
-            )
-            for key in _PIPELINE_KEYS
-        }
-        if not parts["exporters"] and self._is_for_metrics(entries):
+        receivers = self._named(entries, "receivers", "receivers", "connectors")
+        processors = self._named(entries, "processors", "processors")
+        exporters = self._named(entries, "exporters", "exporters", "connectors")
+        if not exporters and "exporters" in entries and self._is_for_metrics(entries):
+            if processors:
+                self._left_out.append(
+                    f"pipeline {name}: its processors have no effect, because metrics "
+                    "are computed from the stored spans"
+                )
             return None
-        for key in ("receivers", "exporters"):
-            if not parts[key] and not self._problems:
+        for key, components in (("receivers", receivers), ("exporters", exporters)):
+            if not components and not self._problems:
                 self._report(node, f"pipeline {name}: none of its {key} is supported")
-        return Pipeline(
-            name, parts["receivers"], parts["processors"], parts["exporters"]
-        )
+        return Pipeline(name, receivers, processors, exporters)
 
     def _is_for_metrics(self, entries: Mapping[str, yaml.Node]) -> bool:
         names = [
@@ -270,7 +285,12 @@ class _File:
         return Component(name, kind, settings)
 
     def _leave_out(self, section: str, name: str, used: yaml.Node) -> None:
-        if name.partition("/")[0] in UNNEEDED:
+        if name.partition("/")[0] in UNNEEDED and section == "processors":
+            if self._sections[section][name] is not None:
+                self._left_out.append(
+                    f"{section}.{name}: its settings have no effect, because the stack "
+                    "does this work itself"
+                )
             return
         if section == "connectors" and name.partition("/")[0] in METRICS:
             self._left_out.append(
@@ -290,20 +310,62 @@ class _File:
     def _report(self, node: yaml.Node, problem: str) -> None:
         self._problems += self._source.error(node, problem).problems
 
-    def _expanded(self, text: str) -> str:
-        def value(found: re.Match[str]) -> str:
-            name, default = found.groups()
-            if name is None:
-                return "$"
-            if default is None and name not in self._environ:
-                unset = (
-                    f"the environment variable {name} is not set, and taken as empty"
-                )
-                if unset not in self._left_out:
-                    self._left_out.append(unset)
-            return self._environ.get(name) or default or ""
 
-        return _REFERENCE.sub(value, text)
+def _stores(exporters: Iterable[Component]) -> bool:
+    return any(exporter.kind is STORE for exporter in exporters)
+
+
+def _signal_errors(pipeline: Pipeline) -> Iterator[str]:
+    """Yield an error for each component that cannot process the pipeline's signal."""
+    for component in (*pipeline.processors, *pipeline.exporters):
+        if pipeline.signal == "logs" and not component.kind.supports_logs:
+            yield f"pipeline {pipeline.id}: {component.id} is for spans only"
+        elif check := getattr(component.settings, "check_signal", None):
+            try:
+                check(pipeline.signal)
+            except ValueError as error:
+                yield f"pipeline {pipeline.id}: cannot use {component.id}: {error}"
+
+
+def _mixed_file_errors(
+    pipelines: Iterable[Pipeline], log_pipelines: Iterable[Pipeline]
+) -> set[str]:
+    for_traces = {exporter.id for pipe in pipelines for exporter in pipe.exporters}
+    return {
+        f"exporters.{exporter.id}: with format proto, spans and log records in the same "
+        "file are indistinguishable; use a second file exporter for logs"
+        for pipe in log_pipelines
+        for exporter in pipe.exporters
+        if exporter.id in for_traces
+        and isinstance(exporter.settings, FileSettings)
+        and exporter.settings.format == "proto"
+    }
+
+
+def _unused_extensions(
+    extensions: Iterable[Component], pipelines: Iterable[Pipeline]
+) -> Iterator[str]:
+    authenticators = {
+        protocol.auth.authenticator
+        for pipeline in pipelines
+        for receiver in pipeline.receivers
+        if isinstance(receiver.settings, OtlpSettings)
+        and (protocols := receiver.settings.protocols)
+        for protocol in (protocols.grpc, protocols.http)
+        if protocol and protocol.auth
+    }
+    has_sampling = False
+    for extension in extensions:
+        prefix = f"extensions.{extension.id} has no effect"
+        if isinstance(extension.settings, RemoteSamplingSettings):
+            if has_sampling:
+                yield f"{prefix}: only the first remote_sampling is served"
+            has_sampling = True
+        elif (
+            isinstance(extension.settings, BearerTokenSettings)
+            and extension.id not in authenticators
+        ):
+            yield f"{prefix}: no receiver names it in auth.authenticator"
 
 
 def _listed(names: Iterable[str]) -> str:

@@ -3,15 +3,20 @@
 from collections.abc import Callable
 from typing import Protocol, runtime_checkable
 
+from typing_extensions import TypeVar
+
+from zerostate.stack.pipelines.log_batch import Batch
 from zerostate.stack.pipelines.span_batch import SpanBatch
 from zerostate.stack.store import Accepted
 
+_Batch_contra = TypeVar("_Batch_contra", contravariant=True, default=SpanBatch)
 
-class Consumer(Protocol):
-    """Takes spans: a processor, which hands them on, or an exporter."""
 
-    async def consume(self, spans: SpanBatch) -> None:
-        """Take `spans`.
+class Consumer(Protocol[_Batch_contra]):
+    """A processor or an exporter; of spans only, unless declared with `Batch`."""
+
+    async def consume(self, batch: _Batch_contra, /) -> None:
+        """Take the spans or log records of `batch`.
 
         MUST return only when each of them is durable, was handed to a consumer that has
         returned, or was dropped and entered into the books.
@@ -51,7 +56,7 @@ class Running(Protocol):
 class Books(Protocol):
     """Notes what becomes of the spans that a processor does not hand on at once."""
 
-    def sample_out(self, component: str, spans: SpanBatch, unread: int = 0) -> None:
+    def sample_out(self, component: str, spans: Batch, unread: int = 0) -> None:
         """Note that `component` leaves out `spans` on purpose.
 
         Args:

@@ -1,10 +1,10 @@
 """Between the components of a pipeline."""
 
 from collections.abc import Callable
-from typing import final
+from typing import Any, final
 
 from zerostate.stack.pipelines.consumer import Consumer, RequestConsumer
-from zerostate.stack.pipelines.span_batch import SpanBatch
+from zerostate.stack.pipelines.log_batch import Batch
 from zerostate.stack.store import Accepted
 
 
@@ -15,12 +15,12 @@ class Passage:
         span_count: Spans that it has taken.
     """
 
-    def __init__(self, following: Consumer) -> None:
+    def __init__(self, following: Consumer[Any]) -> None:
         """Stand before `following`."""
         self.span_count = 0
         self._following = following
 
-    async def consume(self, spans: SpanBatch) -> None:
+    async def consume(self, spans: Batch) -> None:
         """See `Consumer.consume`."""
         await self._following.consume(spans)
         self.span_count += len(spans)
@@ -39,7 +39,7 @@ class _RequestPassage(Passage):
         return accepted, enter
 
 
-def passage_to(following: Consumer) -> Passage:
+def passage_to(following: Consumer[Any]) -> Passage:
     """Return a passage that takes whatever `following` does."""
     if isinstance(following, RequestConsumer):
         return _RequestPassage(following)

@@ -1,7 +1,7 @@
 """The last spans that went no further, for people who miss them."""
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from itertools import islice
 from typing import Final, final
@@ -9,7 +9,7 @@ from typing import Final, final
 from zerostate.clock import Clock, SystemClock
 from zerostate.stack.otlp import AnyValue, service_name
 from zerostate.stack.otlp.fields import Numbers
-from zerostate.stack.pipelines.span_batch import SpanBatch
+from zerostate.stack.pipelines.log_batch import Batch, LogBatch
 from zerostate.stack.pipelines.span_values import SpanValues
 
 SAMPLED_OUT: Final = "sampled_out"
@@ -57,14 +57,19 @@ class _Group:
 class DroppedSpans:
     """Remembers `MAX_DROPPED_SPANS` spans."""
 
-    def __init__(self, clock: Clock | None = None) -> None:
-        """Begin; `clock` is the machine's unless given."""
+    def __init__(
+        self, clock: Clock | None = None, redact: Callable[[str], str] = str
+    ) -> None:
+        """Begin; `redact` masks names, as spans may be dropped before their redaction."""
+        self._redact = redact
         self._clock = clock or SystemClock()
         self._groups: deque[_Group] = deque()
         self._count = 0
 
-    def note(self, component: str, reason: str, spans: SpanBatch) -> None:
-        """Remember the last of `spans`."""
+    def note(self, component: str, reason: str, spans: Batch) -> None:
+        """Remember the last of `spans`. Log records are only counted, by the caller."""
+        if isinstance(spans, LogBatch):
+            return
         last = spans[-MAX_DROPPED_SPANS:]
         group = _Group(
             component,
@@ -72,13 +77,16 @@ class DroppedSpans:
             self._clock.wall_ns(),
             last.columns.values(last.spans.trace_id, "V16"),
             last.columns.values(last.spans.span_id, "V8"),
-            last.names().each(_cut),
-            last.of_resource(service_name).each(_cut),
+            last.names().each(self._label),
+            last.of_resource(service_name).each(self._label),
         )
         self._groups.append(group)
         self._count += len(last)
         while self._count - len(self._groups[0].trace_ids) >= MAX_DROPPED_SPANS:
             self._count -= len(self._groups.popleft().trace_ids)
+
+    def _label(self, text: AnyValue) -> AnyValue:
+        return self._redact(str(text))[:_MAX_NAME_CHARACTERS]
 
     def latest(self) -> list[DroppedSpan]:
         """Return them, the latest first."""
@@ -103,7 +111,3 @@ def _spans_of(group: _Group) -> Iterator[DroppedSpan]:
             group.reason,
             group.time_ns,
         )
-
-
-def _cut(text: AnyValue) -> AnyValue:
-    return str(text)[:_MAX_NAME_CHARACTERS]

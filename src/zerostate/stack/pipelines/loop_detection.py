@@ -5,9 +5,10 @@ from urllib.parse import urlsplit
 
 from zerostate._base.loopback import is_loopback
 from zerostate.errors import ConfigError
-from zerostate.stack.pipelines.configuration import Pipeline
+from zerostate.stack.pipelines.components import Pipeline
 from zerostate.stack.pipelines.exporters.otlp_grpc import OtlpGrpcSettings
 from zerostate.stack.pipelines.exporters.otlp_http import OtlpHttpSettings
+from zerostate.stack.pipelines.log_batch import ITEM_NAMES
 
 
 def refuse_loops(pipelines: Iterable[Pipeline], ports: Collection[int]) -> None:
@@ -20,7 +21,7 @@ def refuse_loops(pipelines: Iterable[Pipeline], ports: Collection[int]) -> None:
         for exporter in pipeline.exporters:
             match exporter.settings:
                 case OtlpHttpSettings() as settings:
-                    address = settings.url
+                    address = settings.urls[pipeline.signal]
                 case OtlpGrpcSettings() as settings:
                     address = f"//{settings.target}"
                 case _:
@@ -29,6 +30,6 @@ def refuse_loops(pipelines: Iterable[Pipeline], ports: Collection[int]) -> None:
             if url.port in ports and is_loopback(url.hostname or ""):
                 kind = exporter.id.partition("/")[0]
                 raise ConfigError(
-                    f"exporters.{exporter.id}: sends spans back to this stack; "
+                    f"exporters.{exporter.id}: sends {ITEM_NAMES[pipeline.signal]} back to this stack; "
                     f"name it {kind}/zerostate to keep them here"
                 )

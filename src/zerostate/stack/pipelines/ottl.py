@@ -1,11 +1,11 @@
-"""Conditions in the OpenTelemetry Transformation Language, on many spans at once."""
+"""Conditions in the OpenTelemetry Transformation Language, evaluated for a whole batch."""
 
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
-from operator import eq, ge, gt, le, lt, ne
-from typing import Final, TypeAlias, final
+from operator import attrgetter, eq, ge, gt, le, lt, ne
+from typing import Annotated, Any, Final, Literal, TypeAlias, final
 
 import numpy as np
 import pyarrow as pa
@@ -13,14 +13,22 @@ import pyarrow.compute as pc
 
 from zerostate.errors import QuerySyntaxError
 from zerostate.stack.otlp import AnyValue, SpanKind, StatusCode, ValueMap
+from zerostate.stack.otlp.attribute_changes import PipelineSignal
 from zerostate.stack.otlp.fields import Numbers
+from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
+from zerostate.stack.pipelines.settings import NoEffect
 from zerostate.stack.pipelines.span_batch import SpanBatch
 from zerostate.stack.pipelines.span_values import SpanValues
 
-Condition: TypeAlias = Callable[[SpanBatch], Numbers]
-"""Tells for each span whether it is met."""
+Condition: TypeAlias = Callable[[Any], Numbers]
+"""Evaluates to a boolean per item, for a batch of the signal that it was parsed for."""
 
-_Value: TypeAlias = Callable[[SpanBatch], SpanValues]
+ErrorMode: TypeAlias = Annotated[
+    Literal["propagate", "ignore", "silent"],
+    NoEffect("the supported conditions cannot fail"),
+]
+
+_Value: TypeAlias = Callable[[Any], SpanValues]
 
 _MAX_DEPTH: Final = 64
 
@@ -35,8 +43,8 @@ _TOKEN: Final = re.compile(
     """,
     re.VERBOSE | re.DOTALL,
 )
-_ESCAPED: Final = re.compile(r"\\(.)", re.DOTALL)
-_ESCAPES: Final = {"n": "\n", "t": "\t", "r": "\r"}
+_ESCAPED: Final = re.compile(r"\\(u[0-9a-fA-F]{4}|x[0-7][0-9a-fA-F]|.)", re.DOTALL)
+_ESCAPES: Final = {"n": "\n", "t": "\t", "r": "\r", '"': '"', "\\": "\\"}
 
 _COMPARISONS: Final = {"==": eq, "!=": ne, "<": lt, "<=": le, ">": gt, ">=": ge}
 
@@ -46,6 +54,8 @@ _CONSTANTS: Final[Mapping[str, AnyValue]] = {
     "false": False,
     **{f"SPAN_KIND_{one.name}": int(one) for one in SpanKind},
     **{f"STATUS_CODE_{one.name}": int(one) for one in StatusCode},
+    "SEVERITY_NUMBER_UNSPECIFIED": 0,
+    **{f"SEVERITY_NUMBER_{name}": number for name, number in SEVERITY_NUMBERS.items()},
 }
 
 
@@ -75,17 +85,31 @@ _PATHS: Final[Mapping[str, _Value]] = {
 }
 """What a condition may look at, beside attributes."""
 
+
+def _log_field(path: str) -> _Value:
+    return lambda logs: logs.values(attrgetter(path))
+
+
+_LOG_PATHS: Final[Mapping[str, _Value]] = {
+    "body": _log_field("body"),
+    "severity_number": _log_field("message.severity_number"),
+    "severity_text": _log_field("message.severity_text"),
+    "event_name": _log_field("message.event_name"),
+    "scope.name": _PATHS["scope.name"],
+    "scope.version": _PATHS["scope.version"],
+}
+
 _OTHER_NAMES: Final = {"instrumentation_scope": "scope"}
 
 
-def parse_condition(text: str) -> Condition:
-    """Return a condition that may begin each path with ``span.`` or not.
+def parse_condition(text: str, signal: PipelineSignal = "traces") -> Condition:
+    """Parse a condition, whose paths may have the prefix ``span.`` or ``log.``.
 
     Raises:
         QuerySyntaxError: It is none, or has something that is not supported; says where
             and what.
     """
-    return _Parser(text).condition()
+    return _Parser(text, signal).condition()
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,7 +121,9 @@ class _Token:
 
 @final
 class _Parser:
-    def __init__(self, text: str) -> None:
+    def __init__(self, text: str, signal: PipelineSignal) -> None:
+        self._prefix = "log." if signal == "logs" else "span."
+        self._paths = _LOG_PATHS if signal == "logs" else _PATHS
         self._tokens = [
             _Token(
                 one.lastgroup or "",
@@ -181,6 +207,8 @@ class _Parser:
         match token.kind:
             case "text":
                 return _constant(_unquoted(token.text))
+            case "number" if re.match(r"-?0[0-9]", token.text):
+                raise self._error(token, f"remove the leading zero of {token.text}")
             case "number":
                 is_whole = token.text.lstrip("-").isdigit()
                 return _constant(int(token.text) if is_whole else float(token.text))
@@ -194,7 +222,7 @@ class _Parser:
         raise self._unexpected('a value such as name, attributes["…"] or "text"')
 
     def _path(self, token: _Token) -> _Value:
-        name = token.text.removeprefix("span.")
+        name = token.text.removeprefix(self._prefix)
         first, _, rest = name.partition(".")
         name = ".".join(filter(None, (_OTHER_NAMES.get(first, first), rest)))
         if name in {"attributes", "resource.attributes"}:
@@ -206,12 +234,12 @@ class _Parser:
             return lambda spans: spans.of_resource(
                 lambda one: dict(one.attributes).get(key)
             )
-        if name not in _PATHS:
-            known = ", ".join(("attributes", "resource.attributes", *_PATHS))
+        if name not in self._paths:
+            known = ", ".join(("attributes", "resource.attributes", *self._paths))
             raise self._error(
                 token, f"{token.text} is not supported; there are {known}"
             )
-        return _PATHS[name]
+        return self._paths[name]
 
     def _key(self) -> str:
         token = self._next
@@ -258,7 +286,14 @@ def _constant(value: AnyValue) -> _Value:
 
 
 def _unquoted(text: str) -> str:
-    return _ESCAPED.sub(lambda one: _ESCAPES.get(one[1], one[1]), text[1:-1])
+    return _ESCAPED.sub(_unescaped, text[1:-1])
+
+
+def _unescaped(escape: re.Match[str]) -> str:
+    if len(escape[1]) > 1:
+        return chr(int(escape[1][1:], 16))
+    # Other escapes keep their backslash: the pattern "\d" must not become "d".
+    return _ESCAPES.get(escape[1], escape[0])
 
 
 def _compare(comparison: str, left: AnyValue, right: AnyValue) -> bool:

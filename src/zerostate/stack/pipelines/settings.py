@@ -4,10 +4,11 @@ Names and defaults are those of the OpenTelemetry Collector, so that they stand 
 the dataclass, and need no table of their own.
 """
 
+import math
 import re
 import types
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import MISSING, Field, fields, is_dataclass
+from dataclasses import MISSING, Field, dataclass, fields, is_dataclass
 from typing import (
     Any,
     Final,
@@ -24,33 +25,39 @@ from typing import (
 
 import yaml
 
+from zerostate import units
 from zerostate._base.settings_file import did_you_mean
 from zerostate.errors import ConfigError
 from zerostate.stack.config.yaml_reader import YamlText
-from zerostate.units import NS_PER_MS, NS_PER_S, NS_PER_US
 
 Duration = NewType("Duration", int)
 """Nanoseconds, written as Go does: ``1m30s``."""
 
 Unneeded = NewType("Unneeded", object)
-"""A setting of any form that changes nothing here, so that a file for others can be used."""
+"""A connection setting of any form, accepted with a warning."""
 
-_UNITS_NS: Final = {
-    "ns": 1,
-    "us": NS_PER_US,
-    "µs": NS_PER_US,
-    "ms": NS_PER_MS,
-    "s": NS_PER_S,
-    "m": 60 * NS_PER_S,
-    "h": 3600 * NS_PER_S,
-}
-_TERM: Final = re.compile(r"([0-9]+(?:\.[0-9]*)?|\.[0-9]+)(ns|us|µs|ms|s|m|h)")
+
+@dataclass(frozen=True, slots=True)
+class NoEffect:
+    """In ``Annotated``, marks a setting that is accepted with a warning.
+
+    A setting that is only overridden by others is instead yielded, with the reason, by
+    the dataclass's ``ineffective`` method.
+    """
+
+    reason: str
+
+
 _FEW_CHOICES: Final = 5
 """Up to as many are seen at a glance, so that none is suggested."""
 
 _UNIONS: Final = (Union, types.UnionType)
 _TRUTHS: Final = {"true": True, "false": False}
-_INT: Final = re.compile(r"[+-]?[0-9][0-9_]*|0x[0-9a-fA-F]+")
+_INT: Final = re.compile(r"[+-]?(?:0+|[1-9][0-9]*(?:_[0-9]+)*)|0x[0-9a-fA-F]+")
+_FLOAT: Final = re.compile(
+    r"[+-]?(?:(?:0|[1-9][0-9]*(?:_[0-9]+)*)(?:\.[0-9]*)?|\.[0-9]+)(?:[eE][-+]?[0-9]+)?"
+)
+_LOOKS_GROUPED: Final = re.compile(r"(?<![0-9])[1-9][0-9]{0,2}\.[0-9]{3}(?![0-9])")
 
 _Settings = TypeVar("_Settings")
 
@@ -66,6 +73,7 @@ class SettingsReader:
         self._source = source
         self._expand = expand
         self._problems: list[str] = []
+        self.warnings: Final[list[str]] = []
 
     def read(
         self, kind: type[_Settings], node: yaml.Node | None, what: str
@@ -86,7 +94,8 @@ class SettingsReader:
         known = {one.name.rstrip("_"): one for one in fields(cast("Any", kind))}
         values: dict[str, object] = {}
         wrong: set[str] = set()
-        for name, value in self._entries(node, list(known), what).items():
+        entries = self._entries(node, list(known), what)
+        for name, value in entries.items():
             path = f"{what}.{name}"
             if value is None and not _is_section(types_of[name]):
                 continue
@@ -102,9 +111,16 @@ class SettingsReader:
         ]
         if len(self._problems) == count:
             try:
-                return kind(**{known[key].name: one for key, one in values.items()})
+                settings = kind(**{known[key].name: one for key, one in values.items()})
             except ValueError as error:
                 self._problems.append(f"{self._place(node)}{what}: {error}")
+            else:
+                self.warnings.extend(
+                    f"{what}.{name} has no effect: {reason}"
+                    for name, reason in _ineffective(settings)
+                    if entries.get(name) is not None
+                )
+                return settings
         problems = self._problems[count:]
         del self._problems[count:]
         raise ConfigError(*problems)
@@ -122,6 +138,8 @@ class SettingsReader:
             if name not in known:
                 problem = f"{what}: {name} is no setting that is supported here"
                 problem += did_you_mean(name, known)
+                if name[:1].isdecimal():
+                    problem += "; a comma inside { } ends a value, so write 1000 or 1.5"
                 self._problems += self._source.error(value or node, problem).problems
                 del entries[name]
         return entries
@@ -146,30 +164,61 @@ class SettingsReader:
                 name: self._value(arguments[1], value, f"{what}.{name}")
                 for name, value in self._source.entries(node, (), what).items()
             }
-        text = self._expand(self._source.text(node, what))
+        return self._scalar(kind, node, what)
+
+    def _scalar(self, kind: Any, node: yaml.Node, what: str) -> object:  # noqa: ANN401  # a type of any form
+        written = self._source.text(node, what)
         try:
-            return _parsed(kind, text, node)
+            text = self._expand(written)
         except ValueError as error:
-            problem = f"{what}: expected {error}, found “{text[:80]}”"
+            raise self._source.error(node, f"{what}: {error}") from error
+        try:
+            value = _parsed(kind, text, node)
+        except ValueError as error:
+            # A file's contents may be secret.
+            shown = written if "${file:" in written else text
+            problem = f"{what}: expected {error}, found “{shown[:80]}”"
             if get_origin(kind) is Literal and len(get_args(kind)) > _FEW_CHOICES:
                 problem += did_you_mean(text, get_args(kind))
             raise self._source.error(node, problem) from error
+        is_decimal = kind is Duration or isinstance(value, float)
+        grouped = _LOOKS_GROUPED.search(text) if is_decimal else None
+        # A percentage cannot be in the thousands.
+        if grouped and not what.endswith("percentage"):
+            self.warnings.append(
+                f"{what}: {grouped[0]} is read as {float(grouped[0]):g}; write "
+                f"{grouped[0].replace('.', '')} if the point separates thousands"
+            )
+        return value
 
 
 def parse_duration(text: str) -> Duration:
     """Return a duration in Go's notation.
 
     Raises:
-        ValueError: It is none; says what was expected.
+        ValueError: It is malformed; the message says what was expected.
     """
-    terms = _TERM.findall(text)
-    if text == "0":
-        return Duration(0)
-    if not terms or "".join(map("".join, terms)) != text:
-        raise ValueError("a duration such as 500ms or 1m30s")
-    return Duration(
-        round(sum(float(number) * _UNITS_NS[unit] for number, unit in terms))
-    )
+    try:
+        return Duration(units.parse_duration(text, units.GO_UNITS))
+    except ValueError:
+        raise ValueError("a duration such as 500ms or 1m30s") from None
+
+
+def without_effect(kind: type[object]) -> dict[str, str]:
+    """Return the settings of a dataclass that never have an effect, with the reasons."""
+    reasons = {}
+    for name, hint in get_type_hints(kind, include_extras=True).items():
+        for argument in get_args(hint):
+            if isinstance(argument, NoEffect):
+                reasons[name] = argument.reason
+            elif argument is Unneeded:
+                reasons[name] = "the stack manages its connections itself"
+    return reasons
+
+
+def _ineffective(settings: object) -> list[tuple[str, str]]:
+    overridden = getattr(settings, "ineffective", tuple)
+    return [*without_effect(type(settings)).items(), *overridden()]
 
 
 def _is_section(kind: Any) -> bool:  # noqa: ANN401  # a type of any form
@@ -201,15 +250,14 @@ def _truth(text: str) -> bool:
 
 def _integer(text: str) -> int:
     if not _INT.fullmatch(text):
-        raise ValueError("an integer")
+        raise ValueError("an integer such as 1000 or 1_000, without leading zeros")
     return int(text, 0)
 
 
 def _number(text: str) -> float:
-    try:
-        return float(text)
-    except ValueError:
-        raise ValueError("a number") from None
+    if not _FLOAT.fullmatch(text) or not math.isfinite(float(text)):
+        raise ValueError("a number such as 1000 or 1.5, without leading zeros")
+    return float(text)
 
 
 _PARSERS: Final[dict[object, Callable[[str], object]]] = {
@@ -225,8 +273,8 @@ def _plain(text: str, node: yaml.Node) -> object:
     """Return a value of the type that YAML gives it: ``8`` is a number, ``"8"`` a text."""
     kind = node.tag.rpartition(":")[2]
     readers: dict[str, Callable[[str], object]] = {
-        "int": lambda one: int(one, 0),
-        "float": float,
+        "int": _integer,
+        "float": _number,
         "bool": lambda one: _TRUTHS.get(one.lower(), one),
     }
     return readers.get(kind, str)(text)

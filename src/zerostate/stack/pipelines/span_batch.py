@@ -7,14 +7,14 @@ from typing import Final, final
 import numpy as np
 
 from zerostate.errors import OtlpDecodeError
-from zerostate.stack.otlp import AnyValue, Attributes, Resource, Scope
+from zerostate.stack.otlp import AnyValue, Resource, Scope
+from zerostate.stack.otlp.attribute_changes import AttributeEdit, edit_span
 from zerostate.stack.otlp.attribute_offsets import Pairs
 from zerostate.stack.otlp.column_decoder import decode_requests
 from zerostate.stack.otlp.columns import Columns, Spans
 from zerostate.stack.otlp.decode_cache import ReadRequest
 from zerostate.stack.otlp.fields import Numbers
 from zerostate.stack.otlp.model import KeyValue
-from zerostate.stack.otlp.protobuf_encode import with_attributes
 from zerostate.stack.pipelines.request_bytes import SpanPlaces, encode_places
 from zerostate.stack.pipelines.span_values import SpanValues
 from zerostate.stack.store import Accepted
@@ -33,6 +33,8 @@ class SpanBatch:
     Immutable. Leaving spans out copies nothing; `encode` copies the bytes of those that
     are left as they are.
     """
+
+    signal: Final = "traces"
 
     def __init__(
         self, columns: Columns | bytes, rows: Numbers, request: bytes | None = None
@@ -181,13 +183,17 @@ class SpanBatch:
         return self._rewritten(is_affected[self.rows], changed)
 
     def with_attributes(
-        self, is_affected: Numbers, change: Callable[[Attributes], Attributes]
+        self,
+        is_affected: Numbers,
+        change: AttributeEdit,
+        nested: AttributeEdit | None = None,
     ) -> "SpanBatch":
-        """Return the spans, with all attributes of some as `change` gives them back."""
+        """Edit the affected spans' attributes; `nested` edits their events' and links'."""
         _, pairs, _ = self._pairs
         return self._rewritten(
             is_affected,
             lambda row: change(tuple(map(pairs.pair, self._numbers_of(row)))),
+            nested,
         )
 
     def encode(self) -> bytes:
@@ -232,13 +238,18 @@ class SpanBatch:
         return numbers
 
     def _rewritten(
-        self, is_affected: Numbers, attributes: Callable[[int], Iterable[KeyValue]]
+        self,
+        is_affected: Numbers,
+        attributes: Callable[[int], Iterable[KeyValue]],
+        nested: AttributeEdit | None = None,
     ) -> "SpanBatch":
         if not is_affected.any():
             return self
         replaced = {}
         for row in self.rows[is_affected].tolist():
-            replaced[row] = with_attributes(self._message(row), tuple(attributes(row)))
+            replaced[row] = edit_span(
+                self._message(row), tuple(attributes(row)), nested
+            )
         request = self._encoded(replaced)
         [columns], _ = decode_requests([request])
         return SpanBatch(columns, np.arange(len(columns)), request)

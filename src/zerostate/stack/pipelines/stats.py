@@ -7,8 +7,9 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Final, final
 
+from zerostate.stack.otlp.attribute_changes import PipelineSignal
 from zerostate.stack.pipelines.dropped_spans import SAMPLED_OUT, DroppedSpans
-from zerostate.stack.pipelines.span_batch import SpanBatch
+from zerostate.stack.pipelines.log_batch import Batch
 
 QUEUE_FULL: Final = "queue_full"
 """Why an exporter drops spans when it has no room for them."""
@@ -28,7 +29,7 @@ class _Request:
 
     held: int = 0
     passed: int = 0
-    left: list[tuple[str, str, SpanBatch]] = field(default_factory=list)
+    left: list[tuple[str, str, Batch]] = field(default_factory=list)
     released: int = 0
     is_open: bool = True
 
@@ -99,13 +100,13 @@ class PipelineAccount:
         if request := _current():
             request.passed += span_count - earlier
 
-    def sample_out(self, component: str, spans: SpanBatch, unread: int = 0) -> None:
+    def sample_out(self, component: str, spans: Batch, unread: int = 0) -> None:
         """See `Books.sample_out`."""
         if unread:
             self.sampled_out[component] += self._settle(unread)
         self._end(component, SAMPLED_OUT, spans)
 
-    def drop(self, reason: str, spans: SpanBatch) -> None:
+    def drop(self, reason: str, spans: Batch) -> None:
         """See `Books.drop`."""
         self._end(self.id, reason, spans)
 
@@ -138,14 +139,14 @@ class PipelineAccount:
         self._released -= earlier
         return earlier
 
-    def _end(self, component: str, reason: str, spans: SpanBatch) -> None:
+    def _end(self, component: str, reason: str, spans: Batch) -> None:
         earlier = self._settle(len(spans))
         if earlier:
             self._leave(component, reason, spans[:earlier])
         if earlier < len(spans) and (request := _current()):
             request.left.append((component, reason, spans[earlier:]))
 
-    def _leave(self, component: str, reason: str, spans: SpanBatch) -> None:
+    def _leave(self, component: str, reason: str, spans: Batch) -> None:
         if reason == SAMPLED_OUT:
             self.sampled_out[component] += len(spans)
         else:
@@ -161,6 +162,7 @@ class ExporterAccount:
 
     Attributes:
         id: The exporter's name.
+        signal: What it exports. For logs, the counts are of log records.
         queue_size: What waits to be sent, in the unit in which its queue is measured:
             requests, unless set otherwise.
         queue_capacity: What may wait at most; None if it has no queue of its own.
@@ -170,8 +172,11 @@ class ExporterAccount:
         refused: Spans that it could not take, so that their sender tries again.
     """
 
-    def __init__(self, id_: str, dropped_spans: DroppedSpans) -> None:
+    def __init__(
+        self, id_: str, dropped_spans: DroppedSpans, signal: PipelineSignal = "traces"
+    ) -> None:
         """Begin; `dropped_spans` hears of each span that is lost."""
+        self.signal: Final = signal
         self.id: Final = id_
         self.sent = 0
         self.queued = 0
@@ -181,7 +186,7 @@ class ExporterAccount:
         self.dropped: Counter[str] = Counter()
         self._dropped_spans = dropped_spans
 
-    def lose(self, reason: str, spans: SpanBatch) -> None:
+    def lose(self, reason: str, spans: Batch) -> None:
         """Enter spans that are lost, and why."""
         self.dropped[reason] += len(spans)
         self._dropped_spans.note(self.id, reason, spans)

@@ -46,6 +46,7 @@ def test_what_the_stack_does_not_run_is_told() -> None:
     assert parse(USUAL).left_out == (
         f"exporters.prometheus is not supported; there are {', '.join(KINDS['exporters'])}",
         "pipeline metrics: metrics are not kept",
+        "processors.probabilistic_sampler/second has no effect: it is not listed in any pipeline",
     )
 
 
@@ -67,7 +68,7 @@ def test_an_environment_variable_goes_before_its_default() -> None:
         (
             "${env:SHARE:-25}",
             "many",
-            "sampling_percentage: expected a number, found “many”",
+            "sampling_percentage: expected a number such as 1000 or 1.5, without leading zeros, found “many”",
         ),
         ("${env:SHARE:-25}", "-1", "sampling_percentage: expected 0 or more"),
         (

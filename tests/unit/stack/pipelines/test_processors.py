@@ -1,3 +1,4 @@
+import hashlib
 import os
 from pathlib import Path
 
@@ -5,7 +6,15 @@ import pytest
 
 from kit.stack.pipelines import request
 from zerostate.errors import ConfigError
-from zerostate.stack.otlp import Attributes, Resource, Span, SpanKind
+from zerostate.stack.otlp import (
+    Attributes,
+    Event,
+    Link,
+    Resource,
+    Span,
+    SpanKind,
+    ValueMap,
+)
 from zerostate.stack.pipelines import Pipelines, parse_configuration
 from zerostate.stack.store import MemoryStore
 
@@ -55,11 +64,16 @@ async def attributes_after(actions: str, **given: object) -> dict[str, object]:
         ("{pattern: '^[an]$', action: delete}", {}),
         (
             "{key: a, action: hash}",
-            {"a": "11f6ad8ec52a2984abaafd7c3b516503785c2072", "n": 7},
+            {"a": hashlib.sha256(b"x").hexdigest(), "n": 7},
         ),
         (
             "{key: a, pattern: '(?P<letter>.)', action: extract}",
             {"a": "x", "n": 7, "letter": "x"},
+        ),
+        ("{pattern: '^[[:lower:]]$', action: delete}", {}),
+        (
+            r"{key: a, pattern: '(?<l>\pL)', action: extract}",
+            {"a": "x", "n": 7, "l": "x"},
         ),
         ("{key: n, converted_type: string, action: convert}", {"a": "x", "n": "7"}),
         ("{key: n, converted_type: double, action: convert}", {"a": "x", "n": 7.0}),
@@ -80,6 +94,7 @@ async def test_attributes_are_changed_in_order(actions, expected) -> None:
         ("include: {match_type: strict, services: [shop]}", True),
         ("include: {match_type: strict, services: [sho]}", False),
         ("include: {match_type: regexp, services: [^sho]}", True),
+        ("include: {match_type: regexp, services: ['^[[:alpha:]]+$']}", True),
         ("include: {match_type: strict, span_names: [b, a]}", True),
         ("include: {match_type: strict, span_kinds: [SPAN_KIND_SERVER]}", True),
         ("include: {match_type: strict, span_kinds: [SPAN_KIND_CLIENT]}", False),
@@ -116,6 +131,29 @@ async def test_attributes_are_changed_of_the_spans_that_are_meant(
     assert (trace.spans[0].span.attributes == ()) == is_changed
 
 
+@pytest.mark.parametrize("value", [("s",), ValueMap((("k", "s"),)), b"s"])
+async def test_hash_empties_arrays_maps_and_bytes(value) -> None:
+    assert await attributes_after("{key: a, action: hash}", a=value) == {"a": ""}
+
+
+async def test_only_delete_and_hash_apply_to_events_and_links() -> None:
+    store = MemoryStore()
+    actions = "{key: a, action: delete}, {key: b, action: hash}, {key: c, value: 1, action: insert}"
+    flow = pipelines(store, "attributes", f"{{actions: [{actions}]}}")
+    secrets = (("a", "x"), ("b", "x"))
+    span = Span(
+        TRACE_ID,
+        os.urandom(8),
+        events=(Event(1, "e", secrets),),
+        links=(Link(TRACE_ID, b"\2" * 8, attributes=secrets),),
+    )
+    await flow.write_protobuf(request(span))
+    stored = (await store.reader.trace(TRACE_ID)).spans[0].span
+    hashed = (("b", hashlib.sha256(b"x").hexdigest()),)
+    assert stored.events[0].attributes == stored.links[0].attributes == hashed
+    assert stored.attributes == (("c", 1),)
+
+
 async def test_a_filter_leaves_out_what_meets_any_condition() -> None:
     store = MemoryStore()
     settings = (
@@ -146,7 +184,7 @@ async def test_a_filter_leaves_out_what_meets_any_condition() -> None:
         (
             "attributes",
             "{actions: [], include: {match_type: regexp, services: ['(']}}",
-            "'(' is no regular expression",
+            "'(' is not a valid RE2 regular expression",
         ),
         (
             "attributes",

@@ -1,4 +1,5 @@
 import asyncio
+import hashlib
 
 import pytest
 
@@ -7,6 +8,7 @@ from zerostate.stack.otlp import (
     Event,
     Resource,
     Span,
+    ValueMap,
     decode_protobuf,
 )
 from zerostate.stack.pipelines.processors.redaction import Redaction, RedactionSettings
@@ -88,7 +90,7 @@ def test_hashes_tell_equal_values_from_others(function, digits) -> None:
         "allow_all_keys": True,
         "blocked_key_patterns": ("user",),
         "hash_function": function,
-        "hmac_key": "k",
+        "hmac_key": "k" if function.startswith("hmac") else "",
     }
     found = redacted({"user.a": "x", "user.b": "x", "user.c": "y"}, **settings).span
     assert found["user.a"] == found["user.b"] != found["user.c"]
@@ -119,5 +121,48 @@ def test_a_summary_tells_what_was_done() -> None:
     [{"blocked_values": ("(",)}, {"hash_function": "hmac-sha256"}],
 )
 def test_settings_that_would_leave_secrets_are_refused(settings) -> None:
-    with pytest.raises(ValueError, match=r"no regular expression|hmac_key is missing"):
+    with pytest.raises(ValueError, match=r"not a valid RE2|hmac_key is missing"):
         RedactionSettings(**settings)
+
+
+@pytest.mark.parametrize(
+    ("settings", "value", "expected"),
+    [
+        ({"blocked_values": ("[[:digit:]]{16}",)}, f"é {CARD} é", "é **** é"),
+        ({"blocked_values": (r"\p{Lu}\pL+",)}, "für Jürgen", "für ****"),
+        ({"blocked_values": (r"\d*",)}, "é1é", "é****é"),
+        ({"blocked_values": ("(b+)+$",)}, "b" * 5000 + "!", "b" * 5000 + "!"),
+        ({"blocked_values": (f"^{CARD}$",)}, (1, (CARD,)), (1, ("****",))),
+        ({"blocked_values": (CARD,)}, b"\xff" + CARD.encode(), b"\xff****"),
+        ({"blocked_values": (CARD,), "masking_string": "#"}, CARD, "#"),
+        (
+            {"blocked_values": (CARD,), "hash_function": "sha1"},
+            f"<{CARD}>",
+            f"<{hashlib.sha1(CARD.encode(), usedforsecurity=False).hexdigest()}>",
+        ),
+        (
+            {"blocked_key_patterns": ("pin",)},
+            ValueMap((("pin", 1), ("n", 2))),
+            ValueMap((("pin", "****"), ("n", 2))),
+        ),
+        (
+            {
+                "blocked_values": (CARD,),
+                "allowed_values": ("test",),
+                "redact_all_types": True,
+            },
+            (CARD, "test"),
+            ("****", "test"),
+        ),
+        (
+            {"blocked_values": ('"pin":[0-9]+',), "redact_all_types": True},
+            ValueMap((("pin", 1),)),
+            "{****}",
+        ),
+    ],
+    ids=lambda parameter: ascii(parameter)[:30],
+)
+def test_re2_patterns_mask_values_of_every_shape(settings, value, expected) -> None:
+    assert redacted({"a": value}, allow_all_keys=True, **settings).span == {
+        "a": expected
+    }

@@ -1,5 +1,6 @@
 """Jaeger's remote sampling protocol: services ask how much to sample."""
 
+from collections.abc import Callable
 from typing import final
 
 from starlette.applications import Starlette
@@ -13,6 +14,7 @@ from zerostate.stack.otlp import TraceBatch
 from zerostate.stack.pipelines import Configuration
 from zerostate.stack.pipelines.adaptive_sampling import AdaptiveSampling
 from zerostate.stack.pipelines.extensions.remote_sampling import RemoteSamplingSettings
+from zerostate.stack.pipelines.secret_checks import name_redactor
 from zerostate.stack.server.port_info import Port
 from zerostate.stack.store import Accepted, ProtobufWriter
 from zerostate.stack.ui import AccessGuard
@@ -22,9 +24,11 @@ from zerostate.stack.ui import AccessGuard
 class RemoteSampling:
     """Watches the spans that are written, and tells services what follows from it."""
 
-    def __init__(self, settings: RemoteSamplingSettings) -> None:
+    def __init__(
+        self, settings: RemoteSamplingSettings, redact: Callable[[str], str] = str
+    ) -> None:
         """Begin without knowledge of any service."""
-        self._sampling = AdaptiveSampling(settings.adaptive)
+        self._sampling = AdaptiveSampling(settings.adaptive, redact=redact)
 
     def watching(self, writer: ProtobufWriter) -> ProtobufWriter:
         """Return `writer`, watched."""
@@ -64,7 +68,7 @@ def remote_sampling(configuration: Configuration) -> RemoteSampling | None:
     """Return the extension if the file has it."""
     for one in configuration.extensions:
         if isinstance(one.settings, RemoteSamplingSettings):
-            return RemoteSampling(one.settings)
+            return RemoteSampling(one.settings, name_redactor(configuration.pipelines))
     return None
 
 

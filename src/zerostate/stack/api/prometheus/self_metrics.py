@@ -10,7 +10,7 @@ from zerostate.stack.api.prometheus.exposition import Labels, unsuffixed
 from zerostate.stack.collector import Ledger
 from zerostate.stack.collector.ledger import Source
 from zerostate.stack.pipelines import Pipelines
-from zerostate.stack.pipelines.stats import QUEUE_FULL
+from zerostate.stack.pipelines.stats import QUEUE_FULL, ExporterAccount
 from zerostate.stack.server.memory_use import used_bytes
 
 _USUAL_SOURCES: Final[frozenset[Source]] = frozenset(
@@ -54,46 +54,41 @@ class FlowMetrics:
             yield "counter", f"receiver_{name}_spans", about, rows
 
     def _processors(self) -> Iterator[_Metric]:
-        incoming, outgoing = Counter[str](), Counter[str]()
-        for name, before, after in self._pipelines.processors:
-            incoming[name] += before.span_count
-            outgoing[name] += after.span_count
+        incoming, outgoing = Counter[tuple[str, str]](), Counter[tuple[str, str]]()
+        for signal, processors in (
+            ("traces", self._pipelines.processors),
+            ("logs", self._pipelines.log_processors),
+        ):
+            for name, before, after in processors:
+                incoming[name, signal] += before.span_count
+                outgoing[name, signal] += after.span_count
         for kind, counts, about in (
-            ("incoming", incoming, "Spans that a processor was handed."),
-            ("outgoing", outgoing, "Spans that a processor handed on."),
+            ("incoming", incoming, "Items passed to a processor."),
+            ("outgoing", outgoing, "Items emitted by a processor."),
         ):
             rows: list[tuple[Labels, float]] = [
-                ({"processor": name, "otel_signal": "traces"}, count)
-                for name, count in counts.items()
+                ({"processor": name, "otel_signal": signal}, count)
+                for (name, signal), count in counts.items()
             ]
             yield "counter", f"processor_{kind}_items", about, rows
 
     def _exporters(self) -> Iterator[_Metric]:
-        exporters = self._pipelines.exporters.values()
-        for name, about, counts in (
-            ("sent", "Spans that arrived.", [one.sent for one in exporters]),
-            (
-                "send_failed",
-                "Spans that could not be sent.",
-                [
-                    one.refused + one.dropped.total() - one.dropped[QUEUE_FULL]
-                    for one in exporters
-                ],
-            ),
-            (
-                "enqueue_failed",
-                "Spans for which the queue had no room.",
-                [one.dropped[QUEUE_FULL] for one in exporters],
-            ),
-        ):
-            rows: list[tuple[Labels, float]] = [
-                ({"exporter": one.id}, count)
-                for one, count in zip(exporters, counts, strict=True)
+        of_spans = list(self._pipelines.exporters.values())
+        of_logs = list(self._pipelines.log_exporters.values())
+        yield from _exported("spans", of_spans)
+        if of_logs:
+            yield from _exported("log_records", of_logs)
+        else:
+            stored: list[tuple[Labels, float]] = [
+                ({"exporter": "zerostate"}, self._ledger.stored_logs)
             ]
-            yield "counter", f"exporter_{name}_spans", about, rows
-        about = "Log records that are stored."
-        rows = [({"exporter": "zerostate"}, self._ledger.stored_logs)]
-        yield "counter", "exporter_sent_log_records", about, rows
+            yield (
+                "counter",
+                "exporter_sent_log_records",
+                "Log records that arrived.",
+                stored,
+            )
+        exporters = of_spans + of_logs
         for name, about, sizes in (
             ("size", "What waits to be sent.", [one.queue_size for one in exporters]),
             (
@@ -102,8 +97,8 @@ class FlowMetrics:
                 [one.queue_capacity for one in exporters],
             ),
         ):
-            rows = [
-                ({"exporter": one.id, "data_type": "traces"}, size)
+            rows: list[tuple[Labels, float]] = [
+                ({"exporter": one.id, "data_type": one.signal}, size)
                 for one, size in zip(exporters, sizes, strict=True)
                 if size is not None
             ]
@@ -127,3 +122,30 @@ class FlowMetrics:
             ),
         ):
             yield kind, f"process_{name}", about, [({}, value)]
+
+
+def _exported(items: str, exporters: list[ExporterAccount]) -> Iterator[_Metric]:
+    noun = items.replace("_", " ").capitalize()
+    for name, about, counts in (
+        ("sent", "that arrived", [exporter.sent for exporter in exporters]),
+        (
+            "send_failed",
+            "that could not be sent",
+            [
+                exporter.refused
+                + exporter.dropped.total()
+                - exporter.dropped[QUEUE_FULL]
+                for exporter in exporters
+            ],
+        ),
+        (
+            "enqueue_failed",
+            "for which the queue had no room",
+            [exporter.dropped[QUEUE_FULL] for exporter in exporters],
+        ),
+    ):
+        rows: list[tuple[Labels, float]] = [
+            ({"exporter": exporter.id}, count)
+            for exporter, count in zip(exporters, counts, strict=True)
+        ]
+        yield "counter", f"exporter_{name}_{items}", f"{noun} {about}.", rows

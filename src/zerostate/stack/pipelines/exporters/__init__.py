@@ -10,6 +10,7 @@ from zerostate.stack.pipelines.exporters.file import FileExporter, FileSettings
 from zerostate.stack.pipelines.exporters.otlp_grpc import GrpcSender, OtlpGrpcSettings
 from zerostate.stack.pipelines.exporters.otlp_http import HttpSender, OtlpHttpSettings
 from zerostate.stack.pipelines.exporters.queued import DirectExporter, QueuedExporter
+from zerostate.stack.pipelines.log_batch import Batch
 from zerostate.stack.pipelines.stats import ExporterAccount
 
 PathIn: TypeAlias = Callable[[str], Path]
@@ -20,7 +21,7 @@ def otlp_exporter(
     settings: OtlpGrpcSettings | OtlpHttpSettings,
     account: ExporterAccount,
     path_in: PathIn,
-) -> Consumer:
+) -> Consumer[Batch]:
     """Return an exporter to another host.
 
     Raises:
@@ -28,9 +29,9 @@ def otlp_exporter(
         StoreError: The queue cannot be used.
     """
     sender = (
-        HttpSender(settings)
+        HttpSender(settings, account.signal)
         if isinstance(settings, OtlpHttpSettings)
-        else GrpcSender(settings)
+        else GrpcSender(settings, account.signal)
     )
     queue = settings.sending_queue
     if not queue.enabled:
@@ -41,14 +42,14 @@ def otlp_exporter(
 
 def debug_exporter(
     settings: DebugSettings, account: ExporterAccount, _path_in: PathIn
-) -> Consumer:
+) -> Consumer[Batch]:
     """Return what writes to the terminal."""
     return DebugExporter(settings, account)
 
 
 def file_exporter(
     settings: FileSettings, account: ExporterAccount, _path_in: PathIn
-) -> Consumer:
+) -> Consumer[Batch]:
     """Return what writes to a file.
 
     Raises:

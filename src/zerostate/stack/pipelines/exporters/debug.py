@@ -7,8 +7,8 @@ from typing import Literal, final
 
 from zerostate.clock import Clock, SystemClock
 from zerostate.stack.otlp import Span, decode_protobuf
-from zerostate.stack.otlp.json_encode import resource_spans_to_json
-from zerostate.stack.pipelines.span_batch import SpanBatch
+from zerostate.stack.pipelines.exporters.encoding import request_to_json
+from zerostate.stack.pipelines.log_batch import ITEM_NAMES, Batch, LogBatch
 from zerostate.stack.pipelines.stats import ExporterAccount
 from zerostate.units import NS_PER_S
 
@@ -47,7 +47,7 @@ class DebugExporter:
         self._second = 0
         self._seen = 0
 
-    async def consume(self, spans: SpanBatch) -> None:
+    async def consume(self, spans: Batch) -> None:
         """See `Consumer.consume`."""
         if self._is_told():
             out = sys.stderr if self._settings.use_internal_logger else sys.stdout
@@ -64,19 +64,20 @@ class DebugExporter:
         every = self._settings.sampling_thereafter
         return later <= 0 or (every > 0 and later % every == 0)
 
-    def _text(self, spans: SpanBatch) -> str:
-        lines = [f"{self._account.id}: spans: {len(spans)}"]
-        if self._settings.verbosity != "basic":
-            found = decode_protobuf(spans.encode()).batch.resource_spans
-            if self._settings.verbosity == "detailed":
-                lines.append(json.dumps(resource_spans_to_json(found), indent=2))
-            else:
-                lines += [
-                    _line(span)
-                    for resource in found
-                    for scope in resource.scope_spans
-                    for span in scope.spans
-                ]
+    def _text(self, spans: Batch) -> str:
+        lines = [f"{self._account.id}: {ITEM_NAMES[spans.signal]}: {len(spans)}"]
+        if self._settings.verbosity == "detailed":
+            content = request_to_json(spans.encode(), spans.signal)
+            lines.append(json.dumps(content, indent=2))
+        elif self._settings.verbosity == "normal" and isinstance(spans, LogBatch):
+            lines += [_value(entry.body) for entry in spans.entries]
+        elif self._settings.verbosity == "normal":
+            lines += [
+                _line(span)
+                for resource in decode_protobuf(spans.encode()).batch.resource_spans
+                for scope in resource.scope_spans
+                for span in scope.spans
+            ]
         return "\n".join([*lines, ""])
 
 

@@ -4,11 +4,13 @@ import gzip
 import json
 import zlib
 from collections.abc import Callable, Mapping
-from typing import Final, Literal
+from typing import Any, Final, Literal
 
 import zstandard
 
 from zerostate.stack.otlp import decode_protobuf
+from zerostate.stack.otlp.attribute_changes import PipelineSignal
+from zerostate.stack.otlp.editable_logs import logs_to_json
 from zerostate.stack.otlp.json_encode import resource_spans_to_json
 
 Compression = Literal["gzip", "zstd", "zlib", "deflate", "none", ""]
@@ -25,7 +27,13 @@ COMPRESSORS: Final[Mapping[str, Callable[[bytes], bytes]]] = {
 """What the values of ``Content-Encoding`` stand for."""
 
 
-def json_request(request: bytes) -> bytes:
-    """Return an ``ExportTraceServiceRequest`` in OTLP/JSON, on one line."""
-    content = resource_spans_to_json(decode_protobuf(request).batch.resource_spans)
-    return json.dumps(content, separators=(",", ":")).encode()
+def request_to_json(request: bytes, signal: PipelineSignal) -> dict[str, Any]:
+    """Return an export request as OTLP/JSON."""
+    if signal == "logs":
+        return logs_to_json(request)
+    return resource_spans_to_json(decode_protobuf(request).batch.resource_spans)
+
+
+def json_request(request: bytes, signal: PipelineSignal = "traces") -> bytes:
+    """Return an export request in OTLP/JSON, on one line."""
+    return json.dumps(request_to_json(request, signal), separators=(",", ":")).encode()

@@ -1,4 +1,4 @@
-"""``file``: keep spans in a file, a request a line."""
+"""``file``: keep spans and log records in a file, a request a line."""
 
 import asyncio
 import os
@@ -6,16 +6,17 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import BinaryIO, Final, Literal, final
+from typing import Annotated, BinaryIO, Final, Literal, final
 
 from zerostate.errors import ConfigError, StoreUnavailableError
 from zerostate.stack.pipelines.exporters.encoding import COMPRESSORS, json_request
-from zerostate.stack.pipelines.settings import Duration
-from zerostate.stack.pipelines.span_batch import SpanBatch
+from zerostate.stack.pipelines.log_batch import Batch
+from zerostate.stack.pipelines.settings import Duration, NoEffect
 from zerostate.stack.pipelines.stats import ExporterAccount
 from zerostate.units import NS_PER_S
 
 _MEGABYTE: Final = 1 << 20
+_DEFAULT_MEGABYTES: Final = 100
 _SIZE_BYTES: Final = 4
 _PRIVATE_FILE: Final = 0o600
 _FLUSH_INTERVAL: Final = Duration(NS_PER_S)
@@ -25,18 +26,26 @@ _FLUSH_INTERVAL: Final = Duration(NS_PER_S)
 class RotationSettings:
     """When to begin a new file, and how many old ones to keep; 0 for all."""
 
-    max_megabytes: int = 100
+    max_megabytes: int = _DEFAULT_MEGABYTES
     max_days: int = 0
     max_backups: int = 100
     localtime: bool = False
 
+    def __post_init__(self) -> None:
+        """Reject negative limits, which would delete files."""
+        for name in ("max_megabytes", "max_days", "max_backups"):
+            if (value := getattr(self, name)) < 0:
+                raise ValueError(f"{name}: expected 0 or more, found {value}")
+
+    @property
+    def max_bytes(self) -> int:
+        """The size of a file; as in the Collector, 0 selects the default."""
+        return (self.max_megabytes or _DEFAULT_MEGABYTES) * _MEGABYTE
+
 
 @dataclass(frozen=True, slots=True)
 class FileSettings:
-    """Where to write, and how.
-
-    Each request is on disk when it is acknowledged, so that `flush_interval` changes nothing.
-    """
+    """Where to write, and how."""
 
     path: str
     rotation: RotationSettings | None = None
@@ -44,7 +53,9 @@ class FileSettings:
     compression: Literal["zstd", "none", ""] = ""
     append: bool = False
     create_directory: bool = False
-    flush_interval: Duration = _FLUSH_INTERVAL
+    flush_interval: Annotated[
+        Duration, NoEffect("each request is flushed before it is acknowledged")
+    ] = _FLUSH_INTERVAL
 
 
 @final
@@ -58,7 +69,7 @@ class FileExporter:
             ConfigError: It cannot be opened.
         """
         self._settings = settings
-        self._account = account
+        self._accounts = {account.signal: account}
         self._path = Path(settings.path)
         self._compress = COMPRESSORS.get(settings.compression)
         self._is_framed = bool(self._compress) or settings.format == "proto"
@@ -76,17 +87,22 @@ class FileExporter:
                 problem += "; create_directory: true makes the directory"
             raise ConfigError(problem) from error
 
-    async def consume(self, spans: SpanBatch) -> None:
+    def add_account(self, account: ExporterAccount) -> None:
+        """Write the signal of `account` to the same file."""
+        self._accounts[account.signal] = account
+
+    async def consume(self, spans: Batch) -> None:
         """See `Consumer.consume`."""
+        account = self._accounts[spans.signal]
         async with self._turn:
             try:
-                await asyncio.to_thread(self._write, spans.encode())
+                await asyncio.to_thread(self._write, spans)
             except OSError as error:
-                self._account.refused += len(spans)
+                account.refused += len(spans)
                 raise StoreUnavailableError(
                     f"{self._path} cannot be written: {error.strerror}"
                 ) from error
-        self._account.sent += len(spans)
+        account.sent += len(spans)
 
     async def run(self) -> None:
         """See `Running.run`."""
@@ -95,8 +111,10 @@ class FileExporter:
         finally:
             self._file.close()
 
-    def _write(self, request: bytes) -> None:
-        text = request if self._settings.format == "proto" else json_request(request)
+    def _write(self, batch: Batch) -> None:
+        text = batch.encode()
+        if self._settings.format == "json":
+            text = json_request(text, batch.signal)
         if self._compress:
             text = self._compress(text)
         text = (
@@ -106,7 +124,7 @@ class FileExporter:
         )
         size = self._file.tell()
         rotation = self._settings.rotation
-        if rotation and size and size + len(text) > rotation.max_megabytes * _MEGABYTE:
+        if rotation and size and size + len(text) > rotation.max_bytes:
             self._rotate(rotation)
             size = 0
         try:

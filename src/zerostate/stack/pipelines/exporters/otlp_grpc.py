@@ -1,6 +1,6 @@
 """``otlp_grpc``, or ``otlp``: OTLP to another host over gRPC."""
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from importlib.metadata import version
 from typing import Any, Final, Literal, final
@@ -14,12 +14,14 @@ from google.rpc.status_pb2 import (  # type: ignore[import-untyped]  # likewise
 )
 
 from zerostate.stack.otlp import read_export_response
+from zerostate.stack.otlp.attribute_changes import PipelineSignal
 from zerostate.stack.pipelines.exporters.headers import usable_headers
 from zerostate.stack.pipelines.exporters.sending import (
     QueueSettings,
     RejectedError,
     RetrySettings,
     TryAgainError,
+    ineffective_retries,
 )
 from zerostate.stack.pipelines.exporters.tls import ClientTlsSettings, read_file
 from zerostate.stack.pipelines.settings import Duration
@@ -27,7 +29,10 @@ from zerostate.units import NS_PER_S
 
 _TIMEOUT: Final = Duration(5 * NS_PER_S)
 
-_EXPORT: Final = "/opentelemetry.proto.collector.trace.v1.TraceService/Export"
+_METHODS: Final = {
+    "traces": "/opentelemetry.proto.collector.trace.v1.TraceService/Export",
+    "logs": "/opentelemetry.proto.collector.logs.v1.LogsService/Export",
+}
 
 _TRY_AGAIN: Final = frozenset(
     {
@@ -67,6 +72,17 @@ class OtlpGrpcSettings:
                 "tls.insecure_skip_verify: cannot be had over gRPC; name the "
                 "destination's certificate with ca_file"
             )
+        if self.tls.min_version != "1.2":
+            raise ValueError(
+                "tls.min_version: 1.3 cannot be enforced over gRPC; remove it, or use "
+                "otlp_http"
+            )
+        self.tls.check_encryption(is_encrypted=self.is_encrypted)
+
+    def ineffective(self) -> Iterator[tuple[str, str]]:
+        """Yield each setting that the others override, with the reason."""
+        yield from ineffective_retries(self.sending_queue, self.retry_on_failure)
+        yield from self.tls.ineffective_for(is_encrypted=self.is_encrypted)
 
     @property
     def target(self) -> str:
@@ -88,7 +104,9 @@ class OtlpGrpcSettings:
 class GrpcSender:
     """Sends to one server."""
 
-    def __init__(self, settings: OtlpGrpcSettings) -> None:
+    def __init__(
+        self, settings: OtlpGrpcSettings, signal: PipelineSignal = "traces"
+    ) -> None:
         """Prepare to send.
 
         Raises:
@@ -104,14 +122,14 @@ class GrpcSender:
         self._target = settings.target
         if settings.is_encrypted:
             credentials = grpc.ssl_channel_credentials(
-                read_file(tls.ca_file) if tls.ca_file else None,
+                tls.root_certificates(),
                 read_file(tls.key_file) if tls.key_file else None,
                 read_file(tls.cert_file) if tls.cert_file else None,
             )
             self._channel = grpc.aio.secure_channel(self._target, credentials, options)
         else:
             self._channel = grpc.aio.insecure_channel(self._target, options)
-        self._export = self._channel.unary_unary(_EXPORT)
+        self._export = self._channel.unary_unary(_METHODS[signal])
         self._metadata = tuple(
             (name.lower(), text)
             for name, text in usable_headers(settings.headers).items()
@@ -123,7 +141,7 @@ class GrpcSender:
         try:
             answer = await self._export(
                 request,
-                timeout=self._settings.timeout / NS_PER_S,
+                timeout=self._settings.timeout / NS_PER_S or None,
                 metadata=self._metadata,
                 compression=grpc.Compression.Gzip if is_packed else None,
             )

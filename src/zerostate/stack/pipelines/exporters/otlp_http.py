@@ -1,15 +1,15 @@
 """``otlp_http``, or ``otlphttp``: OTLP to another host over HTTP."""
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from email.utils import parsedate_to_datetime
 from importlib.metadata import version
-from time import time
 from typing import Final, Literal, final
 from urllib.parse import urlsplit
 
+from zerostate._base.retry_after import parse_retry_after
 from zerostate.stack.otlp import read_export_response, read_status
+from zerostate.stack.otlp.attribute_changes import PipelineSignal
 from zerostate.stack.pipelines.exporters.encoding import (
     COMPRESSORS,
     Compression,
@@ -21,6 +21,7 @@ from zerostate.stack.pipelines.exporters.sending import (
     RejectedError,
     RetrySettings,
     TryAgainError,
+    ineffective_retries,
 )
 from zerostate.stack.pipelines.exporters.tls import ClientTlsSettings
 from zerostate.stack.pipelines.settings import Duration
@@ -54,29 +55,54 @@ class OtlpHttpSettings:
     tls: ClientTlsSettings = field(default_factory=ClientTlsSettings)
     sending_queue: QueueSettings = field(default_factory=QueueSettings)
     retry_on_failure: RetrySettings = field(default_factory=RetrySettings)
+    logs_endpoint: str = ""
 
     def __post_init__(self) -> None:
         """Refuse what is no address, and headers that cannot be sent."""
         usable_headers(self.headers)
-        if not (self.endpoint or self.traces_endpoint):
+        if not self.urls:
             raise ValueError("endpoint is missing")
-        url = urlsplit(self.url)
-        if url.scheme not in {"http", "https"} or not url.hostname:
-            raise ValueError(
-                f"expected an address such as https://example.com:4318, found {self.url}"
-            )
+        for address in self.urls.values():
+            url = urlsplit(address)
+            if url.scheme not in {"http", "https"} or not url.hostname:
+                raise ValueError(
+                    f"expected an address such as https://example.com:4318, found {address}"
+                )
+        self.tls.check_encryption(is_encrypted=self.is_encrypted)
+
+    def ineffective(self) -> Iterator[tuple[str, str]]:
+        """Yield each setting that the others override, with the reason."""
+        yield from ineffective_retries(self.sending_queue, self.retry_on_failure)
+        yield from self.tls.ineffective_for(is_encrypted=self.is_encrypted)
+
+    def check_signal(self, signal: PipelineSignal) -> None:
+        """Raise ValueError if `signal` has no destination."""
+        if signal not in self.urls:
+            raise ValueError(f"it needs endpoint or {signal}_endpoint")
 
     @property
-    def url(self) -> str:
-        """Where spans go."""
-        return self.traces_endpoint or f"{self.endpoint.rstrip('/')}/v1/traces"
+    def urls(self) -> dict[str, str]:
+        """The destination of each signal that has one."""
+        explicit = {"traces": self.traces_endpoint, "logs": self.logs_endpoint}
+        return {
+            signal: url or f"{self.endpoint.rstrip('/')}/v1/{signal}"
+            for signal, url in explicit.items()
+            if url or self.endpoint
+        }
+
+    @property
+    def is_encrypted(self) -> bool:
+        """Whether a destination uses TLS."""
+        return any(urlsplit(url).scheme == "https" for url in self.urls.values())
 
 
 @final
 class HttpSender:
     """Sends to one address. It follows no redirection."""
 
-    def __init__(self, settings: OtlpHttpSettings) -> None:
+    def __init__(
+        self, settings: OtlpHttpSettings, signal: PipelineSignal = "traces"
+    ) -> None:
         """Prepare to send.
 
         Raises:
@@ -85,6 +111,8 @@ class HttpSender:
         import httpx  # noqa: PLC0415  # a quarter of a second, only if something is sent
 
         self._settings = settings
+        self._signal: Final = signal
+        self._url = settings.urls[signal]
         compression = settings.compression
         self._compress = COMPRESSORS.get(compression)
         headers = {
@@ -93,7 +121,7 @@ class HttpSender:
             **({"Content-Encoding": compression} if self._compress else {}),
             **usable_headers(settings.headers),
         }
-        url = urlsplit(settings.url)
+        url = urlsplit(self._url)
         self._told = f"{url.scheme}://{url.netloc.rpartition('@')[2]}"
         self._client = httpx.AsyncClient(
             headers=headers,
@@ -109,10 +137,10 @@ class HttpSender:
         name = self._settings.tls.server_name_override
         try:
             async with (
-                asyncio.timeout(self._settings.timeout / NS_PER_S),
+                asyncio.timeout(self._settings.timeout / NS_PER_S or None),
                 self._client.stream(
                     "POST",
-                    self._settings.url,
+                    self._url,
                     content=content,
                     extensions={"sni_hostname": name} if name else {},
                 ) as response,
@@ -135,7 +163,8 @@ class HttpSender:
         if told := read_status(answer)[:_MAX_TOLD_CHARACTERS]:
             problem += f": {told}"
         if response.status_code in _TRY_AGAIN:
-            raise TryAgainError(problem, _wait_s(response.headers.get("Retry-After")))
+            wait_s = parse_retry_after(response.headers.get("Retry-After", ""))
+            raise TryAgainError(problem, wait_s or 0)
         raise RejectedError(problem)
 
     async def aclose(self) -> None:
@@ -144,19 +173,5 @@ class HttpSender:
 
     def _encoded(self, request: bytes) -> bytes:
         if self._settings.encoding == "json":
-            request = json_request(request)
+            request = json_request(request, self._signal)
         return self._compress(request) if self._compress else request
-
-
-def _wait_s(retry_after: str | None) -> float:
-    """Return what the header says: seconds, or a time."""
-    if not retry_after:
-        return 0
-    try:
-        return float(retry_after)
-    except ValueError:
-        pass
-    try:
-        return max(0, parsedate_to_datetime(retry_after).timestamp() - time())
-    except ValueError:
-        return 0

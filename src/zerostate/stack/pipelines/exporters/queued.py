@@ -19,8 +19,8 @@ from zerostate.stack.pipelines.exporters.sending import (
     Sender,
     TryAgainError,
 )
+from zerostate.stack.pipelines.log_batch import ITEM_NAMES, Batch, decode_batch
 from zerostate.stack.pipelines.partial_delivery import PartlyTaken
-from zerostate.stack.pipelines.span_batch import SpanBatch
 from zerostate.stack.pipelines.stats import QUEUE_FULL, ExporterAccount
 from zerostate.units import NS_PER_S
 
@@ -100,7 +100,7 @@ class QueuedExporter:
         self._is_full = False
         self._partly_taken = PartlyTaken()
 
-    async def consume(self, spans: SpanBatch) -> None:
+    async def consume(self, spans: Batch) -> None:
         """See `Consumer.consume`."""
         with self._partly_taken.taking(spans.encode()) as taken:
             for number, part in enumerate(_parts(spans, self._settings.batch)):
@@ -108,7 +108,7 @@ class QueuedExporter:
                     await self._take(part)
                     taken.add(number)
 
-    async def _take(self, spans: SpanBatch) -> None:
+    async def _take(self, spans: Batch) -> None:
         new = _New(len(spans), spans.encode())
         size = Waiting(0, new.span_count, len(new.body))
         while self._settings.block_on_overflow and not self._has_room(size):
@@ -154,12 +154,13 @@ class QueuedExporter:
         self._is_full = self._is_full and self._queue_bytes > 0
         self._changed.set()
 
-    def _drop(self, spans: SpanBatch) -> None:
+    def _drop(self, spans: Batch) -> None:
         self._account.lose(QUEUE_FULL, spans)
         if not self._is_full:
             _log.warning(
-                "exporter %s: its queue is full; spans are lost until there is room",
+                "exporter %s: its queue is full; %s are lost until there is room",
                 self._account.id,
+                ITEM_NAMES[spans.signal],
             )
         self._is_full = True
 
@@ -285,10 +286,10 @@ class QueuedExporter:
                 await asyncio.sleep(pause_s)
 
     def _lose(self, reason: str, request: bytes, problem: str) -> None:
-        spans, _ = SpanBatch.decode(request)
+        spans, _ = decode_batch(request, self._account.signal)
         if spans is not None:
             self._account.lose(reason, spans)
-        self._tell(f"{problem}; spans are lost")
+        self._tell(f"{problem}; {ITEM_NAMES[self._account.signal]} are lost")
 
     def _tell(self, problem: str) -> None:
         """Log what is wrong when it begins, and when it is over."""
@@ -306,7 +307,7 @@ class DirectExporter:
         self._sender = sender
         self._account = account
 
-    async def consume(self, spans: SpanBatch) -> None:
+    async def consume(self, spans: Batch) -> None:
         """See `Consumer.consume`."""
         try:
             rejected = await self._sender.send(spans.encode())
@@ -315,7 +316,12 @@ class DirectExporter:
             raise StoreUnavailableError(str(error)) from error
         except RejectedError as error:
             self._account.lose(REJECTED, spans)
-            _log.warning("exporter %s: %s; spans are lost", self._account.id, error)
+            _log.warning(
+                "exporter %s: %s; %s are lost",
+                self._account.id,
+                error,
+                ITEM_NAMES[spans.signal],
+            )
             return
         self._account.sent += len(spans) - rejected
         self._account.dropped[REJECTED] += rejected
@@ -339,7 +345,7 @@ def size_by(sizer: str, request: Waiting) -> int:
             return 1
 
 
-def _parts(spans: SpanBatch, batch: BatchSettings | None) -> Iterator[SpanBatch]:
+def _parts(spans: Batch, batch: BatchSettings | None) -> Iterator[Batch]:
     """Yield `spans` in parts that are short enough for the settings."""
     most = batch.max_size if batch else 0
     size = len(spans) if batch and batch.sizer == "items" else len(spans.encode())

@@ -2,7 +2,7 @@
 
 import random
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
 from typing import Final, Literal, Protocol
 
 from zerostate.stack.pipelines.settings import Duration
@@ -116,3 +116,16 @@ class QueueSettings:
         for name in ("num_consumers", "queue_size"):
             if getattr(self, name) < 1:
                 raise ValueError(f"sending_queue.{name}: expected 1 or more")
+
+    def ineffective(self) -> Iterator[tuple[str, str]]:
+        """Yield the settings of a disabled queue."""
+        for setting in () if self.enabled else fields(self)[1:]:
+            yield setting.name, "the queue is disabled"
+
+
+def ineffective_retries(
+    queue: QueueSettings, retry: RetrySettings
+) -> Iterator[tuple[str, str]]:
+    """Yield ``retry_on_failure`` if the exporter has no queue to retry from."""
+    if retry.enabled and not queue.enabled:
+        yield "retry_on_failure", "without sending_queue, the client retries"

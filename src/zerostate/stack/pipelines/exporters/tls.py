@@ -1,7 +1,8 @@
 """``tls`` of an exporter: how it knows its destination, and makes itself known."""
 
 import ssl
-from dataclasses import dataclass
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final, Literal
 
@@ -40,6 +41,34 @@ class ClientTlsSettings:
         """Refuse half of a certificate."""
         if bool(self.cert_file) != bool(self.key_file):
             raise ValueError("tls: cert_file and key_file need each other")
+
+    def check_encryption(self, *, is_encrypted: bool) -> None:
+        """Raise ValueError if certificates are set for an unencrypted connection."""
+        if not is_encrypted and (self.ca_file or self.cert_file):
+            raise ValueError(
+                "tls: certificates are set, but the connection is not encrypted; use "
+                "an https:// endpoint without tls.insecure, or remove them"
+            )
+
+    def ineffective_for(self, *, is_encrypted: bool) -> Iterator[tuple[str, str]]:
+        """Yield ``tls`` if it contradicts the endpoint."""
+        if is_encrypted and self.insecure:
+            yield "tls", "insecure is overridden by https://; the other keys apply"
+        if not is_encrypted and replace(self, insecure=False) != ClientTlsSettings():
+            yield "tls", "the connection is not encrypted"
+
+    def root_certificates(self) -> bytes | None:
+        """Return the trusted authorities in PEM; None for gRPC's own.
+
+        Raises:
+            ConfigError: A file cannot be read.
+        """
+        if not self.ca_file:
+            return None
+        paths = [self.ca_file]
+        if self.include_system_ca_certs_pool:
+            paths += filter(None, [ssl.get_default_verify_paths().cafile])
+        return b"\n".join(map(read_file, paths))
 
     def context(self) -> ssl.SSLContext:
         """Return the same for HTTP.

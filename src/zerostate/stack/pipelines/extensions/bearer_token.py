@@ -2,7 +2,7 @@
 
 import hashlib
 import logging
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, final
@@ -37,6 +37,11 @@ class BearerTokenSettings:
         if not (self.filename or self.token or any(self.tokens)):
             raise ValueError("needs token, tokens or filename")
 
+    def ineffective(self) -> Iterator[tuple[str, str]]:
+        """Yield each setting that the others override, with the reason."""
+        for name in ("token", "tokens") if self.filename else ():
+            yield name, "only the tokens in filename are accepted"
+
 
 @final
 class BearerTokens:
@@ -55,6 +60,8 @@ class BearerTokens:
         self._path = Path(settings.filename) if settings.filename else None
         self._files = ChangedFiles(*filter(None, [self._path]), clock=clock)
         self._expected = self._read()
+        if not self._expected:
+            raise ConfigError(f"{self._path}: has no token")
 
     def deny(self, headers: Mapping[str, str]) -> Denial | None:
         """See `Gate.deny`."""
@@ -71,15 +78,17 @@ class BearerTokens:
         settings = self._settings
         tokens: Iterable[str] = settings.tokens or [settings.token]
         if self._path is not None:
-            # One a line; what follows a blank is a note.
             lines = read_text(self._path).splitlines()
-            tokens = [line.split()[0] for line in lines if line.strip()]
+            # The first word of a line is its token; the rest is a comment.
+            words = [line.split()[0] for line in lines if line.strip()]
+            # An empty file may be in the middle of being rewritten, whereas commenting
+            # out the last token revokes it.
+            if not words:
+                raise ConfigError(f"{self._path}: has no token")
+            tokens = [word for word in words if not word.startswith(("#", "//"))]
         scheme = f"{settings.scheme} " if settings.scheme else ""
-        # By their hashes, so that the time tells nothing of a token.
-        expected = frozenset(_digest(scheme + one) for one in tokens if one)
-        if not expected:
-            raise ConfigError(f"{self._path}: has no token")
-        return expected
+        # Comparing digests keeps the timing independent of the tokens.
+        return frozenset(_digest(scheme + token) for token in tokens if token)
 
 
 def _digest(shown: str) -> bytes:

@@ -1,10 +1,13 @@
 """``file_storage``: where exporters keep what waits to be sent."""
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Final
+from pathlib import Path
+from typing import Annotated, Final
 
-from zerostate.stack.pipelines.settings import Duration
+from zerostate.errors import ConfigError
+from zerostate.stack.pipelines.settings import Duration, NoEffect
 from zerostate.units import NS_PER_S
 
 _TIMEOUT: Final = Duration(NS_PER_S)
@@ -12,16 +15,44 @@ _TIMEOUT: Final = Duration(NS_PER_S)
 
 @dataclass(frozen=True, slots=True)
 class FileStorageSettings:
-    """A directory.
-
-    The other settings change nothing: the directory is created if it is missing, what is
-    written is flushed to the disk, and files shrink by themselves.
-    """
+    """The directory for exporter queues."""
 
     directory: str = "/var/lib/otelcol/file_storage"
     create_directory: bool = True
     directory_permissions: str = ""
-    timeout: Duration = _TIMEOUT
-    fsync: bool = True
-    compaction: Mapping[str, object] = field(default_factory=dict)
-    recreate: bool = False
+    timeout: Annotated[Duration, NoEffect("queues do not wait for locks")] = _TIMEOUT
+    fsync: Annotated[bool, NoEffect("writes are always flushed")] = True
+    compaction: Annotated[
+        Mapping[str, object], NoEffect("queues shrink automatically")
+    ] = field(default_factory=dict)
+    recreate: Annotated[bool, NoEffect("a damaged queue is never discarded")] = False
+
+    def __post_init__(self) -> None:
+        """Reject permissions that are not octal."""
+        if not re.fullmatch(r"(0?[0-7]{3})?", self.directory_permissions):
+            raise ValueError(
+                "directory_permissions: expected an octal mode such as 0750, found "
+                f"{self.directory_permissions[:80]!r}"
+            )
+
+    def prepare(self) -> Path:
+        """Return the directory, created if it is missing and the settings allow it.
+
+        Raises:
+            ConfigError: It is missing and is not, or cannot be, created.
+        """
+        path = Path(self.directory)
+        try:
+            if path.is_dir():
+                return path
+            if not self.create_directory:
+                raise ConfigError(
+                    f"file_storage: {path} does not exist; create it, or set "
+                    "create_directory: true"
+                )
+            path.mkdir(int(self.directory_permissions or "750", 8), parents=True)
+        except OSError as error:
+            raise ConfigError(
+                f"file_storage: cannot create {path}: {error.strerror}"
+            ) from error
+        return path

@@ -1,10 +1,10 @@
 """``remote_sampling``: tells services how much to sample, as in Jaeger."""
 
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Annotated, Final
 
 from zerostate.stack.pipelines.receivers.otlp import parse_endpoint
-from zerostate.stack.pipelines.settings import Duration
+from zerostate.stack.pipelines.settings import Duration, NoEffect
 from zerostate.units import NS_PER_S
 
 _MINUTE: Final = Duration(60 * NS_PER_S)
@@ -20,7 +20,6 @@ class AdaptiveSettings:
         min_sampling_probability: However many traces there are.
         min_samples_per_second: However few.
         calculation_interval: The time that rates are computed from.
-        sampling_store: Changes nothing: nothing is stored.
     """
 
     target_samples_per_second: float = 1.0
@@ -28,7 +27,7 @@ class AdaptiveSettings:
     min_sampling_probability: float = 1e-5
     min_samples_per_second: float = 1 / 60
     calculation_interval: Duration = _MINUTE
-    sampling_store: str = ""
+    sampling_store: Annotated[str, NoEffect("rates are kept in memory")] = ""
 
     def __post_init__(self) -> None:
         """Refuse what cannot work."""

@@ -1,21 +1,35 @@
-"""``attributes``: add, change and remove attributes of spans."""
+"""``attributes`` and ``resource``: add, change and remove attributes."""
 
+import asyncio
 import hashlib
-import re
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Final, Literal, final
 
 import numpy as np
 
 from zerostate.stack.otlp import AnyValue, Attributes
+from zerostate.stack.otlp.attribute_changes import PipelineSignal, edit_resources
+from zerostate.stack.patterns import Pattern
 from zerostate.stack.pipelines.consumer import Books, Consumer
+from zerostate.stack.pipelines.log_batch import Batch, LogBatch, decode_batch
+from zerostate.stack.pipelines.patterns import compile_patterns, matches_any
 from zerostate.stack.pipelines.processors.matching import MatchSettings, SpanMatcher
-from zerostate.stack.pipelines.span_batch import SpanBatch
 
 _NEED_A_VALUE: Final = frozenset({"insert", "update", "upsert"})
-_NEED_A_PATTERN: Final = frozenset({"extract"})
+_REMOVE_DATA: Final = frozenset({"delete", "hash"})
+
+_MAX_CACHED_KEY_CHARS: Final = 200
+
+_ACTIONS_OF_SETTING: Final = {
+    "value": _NEED_A_VALUE,
+    "from_attribute": _NEED_A_VALUE,
+    "default_value": _NEED_A_VALUE,
+    "pattern": _REMOVE_DATA | {"extract"},
+    "converted_type": frozenset({"convert"}),
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,12 +48,18 @@ class Action:
 
     def __post_init__(self) -> None:
         """Refuse what lacks something, or has too much."""
-        if not self.key and not (self.pattern and self.action in {"delete", "hash"}):
+        if not self.key and not (self.pattern and self.action in _REMOVE_DATA):
             raise ValueError("key is missing")
         sources = (self.value, self.from_attribute or None, self.default_value)
         if self.action in _NEED_A_VALUE and not any(one is not None for one in sources):
             raise ValueError("value, from_attribute or default_value is missing")
-        if self.action in _NEED_A_PATTERN and not re.compile(self.pattern).groupindex:
+        for name, actions in _ACTIONS_OF_SETTING.items():
+            if self.action not in actions and getattr(self, name) not in {None, ""}:
+                raise ValueError(f"{name} does not apply to {self.action}; remove it")
+        if self.value is not None and self.from_attribute:
+            raise ValueError("value and from_attribute are both set; remove one")
+        pattern = _pattern(self)
+        if self.action == "extract" and not (pattern and pattern.groupindex):
             raise ValueError("pattern: expected a group with a name, (?P<name>…)")
         if self.action == "convert" and not self.converted_type:
             raise ValueError("converted_type is missing")
@@ -53,47 +73,128 @@ class AttributesSettings:
     include: MatchSettings | None = None
     exclude: MatchSettings | None = None
 
+    def check_signal(self, signal: PipelineSignal) -> None:
+        """Raise ValueError if these settings cannot be applied to `signal`."""
+        for match in filter(None, (self.include, self.exclude)):
+            match.check_signal(signal)
+
+    @property
+    def removes_data(self) -> bool:
+        """Whether an action deletes or hashes attributes."""
+        return any(action.action in _REMOVE_DATA for action in self.actions)
+
+
+@dataclass(frozen=True, slots=True)
+class ResourceSettings:
+    """The actions to apply to resource attributes, in order."""
+
+    attributes: tuple[Action, ...]
+
+    @property
+    def removes_data(self) -> bool:
+        """Whether an action deletes or hashes attributes."""
+        return any(action.action in _REMOVE_DATA for action in self.attributes)
+
 
 @final
 class AttributeActions:
-    """Hands on spans with other attributes."""
+    """Edits the attributes of spans and log records.
+
+    ``delete`` and ``hash`` also apply to events and links, where a secret would otherwise
+    survive.
+    """
 
     def __init__(
         self,
         _name: str,
         settings: AttributesSettings,
-        following: Consumer,
+        following: Consumer[Batch],
         _books: Books,
     ) -> None:
-        """Change spans between the receivers and `following`."""
+        """Edit what goes to `following`."""
         self._following = following
-        self._actions = [(one, _pattern(one)) for one in settings.actions]
+        self._edit = _Edit(settings.actions)
+        removals = [step for step in settings.actions if step.action in _REMOVE_DATA]
+        self._edit_nested = _Edit(removals) if removals else None
         self._include = settings.include and SpanMatcher(settings.include)
         self._exclude = settings.exclude and SpanMatcher(settings.exclude)
 
-    async def consume(self, spans: SpanBatch) -> None:
+    async def consume(self, batch: Batch) -> None:
         """See `Consumer.consume`."""
-        is_meant = np.ones(len(spans), bool)
+        if batch.signal == "logs":
+            edited = await asyncio.to_thread(self._edited, batch)
+        else:
+            edited = self._edited(batch)
+        await self._following.consume(edited)
+
+    def _edited(self, batch: Batch) -> Batch:
+        is_selected = np.ones(len(batch), bool)
         if self._include:
-            is_meant &= self._include.matches(spans)
+            is_selected &= self._include.matches(batch)
         if self._exclude:
-            is_meant &= ~self._exclude.matches(spans)
-        await self._following.consume(spans.with_attributes(is_meant, self._change))
+            is_selected &= ~self._exclude.matches(batch)
+        if isinstance(batch, LogBatch):
+            return batch.with_attributes(is_selected, self._edit)
+        return batch.with_attributes(is_selected, self._edit, self._edit_nested)
 
-    def _change(self, attributes: Attributes) -> Attributes:
-        found = dict(attributes)
+
+@final
+class ResourceActions:
+    """Edits the resource attributes of spans and log records."""
+
+    def __init__(
+        self,
+        _name: str,
+        settings: ResourceSettings,
+        following: Consumer[Batch],
+        _books: Books,
+    ) -> None:
+        """Edit what goes to `following`."""
+        self._following = following
+        self._edit = _Edit(settings.attributes)
+
+    async def consume(self, batch: Batch) -> None:
+        """See `Consumer.consume`."""
+        edited = await asyncio.to_thread(self._edited, batch)
+        if edited is not None:
+            await self._following.consume(edited)
+
+    def _edited(self, batch: Batch) -> Batch | None:
+        request = edit_resources(batch.encode(), batch.signal, self._edit)
+        return decode_batch(request, batch.signal)[0]
+
+
+@final
+class _Edit:
+    """An `AttributeEdit` that applies actions in order."""
+
+    def __init__(self, actions: Iterable[Action]) -> None:
+        self._actions = [(action, _pattern(action)) for action in actions]
+
+    def __call__(self, attributes: Attributes) -> Attributes:
+        edited = dict(attributes)
         for action, pattern in self._actions:
-            _apply(action, pattern, found)
-        return tuple(found.items())
+            _apply(action, pattern, edited)
+        return tuple(edited.items())
 
 
-def _pattern(action: Action) -> re.Pattern[str] | None:
-    return re.compile(action.pattern) if action.pattern else None
+def _pattern(action: Action) -> Pattern | None:
+    return compile_patterns("pattern", [action.pattern])[0] if action.pattern else None
 
 
-def _apply(
-    action: Action, pattern: re.Pattern[str] | None, found: dict[str, AnyValue]
-) -> None:
+@lru_cache(maxsize=4096)
+def _matches_short_key(pattern: Pattern, key: str) -> bool:
+    return matches_any([pattern], key)
+
+
+def _matches_key(pattern: Pattern, key: str) -> bool:
+    # The same few keys recur in every span, and a cache hit is cheaper than RE2.
+    if len(key) <= _MAX_CACHED_KEY_CHARS:
+        return _matches_short_key(pattern, key)
+    return matches_any([pattern], key)
+
+
+def _apply(action: Action, pattern: Pattern | None, found: dict[str, AnyValue]) -> None:
     match action.action:
         case "delete":
             for key in list(_keys(action, pattern, found)):
@@ -123,12 +224,12 @@ def _set(action: Action, found: dict[str, AnyValue]) -> None:
 
 
 def _keys(
-    action: Action, pattern: re.Pattern[str] | None, found: dict[str, AnyValue]
+    action: Action, pattern: Pattern | None, found: dict[str, AnyValue]
 ) -> Iterator[str]:
     return (
         key
         for key in found
-        if key == action.key or (pattern is not None and pattern.search(key))
+        if key == action.key or (pattern is not None and _matches_key(pattern, key))
     )
 
 
@@ -142,7 +243,7 @@ def _value(action: Action, found: dict[str, AnyValue]) -> AnyValue:
 
 
 def _hashed(value: AnyValue) -> AnyValue:
-    """Return the SHA-1 of a value, of the bytes that the Collector takes of it."""
+    """Return the Collector's SHA-256 of a value; empty for arrays, maps and bytes."""
     match value:
         case bool():
             data = bytes([value])
@@ -153,8 +254,8 @@ def _hashed(value: AnyValue) -> AnyValue:
         case str():
             data = value.encode()
         case _:
-            return value
-    return hashlib.sha1(data, usedforsecurity=False).hexdigest()
+            return ""
+    return hashlib.sha256(data).hexdigest()
 
 
 def _converted(value: AnyValue, kind: str) -> AnyValue:

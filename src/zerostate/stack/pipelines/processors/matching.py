@@ -1,22 +1,31 @@
-"""``include`` and ``exclude``: which spans a processor is for."""
+"""``include`` and ``exclude``: which spans or log records a processor is for."""
 
-import re
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
-from typing import Final, Literal, TypeAlias, final
+from typing import Any, Final, Literal, TypeAlias, final
 
 import numpy as np
 
 from zerostate.stack.otlp import AnyValue, Resource, SpanKind, service_name
+from zerostate.stack.otlp.attribute_changes import PipelineSignal
 from zerostate.stack.otlp.fields import Numbers
+from zerostate.stack.pipelines.log_batch import Batch, LogBatch
+from zerostate.stack.pipelines.patterns import compile_patterns, matches_any
 from zerostate.stack.pipelines.span_batch import SpanBatch
 from zerostate.stack.pipelines.span_values import SpanValues
 
-_Test: TypeAlias = tuple[Callable[[SpanBatch], SpanValues], Callable[[AnyValue], bool]]
+_Test: TypeAlias = tuple[Callable[[Any], SpanValues], Callable[[AnyValue], bool]]
 """A value of each span, and whether it is one that is asked for."""
 
 
 _KINDS: Final = {int(one): f"SPAN_KIND_{one.name}" for one in SpanKind}
+
+_ONLY_FOR: Final = {
+    "span_names": "traces",
+    "span_kinds": "traces",
+    "log_bodies": "logs",
+    "log_severity_texts": "logs",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,13 +58,22 @@ class MatchSettings:
     attributes: tuple[AttributeMatch, ...] = ()
     resources: tuple[AttributeMatch, ...] = ()
     libraries: tuple[LibraryMatch, ...] = ()
+    log_bodies: tuple[str, ...] = ()
+    log_severity_texts: tuple[str, ...] = ()
+
+    def check_signal(self, signal: PipelineSignal) -> None:
+        """Raise ValueError if a property does not exist in `signal`."""
+        for name, only in _ONLY_FOR.items():
+            if getattr(self, name) and signal != only:
+                raise ValueError(f"{name} applies only to {only}")
 
     def __post_init__(self) -> None:
-        """Refuse what asks for nothing, and patterns that are none."""
-        try:
-            matcher = SpanMatcher(self)
-        except re.error as error:
-            raise ValueError(f"{error.pattern!r} is no regular expression") from error
+        """Reject an empty selection, invalid patterns and unknown span kinds."""
+        matcher = SpanMatcher(self)
+        for kind in self.span_kinds if self.match_type == "strict" else ():
+            if kind not in _KINDS.values():
+                expected = ", ".join(_KINDS.values())
+                raise ValueError(f"span_kinds: expected {expected}, found {kind!r}")
         if not matcher.tests:
             raise ValueError("name at least one property of spans")
 
@@ -69,7 +87,7 @@ class SpanMatcher:
         self._is_strict = settings.match_type == "strict"
         self.tests: Final = list(self._tests(settings))
 
-    def matches(self, spans: SpanBatch) -> Numbers:
+    def matches(self, spans: Batch) -> Numbers:
         """Return for each span whether it does."""
         found = np.ones(len(spans), bool)
         for values, holds in self.tests:
@@ -83,6 +101,11 @@ class SpanMatcher:
             yield SpanBatch.names, self._is_one_of(settings.span_names)
         if settings.span_kinds:
             yield _kind, self._is_one_of(settings.span_kinds)
+        if settings.log_bodies:
+            is_listed = self._is_one_of(settings.log_bodies)
+            yield _body, lambda body: isinstance(body, str) and is_listed(body)
+        if settings.log_severity_texts:
+            yield _severity_text, self._is_one_of(settings.log_severity_texts)
         for one in settings.attributes:
             yield _attribute(one.key), self._is_like(one)
         for one in settings.resources:
@@ -95,8 +118,8 @@ class SpanMatcher:
     def _is_one_of(self, texts: Iterable[str]) -> Callable[[AnyValue], bool]:
         if self._is_strict:
             return frozenset(texts).__contains__
-        patterns = [re.compile(one) for one in texts]
-        return lambda value: any(one.search(_text(value)) for one in patterns)
+        patterns = compile_patterns("match_type regexp", texts)
+        return lambda value: matches_any(patterns, _text(value))
 
     def _is_like(self, wanted: AttributeMatch) -> Callable[[AnyValue], bool]:
         value = wanted.value
@@ -104,15 +127,23 @@ class SpanMatcher:
             return lambda found: found is not None
         if self._is_strict:
             return lambda found: type(found) is type(value) and found == value
-        is_found = self._is_one_of([str(value)])
+        is_found = self._is_one_of([_text(value)])
         return lambda found: isinstance(found, str | int | float) and is_found(found)
 
 
-def _text(value: AnyValue) -> str:
+def _text(value: object) -> str:
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
-def _service(spans: SpanBatch) -> SpanValues:
+def _body(logs: LogBatch) -> SpanValues:
+    return logs.values(lambda entry: entry.body)
+
+
+def _severity_text(logs: LogBatch) -> SpanValues:
+    return logs.values(lambda entry: entry.message.severity_text)
+
+
+def _service(spans: Batch) -> SpanValues:
     return spans.of_resource(service_name)
 
 
@@ -121,19 +152,19 @@ def _kind(spans: SpanBatch) -> SpanValues:
     return SpanValues(numbers, [_KINDS.get(one, "") for one in distinct.tolist()])
 
 
-def _scope_name(spans: SpanBatch) -> SpanValues:
+def _scope_name(spans: Batch) -> SpanValues:
     return spans.of_scope(lambda scope: scope.name)
 
 
-def _scope_version(spans: SpanBatch) -> SpanValues:
+def _scope_version(spans: Batch) -> SpanValues:
     return spans.of_scope(lambda scope: scope.version)
 
 
-def _attribute(key: str) -> Callable[[SpanBatch], SpanValues]:
+def _attribute(key: str) -> Callable[[Batch], SpanValues]:
     return lambda spans: spans.attribute(key)
 
 
-def _of_resource(key: str) -> Callable[[SpanBatch], SpanValues]:
+def _of_resource(key: str) -> Callable[[Batch], SpanValues]:
     def value(resource: Resource) -> AnyValue:
         return dict(resource.attributes).get(key)
 

@@ -2,14 +2,14 @@
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Final, final
 
 from zerostate.errors import ConfigError, StoreUnavailableError
 from zerostate.stack.pipelines.consumer import Books, Consumer
+from zerostate.stack.pipelines.log_batch import Batch
 from zerostate.stack.pipelines.settings import Duration
-from zerostate.stack.pipelines.span_batch import SpanBatch
 from zerostate.stack.server.memory_use import release_unused, total_bytes, used_bytes
 from zerostate.units import NS_PER_S
 
@@ -56,6 +56,13 @@ class MemoryLimiterSettings:
         if not (self.limit_mib or 0 < self.limit_percentage <= _ALL_PERCENT):
             raise ValueError("limit_mib or limit_percentage is missing")
 
+    def ineffective(self) -> Iterator[tuple[str, str]]:
+        """Yield each setting that the others override, with the reason."""
+        unit, other = ("mib", "percentage") if self.limit_mib else ("percentage", "mib")
+        for name in (f"limit_{other}", f"spike_limit_{other}"):
+            if getattr(self, name):
+                yield name, f"limit_{unit} is set"
+
     def refusing_from(self, total: int) -> int:
         """Return with how many bytes spans are refused, if there are `total`."""
         limit, spike, unit = self.limit_mib, self.spike_limit_mib, _MIB
@@ -73,7 +80,7 @@ class MemoryLimiter:
         self,
         name: str,
         settings: MemoryLimiterSettings,
-        following: Consumer,
+        following: Consumer[Batch],
         _books: Books,
         used: Callable[[], int] = used_bytes,
     ) -> None:
@@ -95,7 +102,7 @@ class MemoryLimiter:
                 f"the stack has {used() // _MIB} MiB before the first; raise the limit"
             )
 
-    async def consume(self, spans: SpanBatch) -> None:
+    async def consume(self, spans: Batch) -> None:
         """See `Consumer.consume`."""
         if self._is_refusing:
             raise StoreUnavailableError(

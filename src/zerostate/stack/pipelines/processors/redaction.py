@@ -1,19 +1,20 @@
-"""``redaction``: keep what is secret out of all attributes."""
+"""``redaction``: remove and mask secrets in spans and log records."""
 
 import asyncio
+import base64
 import hashlib
 import hmac
 import json
-import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
 from typing import Final, Literal, final
 
-from zerostate.stack.otlp import AnyValue, Attributes
-from zerostate.stack.otlp.attribute_changes import AttributeChanges
+from zerostate.stack.otlp import AnyValue, Attributes, ValueMap
+from zerostate.stack.otlp.attribute_changes import Marks, RequestRewriter
 from zerostate.stack.otlp.model import KeyValue
 from zerostate.stack.pipelines.consumer import Books, Consumer
-from zerostate.stack.pipelines.span_batch import SpanBatch
+from zerostate.stack.pipelines.log_batch import Batch, decode_batch
+from zerostate.stack.pipelines.patterns import compile_patterns, matches_any
 
 _MASK: Final = "****"
 
@@ -23,25 +24,24 @@ _KEYED_HASHES: Final[Mapping[str, str]] = {
     "hmac-sha512": "sha512",
 }
 
-_IGNORED: Final = "ignored"
-
 
 @dataclass(frozen=True, slots=True)
 class RedactionSettings:
-    """What may stay.
+    """The Collector's redaction settings.
 
     Attributes:
-        allow_all_keys: Whether attributes that are in no list may.
-        allowed_keys: Attributes that may.
-        ignored_keys: Those that may, whatever is in them.
-        ignored_key_patterns: Likewise.
-        blocked_key_patterns: Attributes whose values are masked.
-        blocked_values: What is masked in values.
-        allowed_values: Values that are not.
-        redact_all_types: Whether numbers are looked at, too.
-        hash_function: What stands for what is masked; asterisks by default.
-        hmac_key: The key of the functions that need one.
-        summary: Whether spans tell how many attributes were concerned, and which.
+        allow_all_keys: Whether to keep attributes that are not in `allowed_keys`.
+        allowed_keys: Attributes to keep.
+        ignored_keys: Attributes to keep unchanged, whatever they contain.
+        ignored_key_patterns: The same, by pattern.
+        blocked_key_patterns: Keys whose whole value is masked.
+        blocked_values: Patterns to mask in all text.
+        allowed_values: Patterns of values that are exempt from masking.
+        redact_all_types: Whether to also match the text form of other attribute types.
+        hash_function: Replaces a match with its hash instead of `masking_string`.
+        hmac_key: The key for the HMAC functions.
+        summary: Whether to add attributes that count, or also list, the affected keys.
+        masking_string: What replaces a match; four asterisks by default.
     """
 
     allow_all_keys: bool = False
@@ -53,108 +53,247 @@ class RedactionSettings:
     allowed_values: tuple[str, ...] = ()
     redact_all_types: bool = False
     hash_function: Literal["md5", "sha1", "sha3", "hmac-sha256", "hmac-sha512", ""] = ""
-    hmac_key: str = ""
+    hmac_key: str = field(default="", repr=False)
     summary: Literal["debug", "info", "silent", ""] = ""
+    masking_string: str = ""
 
     def __post_init__(self) -> None:
-        """Refuse patterns that are none, and a hash function without its key."""
-        for name in (
-            "ignored_key_patterns",
-            "blocked_key_patterns",
-            "blocked_values",
-            "allowed_values",
-        ):
-            try:
-                _patterns(getattr(self, name))
-            except re.error as error:
+        """Reject settings that would leave secrets in place."""
+        for name in ("ignored_key_patterns", "allowed_values"):
+            if "" in getattr(self, name):
                 raise ValueError(
-                    f"{name}: {error.pattern!r} is no regular expression"
-                ) from error
+                    f"{name}: an empty pattern exempts everything from redaction; "
+                    "remove it, or set the variable that it refers to"
+                )
         if self.hash_function in _KEYED_HASHES and not self.hmac_key:
             raise ValueError(f"hmac_key is missing, for {self.hash_function}")
+        if self.hmac_key and self.hash_function in _HASHES:
+            raise ValueError(
+                f"hmac_key: {self.hash_function} uses no key; use hmac-sha256, or "
+                "remove hmac_key"
+            )
+        RedactionRules(self)
+
+    def ineffective(self) -> Iterator[tuple[str, str]]:
+        """Yield each setting that the others override, with the reason."""
+        if self.allow_all_keys and self.allowed_keys:
+            yield "allowed_keys", "allow_all_keys keeps every attribute"
+        if self.hmac_key and not self.hash_function:
+            yield "hmac_key", "hash_function is not set"
+        if self.masking_string and self.hash_function:
+            yield "masking_string", "hash_function is set"
 
 
 @final
 class Redaction:
-    """Hands on spans without what is not allowed in spans, events, scopes and resources."""
+    """Redacts every text position of spans and log records."""
 
     def __init__(
         self,
         _name: str,
         settings: RedactionSettings,
-        following: Consumer,
+        following: Consumer[Batch],
         _books: Books,
     ) -> None:
         """Redact what goes to `following`."""
-        self._settings = settings
         self._following = following
-        self._allowed = frozenset(settings.allowed_keys)
-        self._ignored = frozenset(settings.ignored_keys)
-        self._ignored_patterns = _patterns(settings.ignored_key_patterns)
-        self._blocked_keys = _patterns(settings.blocked_key_patterns)
-        self._blocked_values = _patterns(settings.blocked_values)
-        self._allowed_values = _patterns(settings.allowed_values)
-        self._masked = _mask(settings)
-        self._changes = AttributeChanges(self._judge, self._report)
+        self._rewriter = RequestRewriter(RedactionRules(settings))
 
-    async def consume(self, spans: SpanBatch) -> None:
+    async def consume(self, batch: Batch) -> None:
         """See `Consumer.consume`."""
-        # Each text is looked at, which takes long for many spans.
-        redacted = await asyncio.to_thread(self._redact, spans)
+        # Matching every string of a large request would stall the event loop.
+        redacted = await asyncio.to_thread(self._redact, batch)
         if redacted is not None:
             await self._following.consume(redacted)
 
-    def _redact(self, spans: SpanBatch) -> SpanBatch | None:
-        return SpanBatch.decode(self._changes.apply(spans.encode()))[0]
+    def _redact(self, batch: Batch) -> Batch | None:
+        request = self._rewriter.apply(batch.encode(), batch.signal)
+        return decode_batch(request, batch.signal)[0]
 
-    def _report(self, done: Sequence[tuple[str, str]]) -> Attributes:
-        """Return attributes that tell what was done with which others."""
+
+@final
+class RedactionRules:
+    """Implements `RewriteRules`. Unchanged values are returned as the same object."""
+
+    def __init__(self, settings: RedactionSettings) -> None:
+        """Compile the patterns; raises ValueError for an invalid one."""
+        self._settings = settings
+        self._allowed = frozenset(settings.allowed_keys)
+        self._ignored = frozenset(settings.ignored_keys)
+        self._ignored_patterns = compile_patterns(
+            "ignored_key_patterns", settings.ignored_key_patterns
+        )
+        self._blocked_keys = compile_patterns(
+            "blocked_key_patterns", settings.blocked_key_patterns
+        )
+        self._blocked_values = compile_patterns(
+            "blocked_values", settings.blocked_values
+        )
+        self._allowed_values = compile_patterns(
+            "allowed_values", settings.allowed_values
+        )
+        self._mask = _mask_function(settings)
+
+    def text(self, text: str) -> str:
+        """Return `text` with blocked values masked, unless it is an allowed value."""
+        if self._allowed_values and matches_any(self._allowed_values, text):
+            return text
+        data = text.encode()
+        masked = self._mask_matches(data)
+        return text if masked is data else masked.decode(errors="replace")
+
+    def attribute(self, attribute: KeyValue) -> tuple[str, KeyValue | None]:
+        """See `RewriteRules.attribute`."""
+        if not self._is_kept(attribute[0]):
+            return "redacted", None
+        mark, result = self._entry(attribute, None)
+        if (
+            result is not None
+            and mark != "ignored"
+            and self._settings.redact_all_types
+            and isinstance(result[1], tuple | ValueMap)
+        ):
+            # The Collector matches the JSON form, so a pattern may span several items.
+            text = _as_text(result[1])
+            if (masked := self.text(text)) is not text:
+                return "masked", (result[0], masked)
+        return mark, result
+
+    def body(self, body: AnyValue) -> tuple[Marks, AnyValue]:
+        """See `RewriteRules.body`."""
+        marks: list[tuple[str, str]] = []
+        result = self._value(body, marks)
+        if result is not body and not isinstance(body, ValueMap):
+            marks.append(("masked", "body"))
+        return [(f"body.{mark}", key) for mark, key in marks], result
+
+    def summary(self, marks: Marks) -> Attributes:
+        """See `RewriteRules.summary`."""
         if self._settings.summary not in {"info", "debug"}:
             return ()
-        found: dict[str, AnyValue] = {}
-        for what in sorted({what for what, _ in done}):
-            keys = sorted(key for other, key in done if other == what)
-            if self._settings.summary == "debug" and what != _IGNORED:
-                found[f"redaction.{what}.keys"] = ",".join(keys)
-            found[f"redaction.{what}.count"] = len(keys)
-        return tuple(found.items())
+        summary: dict[str, AnyValue] = {}
+        for mark in sorted({mark for mark, _ in marks}):
+            keys = sorted(self._key(key) for other, key in marks if other == mark)
+            if self._settings.summary == "debug" and not mark.endswith("ignored"):
+                summary[f"redaction.{mark}.keys"] = ",".join(keys)
+            summary[f"redaction.{mark}.count"] = len(keys)
+        return tuple(summary.items())
 
-    def _judge(self, attribute: KeyValue) -> tuple[str, KeyValue | None]:
-        """Return what is done with an attribute, and what is left of it."""
-        key, value = attribute
-        if key in self._ignored or _is_found(self._ignored_patterns, key):
-            return _IGNORED, attribute
-        if not (self._settings.allow_all_keys or key in self._allowed):
+    def _is_ignored(self, key: str) -> bool:
+        return key in self._ignored or matches_any(self._ignored_patterns, key)
+
+    def _is_kept(self, key: str) -> bool:
+        return (
+            self._settings.allow_all_keys
+            or key in self._allowed
+            or self._is_ignored(key)
+        )
+
+    def _key(self, key: str) -> str:
+        return key if key in self._allowed else self.text(key)
+
+    def _entry(
+        self, entry: KeyValue, body_marks: list[tuple[str, str]] | None
+    ) -> tuple[str, KeyValue | None]:
+        """Redact an attribute or a map entry; `body_marks` is None outside log bodies."""
+        key, value = entry
+        if self._is_ignored(key):
+            return "ignored", entry
+        if body_marks is not None and not self._is_kept(key):
             return "redacted", None
-        text = value if isinstance(value, str) else ""
-        if self._settings.redact_all_types and not isinstance(value, str):
-            text = json.dumps(value, default=str)
-        if _is_found(self._allowed_values, text):
-            return "allowed", attribute
-        if _is_found(self._blocked_keys, key):
-            return "masked", (key, self._masked(text))
-        masked = text
+        is_text = isinstance(value, str) or self._settings.redact_all_types
+        mark, result = "", value
+        if (
+            is_text
+            and self._allowed_values
+            and not isinstance(value, tuple | ValueMap)
+            and matches_any(self._allowed_values, _as_text(value))
+        ):
+            mark = "allowed"
+        elif matches_any(self._blocked_keys, key):
+            # Like the Collector, hash an empty string for types that are not matched.
+            data = _as_text(value).encode() if is_text else b""
+            mark, result = "masked", self._mask(data).decode()
+        else:
+            result = self._value(value, body_marks)
+        masked_key = self._key(key)
+        if result is value and masked_key is key:
+            return mark, entry
+        return "masked", (masked_key, result)
+
+    def _value(
+        self, value: AnyValue, body_marks: list[tuple[str, str]] | None
+    ) -> AnyValue:
+        match value:
+            case str():
+                return self.text(value)
+            case tuple():
+                items = tuple(self._value(item, body_marks) for item in value)
+                is_same = all(a is b for a, b in zip(items, value, strict=True))
+                return value if is_same else items
+            case ValueMap():
+                return self._map(value, body_marks)
+            case bytes() if (masked := self._mask_matches(value)) is not value:
+                return masked
+        if value is None or (
+            body_marks is None and not self._settings.redact_all_types
+        ):
+            return value
+        text = _as_text(value)
+        return value if (result := self.text(text)) is text else result
+
+    def _map(
+        self, value: ValueMap, body_marks: list[tuple[str, str]] | None
+    ) -> ValueMap:
+        entries = []
+        is_same = True
+        for entry in value.entries:
+            mark, result = self._entry(entry, body_marks)
+            if mark and body_marks is not None:
+                body_marks.append((mark, entry[0]))
+            is_same &= result is entry
+            if result is not None:
+                entries.append(result)
+        return value if is_same else ValueMap(tuple(entries))
+
+    def _mask_matches(self, data: bytes) -> bytes:
+        masked = data
         for pattern in self._blocked_values:
-            masked = pattern.sub(lambda found: self._masked(found[0]), masked)
-        return ("", attribute) if masked == text else ("masked", (key, masked))
+            if pattern.search(masked):
+                # An empty match hides nothing, and may lie inside a character.
+                masked = pattern.sub(lambda hit: hit[0] and self._mask(hit[0]), masked)
+        return data if masked == data else masked
 
 
-def _patterns(texts: Iterable[str]) -> list[re.Pattern[str]]:
-    return [re.compile(one) for one in texts]
+def _as_text(value: AnyValue) -> str:
+    """Return the text form that the Collector matches."""
+    plain = _as_json(value)
+    if value is None or isinstance(plain, str):
+        return str(plain or "")
+    return json.dumps(plain, ensure_ascii=False, separators=(",", ":"))
 
 
-def _is_found(patterns: list[re.Pattern[str]], text: str) -> bool:
-    return any(one.search(text) for one in patterns)
+def _as_json(value: AnyValue) -> object:
+    match value:
+        case bytes():
+            return base64.b64encode(value).decode()
+        case tuple():
+            return [_as_json(item) for item in value]
+        case ValueMap(entries):
+            return {key: _as_json(item) for key, item in entries}
+        case float() if value.is_integer():
+            return int(value)
+    return value
 
 
-def _mask(settings: RedactionSettings) -> Callable[[str], str]:
-    """Return what gives the text that stands for a masked one."""
+def _mask_function(settings: RedactionSettings) -> Callable[[bytes], bytes]:
     function = settings.hash_function
     if name := _HASHES.get(function):
-        return lambda text: hashlib.new(
-            name, text.encode(), usedforsecurity=False
-        ).hexdigest()
+        return lambda data: (
+            hashlib.new(name, data, usedforsecurity=False).hexdigest().encode()
+        )
     if keyed := _KEYED_HASHES.get(function):
         key = settings.hmac_key.encode()
-        return lambda text: hmac.new(key, text.encode(), keyed).hexdigest()
-    return lambda _text: _MASK
+        return lambda data: hmac.new(key, data, keyed).hexdigest().encode()
+    mask = (settings.masking_string or _MASK).encode()
+    return lambda _data: mask

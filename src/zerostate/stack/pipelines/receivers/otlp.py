@@ -2,10 +2,10 @@
 
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, Literal
+from typing import Annotated, Final, Literal
 
 from zerostate.stack.access.tls_files import RENEWAL_LOOK_S, TlsFiles, TlsVersion
-from zerostate.stack.pipelines.settings import Duration, Unneeded
+from zerostate.stack.pipelines.settings import Duration, NoEffect, Unneeded
 from zerostate.stack.server.cors import origin_problems
 from zerostate.units import NS_PER_S
 
@@ -26,7 +26,9 @@ class TlsSettings:
     cert_file: str = ""
     key_file: str = ""
     client_ca_file: str = ""
-    client_ca_file_reload: bool = True
+    client_ca_file_reload: Annotated[
+        bool, NoEffect("the file is always reloaded when it changes")
+    ] = True
     min_version: TlsVersion = "1.2"
     reload_interval: Duration | None = None
 

@@ -135,7 +135,8 @@ class Policies:
     def _composite(self, settings: Composite) -> _Rule:
         total = settings.max_total_spans_per_second
         by_name = {one.name: one for one in settings.composite_sub_policy}
-        order = settings.policy_order or tuple(by_name)
+        # As in the Collector, a policy that the order omits is still evaluated.
+        order = dict.fromkeys((*settings.policy_order, *by_name))
         percents = {one.policy: one.percent for one in settings.rate_allocation}
         rules = []
         for name in order:

@@ -1,17 +1,16 @@
 """The settings of ``tail_sampling``, as the OpenTelemetry Collector has them."""
 
 from collections import Counter
-from collections.abc import Iterable
-from dataclasses import dataclass, field
-from typing import Final, Literal
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field, fields
+from typing import Annotated, Final, Literal
 
-import numpy as np
 from typing_extensions import override
 
 from zerostate.errors import QuerySyntaxError
-from zerostate.stack.pipelines.ottl import is_match, parse_condition
-from zerostate.stack.pipelines.settings import Duration
-from zerostate.stack.pipelines.span_values import SpanValues
+from zerostate.stack.pipelines.ottl import ErrorMode, parse_condition
+from zerostate.stack.pipelines.patterns import compile_patterns
+from zerostate.stack.pipelines.settings import Duration, NoEffect
 from zerostate.units import NS_PER_S
 
 _DEFAULT_WAIT: Final = Duration(30 * NS_PER_S)
@@ -61,14 +60,13 @@ class StringAttribute:
     key: str = ""
     values: tuple[str, ...] = ()
     enabled_regex_matching: bool = False
-    cache_max_size: int = 0
+    cache_max_size: Annotated[int, NoEffect("matches are not cached")] = 0
     invert_match: bool = False
 
     def __post_init__(self) -> None:
         """Refuse what is no regular expression."""
-        for pattern in self.values if self.enabled_regex_matching else ():
-            # Arrow's error is a ValueError.
-            is_match(SpanValues(np.zeros(0, int), [""]), pattern)
+        if self.enabled_regex_matching:
+            compile_patterns("values", self.values)
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,12 +127,9 @@ class SpanCount:
 
 @dataclass(frozen=True, slots=True)
 class OttlCondition:
-    """Conditions that one span must meet one of.
+    """Conditions that one span must meet one of."""
 
-    Each has a value for every span, so that `error_mode` changes nothing.
-    """
-
-    error_mode: Literal["propagate", "ignore", "silent"] = "propagate"
+    error_mode: ErrorMode = "propagate"
     span: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
@@ -176,6 +171,13 @@ class SimplePolicy:
         ):
             if self.type == kind and not getattr(getattr(self, kind), key):
                 raise ValueError(f"{self.name}: {kind}.{key} is missing")
+
+    def ineffective(self) -> Iterator[tuple[str, str]]:
+        """Yield the sections of other policy types."""
+        for section in fields(self):
+            name = section.name.rstrip("_")
+            if name not in {"name", "type", self.type}:
+                yield name, f"the policy's type is {self.type}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -271,12 +273,7 @@ class DecisionCache:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TailSamplingSettings:
-    """Which traces to keep, decided when they are complete.
-
-    `expected_new_traces_per_sec` and `num_shards` are for the Collector's memory and change
-    nothing here; neither does `drop_pending_traces_on_shutdown`, because what waits stays on
-    the disk until the next start.
-    """
+    """Which traces to keep, decided when they are complete."""
 
     policies: tuple[Policy, ...]
     decision_wait: Duration = _DEFAULT_WAIT
@@ -287,9 +284,11 @@ class TailSamplingSettings:
     maximum_trace_size_bytes: int = 0
     sample_on_first_match: bool = False
     sampling_strategy: Literal["trace-complete"] = "trace-complete"
-    expected_new_traces_per_sec: int = 0
-    num_shards: int = 1
-    drop_pending_traces_on_shutdown: bool = False
+    expected_new_traces_per_sec: Annotated[int, NoEffect("nothing is preallocated")] = 0
+    num_shards: Annotated[int, NoEffect("traces are not sharded")] = 1
+    drop_pending_traces_on_shutdown: Annotated[
+        bool, NoEffect("pending traces stay on disk until the next start")
+    ] = False
 
     def __post_init__(self) -> None:
         """Refuse what cannot work."""

@@ -1,0 +1,29 @@
+"""The regular expressions of a configuration file."""
+
+from collections.abc import Iterable
+
+from zerostate.stack.patterns import Pattern, compile_pattern
+
+
+def compile_patterns(setting: str, texts: Iterable[str]) -> list[Pattern]:
+    """Compile the patterns of `setting` with RE2.
+
+    Raises:
+        ValueError: A pattern is invalid.
+    """
+    patterns = []
+    for text in texts:
+        try:
+            patterns.append(compile_pattern(text))
+        except ValueError as error:
+            raise ValueError(
+                f"{setting}: {text!r} is not a valid RE2 regular expression: {error}"
+            ) from error
+    return patterns
+
+
+def matches_any(patterns: Iterable[Pattern], text: str) -> bool:
+    """Return whether a pattern matches somewhere in `text`."""
+    # With bytes, the library does not convert match offsets back to characters.
+    data = text.encode()
+    return any(pattern.search(data) for pattern in patterns)
