@@ -67,11 +67,16 @@ class SettingsReader:
     """Reads sections of one file, and tells of all that is wrong with one at once."""
 
     def __init__(
-        self, source: YamlText, expand: Callable[[str], str] = lambda text: text
+        self,
+        source: YamlText,
+        expand: Callable[[str], str] = lambda text: text,
+        parsers: Mapping[object, Callable[[str], object]] | None = None,
     ) -> None:
         """Read from `source`; `expand` puts in what a text refers to."""
         self._source = source
         self._expand = expand
+        # For further field types; their ValueError is the whole message.
+        self._parsers = parsers or {}
         self._problems: list[str] = []
         self.warnings: Final[list[str]] = []
 
@@ -96,7 +101,7 @@ class SettingsReader:
         wrong: set[str] = set()
         entries = self._entries(node, list(known), what)
         for name, value in entries.items():
-            path = f"{what}.{name}"
+            path = f"{what}.{name}" if what else name
             if value is None and not _is_section(types_of[name]):
                 continue
             try:
@@ -133,14 +138,16 @@ class SettingsReader:
     ) -> dict[str, yaml.Node | None]:
         if node is None:
             return {}
+        what = what or "the file"
         entries = self._source.optional_entries(node, what)
-        for name, value in list(entries.items()):
+        for key, _ in node.value if entries else ():
+            name = key.value
             if name not in known:
                 problem = f"{what}: {name} is no setting that is supported here"
                 problem += did_you_mean(name, known)
                 if name[:1].isdecimal():
                     problem += "; a comma inside { } ends a value, so write 1000 or 1.5"
-                self._problems += self._source.error(value or node, problem).problems
+                self._problems += self._source.error(key, problem).problems
                 del entries[name]
         return entries
 
@@ -149,9 +156,9 @@ class SettingsReader:
         if origin in _UNIONS:
             [kind] = [one for one in arguments if one is not types.NoneType]
             return self._value(kind, node, what)
-        if kind is Unneeded:
-            return None
-        if is_dataclass(kind):
+        if kind is Unneeded or kind is yaml.Node:
+            return None if kind is Unneeded else node
+        if is_dataclass(kind) and kind not in self._parsers:
             return self.read(cast("type[object]", kind), node, what)
         assert node is not None, what  # noqa: S101  # only sections may be empty
         if origin is tuple:
@@ -170,6 +177,8 @@ class SettingsReader:
         written = self._source.text(node, what)
         try:
             text = self._expand(written)
+            if kind in self._parsers:
+                return self._parsers[kind](text)
         except ValueError as error:
             raise self._source.error(node, f"{what}: {error}") from error
         try:

@@ -79,8 +79,8 @@ def test_every_parsed_setting_is_read_or_declared_ineffective() -> None:
 
 
 def parse(
-    processors="", exporters="", extensions="", service="", logs=False, **environ
-):  # noqa: FBT002
+    processors="", exporters="", extensions="", service="", *, logs=False, **environ
+):
     def names(section: str) -> str:
         return ", ".join(line.partition(":")[0] for line in section.splitlines())
 
