@@ -1,12 +1,14 @@
 """Text from senders cannot control a terminal or forge a line of output."""
 
 import logging
+import sys
 
 import pytest
 
 from zerostate._base.control_characters import escape
 from zerostate._base.launcher import launch
 from zerostate.cli.output import print_notes, print_text
+from zerostate.cli.progress import Progress
 
 HOSTILE = "a\x1b[2J\r\nb\x9b\u202e\u2028"
 ESCAPED = r"a\x1b[2J\r\nb\x9b\u202e\u2028"
@@ -37,3 +39,13 @@ def test_server_log_escapes_messages_and_indents_tracebacks(capsys, monkeypatch)
         r"  b\x9b\u202e\u2028",
         "",
     ]
+
+
+def test_spinner_text_is_not_parsed_as_markup(capsys, monkeypatch):
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
+    monkeypatch.setenv("TERM", "xterm")
+    progress = Progress()
+    with progress.shown():
+        progress.doing("[/bold] task")
+
+    assert "[/bold] task" in capsys.readouterr().err

@@ -39,3 +39,11 @@ def test_the_line_about_a_failure_can_be_left_out(capsys):
 def test_a_bug_keeps_its_traceback():
     with pytest.raises(ZeroDivisionError):
         launch(lambda: 1 / 0, log=str)
+
+
+def test_failure_line_includes_the_hint(capsys):
+    def serve():
+        raise PortInUseError("it is taken").with_hint("use port 0")
+
+    launch(serve, log=str)
+    assert json.loads(capsys.readouterr().out)["error"]["hint"] == "use port 0"

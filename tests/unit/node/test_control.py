@@ -12,6 +12,7 @@ import trio
 from trio.testing import wait_all_tasks_blocked
 
 from zerostate.errors import PeerLostError
+from zerostate.node.control.record import TaskRecord
 from zerostate.node.control.server import (
     ACCEPT_PAUSE_S,
     MAX_CONNECTIONS,
@@ -31,7 +32,7 @@ async def lose(params, progress):
 
 
 async def report(params, progress):
-    raise CommandError("trap", "it trapped", {"trace_id": "ab"})
+    raise CommandError("trap", "it trapped", {"trace_id": "ab"}, "fix the module")
 
 
 async def crash(params, progress):
@@ -104,6 +105,7 @@ async def test_a_command_error_brings_what_is_known(client):
     (reply,) = await ask(client, {"id": 1, "method": "report"})
 
     assert reply["error"]["code"] == "trap"
+    assert reply["error"]["hint"] == "fix the module"
     assert reply["error"]["data"] == {"trace_id": "ab"}
 
 
@@ -274,3 +276,9 @@ async def test_connections_beyond_the_limit_wait_without_taking_a_file(
         await clients[0].aclose()
         (reply,) = await ask(clients[MAX_CONNECTIONS], {"id": 5, "method": "lose"})
         assert reply["id"] == 5
+
+
+def test_hint_of_a_failed_task_survives_a_restart():
+    stored = TaskRecord(hint="wait").as_bytes({}, ("peer_lost", "gone"))
+
+    assert TaskRecord.from_bytes(stored).hint == "wait"
