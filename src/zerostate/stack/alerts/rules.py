@@ -1,11 +1,11 @@
 """Alerting rules as Prometheus has them, with a TraceQL query each."""
 
 import hashlib
-import re
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass
+from contextlib import contextmanager
+from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final, TypeVar, final
+from typing import Final, NewType
 from urllib.parse import urlsplit
 
 import yaml
@@ -15,7 +15,8 @@ from zerostate.errors import ConfigError, QuerySyntaxError
 from zerostate.stack.alerts.expression import Expression
 from zerostate.stack.alerts.templates import Template
 from zerostate.stack.config.yaml_reader import YamlText
-from zerostate.units import NS_PER_MS, NS_PER_S
+from zerostate.stack.pipelines.settings import SettingsReader
+from zerostate.units import NS_PER_S, RULE_UNITS, parse_duration
 
 DEFAULT_RANGE_NS: Final = 300 * NS_PER_S
 """How much time a rule looks at unless told otherwise."""
@@ -27,23 +28,9 @@ DEFAULT_OFFSET_NS: Final = 15 * NS_PER_S
 """How far in the past the time looked at ends unless told otherwise: spans are sent in
 batches, some seconds after they end."""
 
-_UNITS_NS: Final = {
-    "ms": NS_PER_MS,
-    "s": NS_PER_S,
-    "m": 60 * NS_PER_S,
-    "h": 3600 * NS_PER_S,
-    "d": 86_400 * NS_PER_S,
-    "w": 7 * 86_400 * NS_PER_S,
-    "y": 365 * 86_400 * NS_PER_S,
-}
-_TERM: Final = re.compile(r"([0-9]{1,9})(ms|[smhdwy])")
-_DURATION: Final = re.compile(rf"(?:{_TERM.pattern})+|0")
-
-_FILE_KEYS: Final = ("groups", "webhook")
-_GROUP_KEYS: Final = ("name", "interval", "query_offset", "rules")
-_RULE_KEYS: Final = ("alert", "expr", "range", "for", "labels", "annotations")
-
-_Part = TypeVar("_Part")
+_Name = NewType("_Name", str)
+_Delay = NewType("_Delay", int)
+_Period = NewType("_Period", int)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -110,142 +97,136 @@ def parse_rules(text: str, path: Path) -> RulesFile:
     Raises:
         ConfigError: Something is wrong with it; names each place, and what was expected.
     """
-    return _Reader(YamlText(text, path)).file()
+    source = YamlText(text, path)
+    if source.root is None:
+        raise source.error(None, "is empty; expected groups:")
+    reader = SettingsReader(source, parsers=_PARSERS)
+    problems: list[str] = []
+    first_lines: dict[str, int] = {}
 
-
-@final
-class _Reader:
-    """Goes through a file, and on after an error, to tell of all of them."""
-
-    def __init__(self, source: YamlText) -> None:
-        self._source = source
-        self._problems: list[str] = []
-        self._lines: dict[str, int] = {}
-
-    def file(self) -> RulesFile:
-        entries = self._source.entries(self._source.root, _FILE_KEYS, "the file")
-        groups = self._each(entries, "groups", self._group)
-        webhook = self._value(entries, "webhook", self._url, None)
-        if self._problems:
-            raise ConfigError(*self._problems)
-        return RulesFile(groups, webhook)
-
-    def _group(self, node: yaml.Node) -> Group:
-        entries = self._source.entries(node, _GROUP_KEYS, "group")
-        return Group(
-            name=self._required(node, entries, "name", "group"),
-            interval_ns=self._duration(entries, "interval", DEFAULT_INTERVAL_NS),
-            offset_ns=self._duration(
-                entries, "query_offset", DEFAULT_OFFSET_NS, least_ns=0
-            ),
-            rules=self._each(entries, "rules", self._rule),
-        )
-
-    def _rule(self, node: yaml.Node) -> Rule:
-        entries = self._source.entries(node, _RULE_KEYS, "rule")
-        name = self._required(node, entries, "alert", "rule")
-        text = self._required(node, entries, "expr", "rule")
+    @contextmanager
+    def collecting_errors() -> Iterator[None]:
         try:
-            expression = Expression.parse(text)
-        except QuerySyntaxError as error:
-            raise self._source.error(entries["expr"], f"expr: {error}") from error
-        names = expression.label_names
-        rule = Rule(
-            name=name,
-            expression=expression,
-            range_ns=self._duration(entries, "range", DEFAULT_RANGE_NS),
-            hold_ns=self._duration(entries, "for", 0, least_ns=0),
-            labels=self._templates(entries, "labels", names),
-            annotations=self._templates(entries, "annotations", names),
-        )
-        line = node.start_mark.line + 1
-        if (first := self._lines.setdefault(rule.id, line)) != line:
-            raise self._source.error(
-                node, f"an alert {name} with the same labels is in line {first}"
+            yield
+        except ConfigError as error:
+            problems.extend(error.problems)
+
+    def read_rule(node: yaml.Node) -> Rule:
+        rule = reader.read(_RuleSettings, node, "rule").to_rule(source)
+        line = source.line(node)
+        if (first := first_lines.setdefault(rule.id, line)) != line:
+            raise source.error(
+                node, f"an alert {rule.name} with the same labels is in line {first}"
             )
         return rule
 
-    def _each(
-        self,
-        entries: Mapping[str, yaml.Node],
-        key: str,
-        read: Callable[[yaml.Node], _Part],
-    ) -> tuple[_Part, ...]:
-        found = []
-        items = self._source.items(entries[key], key) if key in entries else ()
-        for node in items:
-            try:
-                found.append(read(node))
-            except ConfigError as error:
-                self._problems += error.problems
-        return tuple(found)
+    file = reader.read(_FileSettings, source.root, "")
+    groups = []
+    for group_node in file.groups:
+        with collecting_errors():
+            group = reader.read(_GroupSettings, group_node, "group")
+            rules = []
+            for rule_node in group.rules:
+                with collecting_errors():
+                    rules.append(read_rule(rule_node))
+            groups.append(group.to_group(tuple(rules)))
+    webhook = source.text(file.webhook, "webhook") if file.webhook else None
+    if webhook is not None and not _is_http_url(webhook):
+        # The value is not quoted, because it may contain a secret.
+        problem = "webhook: expected an address such as http://127.0.0.1:9000/alerts"
+        problems += source.error(file.webhook, problem).problems
+    if problems:
+        raise ConfigError(*problems)
+    return RulesFile(tuple(groups), webhook)
 
-    def _value(
-        self,
-        entries: Mapping[str, yaml.Node],
-        key: str,
-        read: Callable[[str], _Part],
-        default: _Part,
-    ) -> _Part:
-        if key not in entries:
-            return default
-        text = self._source.text(entries[key], key)
-        try:
-            return read(text)
-        except ValueError as error:
-            raise self._source.error(
-                entries[key], f"{key}: expected {error}"
-            ) from error
 
-    def _required(
-        self, node: yaml.Node, entries: Mapping[str, yaml.Node], key: str, what: str
-    ) -> str:
-        text = self._source.text(entries[key], key).strip() if key in entries else ""
-        if not text:
-            raise self._source.error(node, f"{what}: {key}: is missing")
-        return text
+def _parse_name(text: str) -> str:
+    if not text.strip():
+        raise ValueError("is empty")
+    return text.strip()
 
-    def _duration(
-        self,
-        entries: Mapping[str, yaml.Node],
-        key: str,
-        default_ns: int,
-        least_ns: int = NS_PER_S,
-    ) -> int:
-        def read(text: str) -> int:
-            if _DURATION.fullmatch(text):
-                terms = _TERM.findall(text)
-                duration_ns = sum(int(count) * _UNITS_NS[unit] for count, unit in terms)
-                if duration_ns >= least_ns:
-                    return duration_ns
-            least = "; 1s is the least" if least_ns else ""
-            example = f"a duration such as 30s, 5m or 1h30m{least}"
-            raise ValueError(f"{example}, found “{text[:80]}”")
 
-        return self._value(entries, key, read, default_ns)
+def _parse_expression(text: str) -> Expression:
+    try:
+        return Expression.parse(text.strip())
+    except QuerySyntaxError as error:
+        raise ValueError(str(error)) from error
 
-    def _templates(
-        self, entries: Mapping[str, yaml.Node], key: str, label_names: frozenset[str]
-    ) -> tuple[tuple[str, Template], ...]:
-        if key not in entries:
-            return ()
-        found = []
-        for name, node in self._source.entries(entries[key], (), key).items():
-            template = Template(self._source.text(node, f"{key}: {name}"))
-            if problem := template.problem(label_names):
-                raise self._source.error(node, f"{key}: {name}: {problem}")
-            found.append((name, template))
-        return tuple(found)
 
-    @staticmethod
-    def _url(text: str) -> str:
-        try:
-            parts = urlsplit(text)
-            is_url = parts.scheme in ("http", "https") and bool(parts.hostname)
-            _ = parts.port
-        except ValueError:
-            is_url = False
-        if not is_url:
-            # What it is instead is not told: there may be a secret in it.
-            raise ValueError("an address such as http://127.0.0.1:9000/alerts")
-        return text
+def _parse_delay(text: str) -> int:
+    # Prometheus has no fractions, so no grammar decides what 1.500s means.
+    return parse_duration(text, RULE_UNITS, strict=False)
+
+
+def _parse_period(text: str) -> int:
+    if (period_ns := _parse_delay(text)) < NS_PER_S:
+        raise ValueError(f"must be at least 1s, is {text}")
+    return period_ns
+
+
+_PARSERS: Final[Mapping[object, Callable[[str], object]]] = {
+    _Name: _parse_name,
+    _Delay: _parse_delay,
+    _Period: _parse_period,
+    Expression: _parse_expression,
+}
+
+
+def _is_http_url(text: str) -> bool:
+    try:
+        parts = urlsplit(text)
+        _ = parts.port
+    except ValueError:
+        return False
+    return parts.scheme in ("http", "https") and bool(parts.hostname)
+
+
+@dataclass(frozen=True, slots=True)
+class _FileSettings:
+    groups: tuple[yaml.Node, ...] = ()
+    webhook: yaml.Node | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class _GroupSettings:
+    name: _Name
+    interval: _Period = field(default=_Period(DEFAULT_INTERVAL_NS))
+    query_offset: _Delay = field(default=_Delay(DEFAULT_OFFSET_NS))
+    rules: tuple[yaml.Node, ...] = ()
+
+    def to_group(self, rules: tuple[Rule, ...]) -> Group:
+        return Group(
+            name=self.name,
+            rules=rules,
+            interval_ns=self.interval,
+            offset_ns=self.query_offset,
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class _RuleSettings:
+    alert: _Name
+    expr: Expression
+    range: _Period = field(default=_Period(DEFAULT_RANGE_NS))
+    for_: _Delay = field(default=_Delay(0))
+    labels: Mapping[str, yaml.Node] = field(default_factory=dict)
+    annotations: Mapping[str, yaml.Node] = field(default_factory=dict)
+
+    def to_rule(self, source: YamlText) -> Rule:
+        def templates(
+            key: str, nodes: Mapping[str, yaml.Node]
+        ) -> Iterator[tuple[str, Template]]:
+            for name, node in nodes.items():
+                template = Template(source.text(node, f"{key}: {name}"))
+                if problem := template.problem(self.expr.label_names):
+                    raise source.error(node, f"{key}: {name}: {problem}")
+                yield name, template
+
+        return Rule(
+            name=self.alert,
+            expression=self.expr,
+            range_ns=self.range,
+            hold_ns=self.for_,
+            labels=tuple(templates("labels", self.labels)),
+            annotations=tuple(templates("annotations", self.annotations)),
+        )

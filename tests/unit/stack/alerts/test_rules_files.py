@@ -73,21 +73,21 @@ _SECOND = """\
 @pytest.mark.parametrize(
     ("text", "line", "told"),
     [
-        ("", None, "is empty; the file: expected groups:"),
-        ("- a\n", 1, "expected groups:, webhook:, found a list"),
-        ("group:\n", 1, "found “group”"),
+        ("", None, "is empty; expected groups:"),
+        ("- a\n", 1, "expected names, found a list"),
+        ("group:\n", 1, "did you mean groups?"),
         ("groups: 1\n", 1, "groups: expected a list"),
-        ("groups:\n  - rules: []\n", 2, "name: is missing"),
+        ("groups:\n  - rules: []\n", 2, "name is missing"),
         (_RULE.replace("    rules", "\trules"), 3, "tab"),
         (_RULE.replace("({", "{"), 5, "put the text after expr: in quotes"),
         (_RULE.replace("> 0.1", ""), 5, "a comparison, such as"),
         (_RULE.replace("rate()", "rat()"), 5, "expr: column 23: expected"),
         (_RULE.replace("rate()", "compare({})"), 5, "compare(…) cannot"),
-        (_RULE.replace("alert:", "record:"), 4, "found “record”"),
+        (_with(record="a"), 6, "record is no setting"),
         (_RULE + _SECOND, 6, "with the same labels is in line 4"),
-        (_with(severity="page"), 6, "found “severity”"),
-        (_with(**{"for": "soon"}), 6, "for: expected a duration such as 30s"),
-        (_with(range="0"), 6, "1s is the least"),
+        (_with(severity="page"), 6, "severity is no setting"),
+        (_with(**{"for": "soon"}), 6, "for: 'soon' is not a duration"),
+        (_with(range="0"), 6, "must be at least 1s"),
         (_with(annotations="text"), 6, "annotations: expected names"),
         (_RULE.replace("Failures", "a: b"), 4, "colon"),
         (_with(annotations="{a: [b]}"), 6, "annotations: a: expected text"),
@@ -111,12 +111,12 @@ def test_mistakes_are_told_with_file_line_and_what_was_expected(text, line, told
 
 
 def test_all_mistakes_are_told_at_once():
-    text = _RULE.replace("> 0.1", "") + _SECOND.replace("alert", "record")
+    text = _RULE.replace("> 0.1", "") + _SECOND + "        for: 1.500s\nwebhook: x"
 
     with pytest.raises(ConfigError) as caught:
         rules(text)
 
-    assert len(caught.value.problems) == 2
+    assert len(caught.value.problems) == 3
 
 
 def test_a_secret_in_a_wrong_address_is_not_told():
