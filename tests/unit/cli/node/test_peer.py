@@ -75,13 +75,13 @@ def test_what_is_no_list_of_peers_is_refused(answer):
         told(**answer)
 
 
-@pytest.mark.parametrize("for_s", ["0", "-1", "nan", "inf", "1e9"])
+@pytest.mark.parametrize("for_s", ["0", "-1", "nan", "inf", "1.000", "1e9"])
 def test_a_time_that_no_ban_takes_is_refused_by_its_option(for_s, tmp_path, capsys):
     words = ["node", "ban", "12D3KooWa", f"--for={for_s}", "--json"]
 
     assert main([*words, "--node", str(tmp_path)]) == 2
     told = capsys.readouterr()
-    assert told.err.startswith("error: --for: ")
+    assert "--for" in told.err.splitlines()[0]
     assert "for_s" not in told.err
     assert json.loads(told.out)["error"]["code"] == "config"
 

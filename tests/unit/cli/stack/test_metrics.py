@@ -170,7 +170,7 @@ def test_a_query_that_cannot_be_read_is_refused_with_the_stacks_words():
 
 def test_a_step_that_is_no_time_is_refused(capsys):
     assert main(["metrics", "{ } | rate()", "--step", "0s"]) == 2
-    assert "--step: '0s' is not a time" in capsys.readouterr().err
+    assert "--step: '0s' is not a duration" in capsys.readouterr().err
 
 
 def test_a_row_shows_values_in_eighths():
