@@ -11,6 +11,7 @@ from urllib.parse import parse_qs, urlsplit
 
 from zerostate.cli.failures import one_line
 from zerostate.cli.options import DEFAULT_UI_URL
+from zerostate.cli.output import print_notes
 from zerostate.errors import (
     ConfigError,
     InvalidQueryError,
@@ -75,6 +76,8 @@ class QueryClient:
         self._client = client
         self.base_url: Final = base_url
         """Address of the stack's page, without a token."""
+        self.warning = ""
+        """The stack's latest warning that stored files are damaged, if any."""
 
     async def ask(
         self,
@@ -203,6 +206,10 @@ class QueryClient:
             ):
                 reason += " If the stack is encrypted, its address begins with https://"
             raise QueryError(f"{self.base_url} does not answer: {reason}") from exc
+        warning = one_line(response.headers.get("ZeroState-Partial", ""))
+        if warning and warning != self.warning:
+            self.warning = warning
+            print_notes([f"warning: {warning}"])
         return response.status_code, body
 
     def _document(self, status: int, body: bytes) -> object:

@@ -134,7 +134,8 @@ class Assistant:
             )
         lines = list(lines_of(found, has_header=True)) if found else ["no trace found"]
         if is_partial:
-            lines.append("The search took too long; there may be more, newer traces.")
+            late = "The search took too long; there may be more, newer traces."
+            lines.append(query.warning or late)
         return bounded(lines, "ask for fewer")
 
     async def show_trace(self, trace_id: str) -> str:

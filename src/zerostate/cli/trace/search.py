@@ -166,7 +166,7 @@ async def find(
     else:
         print_notes(["no trace found"])
     note_if_more(limit, found=len(found))
-    if is_partial:
+    if is_partial and not query.warning:
         print_notes(["the search took too long; there may be more, newer traces"])
     return EXIT_OK
 

@@ -27,7 +27,8 @@ const VALUES_MS = 3_600_000;
  * @typedef {object} Found A page of results, the newest first.
  * @property {T[]} items
  * @property {string} next What the next page is asked with; empty when there is none.
- * @property {boolean} isPartial The search took too long and may have missed some.
+ * @property {boolean} isPartial The search took too long and may have missed some. Damaged
+ *   files, which come with `warnings`, have a banner instead.
  */
 
 /**
@@ -74,7 +75,7 @@ export async function findTraces(asked, limit, next, signal) {
   const params = parameters(isAll ? { ...asked, query: ROOTS } : asked, limit, next);
   params.set("query.rootDuration", "true");
   const body = await getJson(`/api/v3/trace-summaries?${params}`, signal);
-  return { items: body.summaries ?? [], next: body.nextPageToken ?? "", isPartial: Boolean(body.partial) };
+  return { items: body.summaries ?? [], next: body.nextPageToken ?? "", isPartial: Boolean(body.partial && !body.warnings) };
 }
 
 /**
@@ -87,7 +88,7 @@ export async function findTraces(asked, limit, next, signal) {
 export async function findSpans(asked, limit, next, signal) {
   const body = await getJson(`/api/zs/spans?${parameters(asked, limit, next)}`, signal);
   const items = (body.result?.resourceSpans ?? []).flatMap(spansOf);
-  return { items, next: body.nextPageToken ?? "", isPartial: Boolean(body.partial) };
+  return { items, next: body.nextPageToken ?? "", isPartial: Boolean(body.partial && !body.warnings) };
 }
 
 /**
