@@ -15,7 +15,7 @@ from zerostate.stack.otlp.column_decoder import decode_requests
 from zerostate.stack.otlp.columns import Columns
 from zerostate.stack.store.evaluation.structure import TraceTree
 from zerostate.stack.store.evaluation.values import meets
-from zerostate.stack.store.memory import collapse
+from zerostate.stack.store.matching import collapse
 from zerostate.stack.store.queries.backend import SPANS
 from zerostate.stack.store.queries.expressions import condition
 from zerostate.stack.store.records import SpanOrigin, StoredSpan, Trace

@@ -21,7 +21,7 @@ from zerostate.stack.otlp import (
     ValueMap,
 )
 from zerostate.stack.store import TagCondition, TraceQuery
-from zerostate.stack.store.tags import value_text
+from zerostate.stack.traceql.tags import value_text
 
 _KEYS = ["k", "K", "^k", "$k", 'a"b', "a'b", "a.b", "é", "", "$bytes"]
 _VALUES: list[AnyValue] = [

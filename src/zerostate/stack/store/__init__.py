@@ -47,4 +47,4 @@ from zerostate.stack.store.span_metrics import MetricsQuery as MetricsQuery
 from zerostate.stack.store.span_metrics import OperationMetrics as OperationMetrics
 from zerostate.stack.store.summaries import root_of as root_of
 from zerostate.stack.store.summaries import summary_of as summary_of
-from zerostate.stack.store.tags import TagCondition as TagCondition
+from zerostate.stack.traceql.tags import TagCondition as TagCondition

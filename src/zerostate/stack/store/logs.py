@@ -11,7 +11,7 @@ from zerostate.stack.store.records import (
     Accepted,
     SpanOrigin,
 )
-from zerostate.stack.store.tags import TagCondition
+from zerostate.stack.traceql.tags import TagCondition
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,7 +4,7 @@ import asyncio
 import itertools
 import sys
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final, final
 
@@ -12,17 +12,21 @@ import pyarrow as pa
 
 from zerostate.stack.otlp import TraceBatch, decode_protobuf
 from zerostate.stack.store.call_metrics import CallMetrics, call_metrics
-from zerostate.stack.store.dedup import each_once
 from zerostate.stack.store.evaluation import (
     TraceTree,
     measured_series,
-    selected,
     sorted_series,
     values,
 )
 from zerostate.stack.store.evaluation.links import TraceLinks, followed
 from zerostate.stack.store.evaluation.values import label
 from zerostate.stack.store.index import GenerationIndex
+from zerostate.stack.store.matching import (
+    collapse,
+    longest_first,
+    matching_spans,
+    newest_first,
+)
 from zerostate.stack.store.outlines import (
     SpanOutline,
     outline_of,
@@ -30,6 +34,7 @@ from zerostate.stack.store.outlines import (
     separate_outlines,
 )
 from zerostate.stack.store.records import (
+    MAX_LINKS,
     Accepted,
     Dependency,
     Operation,
@@ -48,11 +53,7 @@ from zerostate.stack.store.span_metrics import (
     OperationMetrics,
     operation_metrics,
 )
-from zerostate.stack.store.tags import span_meets
 from zerostate.stack.traceql.syntax import Attribute, Expression, Scope
-
-MAX_LINKS: Final = 1_000
-"""Links returned for one trace: what a page can show, and the contract's least."""
 
 _TRACES_A_TURN: Final = 256
 """Traces looked at before others may run: about 1 ms of work."""
@@ -135,11 +136,9 @@ class MemoryReader:
         for number, trace_id in enumerate(self._candidates(query)):
             if number % _TRACES_A_TURN == _TRACES_A_TURN - 1:
                 await asyncio.sleep(0)
-            if not any(meets(query, row) for row in self._rows(trace_id)):
-                continue
             trace = self._trace(trace_id)
             # Retention may have dropped it while we let others run.
-            if trace is None or not matching_spans(query, trace):
+            if trace is None or not any(matching_spans(query, trace)):
                 continue
             if after is None or (-trace.spans[0].span.start_ns, trace_id) > after:
                 found.append(trace)
@@ -305,27 +304,6 @@ class MemoryStore:
         )
 
 
-def meets(query: TraceQuery, row: StoredSpan) -> bool:
-    """Return whether one span meets every condition of `query` but `traceql`."""
-    span, origin = row.span, row.origin
-    duration_ns = span.duration_ns
-    shortest, longest = query.duration_min_ns, query.duration_max_ns
-    return (
-        query.start_min_ns <= span.start_ns <= query.start_max_ns
-        and (query.service is None or query.service == origin.service_name)
-        and (query.operation is None or query.operation == span.name)
-        and (shortest is None or duration_ns >= shortest)
-        and (longest is None or duration_ns <= longest)
-        and span_meets(query.tags, span, origin.resource, origin.scope)
-    )
-
-
-def matching_spans(query: TraceQuery, trace: Trace) -> list[StoredSpan]:
-    """Return the spans of a trace that meet every condition of `query`."""
-    given = trace.spans if query.traceql is None else selected(query.traceql, trace)
-    return [row for row in given if meets(query, row)]
-
-
 def attribute_names(row: StoredSpan) -> Iterator[tuple[Scope, str]]:
     """Yield the attributes of a span, of what it belongs to and of what is in it."""
     span, origin = row.span, row.origin
@@ -338,26 +316,3 @@ def attribute_names(row: StoredSpan) -> Iterator[tuple[Scope, str]]:
         *((Scope.LINK, link.attributes) for link in span.links),
     ):
         yield from ((scope, name) for name, _ in attributes)
-
-
-def newest_first(row: StoredSpan) -> tuple[int, bytes, bytes, int]:
-    """Return what spans of a page are sorted by."""
-    span = row.span
-    return -span.start_ns, span.span_id, span.trace_id, -span.kind
-
-
-def longest_first(row: StoredSpan) -> tuple[int, bytes, bytes, int]:
-    """Return what they are sorted by when the longest come first."""
-    span = row.span
-    return -span.duration_ns, span.span_id, span.trace_id, -span.kind
-
-
-def collapse(rows: Iterable[StoredSpan]) -> list[StoredSpan]:
-    """Return each span of a trace once, by start and span id.
-
-    Of the two ends of a call that share these, the client comes first.
-    """
-    return sorted(
-        each_once(rows),
-        key=lambda row: (row.span.start_ns, row.span.span_id, -row.span.kind),
-    )

@@ -4,11 +4,14 @@ from dataclasses import dataclass, field
 from typing import Final, Literal, TypeAlias
 
 from zerostate.stack.otlp import Resource, Scope, Span
-from zerostate.stack.store.tags import TagCondition
 from zerostate.stack.traceql.syntax import Metrics, Spans
+from zerostate.stack.traceql.tags import TagCondition
 
 END_OF_TIME_NS: Final = 2**64 - 1
 """The latest start that OTLP can express."""
+
+MAX_LINKS: Final = 1_000
+"""Links returned for one trace: what a page can show."""
 
 DEFAULT_SEARCH_TRACES: Final = 100
 """Traces a search returns unless told otherwise: Jaeger's default."""

@@ -20,6 +20,7 @@ from zerostate.stack.traceql.syntax import (
     Unary,
 )
 from zerostate.stack.traceql.tokens import Token, surrogate_error
+from zerostate.units import QUERY_UNITS, parse_duration
 
 MAX_INTEGER: Final = 2**63 - 1
 MIN_INTEGER: Final = -(2**63)
@@ -54,17 +55,6 @@ _SELECTED_ONLY: Final = (
     Intrinsic.NESTED_SET_RIGHT,
 )
 
-_UNITS_NS: Final = {
-    "ns": 1,
-    **dict.fromkeys(("us", "µs", "μs"), 10**3),
-    "ms": 10**6,
-    "s": 10**9,
-    "m": 60 * 10**9,
-    "h": 3_600 * 10**9,
-    "d": 86_400 * 10**9,
-    "w": 7 * 86_400 * 10**9,
-}
-_PART_OF_DURATION: Final = re.compile(r"([0-9.]+)([a-zµμ]+)")
 _ESCAPED: Final = re.compile(r'\\(["\\])')
 _QUOTED: Final = re.compile(r'"((?:[^"\\]|\\["\\])*)"')
 _SERVICE: Final = "resource.service.name"
@@ -145,8 +135,10 @@ def parse_literal(cursor: Cursor) -> Literal | None:
             raise cursor.error(token, "an integer beyond 64 bits")
         literal = Literal(value, Type.NUMBER)
     elif token.kind == "duration":
-        parts = _PART_OF_DURATION.findall(token.text)
-        total_ns = sum(round(float(size) * _UNITS_NS[unit]) for size, unit in parts)
+        try:
+            total_ns = parse_duration(token.text, QUERY_UNITS)
+        except ValueError as error:
+            raise cursor.error(token, str(error)) from error
         if total_ns > MAX_INTEGER:
             raise cursor.error(token, "longer than 292 years")
         literal = Literal(total_ns, Type.DURATION)

@@ -1,5 +1,6 @@
 """A TraceQL query as a tree of plain values, which the parser makes and engines read."""
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import TypeAlias
@@ -7,21 +8,8 @@ from typing import TypeAlias
 from typing_extensions import override
 
 from zerostate.stack.otlp import SpanKind, StatusCode
-
-
-class Type(StrEnum):
-    """What an expression yields, as error messages call it."""
-
-    ANY = "an attribute"
-    """Known for each span only."""
-
-    BOOLEAN = "true or false"
-    DURATION = "a duration"
-    KIND = "a kind"
-    NIL = "nil"
-    NUMBER = "a number"
-    STATUS = "a status"
-    STRING = "text"
+from zerostate.stack.traceql.tags import TagCondition
+from zerostate.stack.traceql.types import Type as Type  # noqa: PLC0414 - re-exported
 
 
 class Scope(StrEnum):
@@ -185,7 +173,9 @@ class Mention:
         return Type.BOOLEAN
 
 
-Expression: TypeAlias = Literal | Attribute | Field | Unary | Binary | Among | Mention
+Expression: TypeAlias = (
+    Literal | Attribute | Field | Unary | Binary | Among | Mention | TagCondition
+)
 """Something about one span."""
 
 
@@ -214,6 +204,15 @@ def is_of_one_span(expression: Expression | None) -> bool:
         case Binary(left=left, right=right):
             return is_of_one_span(left) and is_of_one_span(right)
     return True
+
+
+def operands(expression: Expression | None, *operators: str) -> Iterator[Expression]:
+    """Yield the operands of a chain of `operators`, such as the terms of a conjunction."""
+    if isinstance(expression, Binary) and expression.operator in operators:
+        yield from operands(expression.left, *operators)
+        yield from operands(expression.right, *operators)
+    elif expression is not None:
+        yield expression
 
 
 @dataclass(frozen=True, slots=True)

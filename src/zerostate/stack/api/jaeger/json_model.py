@@ -22,7 +22,7 @@ from zerostate.stack.otlp import (
 )
 from zerostate.stack.otlp.json_encode import json_double
 from zerostate.stack.store import StoredSpan, Trace
-from zerostate.stack.store.tags import value_text
+from zerostate.stack.traceql.tags import value_text
 from zerostate.units import NS_PER_US
 
 MAX_SAFE_INTEGER: Final = 2**53 - 1

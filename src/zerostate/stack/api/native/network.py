@@ -32,7 +32,7 @@ from zerostate.stack.analysis.network.spread import (
 from zerostate.stack.api.responses import answer, build_aside, v3_errors
 from zerostate.stack.api.time_range import range_ns
 from zerostate.stack.store import Reader, StoredSpan, TraceQuery
-from zerostate.stack.store.tags import TagCondition
+from zerostate.stack.traceql.tags import TagCondition
 from zerostate.units import NS_PER_S
 
 MAX_SPANS: Final = 5_000

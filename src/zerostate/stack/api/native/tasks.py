@@ -18,7 +18,7 @@ from zerostate.stack.api.responses import answer, build_aside, v3_errors
 from zerostate.stack.api.time_range import range_ns
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.store import Reader, Trace, TraceQuery
-from zerostate.stack.store.tags import TagCondition
+from zerostate.stack.traceql.tags import TagCondition
 
 MAX_TASKS: Final = 200
 """Most tasks of one answer: each takes some milliseconds to read and to verify."""

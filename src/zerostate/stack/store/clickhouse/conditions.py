@@ -1,54 +1,47 @@
-"""A search's conditions as SQL over the exporter's table.
+"""A search condition as SQL over the exporter's table."""
 
-As for any engine, the SQL may let through what does not fit, never keep out what does.
-"""
-
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Iterator
 from typing import Final
 
 from sqlglot import exp
 
-from zerostate.stack.otlp import SpanKind, StatusCode
-from zerostate.stack.otlp.model import UNKNOWN_SERVICE
-from zerostate.stack.store.clickhouse.stringify import KINDS, STATUSES
-from zerostate.stack.store.records import TraceQuery
-from zerostate.stack.store.tags import TagCondition
+from zerostate.stack.store.clickhouse.fields import LISTS, MAPS, TableFields
+from zerostate.stack.store.queries.expressions import condition
+from zerostate.stack.traceql.syntax import Expression, operands
+from zerostate.stack.traceql.tags import TagCondition
 
 _LATEST_NS: Final = 2**63 - 1
 """The latest time that the table can hold, in the year 2262."""
 
-_BACKWARDS: Final = 2**63
-"""Durations from here on are of spans that ended before they started."""
 
+def conditions(
+    first_ns: int, last_ns: int, expression: Expression | None, columns: frozenset[str]
+) -> Iterator[exp.Expr]:
+    """Yield conditions whose union has the spans of a time range that match `expression`.
 
-def conditions(query: TraceQuery, columns: frozenset[str]) -> Iterator[exp.Expr]:
-    """Yield conditions; a span that meets `query` meets one of them at least.
-
-    The first is all there is without tags. With some, it is about attributes that have
-    an index, and the second about spans that have one of the tags on an event or a link:
-    in one condition with "or", they would keep the index from being used.
+    Without tags there is one. With tags, the first looks at the indexed attributes and
+    the second at events and links: combined with OR, they could not use the index.
     """
-    plain = [started_between(query.start_min_ns, query.start_max_ns)]
-    if query.service is not None:
-        names = {
-            query.service,
-            "" if query.service == UNKNOWN_SERVICE else query.service,
+    in_range = started_between(first_ns, last_ns)
+    if expression is None:
+        yield in_range
+        return
+    tags = [
+        term
+        for term in operands(expression, "&&", "||")
+        if isinstance(term, TagCondition)
+    ]
+    indexed = {tag: exp.or_(*_indexed(tag, columns)) for tag in tags}
+    yield exp.and_(in_range, condition(expression, TableFields(columns, indexed)))
+    if tags:
+        nested = {tag: exp.or_(*_nested(tag)) for tag in tags}
+        # A single tag is implied by `nested`, which saves reading the attribute maps.
+        anywhere: dict[TagCondition, exp.Expr] = {
+            tag: exp.or_(indexed[tag], nested[tag]) if len(nested) > 1 else exp.true()
+            for tag in nested
         }
-        plain.append(exp.column("ServiceName").isin(*sorted(names)))
-    if query.operation is not None:
-        plain.append(exp.column("SpanName").eq(query.operation))
-    duration = exp.column("Duration")
-    if query.duration_min_ns:
-        plain.append(duration >= query.duration_min_ns)
-    if query.duration_max_ns is not None:
-        plain.append(exp.or_(duration <= query.duration_max_ns, duration >= _BACKWARDS))
-    indexed = [exp.or_(*_indexed(tag, columns)) for tag in query.tags]
-    yield exp.and_(*plain, *indexed)
-    if query.tags:
-        nested = [exp.or_(*_nested(tag)) for tag in query.tags]
-        anywhere = [exp.or_(*pair) for pair in zip(indexed, nested, strict=True)]
-        some = exp.or_(*nested)
-        yield exp.and_(*plain, some, *(anywhere if len(nested) > 1 else ()))
+        matches = condition(expression, TableFields(columns, anywhere))
+        yield exp.and_(in_range, exp.or_(*nested.values()), matches)
 
 
 def started_between(first_ns: int, last_ns: int) -> exp.Expr:
@@ -63,14 +56,13 @@ def time(at_ns: int) -> exp.Expr:
 
 
 def _indexed(tag: TagCondition, columns: frozenset[str]) -> Iterator[exp.Expr]:
-    yield from _shown(tag)
-    for name in ("SpanAttributes", "ResourceAttributes", "ScopeAttributes"):
+    for name in MAPS.values():
         if name in columns:
             yield in_map(exp.column(name), tag)
 
 
 def _nested(tag: TagCondition) -> Iterator[exp.Expr]:
-    for name in ("Events", "Links"):
+    for name in LISTS.values():
         one = exp.Lambda(
             this=in_map(exp.column("one"), tag), expressions=[exp.to_identifier("one")]
         )
@@ -83,7 +75,7 @@ def in_map(attributes: exp.Expr, tag: TagCondition) -> exp.Expr:
     """Return the condition that attributes meet one on a tag."""
     key = exp.convert(tag.key)
     value = exp.Bracket(this=attributes, expressions=[key])
-    texts = _texts(tag)
+    texts = tag.strings
     found = exp.or_(*(value.copy().eq(text) for text in texts))
     if "" not in texts:
         return found
@@ -92,37 +84,3 @@ def in_map(attributes: exp.Expr, tag: TagCondition) -> exp.Expr:
         "mapContains", attributes.copy(), key.copy(), dialect="clickhouse"
     )
     return exp.and_(present, found)
-
-
-def _texts(tag: TagCondition) -> list[str]:
-    return sorted({value for _, value in tag.typed if isinstance(value, str)})
-
-
-def _shown(tag: TagCondition) -> Iterator[exp.Expr]:
-    """Yield conditions for what is shown as tags without being attributes."""
-    match tag.key:
-        case "error":
-            accepted = {
-                one for one in StatusCode if tag.accepts(one == StatusCode.ERROR)
-            }
-            yield _one_of("StatusCode", _names(STATUSES, accepted))
-        case "otel.status_code":
-            accepted = {one for one in StatusCode if tag.accepts(one.name)}
-            yield _one_of("StatusCode", _names(STATUSES, accepted))
-        case "span.kind":
-            kinds = {one for one in SpanKind if tag.accepts(one.name.lower())}
-            yield _one_of("SpanKind", _names(KINDS, kinds))
-        case "otel.status_description":
-            yield _one_of("StatusMessage", _texts(tag))
-        case "otel.scope.name":
-            yield _one_of("ScopeName", _texts(tag))
-        case "otel.scope.version":
-            yield _one_of("ScopeVersion", _texts(tag))
-
-
-def _names(numbers: Mapping[str, int], accepted: Container[int]) -> list[str]:
-    return [name for name, number in numbers.items() if number in accepted]
-
-
-def _one_of(column: str, texts: list[str]) -> exp.Expr:
-    return exp.column(column).isin(*texts) if texts else exp.false()

@@ -4,7 +4,7 @@ Attributes are text there, whatever they were.
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Final, final
 
 from sqlglot import exp, parse_one
@@ -13,9 +13,16 @@ from zerostate.stack.otlp import SpanKind
 from zerostate.stack.otlp.model import UNKNOWN_SERVICE
 from zerostate.stack.patterns import anchored
 from zerostate.stack.store.clickhouse.stringify import KINDS, STATUSES
+from zerostate.stack.store.matching import SERVICE_NAME
 from zerostate.stack.store.queries.backend import CLIENTS
-from zerostate.stack.store.queries.expressions import Test, not_null
+from zerostate.stack.store.queries.expressions import (
+    Test,
+    indexable,
+    indexable_unless,
+    not_null,
+)
 from zerostate.stack.traceql.syntax import Attribute, Field, Intrinsic, Scope, Type
+from zerostate.stack.traceql.tags import TagCondition
 
 MAPS: Final = {
     Scope.SPAN: "SpanAttributes",
@@ -31,6 +38,9 @@ _ID: Final = "cityHash64(TraceId, SpanId)"
 _CLIENT_IDS: Final = f"SELECT {_ID} FROM {CLIENTS}"  # noqa: S608  # our own names
 _SHARES_ID: Final = f"{KIND} = {int(SpanKind.SERVER)} AND {_ID} IN ({_CLIENT_IDS})"
 """The condition for server spans under their client's id, which is its parent."""
+
+_EXACT_DURATION: Final = f"if(Duration > bitNot(toUInt64({_START})), 0, Duration)"
+"""The column wraps around for a span that ends before it starts."""
 
 _TEXTS: Final = {
     Intrinsic.ID: "SpanId",
@@ -77,9 +87,14 @@ matching rows. A leading ``(?-i)`` turns it off without changing the pattern's m
 class TableFields:
     """The fields of the table's spans."""
 
-    def __init__(self, columns: frozenset[str]) -> None:
-        """Look for them in the columns that there are."""
+    def __init__(
+        self,
+        columns: frozenset[str],
+        tags: Mapping[TagCondition, exp.Expr] | None = None,
+    ) -> None:
+        """Use the existing `columns`, and for each tag its SQL in `tags`."""
         self._columns = columns
+        self._tags = tags or {}
 
     def any(self, field: Attribute | Field, kind: Type, test: Test) -> exp.Expr:
         """See `Fields.any`."""
@@ -91,6 +106,8 @@ class TableFields:
             )
         if kind is not _kind(field):
             return exp.false()
+        if (direct := _column_test(field, test)) is not None:
+            return direct
         if (values := self._list(field)) is not None:
             one = exp.Lambda(this=_true(test(_ONE)), expressions=[_ONE.this.copy()])
             return _call("arrayExists", one, values)
@@ -112,7 +129,7 @@ class TableFields:
         if field.scope is Scope.ANY:
             own, shared = (self.single(one, kind) for one in _scoped(field))
             return exp.func("coalesce", own, shared)
-        if field == Attribute(Scope.RESOURCE, "service.name"):
+        if field == SERVICE_NAME:
             return _sql(f"if(ServiceName = '', '{UNKNOWN_SERVICE}', ServiceName)")
         column = MAPS[field.scope]
         is_there = column in self._columns
@@ -128,6 +145,10 @@ class TableFields:
         found = _call("positionCaseInsensitiveUTF8", _ONE, exp.convert(text))
         one = exp.Lambda(this=found > 0, expressions=[_ONE.this.copy()])
         return _call("arrayExists", one, _sql(_SAID))
+
+    def has_tag(self, tag: TagCondition) -> exp.Expr:
+        """See `Fields.has_tag`."""
+        return self._tags[tag].copy()
 
     def matches(self, text: exp.Expr, pattern: str) -> exp.Expr:
         """See `Fields.matches`."""
@@ -146,6 +167,24 @@ class TableFields:
         holds = _call("mapContains", _ONE, name)
         value = exp.Bracket(this=_ONE.copy(), expressions=[name.copy()])
         return _each("arrayMap", value, _each("arrayFilter", holds, maps))
+
+
+def _column_test(field: Attribute | Field, test: Test) -> exp.Expr | None:
+    """Return a condition that can use an index, if the field's column has one."""
+    match field:
+        case Attribute(Scope.RESOURCE, "service.name"):
+            service = exp.column("ServiceName")
+            return indexable_unless(
+                service.eq(""), service, exp.convert(UNKNOWN_SERVICE), test
+            )
+        case Field(Intrinsic.NAME):
+            return indexable(exp.column("SpanName"), test)
+        case Field(Intrinsic.DURATION):
+            duration = exp.column("Duration")
+            return indexable_unless(
+                duration >= 2**63, duration, _sql(_EXACT_DURATION), test
+            )
+    return None
 
 
 def _scoped(field: Attribute) -> Iterator[Attribute]:

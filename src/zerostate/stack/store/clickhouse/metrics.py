@@ -2,11 +2,10 @@
 
 from typing import Any, Final
 
-from sqlglot import exp
-
 from zerostate.stack.otlp.model import UNKNOWN_SERVICE
 from zerostate.stack.store.clickhouse.conditions import conditions
 from zerostate.stack.store.clickhouse.stringify import KINDS, STATUSES
+from zerostate.stack.store.matching import span_condition
 from zerostate.stack.store.records import TraceQuery
 from zerostate.stack.store.span_metrics import (
     BUCKETS_AN_OCTAVE,
@@ -30,12 +29,13 @@ _KEY: Final = "point, ServiceName, SpanName, SpanKind, StatusCode"
 
 def metrics_question(query: MetricsQuery, table: str, columns: frozenset[str]) -> str:
     """Return the question for a table with some columns; its rows are for `metrics_of`."""
-    fitting = TraceQuery(
-        service=query.service,
-        start_min_ns=query.first_minute * MINUTE_NS,
-        start_max_ns=(query.last_minute + 1) * MINUTE_NS - 1,
+    [condition] = conditions(
+        query.first_minute * MINUTE_NS,
+        (query.last_minute + 1) * MINUTE_NS - 1,
+        span_condition(TraceQuery(service=query.service)),
+        columns,
     )
-    where = exp.and_(*conditions(fitting, columns)).sql("clickhouse")
+    where = condition.sql("clickhouse")
     return f"""
 WITH {MINUTE} AS minute, {LENGTH} AS length
 SELECT {_KEY}, sum(total), arraySort(groupArray((bucket, spans))), max(slowest)

@@ -8,7 +8,7 @@ from math import isfinite
 from typing import Final
 
 from zerostate.stack.otlp import AnyValue, SpanKind, StatusCode, ValueMap
-from zerostate.stack.store.tags import TagCondition, value_text
+from zerostate.stack.traceql.tags import TagCondition, value_text
 
 KIND_TEXTS: Final = {int(one): one.name.capitalize() for one in SpanKind}
 STATUS_TEXTS: Final = {int(one): one.name.capitalize() for one in StatusCode}

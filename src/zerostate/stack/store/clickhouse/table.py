@@ -31,7 +31,7 @@ from zerostate.stack.store.clickhouse.rows import span_columns, stored_span
 from zerostate.stack.store.clickhouse.schema import TIMES, TRACES, Schema
 from zerostate.stack.store.clickhouse.service_graph import calls_of, calls_question
 from zerostate.stack.store.clickhouse.stringify import KINDS, text_conditions
-from zerostate.stack.store.memory import collapse
+from zerostate.stack.store.matching import collapse
 from zerostate.stack.store.queries.backend import (
     CALLER_WITHIN_NS,
     CLIENTS,
@@ -47,7 +47,7 @@ from zerostate.stack.store.queries.backend import (
     sql_over,
     used,
 )
-from zerostate.stack.store.queries.expressions import computed, condition
+from zerostate.stack.store.queries.expressions import computed
 from zerostate.stack.store.records import (
     END_OF_TIME_NS,
     Operation,
@@ -306,9 +306,8 @@ class SpansTable:
         window_ns = _FIRST_WINDOW_NS
         while last_ns >= first_ns:
             begin_ns = max(first_ns, last_ns - window_ns)
-            window = replace(query, start_min_ns=begin_ns, start_max_ns=last_ns)
-            for one in conditions(window, self.schema.columns):
-                yield self._spans(self._narrowed(one, condition), begin_ns, last_ns)
+            for where in conditions(begin_ns, last_ns, condition, self.schema.columns):
+                yield self._spans(where, begin_ns, last_ns)
             last_ns = begin_ns - 1
             if not in_memory or window_ns * _GROWTH <= _IN_MEMORY_NS:
                 window_ns *= _GROWTH
@@ -317,13 +316,8 @@ class SpansTable:
         self, first_ns: int, last_ns: int, condition: Expression | None
     ) -> TableSpans:
         """See `Stored.started`."""
-        within = self._narrowed(started_between(first_ns, last_ns), condition)
-        return self._spans(within, first_ns, last_ns)
-
-    def _narrowed(self, one: exp.Expr, traceql: Expression | None) -> exp.Expr:
-        if traceql is None:
-            return one
-        return exp.and_(one, condition(traceql, TableFields(self.schema.columns)))
+        [where] = conditions(first_ns, last_ns, condition, self.schema.columns)
+        return self._spans(where, first_ns, last_ns)
 
     def _times_held(self) -> tuple[int, int]:
         # The server knows these two without looking at the rows.

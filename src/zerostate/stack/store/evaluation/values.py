@@ -31,6 +31,7 @@ from zerostate.stack.traceql.syntax import (
     Unary,
     Value,
 )
+from zerostate.stack.traceql.tags import TagCondition
 
 Values: TypeAlias = tuple[Value, ...]
 """All that a span has of something."""
@@ -84,6 +85,9 @@ def values(  # noqa: C901, PLR0911  # a table
             return (any(one in texts for one in values(field, one, tree)),)
         case Mention(text=text):
             return (any(text.lower() in one.lower() for one in _said(one)),)
+        case TagCondition() as tag:
+            places = (place for scope in Scope for place in _places(scope, one))
+            return (any(map(tag.accepts_any, places)),)
         case Unary(operator="!", operand=operand):
             return (not meets(operand, one, tree),)
         case Unary(operand=operand):

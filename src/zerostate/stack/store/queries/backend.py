@@ -190,12 +190,12 @@ class Stored(Protocol):
         *,
         in_memory: bool = False,
     ) -> Iterator[SelectionOfStored]:
-        """Yield the spans that meet a query, the newest first, in growing portions.
+        """Yield the matching spans, the newest first, in growing portions.
 
         They grow no larger than `whole_traces` can take if they are to be `in_memory`.
 
-        Spans that do not meet it may be among them, for `memory.meets` has the last word.
-        `TraceQuery.traceql` is not looked at, but `condition` is, exactly.
+        Only the time range of `query` applies; `condition` holds everything else. The
+        result is exact unless `condition` contains a `TagCondition`.
         """
 
     def started(

@@ -21,6 +21,7 @@ from zerostate.stack.traceql.syntax import (
     Type,
     Unary,
 )
+from zerostate.stack.traceql.tags import TagCondition
 
 Test = Callable[[exp.Expr], exp.Expr]
 
@@ -85,6 +86,9 @@ class Fields(Protocol):
     def mentions(self, text: str) -> exp.Expr:
         """Return the condition of `Mention`; never null."""
 
+    def has_tag(self, tag: TagCondition) -> exp.Expr:
+        """Return the condition for `tag`; never null, but it may have false positives."""
+
     def matches(self, text: exp.Expr, pattern: str) -> exp.Expr:
         """Return the condition that `text` matches; see `patterns.anchored`."""
 
@@ -128,12 +132,18 @@ def condition(  # noqa: C901, PLR0911  # a table
             )
         case Mention(text=text):
             return fields.mentions(text)
+        case TagCondition() as tag:
+            return fields.has_tag(tag)
         case Unary(operand=operand):
             return exp.not_(condition(operand, fields))
         case Binary(operator="&&", left=left, right=right):
-            return exp.and_(condition(left, fields), condition(right, fields))
+            return exp.and_(
+                condition(left, fields), condition(right, fields), copy=False
+            )
         case Binary(operator="||", left=left, right=right):
-            return exp.or_(condition(left, fields), condition(right, fields))
+            return exp.or_(
+                condition(left, fields), condition(right, fields), copy=False
+            )
         case Binary(operator=sign, left=Literal() as left, right=right) if (
             not isinstance(right, Literal)
         ):
@@ -163,6 +173,31 @@ def _test(sign: str, left: exp.Expr, right: exp.Expr) -> exp.Expr:
 def not_null(value: exp.Expr) -> exp.Expr:
     """Return the condition that there is a value."""
     return value.copy().is_(exp.null()).not_()
+
+
+def indexable(column: exp.Expr, test: Test) -> exp.Expr:
+    """Apply `test` to a column without nulls; the result is never null.
+
+    A plain comparison is not wrapped in ``coalesce``, which would hide it from indexes
+    and from filter pushdown.
+    """
+    result = test(column)
+    is_plain = isinstance(result, exp.Predicate) and result.this == column
+    return result if is_plain else _true(result)
+
+
+def indexable_unless(
+    is_special: exp.Expr, column: exp.Expr, special: exp.Expr, test: Test
+) -> exp.Expr:
+    """Like `indexable`, for a value that is `special` if `is_special`, else `column`.
+
+    The first term can use the column's index or statistics; the second makes it exact.
+    """
+    candidate = exp.or_(indexable(column, test), is_special.copy(), copy=False)
+    exact = exp.Case(
+        ifs=[exp.If(this=is_special, true=_true(test(special)))], default=exp.true()
+    )
+    return exp.and_(candidate, exact, copy=False)
 
 
 def _single(expression: Expression, kind: Type, fields: Fields) -> exp.Expr:
@@ -228,7 +263,7 @@ def _compared(sign: str, left: Expression, right: Literal, fields: Fields) -> ex
         spelled = fields.any(
             left, Type.STRING, lambda text: test(_spelled(text, kind, fields))
         )
-        return exp.or_(found, spelled)
+        return exp.or_(found, spelled, copy=False)
 
     found = any_value(test)
     return found if sign == positive else exp.and_(any_value(not_null), exp.not_(found))

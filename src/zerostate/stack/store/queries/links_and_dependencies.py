@@ -7,10 +7,9 @@ from sqlglot import exp, parse_one
 
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store.call_metrics import Connection
-from zerostate.stack.store.memory import MAX_LINKS
 from zerostate.stack.store.queries.backend import SPANS, Stored, TooManySpansError
 from zerostate.stack.store.queries.links import LINKS
-from zerostate.stack.store.records import Dependency, TraceLink
+from zerostate.stack.store.records import MAX_LINKS, Dependency, TraceLink
 from zerostate.stack.store.span_metrics import MINUTE_NS, MetricsQuery
 from zerostate.units import NS_PER_US
 

@@ -7,7 +7,7 @@ from typing import Any, Self
 import pyarrow as pa
 from sqlglot import exp
 
-from zerostate.stack.store.memory import matching_spans
+from zerostate.stack.store.matching import all_of, matching_spans, span_condition
 from zerostate.stack.store.queries.backend import (
     LINKING,
     MATCHED,
@@ -45,14 +45,14 @@ from zerostate.stack.traceql.syntax import (
 def selections(stored: Stored, query: TraceQuery) -> Iterator[Selection]:
     """Yield the spans that meet a query, the newest first, in growing portions.
 
-    As with `Stored.matching`, `TraceQuery.traceql` alone is exact.
+    Only tags can cause false positives.
     """
-    traceql = query.traceql
+    traceql, condition = query.traceql, span_condition(query)
+    if traceql is not None:
+        condition = all_of(condition, necessary_condition(traceql))
     if traceql is None or is_of_one_span_each(traceql):
-        condition = None if traceql is None else necessary_condition(traceql)
         yield from stored.matching(query, condition)
         return
-    condition = necessary_condition(traceql)
     for portion in stored.matching(query, condition, in_memory=True):
         yield SpansOfTraces(portion, traceql)
 
@@ -61,8 +61,7 @@ def fitting(
     stored: Stored, query: TraceQuery, trace_ids: Sequence[bytes]
 ) -> dict[bytes, Trace]:
     """Return those traces that meet a query, of some that `selections` found for it."""
-    others = (query.service, query.operation, query.duration_min_ns)
-    is_exact = (*others, query.duration_max_ns) == (None,) * 4 and not query.tags
+    is_exact = not query.tags
     if query.summarised and is_exact:
         return summarised(stored, trace_ids)
     if query.outlined and is_exact:
@@ -70,7 +69,7 @@ def fitting(
     return {
         trace_id: trace
         for trace_id, trace in stored.traces(trace_ids).items()
-        if matching_spans(query, trace)
+        if any(matching_spans(query, trace))
     }
 
 
@@ -115,7 +114,7 @@ def necessary_condition(query: Spans) -> Expression | None:
             found = necessary_condition(first)
             for stage in then:
                 if isinstance(stage, Spans):
-                    found = _both(found, necessary_condition(stage))
+                    found = all_of(found, necessary_condition(stage))
             return found
         case Related(right=right, keep=Keep.RIGHT | Keep.NEITHER):
             return necessary_condition(right)
@@ -132,14 +131,8 @@ def _of_one_span(condition: Expression | None) -> Expression | None:
         return condition
     match condition:
         case Binary(operator="&&", left=left, right=right):
-            return _both(_of_one_span(left), _of_one_span(right))
+            return all_of(_of_one_span(left), _of_one_span(right))
     return None
-
-
-def _both(one: Expression | None, other: Expression | None) -> Expression | None:
-    if one is None or other is None:
-        return one or other
-    return Binary("&&", one, other, Type.BOOLEAN)
 
 
 @dataclass(frozen=True, slots=True)

@@ -112,7 +112,7 @@ class SharedIds:
     def of(cls, rows: Numbers, trace: Numbers, ids: Ids, table: pa.Table) -> Self:
         """Look at those rows of a table that may share their id."""
         starts, kinds = _starts_and_kinds(table, rows)
-        # In each trace, they come as in `memory.collapse`.
+        # In each trace, they come as in `matching.collapse`.
         order = np.lexsort((-kinds, starts, ids[rows], trace[rows]))
         rows, kinds = rows[order], kinds[order]
         is_first = np.ones(len(rows), np.bool_)

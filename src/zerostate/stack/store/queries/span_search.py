@@ -8,7 +8,7 @@ from typing import Final, TypeAlias
 from sqlglot import exp, select
 
 from zerostate.errors import QueryDeadlineError
-from zerostate.stack.store.memory import longest_first, matching_spans, newest_first
+from zerostate.stack.store.matching import longest_first, matching_spans, newest_first
 from zerostate.stack.store.queries.backend import SPANS, Columns, Stored
 from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.store.queries.links import with_links

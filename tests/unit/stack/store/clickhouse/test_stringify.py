@@ -2,7 +2,7 @@ import pytest
 
 from zerostate.stack.otlp import ValueMap
 from zerostate.stack.store.clickhouse.stringify import attribute_text, text_conditions
-from zerostate.stack.store.tags import TagCondition
+from zerostate.stack.traceql.tags import TagCondition
 
 
 @pytest.mark.parametrize(

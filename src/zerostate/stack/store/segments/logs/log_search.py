@@ -46,7 +46,7 @@ class LogConditions:
 
     def __init__(self, query: LogQuery) -> None:
         self._query = query
-        self._tags = [SoughtTag(one, of_span=False) for one in query.tags]
+        self._tags = list(map(SoughtTag, query.tags))
         self._trace = trace_numbers([query.trace_id] if query.trace_id else [])
 
     def may_match(self, segment: Segment) -> bool:

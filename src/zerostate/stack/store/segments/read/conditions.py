@@ -1,111 +1,101 @@
-"""A search's conditions as SQL over segments.
+"""A search condition as SQL over segments, and the segments that it can skip."""
 
-The SQL may let through what does not fit, never keep out what does: whoever searches
-holds the spans that it finds against `span_meets`, which has the last word.
-"""
-
-from collections.abc import Iterator, Sequence
-from dataclasses import replace
-from typing import Final, final
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import final
 
 from sqlglot import exp
 
+from zerostate.stack.store.matching import SERVICE_NAME
 from zerostate.stack.store.queries.expressions import condition
 from zerostate.stack.store.records import TraceQuery
 from zerostate.stack.store.segments.format.segment import Segment
-from zerostate.stack.store.segments.read.fields import SegmentFields
-from zerostate.stack.store.segments.read.tag_filter import SoughtTag
-from zerostate.stack.store.tags import TagCondition
-from zerostate.stack.traceql.syntax import Attribute, Binary, Expression, Field, Literal
+from zerostate.stack.store.segments.read.fields import SCOPE_FIELDS, SegmentFields
+from zerostate.stack.store.segments.read.tag_filter import SoughtTag, parse_scope
+from zerostate.stack.traceql.syntax import (
+    Attribute,
+    Binary,
+    Expression,
+    Field,
+    Intrinsic,
+    Literal,
+    Scope,
+    operands,
+)
+from zerostate.stack.traceql.tags import TagCondition
 
-_INTEGER_LIMIT: Final = 2**63
+_SegmentTest = Callable[[Segment], bool]
 
 
 @final
 class Conditions:
-    """Those of one query."""
+    """The time range of a query, and an expression that spans must match."""
 
-    def __init__(self, query: TraceQuery, traceql: Expression | None = None) -> None:
-        self._query = query
-        self._traceql = traceql
-        self._tags = tuple(map(SoughtTag, query.tags))
-        self._known = _narrowed(query, traceql)
-        self._known_tags = tuple(map(SoughtTag, self._known.tags))
+    def __init__(self, query: TraceQuery, expression: Expression | None) -> None:
+        self._first_ns, self._last_ns = query.start_min_ns, query.start_max_ns
+        self._expression = expression
+        self._segment_test = _segment_test(expression)
 
     def may_match(self, segment: Segment) -> bool:
-        """Return whether a span of `segment` may meet them, by what is known of it."""
-        query = self._query
+        """Return False if the metadata of `segment` rules out a match."""
         return (
-            segment.last_start_ns >= query.start_min_ns
-            and segment.first_start_ns <= query.start_max_ns
-            and self._may_be_done_in(segment)
-            and all(one.may_occur(segment) for one in self._known_tags)
+            segment.last_start_ns >= self._first_ns
+            and segment.first_start_ns <= self._last_ns
+            and self._segment_test(segment)
         )
 
     def over(self, segments: Sequence[Segment]) -> exp.Expr:
-        """Return the condition for spans of `segments` that meet them."""
-        query = self._query
-        start, duration = exp.column("start_ns"), exp.column("duration_ns")
-        found: list[exp.Expr] = [
-            exp.Between(
-                this=start,
-                low=exp.convert(query.start_min_ns),
-                high=exp.convert(query.start_max_ns),
-            )
-        ]
-        if query.service is not None:
-            found.append(exp.column("service").eq(query.service))
-        if query.operation is not None:
-            found.append(exp.column("operation").eq(query.operation))
-        # Where the end lies before the start, the duration counts as 0, and the column
-        # holds a negative one. With times past the year 2262 it may be the other way
-        # round.
-        if query.duration_min_ns:
-            found.append(exp.or_(duration >= query.duration_min_ns, duration < 0))
-        if query.duration_max_ns is not None:
-            found.append(
-                exp.or_(duration <= query.duration_max_ns, start >= _INTEGER_LIMIT)
-            )
-        found += [one.condition(segments) for one in self._tags]
-        if self._traceql is not None:
-            found.append(condition(self._traceql, SegmentFields(segments)))
-        return exp.and_(*found)
-
-    def _may_be_done_in(self, segment: Segment) -> bool:
-        service, operation = self._known.service, self._known.operation
-        if service is None and operation is None:
-            return True
-        listing = segment.labels.operations
-        if not listing.is_complete:
-            # Of each service there is one operation at least.
-            operation = None
-        return any(
-            service in (None, of) and operation in (None, one.name)
-            for of, one in listing.values
-        )
+        """Return the SQL condition for the spans of `segments`."""
+        in_range = exp.column("start_ns").between(self._first_ns, self._last_ns)
+        if self._expression is None:
+            return in_range
+        matches = condition(self._expression, SegmentFields(segments))
+        return exp.and_(in_range, matches, copy=False)
 
 
-def _required(expression: Expression | None) -> Iterator[tuple[str, str]]:
-    """Yield fields and texts that spans must have to meet an expression, if not all."""
-    match expression:
-        case Binary(operator="&&", left=left, right=right):
-            yield from _required(left)
-            yield from _required(right)
-        case Binary(
-            operator="=", left=Attribute() | Field() as field, right=Literal(value=text)
-        ) if isinstance(text, str):
-            yield str(field), text
+def _segment_test(expression: Expression | None) -> _SegmentTest:
+    """Return a test that passes for every segment with a span that matches."""
+    tests: list[_SegmentTest] = []
+    required: dict[Expression, str] = {}
+    for term in operands(expression, "&&"):
+        match term:
+            case TagCondition():
+                tests.append(SoughtTag(term).may_occur)
+            case Binary(operator="||"):
+                alternatives = list(map(_segment_test, operands(term, "||")))
+                tests.append(partial(_passes_any, alternatives))
+            case Binary(operator="=", left=field, right=Literal(value=str(text))):
+                required[field] = text
+    service = required.pop(SERVICE_NAME, None)
+    operation = required.pop(Field(Intrinsic.NAME), None)
+    if service is not None or operation is not None:
+        tests.insert(0, partial(_has_operation, service, operation))
+    for field, text in required.items():
+        if isinstance(field, Attribute) and field.scope is Scope.SPAN:
+            tag = TagCondition(field.name, text, frozenset({(str, text)}))
+            tests.append(SoughtTag(tag).may_occur)
+        elif isinstance(field, Field) and field.intrinsic in SCOPE_FIELDS:
+            tests.append(partial(_has_scope, SCOPE_FIELDS[field.intrinsic], text))
+    return lambda segment: all(test(segment) for test in tests)
 
 
-def _narrowed(query: TraceQuery, traceql: Expression | None) -> TraceQuery:
-    """Return `query` with what can tell segments apart of another condition."""
-    for field, text in _required(traceql):
-        if field == "resource.service.name":
-            query = replace(query, service=query.service or text)
-        elif field == "name":
-            query = replace(query, operation=query.operation or text)
-        elif field.startswith("span."):
-            name = field.removeprefix("span.")
-            tag = TagCondition(name, text, frozenset({(str, text)}))
-            query = replace(query, tags=(*query.tags, tag))
-    return query
+def _passes_any(tests: Sequence[_SegmentTest], segment: Segment) -> bool:
+    return any(test(segment) for test in tests)
+
+
+def _has_operation(service: str | None, name: str | None, segment: Segment) -> bool:
+    listing = segment.labels.operations
+    if not listing.is_complete:
+        # A truncated listing still has every service.
+        name = None
+    return any(
+        service in (None, listed) and name in (None, operation.name)
+        for listed, operation in listing.values
+    )
+
+
+def _has_scope(field: str, value: str, segment: Segment) -> bool:
+    listing = segment.labels.scopes
+    return not listing.is_complete or any(
+        getattr(parse_scope(text)[0], field) == value for text in listing.values
+    )

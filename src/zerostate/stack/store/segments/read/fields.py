@@ -14,8 +14,14 @@ from sqlglot import exp, select
 
 from zerostate.stack.otlp import Attributes, SpanKind, StatusCode
 from zerostate.stack.patterns import anchored
+from zerostate.stack.store.matching import SERVICE_NAME
 from zerostate.stack.store.queries.backend import CLIENTS
-from zerostate.stack.store.queries.expressions import Test, not_null
+from zerostate.stack.store.queries.expressions import (
+    Test,
+    indexable,
+    indexable_unless,
+    not_null,
+)
 from zerostate.stack.store.segments.format.columns import (
     REST,
     attribute_key,
@@ -29,7 +35,9 @@ from zerostate.stack.store.segments.format.json_text import (
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.format.segment_metadata import Labels, Listing
 from zerostate.stack.store.segments.read.resource_lookup import Described
+from zerostate.stack.store.segments.read.tag_filter import SoughtTag
 from zerostate.stack.traceql.syntax import Attribute, Field, Intrinsic, Scope, Type
+from zerostate.stack.traceql.tags import TagCondition
 
 _SHAPES: Final = {Type.STRING: "s", Type.NUMBER: "id", Type.BOOLEAN: "b"}
 """The shapes of the columns that hold values of a type."""
@@ -39,7 +47,7 @@ _JSON_TYPES: Final = {
     Type.NUMBER: ("UBIGINT", "BIGINT", "DOUBLE"),
     Type.BOOLEAN: ("BOOLEAN",),
 }
-_OF_SCOPE: Final = {
+SCOPE_FIELDS: Final = {
     Intrinsic.INSTRUMENTATION_NAME: "name",
     Intrinsic.INSTRUMENTATION_VERSION: "version",
 }
@@ -50,6 +58,12 @@ _LISTS: Final = (
 )
 """Of which a span can have several."""
 
+_EXACT_DURATION: Final = exp.condition(
+    f"greatest((start_ns::HUGEINT + duration_ns + {2**64}) % {2**64} - start_ns, 0)",
+    dialect="duckdb",
+)
+"""The column is a signed 64-bit difference, which wraps for times past the year 2262."""
+
 
 @final
 class SegmentFields:
@@ -57,6 +71,7 @@ class SegmentFields:
 
     def __init__(self, segments: Sequence[Segment]) -> None:
         """Look for them where these segments may have them."""
+        self._segments = segments
         self._labels = [one.labels for one in segments]
 
     @cached_property
@@ -76,6 +91,8 @@ class SegmentFields:
 
     def any(self, field: Attribute | Field, kind: Type, test: Test) -> exp.Expr:
         """See `Fields.any`."""
+        if (direct := self._column_test(field, kind, test)) is not None:
+            return direct
         if isinstance(field, Field):
             if kind is not _kind(field):
                 return exp.false()
@@ -163,12 +180,39 @@ class SegmentFields:
         )
         return _true(exp.or_(*found))
 
+    def has_tag(self, tag: TagCondition) -> exp.Expr:
+        """See `Fields.has_tag`."""
+        return SoughtTag(tag).condition(self._segments)
+
     def matches(self, text: exp.Expr, pattern: str) -> exp.Expr:
         """See `Fields.matches`."""
         return _call("regexp_full_match", text, exp.convert(anchored(pattern)))
 
+    def _column_test(
+        self, field: Attribute | Field, kind: Type, test: Test
+    ) -> exp.Expr | None:
+        """Return a condition that DuckDB can push down, if the field has its own column."""
+        match field, kind:
+            case Attribute(Scope.RESOURCE, "service.name"), Type.STRING:
+                return indexable(exp.column("service"), test)
+            case Field(Intrinsic.NAME), Type.STRING:
+                return indexable(exp.column("operation"), test)
+            case Field(Intrinsic.KIND), Type.KIND:
+                return _enum_test(exp.column("kind"), max(SpanKind), test)
+            case Field(Intrinsic.STATUS), Type.STATUS:
+                return _enum_test(exp.column("status"), max(StatusCode), test)
+            case Field(Intrinsic.DURATION), Type.NUMBER:
+                duration = exp.column("duration_ns")
+                may_wrap: exp.Expr = duration < 0
+                if any(segment.last_start_ns >= 2**63 for segment in self._segments):
+                    may_wrap = exp.true()
+                return indexable_unless(
+                    may_wrap, duration, _EXACT_DURATION.copy(), test
+                )
+        return None
+
     def _intrinsic(self, intrinsic: Intrinsic) -> exp.Expr:
-        if name := _OF_SCOPE.get(intrinsic):
+        if name := SCOPE_FIELDS.get(intrinsic):
             listings = (one.scopes for one in self._labels)
             known = Described("scope", listings, _names_of_scope)
             if known.can_tell(name):
@@ -177,7 +221,7 @@ class SegmentFields:
 
     def _typed(self, field: Attribute, kind: Type) -> list[exp.Expr]:
         """Return the columns that have a type and may hold the attribute."""
-        if field == Attribute(Scope.RESOURCE, _SERVICE):
+        if field == SERVICE_NAME:
             return [exp.column("service")] if kind is Type.STRING else []
         if described := self._described.get(field.scope):
             return described.values(field.name, kind)
@@ -222,6 +266,12 @@ class SegmentFields:
 
     def _may_hold(self, name: str, keys: Callable[[Labels], Listing[str]]) -> bool:
         return any(keys(one).may_hold(name) for one in self._labels)
+
+
+def _enum_test(column: exp.Expr, last: int, test: Test) -> exp.Expr:
+    """Apply `test` to an enumeration, whose unknown values count as 0."""
+    is_unknown = exp.or_(column < 0, column > int(last))
+    return indexable_unless(is_unknown, column, exp.convert(0), test)
 
 
 def _contains(value: exp.Expr, text: str) -> exp.Expr:

@@ -1,13 +1,13 @@
 """A search's condition on one tag: where to look for it, and as what SQL."""
 
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from functools import lru_cache
 from typing import Final, final
 
 from sqlglot import exp
 
-from zerostate.stack.otlp import SpanKind, StatusCode
+from zerostate.stack.store.queries.expressions import not_null
 from zerostate.stack.store.segments.format.bloom_filter import value_hash
 from zerostate.stack.store.segments.format.columns import REST, column_name
 from zerostate.stack.store.segments.format.json_text import (
@@ -18,24 +18,22 @@ from zerostate.stack.store.segments.format.json_text import (
 )
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.format.segment_metadata import Labels
-from zerostate.stack.store.tags import TagCondition
+from zerostate.stack.traceql.tags import TagCondition
 
 _INTEGER_LIMIT: Final = 2**63
 
 _BASE64: Final = re.compile(r"([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2,3}={1,2})?")
 
 _resource = lru_cache(4096)(resource_from_text)
-_scope = lru_cache(4096)(scope_from_text)
+parse_scope = lru_cache(4096)(scope_from_text)
 
 
 @final
 class SoughtTag:
     """Tells segments without a tag apart, and gives the condition for the others."""
 
-    def __init__(self, tag: TagCondition, *, of_span: bool = True) -> None:
-        """Look for `tag`; log records have only what they were given."""
+    def __init__(self, tag: TagCondition) -> None:
         self._tag = tag
-        self._shown = tuple(_shown(tag)) if of_span else ()
         self._columns = dict(_columns(tag))
         """The condition for each column that may hold the tag."""
         self._hashes = dict(_hashes(tag))
@@ -46,8 +44,7 @@ class SoughtTag:
         """Return whether a span of `segment` may have the tag, by what is known of it."""
         key, labels = self._tag.key, segment.labels
         return (
-            bool(self._shown)
-            or labels.rest_keys.may_hold(key)
+            labels.rest_keys.may_hold(key)
             or labels.event_keys.may_hold(key)
             or labels.link_keys.may_hold(key)
             or any(
@@ -58,13 +55,15 @@ class SoughtTag:
         )
 
     def condition(self, segments: Sequence[Segment]) -> exp.Expr:
-        """Return the condition for spans of `segments` with the tag."""
+        """Return the condition for spans of `segments` with the tag; never null."""
         key = self._tag.key
         labels = [one.labels for one in segments]
-        found = [*self._shown, *self._described(labels)]
+        found = list(self._described(labels))
         for name, condition in self._columns.items():
             if any(name in one.columns.values for one in labels):
-                found.append(condition)
+                found.append(
+                    exp.and_(condition, not_null(exp.column(name, quoted=True)))
+                )
         if any(one.rest_keys.may_hold(key) for one in labels):
             found.append(self._is_member_in(exp.column(REST)))
         for column, keys in (
@@ -93,17 +92,18 @@ class SoughtTag:
 
     def _is_member_in(self, text: exp.Expr) -> exp.Expr:
         """Return the condition for the tag in the text of some JSON objects."""
-        # A scope has its name and version beside its attributes.
-        name = key_text(self._tag.key).removeprefix('"otel.scope.')
+        name = key_text(self._tag.key)
         has_value = [
             exp.func("contains", text, exp.convert(f"{name}:{value}"))
             for value in self._values
         ]
-        if len(has_value) == 1:
-            return has_value[0]
-        # Most texts lack the name, and are not looked through for each value.
-        has_name = exp.func("contains", text, exp.convert(f"{name}:"))
-        return exp.and_(has_name, exp.or_(*has_value))
+        member = exp.or_(*has_value)
+        if len(has_value) > 1:
+            # Most texts lack the name, and are not searched for each value.
+            member = exp.and_(
+                exp.func("contains", text, exp.convert(f"{name}:")), member
+            )
+        return exp.func("coalesce", member, exp.false())
 
 
 def _hashes(tag: TagCondition) -> Iterator[tuple[str, int]]:
@@ -174,37 +174,7 @@ def _accepts_resource(tag: TagCondition, text: str) -> bool:
 
 
 def _accepts_scope(tag: TagCondition, text: str) -> bool:
-    scope, _ = _scope(text)
-    return (
-        tag.accepts_any(scope.attributes)
-        or (tag.key == "otel.scope.name" and tag.accepts(scope.name))
-        or (tag.key == "otel.scope.version" and tag.accepts(scope.version))
-    )
-
-
-def _shown(tag: TagCondition) -> Iterable[exp.Expr]:  # noqa: C901  # a table
-    """Yield conditions for what is shown as tags without being attributes."""
-    status, kind = exp.column("status"), exp.column("kind")
-    match tag.key:
-        case "error":
-            error = status.eq(int(StatusCode.ERROR))
-            if tag.accepts(value=True):
-                yield error
-            if tag.accepts(value=False):
-                yield status.neq(int(StatusCode.ERROR))
-        case "span.kind":
-            for one in SpanKind:
-                if tag.accepts(one.name.lower()):
-                    yield kind.eq(int(one))
-        case "otel.status_code":
-            for code in StatusCode:
-                if tag.accepts(code.name):
-                    yield status.eq(int(code))
-        case "otel.status_description":
-            if tag.text is not None:
-                yield exp.column("status_message").eq(tag.text)
-            else:
-                yield exp.column("status_message").is_(exp.null()).not_()
+    return tag.accepts_any(parse_scope(text)[0].attributes)
 
 
 def _nested_attributes(column: str) -> exp.Expr:
@@ -217,7 +187,3 @@ def _nested_attributes(column: str) -> exp.Expr:
     return exp.ArrayToString(
         this=exp.Array(expressions=[each]), expression=exp.Literal.string("")
     )
-
-
-def _contains(text: exp.Expr, part: exp.Expr) -> exp.Expr:
-    return exp.func("contains", text, part)

@@ -8,27 +8,16 @@ the string ``42``, the integer 42 and the double 42.0, never by ``true``.
 import base64
 import json
 import re
-from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
-from zerostate.stack.otlp import (
-    AnyValue,
-    Attributes,
-    Resource,
-    Scope,
-    Span,
-    SpanKind,
-    StatusCode,
-    ValueMap,
-)
+from zerostate.stack.otlp import AnyValue, Attributes, ValueMap
+from zerostate.stack.traceql.types import Type
 
 _INTEGER: Final = re.compile(r"[-+]?[0-9]{1,19}")
 _DOUBLE: Final = re.compile(
     r"[-+]?([0-9]{1,40}(\.[0-9]{0,40})?|\.[0-9]{1,40})([eE][-+]?[0-9]{1,3})?"
 )
-_KIND_NAMES: Final = {int(kind): kind.name.lower() for kind in SpanKind}
-_CODE_NAMES: Final = {int(code): code.name for code in StatusCode}
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +26,10 @@ class TagCondition:
 
     A number of the other type counts as equal (``5`` and ``5.0``), a truth value
     never equals a number.
+
+    As a node of an expression, it looks in the attributes of the span, its resource, its
+    scope, its events and its links. TraceQL has no syntax for it. Its SQL may return false
+    positives, so it must not be negated, and results are checked again in Python.
     """
 
     key: str
@@ -60,6 +53,16 @@ class TagCondition:
         """Return the condition for a value of known type."""
         return cls(key, None, frozenset((_normal(value),)))
 
+    @property
+    def type(self) -> Type:
+        """Always `Type.BOOLEAN`."""
+        return Type.BOOLEAN
+
+    @property
+    def strings(self) -> list[str]:
+        """The string values that match, sorted."""
+        return sorted(value for _, value in self.typed if isinstance(value, str))
+
     def accepts(self, value: AnyValue) -> bool:
         """Return whether an attribute with this value meets the condition."""
         if isinstance(value, (str, bool, int, float)):
@@ -70,52 +73,6 @@ class TagCondition:
         """Return whether one of `attributes` has the key and a fitting value."""
         key = self.key
         return any(name == key and self.accepts(value) for name, value in attributes)
-
-
-def span_meets(
-    conditions: Iterable[TagCondition], span: Span, resource: Resource, scope: Scope
-) -> bool:
-    """Return whether the span meets every condition.
-
-    A condition is looked up in the attributes of the span, its resource, its scope,
-    its events and its links, and in what Jaeger shows as tags without their being attributes:
-    ``error``, ``span.kind``, ``otel.status_code``, ``otel.status_description``,
-    ``otel.scope.name`` and ``otel.scope.version``.
-    """
-    return all(_meets(one, span, resource, scope) for one in conditions)
-
-
-def _meets(
-    condition: TagCondition, span: Span, resource: Resource, scope: Scope
-) -> bool:
-    if condition.accepts_any(span.attributes):
-        return True
-    shown = _shown(condition.key, span, scope)
-    return (
-        (shown is not None and condition.accepts(shown))
-        or condition.accepts_any(resource.attributes)
-        or condition.accepts_any(scope.attributes)
-        or any(condition.accepts_any(event.attributes) for event in span.events)
-        or any(condition.accepts_any(link.attributes) for link in span.links)
-    )
-
-
-def _shown(key: str, span: Span, scope: Scope) -> AnyValue:  # noqa: PLR0911 - a table
-    match key:
-        case "error":
-            return span.status.code == StatusCode.ERROR
-        case "span.kind":
-            return _KIND_NAMES.get(span.kind)
-        case "otel.status_code":
-            return _CODE_NAMES.get(span.status.code)
-        case "otel.status_description":
-            return span.status.message or None
-        case "otel.scope.name":
-            return scope.name or None
-        case "otel.scope.version":
-            return scope.version or None
-        case _:
-            return None
 
 
 def _normal(value: str | bool | float) -> tuple[type, str | bool | float]:  # noqa: FBT001 - data, not a switch
