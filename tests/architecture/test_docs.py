@@ -68,7 +68,8 @@ def otlp_receiver() -> Iterator[tuple[str, list[str]]]:
         def do_POST(self) -> None:
             data = self.rfile.read(int(self.headers["Content-Length"]))
             body = DECODERS[self.headers["Content-Encoding"]](data)
-            for resource in ExportTraceServiceRequest.FromString(body).resource_spans:
+            traces = b"" if self.path.endswith("/v1/logs") else body
+            for resource in ExportTraceServiceRequest.FromString(traces).resource_spans:
                 for scope in resource.scope_spans:
                     names.extend(span.name for span in scope.spans)
             self.send_response(200)

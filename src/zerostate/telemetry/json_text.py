@@ -105,7 +105,7 @@ class _Shortener:
             encoded = json.dumps(short, ensure_ascii=text.isascii())
             if len(encoded) <= budget:
                 return encoded
-            # Escapes took more room. The extra 2% bounds the number of attempts.
+            # Escapes took more space. The extra 2% bounds the number of attempts.
             chars = len(short) * budget * 49 // (len(encoded) * 50)
         return '""'
 
@@ -116,51 +116,54 @@ class _Shortener:
 
     def _array(self, text: str, budget: int, depth: int, *, is_newest: bool) -> str:
         *older, last = _children(text)
-        room = budget - len("[]")
-        reserved = len(last) if is_newest and len(last) <= room else room // 2
+        capacity = budget - len("[]")
+        reserved = len(last) if is_newest and len(last) <= capacity else capacity // 2
         reserved = min(reserved, len(last))
         count, needed = 0, reserved
         for element in reversed(older):
             needed += min(len(element), _MIN_ELEMENT_CHARS) + len(",")
-            if needed > room:
+            if needed > capacity:
                 break
             count += 1
         shares = self._share(
-            older[len(older) - count :], room - reserved - count, depth, is_newest=False
+            older[len(older) - count :],
+            capacity - reserved - count,
+            depth,
+            is_newest=False,
         )
         kept = [element for element in shares if element]
-        room -= sum(map(len, kept)) + len(kept)
-        if newest := self._value(last, room, depth, is_newest=is_newest):
+        capacity -= sum(map(len, kept)) + len(kept)
+        if newest := self._value(last, capacity, depth, is_newest=is_newest):
             kept.append(newest)
         return f"[{','.join(kept)}]"
 
     def _object(self, text: str, budget: int, depth: int, *, is_newest: bool) -> str:
         children = _children(text)
         keys, values = [], []
-        room = spare = budget - len("{}") + len(",")  # the last member has no comma
+        capacity = spare = budget - len("{}") + len(",")  # the last member has no comma
         for key, value in zip(children[::2], children[1::2], strict=True):
             overhead = len(key) + len(":,")
             needed = overhead + min(len(value), _MIN_MEMBER_CHARS)
             if needed <= spare:
                 spare -= needed
-                room -= overhead
+                capacity -= overhead
                 keys.append(key)
                 values.append(value)
-        shares = self._share(values, room, depth, is_newest=is_newest)
+        shares = self._share(values, capacity, depth, is_newest=is_newest)
         members = [f"{k}:{v}" for k, v in zip(keys, shares, strict=True) if v]
         return f"{{{','.join(members)}}}"
 
     def _share(
-        self, values: list[str], room: int, depth: int, *, is_newest: bool
+        self, values: list[str], capacity: int, depth: int, *, is_newest: bool
     ) -> list[str | None]:
-        """Divide `room` equally; what a short value leaves goes to the longer ones."""
+        """Divide `capacity` equally; what a short value leaves goes to the longer ones."""
         results: list[str | None] = [None] * len(values)
         by_length = sorted(range(len(values)), key=lambda index: len(values[index]))
         for done, index in enumerate(by_length):
-            share = room // (len(values) - done)
+            share = capacity // (len(values) - done)
             result = self._value(values[index], share, depth, is_newest=is_newest)
             results[index] = result
-            room -= len(result or "")
+            capacity -= len(result or "")
         return results
 
 

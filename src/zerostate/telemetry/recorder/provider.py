@@ -155,8 +155,8 @@ class RecorderProvider(TracerProvider):
         """Show spans to `span_processor` too, from those that start now on.
 
         ``on_start`` gets the live span, ``on_end`` a genuine SDK ``ReadableSpan``, both
-        on the traced thread and both redacted. Building that costs about what the SDK
-        spends on a span.
+        on the traced thread and both redacted. Building that costs somewhat more than
+        the SDK spends on a span.
         Where nobody calls `shutdown`, it is shut down when the program ends, which
         waits for that no longer than five seconds.
         """

@@ -7,6 +7,7 @@ from weakref import WeakKeyDictionary
 from opentelemetry.util.types import AnyValue
 
 from zerostate.semconv.attributes import TRUNCATED
+from zerostate.telemetry.recorder.sanitised_strings import MAX_TEXT_CHARS, MAX_TEXTS
 from zerostate.telemetry.recorder.scope import Scope
 from zerostate.telemetry.truncation import CUT_TYPES
 
@@ -27,14 +28,21 @@ class Redactor:
 
     def __init__(self, sanitiser: "Sanitiser | None") -> None:
         self._sanitiser: Final = sanitiser
+        self._unchanged: Final[set[str]] = set()
         self._scopes: Final[WeakKeyDictionary[Scope, Scope]] = WeakKeyDictionary()
 
     def text(self, text: str) -> str:
-        """Return a name or a status description without secrets."""
-        if self._sanitiser is None:
+        """Return a name, key or status description without secrets."""
+        if self._sanitiser is None or text in self._unchanged:
             return text
         cleaned = self._sanitiser.clean_text(text)
-        return text if cleaned == text else cleaned  # keeps the class of a cut text
+        if cleaned != text:
+            return cleaned
+        if len(text) <= MAX_TEXT_CHARS:
+            if len(self._unchanged) >= MAX_TEXTS:
+                self._unchanged.clear()
+            self._unchanged.add(text)
+        return text
 
     def attributes(self, attributes: Mapping[str, AnyValue]) -> dict[str, AnyValue]:
         """Return a redacted copy, which lists truncated values as the encoder does."""
@@ -45,7 +53,7 @@ class Redactor:
         for key, value in copy.items():
             cleaned = None if value is None else self._sanitiser(key, value)
             if cleaned is not None or value is None:
-                redacted[self._sanitiser.clean_text(key)] = cleaned
+                redacted[self.text(key)] = cleaned
         if cut := [key for key, value in redacted.items() if type(value) in CUT_TYPES]:
             redacted[TRUNCATED] = tuple(cut)
         return redacted

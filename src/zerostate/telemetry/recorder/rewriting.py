@@ -37,8 +37,6 @@ _REPLACED: Final = (
 )
 """What can only be replaced as a whole, so that a look at the object is enough."""
 
-_CHANGED_INSIDE: Final = ("_attributes", "_events", "_links")
-
 
 class RewritableView(ReadableView):
     """The SDK's private names for the parts of `RecordedSpan`, to read and to write."""
@@ -56,8 +54,11 @@ class RewritableView(ReadableView):
         for name in _REPLACED:
             if after[name] is not before[name]:
                 setattr(self, name, after[name])
-        for name in _CHANGED_INSIDE:
-            setattr(self, name, after[name])
+        self._attributes = after["_attributes"]
+        # These may have been changed in place, but most spans have neither.
+        if self.detail is not None or after["_events"] or after["_links"]:
+            self._events = after["_events"]
+            self._links = after["_links"]
         return self._texts() != texts
 
     def _texts(self) -> tuple[object, ...]:

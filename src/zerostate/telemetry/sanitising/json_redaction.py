@@ -17,6 +17,19 @@ _MASK: Final = f'"{REDACTED}"'
 _MAX_NUMBER_CHARS: Final = 64
 """A longer number is not converted to find out whether it can be a secret."""
 
+_PATH_ITEM_KEYS: Final = frozenset(
+    (
+        "get",
+        "put",
+        "post",
+        "patch",
+        "delete",
+        "head",
+        "options",
+        "parameters",
+        "summary",
+    )
+)
 _TOKEN: Final = re.compile(rf"({STRING})(\s*+:\s*+)?|-?\d[\d.eE+-]*+")
 
 
@@ -56,7 +69,9 @@ def redact_json(
             is_container = text[token.end()] in "{["
             if start >= schema_end or not is_container:
                 value, value_end = DECODER.raw_decode(text, token.end())
-                if is_schema(value):
+                # In OpenAPI, "/token" is the path of an operation.
+                is_route = content.startswith("/") and isinstance(value, dict)
+                if is_schema(value) or (is_route and value.keys() <= _PATH_ITEM_KEYS):
                     schema_end = value_end
                 else:
                     secret_key, secret_end = content, value_end

@@ -71,6 +71,7 @@ def test_sql_placeholders_are_kept(placeholder, equals):
         json.dumps(TOOL),
         json.dumps({"tools": json.dumps([TOOL], indent=2)}),
         repr(TOOL),
+        '{"paths": {"/token": {"post": {"summary": "Log in"}}}}',
         FRAME.format("user, password = pair"),
         FRAME.format("login(name, api_key=key, token=t)"),
     ],
@@ -120,7 +121,9 @@ def test_only_the_secret_is_replaced(template, secret):
 def test_message_in_exception_group_is_not_taken_for_source():
     try:
         try:
-            raise ValueError("=".join(["password", "let" + "mein"]))  # not in the source line
+            raise ValueError(
+                "=".join(["password", "let" + "mein"])
+            )  # not in the source line
         except ValueError as error:
             raise ExceptionGroup("group", [error]) from None
     except ExceptionGroup as group:
