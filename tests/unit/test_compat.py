@@ -51,6 +51,8 @@ assert "zerostate.stack.bounds" not in sys.modules
 assert zerostate.stack.bounds.StoreBounds().max_spans > 0
 from zerostate import launcher
 assert callable(launcher.launch)
+import zerostate.telemetry
+assert callable(zerostate.telemetry.marks.record_count)
 """
     subprocess.run([sys.executable, "-c", program], check=True)
 

@@ -7,6 +7,10 @@ Exporters and vendors' presets are in `zerostate.telemetry.export`, samplers in
 `zerostate.telemetry.sampling`, logs in `zerostate.telemetry.logs`.
 """
 
+import typing as _typing
+
+from zerostate import _compat
+
 try:
     # Loaded by the modules below anyway. Who does not have it has no version that works.
     from opentelemetry.util.types import AnyValue as _AnyValue  # noqa: F401  # see above
@@ -79,3 +83,7 @@ __all__ = [
     "with_remote_span",
     "with_task_id",
 ]
+
+# A visible __getattr__ would hide misspelt names from type checkers.
+if not _typing.TYPE_CHECKING:
+    __getattr__ = _compat.alias_getattr(__name__)

@@ -33,6 +33,7 @@ from zerostate.telemetry.setting_values import (
     parse_timeout,
 )
 from zerostate.telemetry.variables import Origin, Settings, VariableProblem, warn_once
+from zerostate.units import parse_number
 
 if TYPE_CHECKING:
     from zerostate.telemetry.export import DestinationConfig
@@ -249,7 +250,9 @@ def _timeout(config: TelemetryConfig, settings: Settings) -> float:
     if variable and timeout_s < DOUBTFUL_TIMEOUT_S:
         text = settings.text(variable)
         reason = f"{text!r} means {text} ms, too short for most exports"
-        settings.ignore(variable, reason, f"use {as_ms(float(text))} for {text} s")
+        settings.ignore(
+            variable, reason, f"use {as_ms(parse_number(text))} for {text} s"
+        )
     return min(timeout_s, longest_s)
 
 
@@ -273,7 +276,7 @@ def _batch(given: BatchConfig | None, settings: Settings) -> BatchConfig:
     def parse_batch(text: str) -> int:
         if parse_count(text) > queue_spans:
             raise ValueError(f"{text!r} exceeds the queue size")
-        return int(text)
+        return parse_count(text)
 
     return BatchConfig(
         max_queue_spans=queue_spans,

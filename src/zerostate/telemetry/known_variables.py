@@ -45,9 +45,11 @@ READ_HERE: Final = frozenset(
         "OTEL_TRACES_SAMPLER",
         "OTEL_TRACES_SAMPLER_ARG",
         "ZEROSTATE_ALERTS",
-        "ZEROSTATE_CONFIG",
         "ZEROSTATE_COMPILED",
+        "ZEROSTATE_CONFIG",
         "ZEROSTATE_CORS_ORIGINS",
+        "ZEROSTATE_DATA",
+        "ZEROSTATE_HOST",
         "ZEROSTATE_JSON_LOGS",
         "ZEROSTATE_KEEP",
         "ZEROSTATE_MAX_DISK",
@@ -55,8 +57,11 @@ READ_HERE: Final = frozenset(
         "ZEROSTATE_MAX_SPANS",
         "ZEROSTATE_NODE",
         "ZEROSTATE_OPEN_OTLP",
+        "ZEROSTATE_OTLP_GRPC",
+        "ZEROSTATE_OTLP_HTTP",
         "ZEROSTATE_PARENT_PID",  # a former one, which older programs may still set
         "ZEROSTATE_PAYMENT_PASSPHRASE",
+        "ZEROSTATE_READ_ONLY",
         "ZEROSTATE_REQUIRE_TOKENS",
         "ZEROSTATE_SPOOL_DIR",
         "ZEROSTATE_STORE",
@@ -64,7 +69,9 @@ READ_HERE: Final = frozenset(
         "ZEROSTATE_TLS_CLIENT_CA",
         "ZEROSTATE_TLS_KEY",
         "ZEROSTATE_TOKEN",
+        "ZEROSTATE_UI",
         "ZEROSTATE_URL",
+        "ZEROSTATE_VERBOSE",
     ]
 )
 """Every variable that ZeroState reads."""

@@ -173,7 +173,7 @@ def test_a_remote_sampler_begins_with_its_initial_rate():
     [
         ("endpoint=x:1", "no URL of http"),
         ("endpoint=http://x:1,initialSamplingRate=2", "2.0 is not a probability"),
-        ("pollingIntervalMs=-5", "no time"),
+        ("pollingIntervalMs=-5", "a number of milliseconds"),
         ("0.25", "'0.25' is unknown"),
     ],
 )

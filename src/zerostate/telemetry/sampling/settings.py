@@ -16,6 +16,7 @@ from zerostate.telemetry.sampling.basic import (
 )
 from zerostate.telemetry.sampling.contract import ComposableSampler, Sampler
 from zerostate.telemetry.variables import Origin, Settings, warn_once
+from zerostate.units import parse_number
 
 SAMPLER_VARIABLE: Final = "OTEL_TRACES_SAMPLER"
 ARGUMENT_VARIABLE: Final = "OTEL_TRACES_SAMPLER_ARG"
@@ -176,7 +177,7 @@ def _remote(environ: Mapping[str, str], service_name: str) -> ComposableSampler:
         headers, ca_file = _access(endpoint, environ)
         return JaegerRemote(
             ask_server(endpoint, service_name or UNKNOWN_SERVICE, headers, ca_file),
-            poll_s=float(poll_ms) / _MS_PER_S,
+            poll_s=parse_number(str(poll_ms), "a number of milliseconds") / _MS_PER_S,
             initial_rate=float(given.get("initialSamplingRate") or DEFAULT_RATE),
         )
     except (ConfigError, ValueError) as exc:
