@@ -61,7 +61,6 @@ READ_HERE: Final = frozenset(
         "ZEROSTATE_OTLP_HTTP",
         "ZEROSTATE_PARENT_PID",  # a former one, which older programs may still set
         "ZEROSTATE_PAYMENT_PASSPHRASE",
-        "ZEROSTATE_READ_ONLY",
         "ZEROSTATE_REQUIRE_TOKENS",
         "ZEROSTATE_SPOOL_DIR",
         "ZEROSTATE_STORE",
