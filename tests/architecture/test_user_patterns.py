@@ -31,7 +31,6 @@ def test_stack_compiles_no_runtime_pattern_with_re():
     violations = [
         f"{path.relative_to(STACK)}:{line}"
         for path in STACK.rglob("*.py")
-        if "pipelines" not in path.parts
         for line in dynamic_patterns(path.read_text())
     ]
 

@@ -76,6 +76,9 @@ CASES = [
     ({"duration_min_ns": 30 * MS_NS}, {1, 4}),
     ({"duration_max_ns": 0}, {3}),
     ({"duration_min_ns": 2**63}, {4}),
+    # Dashboard variables expand to literals on both sides.
+    (traceql("{ `all` =~ `a.*` && `a` != `b` && name = `order` }"), {1, 2}),
+    (traceql("{ `all` !~ `a.*` || `a` = `b` }"), set()),
     (traceql("{ duration > 1h }"), {4}),
     (traceql("{ span.table = `users` || name = `backwards` }"), {3, 5}),
     (traceql("{ !(resource.service.name = `web` || status = error) }"), {1, 2}),

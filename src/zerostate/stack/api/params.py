@@ -14,6 +14,7 @@ from zerostate.ids import parse_trace_id
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.otlp.model import SPAN_ID_BYTES
 from zerostate.stack.store import TagCondition
+from zerostate.stack.traceql.tokens import surrogate_error
 from zerostate.units import NS_PER_S, QUERY_UNITS, parse_duration
 
 MAX_TAGS: Final = 32
@@ -175,6 +176,8 @@ def first(params: Mapping[str, str], *names: str) -> tuple[str, str] | None:
 
 
 def _condition(name: str, key: str, value: object) -> TagCondition:
+    if invalid := surrogate_error(f"{key}{value}"):
+        raise InvalidQueryError(f"parameter '{name}': {invalid}")
     if isinstance(value, str):
         return TagCondition.from_text(key, value)
     if isinstance(value, (bool, int, float)):

@@ -8,6 +8,7 @@ from zerostate.stack.api.params import (
     check_tags,
     parse_duration_ns,
     parse_rfc3339_ns,
+    parse_tag_map,
 )
 from zerostate.stack.store import TagCondition
 
@@ -66,3 +67,9 @@ def test_searches_are_bounded():
     tags = [TagCondition.from_text(str(n), "") for n in range(MAX_TAGS + 1)]
     with pytest.raises(InvalidQueryError, match="at most 32 tags"):
         check_tags(tags)
+
+
+@pytest.mark.parametrize("text", [r'{"a": "\ud800"}', r'{"\ud800": 1}'])
+def test_tag_with_unpaired_surrogate_is_rejected(text):
+    with pytest.raises(InvalidQueryError, match=r"unpaired surrogate U\+D800"):
+        parse_tag_map("tags", text)

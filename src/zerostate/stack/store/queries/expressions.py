@@ -256,6 +256,8 @@ def _compared(sign: str, left: Expression, right: Literal, fields: Fields) -> ex
     def any_value(test: Test) -> exp.Expr:
         if not isinstance(left, (Attribute, Field)):
             value = _single(left, kind, fields)
+            if kind is not Type.NUMBER:
+                return _true(test(value))
             return _true(exp.and_(_is_finite(value), test(value)))
         found = fields.any(left, kind, test)
         if kind not in _SPELLED:
