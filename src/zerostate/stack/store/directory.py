@@ -1,11 +1,16 @@
 """The data directory on disk: who may use it."""
 
+import errno
 import fcntl
 import os
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final, final
 
 from zerostate.errors import StoreLockedError, StoreUnavailableError
+
+DISK_FULL: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
+"""Error numbers of a full disk and of an exhausted quota."""
 
 _LOCK_NAME: Final = "LOCK"
 _PRIVATE_DIRECTORY: Final = 0o700
@@ -38,8 +43,10 @@ class DataDirectory:
     Only its owner may read what is in it: traces tell about people.
     """
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, *, read_only: bool = False) -> None:
         """Create the directory where needed, and take its lock.
+
+        With `read_only`, nothing is created, and the lock is shared with other readers.
 
         Raises:
             StoreLockedError: Another process holds it.
@@ -47,37 +54,50 @@ class DataDirectory:
         """
         self.path = path
         try:
-            path.mkdir(mode=_PRIVATE_DIRECTORY, parents=True, exist_ok=True)
-            self._lock = os.open(
-                path / _LOCK_NAME, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, _PRIVATE_FILE
-            )
-        except OSError as error:
-            raise StoreUnavailableError(
-                f"data directory {path} cannot be used: {error.strerror}; "
-                "choose another with --data"
-            ) from error
-        self._take_lock()
-
-    def _take_lock(self) -> None:
-        try:
-            fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            with ExitStack() as opened:
+                self._lock(opened, read_only=read_only)
+                self._opened = opened.pop_all()
         except BlockingIOError as error:
-            holder = _holder(self._lock)
-            os.close(self._lock)
+            holder = user_of(path)
+            user = f"process {holder}" if holder else "another process"
             raise StoreLockedError(
-                f"data directory {self.path} is in use by process {holder or '?'}; "
+                f"data directory {path} is in use by {user}; "
                 "stop that one, or choose another directory with --data"
             ) from error
-        try:
-            os.ftruncate(self._lock, 0)
-            os.pwrite(self._lock, f"{os.getpid()}\n".encode(), 0)
         except OSError as error:
-            os.close(self._lock)
+            remedy = "use --read-only, or " if error.errno == errno.EROFS else ""
             raise StoreUnavailableError(
-                f"data directory {self.path} cannot be written to: {error.strerror}; "
-                "make room on its disk, or choose another directory with --data"
+                f"data directory {path} cannot be used: {error.strerror}; "
+                f"{remedy}choose another with --data"
             ) from error
+
+    def _lock(self, opened: ExitStack, *, read_only: bool) -> None:
+        def lock(path: Path, flags: int) -> int:
+            descriptor = os.open(path, flags | os.O_CLOEXEC, _PRIVATE_FILE)
+            opened.callback(os.close, descriptor)
+            mode = fcntl.LOCK_SH if read_only else fcntl.LOCK_EX
+            fcntl.flock(descriptor, mode | fcntl.LOCK_NB)
+            return descriptor
+
+        if not read_only:
+            self.path.mkdir(mode=_PRIVATE_DIRECTORY, parents=True, exist_ok=True)
+        try:
+            # A reader cannot create the lock file, so the directory is locked too.
+            lock(self.path, os.O_RDONLY | os.O_DIRECTORY)
+        except OSError as error:
+            # NFS cannot lock a directory.
+            if error.errno not in {errno.EBADF, errno.ENOLCK, errno.EOPNOTSUPP}:
+                raise
+        if read_only:
+            with suppress(FileNotFoundError):
+                lock(self.path / _LOCK_NAME, os.O_RDONLY)
+            return
+        descriptor = lock(self.path / _LOCK_NAME, os.O_RDWR | os.O_CREAT)
+        # The id only serves messages, and must not prevent a start on a full disk.
+        with suppress(OSError):
+            os.ftruncate(descriptor, 0)
+            os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)
 
     def close(self) -> None:
         """Give the lock back."""
-        os.close(self._lock)
+        self._opened.close()

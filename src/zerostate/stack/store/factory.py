@@ -1,5 +1,6 @@
 """The store that an operator asked for."""
 
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Protocol
 
@@ -37,7 +38,24 @@ class Store(ProtobufWriter, Protocol):
         """Finish the writes under way, and end."""
 
 
-def open_store(address: StoreAddress | None, path: Path, bounds: StoreBounds) -> Store:
+def damaged_files(store: Store) -> Mapping[str, int]:
+    """Return the number of files missing from query results, for "traces" and "logs"."""
+    if not isinstance(store, DurableStore):
+        # A database server verifies its own files, and fails the query.
+        return {"traces": 0, "logs": 0}
+    return {
+        "traces": store.counters.damaged_files,
+        "logs": store.logs.counters.damaged_files,
+    }
+
+
+def open_store(
+    address: StoreAddress | None,
+    path: Path,
+    bounds: StoreBounds,
+    *,
+    read_only: bool = False,
+) -> Store:
     """Return the store at `address`, by default the one in the directory `path`.
 
     Blocks; needs no event loop.
@@ -49,7 +67,7 @@ def open_store(address: StoreAddress | None, path: Path, bounds: StoreBounds) ->
         StoreUnavailableError: The directory cannot be used, or the server not reached.
     """
     if address is None:
-        return DurableStore.open(path, bounds)
+        return DurableStore.open(path, bounds, read_only=read_only)
     # Not everybody has installed its client.
     from zerostate.stack.store.clickhouse.store import (  # noqa: PLC0415  # see above
         ClickHouseStore,

@@ -1,6 +1,7 @@
 """DuckDB over segments. The only module that knows it."""
 
 import math
+import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from types import MappingProxyType
@@ -10,7 +11,11 @@ import duckdb
 import pyarrow as pa
 from sqlglot import exp
 
-from zerostate.errors import QueryDeadlineError, StoreUnavailableError
+from zerostate.errors import (
+    QueryDeadlineError,
+    StoreCorruptError,
+    StoreUnavailableError,
+)
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store.queries.backend import (
     CLIENTS,
@@ -86,14 +91,16 @@ class UnreadableError(StoreUnavailableError):
 class Engine:
     """Answers queries over segments. Safe for threads."""
 
-    def __init__(self, files: SegmentFiles, *, threads: int = 2) -> None:
-        """Start the engine over the segments in `files`."""
+    def __init__(
+        self, files: SegmentFiles, *, threads: int = 2, spill: bool = True
+    ) -> None:
+        """Start the engine over the segments in `files`; with `spill` it may write there."""
         self._files = files
         self._database = duckdb.connect(
             config={
                 "threads": threads,
                 "memory_limit": _MEMORY,
-                "temp_directory": str(files.temporary),
+                "temp_directory": str(files.temporary) if spill else "",
                 "autoinstall_known_extensions": False,
             }
         )
@@ -320,6 +327,7 @@ class Engine:
     def _cursor(
         self, segments: Sequence[Segment], deadline_s: float
     ) -> Iterator[duckdb.DuckDBPyConnection]:
+        self._verify(segments, deadline_s)
         cursor = self._database.cursor()
         try:
             with self._limits.limited(cursor.interrupt, deadline_s):
@@ -339,6 +347,19 @@ class Engine:
             ) from error
         finally:
             cursor.close()
+
+    def _verify(self, segments: Sequence[Segment], deadline_s: float) -> None:
+        """Verify the checksums of files that are read for the first time."""
+        for segment in segments:
+            if segment.table is None and self._files.unverified_ns(segment) == math.inf:
+                if self._limits.has_ended:
+                    raise StoreUnavailableError("the store is closed")
+                if time.monotonic() > deadline_s:
+                    raise QueryDeadlineError("the query took too long")
+                try:
+                    self._files.read(segment)
+                except StoreCorruptError as error:
+                    raise UnreadableError(str(error), [segment]) from error
 
     def _clients(
         self,

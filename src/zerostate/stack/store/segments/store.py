@@ -22,12 +22,15 @@ from zerostate.stack.store.segments.read.rollup_cache import Rollups
 from zerostate.stack.store.segments.read.snapshot import Snapshot
 from zerostate.stack.store.segments.read.summary_cache import LargeTraces
 from zerostate.stack.store.segments.write.catalog import Catalog
+from zerostate.stack.store.segments.write.catalog_file import LOGS
 from zerostate.stack.store.segments.write.counters import StoreCounters
+from zerostate.stack.store.segments.write.recovery import open_catalog
 from zerostate.stack.store.segments.write.segment_store import SegmentStore
 from zerostate.stack.store.segments.write.signal import SPANS
 
 _ROUND_S: Final = 60.0
-"""Pause between rounds of expiry and merging."""
+"""Pause between rounds of expiry and merging; a tenth of the retention time if that is
+less, but at least a second."""
 
 _log: Final = logging.getLogger(__name__)
 
@@ -51,10 +54,14 @@ class DurableStore:
     ) -> None:
         """Wire a store and read back what it holds; use `open`."""
         self._directory = directory
+        self._round_s = min(_ROUND_S, max(1.0, bounds.keep_s / 10))
         self._spans = SegmentStore(directory.path, log, SPANS, bounds, clock)
         import_logs(directory.path, log, self._spans.upkeep)
         self.logs = LogStore(
-            directory.path / "logs", log_bounds or bounds.of_logs(), clock
+            directory.path / LOGS,
+            log_bounds or bounds.of_logs(),
+            clock,
+            read_only=log.read_only,
         )
         self.log_writer = self.logs
         self._spans.start()
@@ -70,7 +77,7 @@ class DurableStore:
                 ),
             )
         )
-        if numbers := frozenset(log.without_rollup()):
+        if not log.read_only and (numbers := frozenset(log.without_rollup())):
             older = [one for one in held.now.segments if one.number in numbers]
             self._spans.submit(partial(self._add_rollups, older))
 
@@ -82,6 +89,7 @@ class DurableStore:
         *,
         log_bounds: StoreBounds | None = None,
         clock: Clock | None = None,
+        read_only: bool = False,
     ) -> "DurableStore":
         """Take the data directory at `path` and read back what it holds.
 
@@ -92,6 +100,7 @@ class DurableStore:
             bounds: How many spans it holds.
             log_bounds: How many log records it holds; as `bounds` say unless given.
             clock: The time; None for the machine's.
+            read_only: Change no file, and reject writes.
 
         Raises:
             StoreLockedError: Another process uses the directory.
@@ -99,9 +108,9 @@ class DurableStore:
             StoreUnavailableError: The directory cannot be used.
         """
         with ExitStack() as undoing:
-            directory = DataDirectory(path)
+            directory = DataDirectory(path, read_only=read_only)
             undoing.callback(directory.close)
-            catalog = Catalog(path / "catalog.db")
+            catalog = open_catalog(path, SPANS, clock, read_only=read_only)
             undoing.callback(catalog.close)
             store = cls(
                 directory,
@@ -128,9 +137,10 @@ class DurableStore:
         return await self._spans.write(body)
 
     async def tend(self) -> None:
-        """Expire and merge segments for as long as the store is open."""
+        """Verify, expire and merge segments for as long as the store is open."""
+        await self._scrub()
         while not self._spans.closing.is_set():
-            await asyncio.sleep(_ROUND_S)
+            await asyncio.sleep(self._round_s)
             try:
                 await self.tidy()
             except Exception:  # noqa: BLE001 - a task's top: the next round may do better
@@ -140,6 +150,11 @@ class DurableStore:
         """Do what `tend` does each minute, and return when it is done."""
         await self._spans.tidy()
         await self.logs.tidy()
+        await self._scrub()
+
+    async def _scrub(self) -> None:
+        await self._spans.scrub()
+        await self.logs.scrub()
 
     async def aclose(self) -> None:
         """Finish the writes under way, close the files and give the directory back.

@@ -75,20 +75,25 @@ def log_segment(columns: LogColumns) -> Segment:
         "dropped_attributes": records.dropped_attributes,
         REST: rest,
     }
-    table = table_of(FIXED_OF_LOGS, fixed, attributes)
+    return log_segment_of(table_of(FIXED_OF_LOGS, fixed, attributes), rest_keys)
+
+
+def log_segment_of(table: pa.Table, rest_keys: frozenset[str]) -> Segment:
+    """Return a table of log records as a segment; `rest_keys` are those in `REST`."""
+    times = pc.min_max(table["time_ns"]).as_py()
     return Segment(
-        span_count=len(columns),
-        first_start_ns=int(times.min()),
-        last_start_ns=int(times.max()),
+        span_count=len(table),
+        first_start_ns=times["min"],
+        last_start_ns=times["max"],
         traces=trace_numbers(pc.unique(table["trace_id"].drop_null()).to_pylist()),
         linked=trace_numbers([]),
         labels=Labels(
-            columns=Listing(frozenset(attributes)),
+            columns=Listing(frozenset(table.column_names) - set(FIXED_OF_LOGS.names)),
             rest_keys=texts_listing(rest_keys),
             event_keys=_NONE,
             link_keys=_NONE,
-            resources=texts_listing(resource_texts),
-            scopes=texts_listing(scope_texts),
+            resources=texts_listing(pc.unique(table["resource"]).to_pylist()),
+            scopes=texts_listing(pc.unique(table["scope"]).to_pylist()),
             operations=operations_listing(_severities(table)),
         ),
         table=table,

@@ -47,6 +47,7 @@ def to_parquet(table: pa.Table) -> pa.Buffer:
         file,
         compression="zstd",
         compression_level=1,
+        write_page_checksum=True,
         row_group_size=len(table),
         use_dictionary=repeating,
         bloom_filter_options=blooms,
@@ -66,9 +67,13 @@ def _repeats(column: pa.ChunkedArray) -> bool:
     return bool(pc.count_distinct(first).as_py() * 2 <= len(first))
 
 
-def from_parquet(contents: bytes) -> pa.Table:
-    """Return the table that `to_parquet` was given."""
-    return pq.ParquetFile(pa.BufferReader(contents)).read()
+def from_parquet(contents: bytes, *, verify: bool = False) -> pa.Table:
+    """Return the table that `to_parquet` was given.
+
+    `verify` checks page checksums, for a file whose own checksum is unknown.
+    """
+    reader = pa.BufferReader(contents)
+    return pq.ParquetFile(reader, page_checksum_verification=verify).read()
 
 
 def read_columns(path: Path, names: Sequence[str]) -> pa.Table:

@@ -1,12 +1,16 @@
 """The files of segments: written durably, and told from damaged ones."""
 
 import errno
+import math
 import os
 import re
+import time
 import zlib
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Final, final
+from weakref import WeakKeyDictionary
 
 import pyarrow as pa
 
@@ -14,6 +18,7 @@ from zerostate.errors import StoreCorruptError, StoreUnavailableError
 from zerostate.stack.store.segments.format.segment import Segment
 
 _NAME: Final = re.compile(r"([0-9]{12})\.parquet")
+_MARKER_SUFFIX: Final = ".disposable"
 _PRIVATE_FILE: Final = 0o600
 
 
@@ -21,7 +26,11 @@ _PRIVATE_FILE: Final = 0o600
 class SegmentFiles:
     """The segments' files in a data directory."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(
+        self, directory: Path, clock_ns: Callable[[], int] = time.monotonic_ns
+    ) -> None:
+        self._clock_ns = clock_ns
+        self._verified_ns: WeakKeyDictionary[Segment, int] = WeakKeyDictionary()
         self.directory: Final = directory
         self.temporary: Final = directory / "tmp"
         """Where queries may put what does not fit into memory."""
@@ -69,15 +78,45 @@ class SegmentFiles:
             StoreUnavailableError: It cannot be read now.
         """
         path = self.path(segment.number)
+        contents = self.read_unverified(path)
+        if zlib.crc32(contents) != segment.checksum:
+            raise StoreCorruptError(f"{path} is damaged")
+        self._verified_ns[segment] = self._clock_ns()
+        return contents
+
+    def read_unverified(self, path: Path) -> bytes:
+        """Return a file's contents; raises what `read` does."""
         try:
-            contents = path.read_bytes()
+            return path.read_bytes()
         except OSError as error:
             if error.errno in (errno.ENOENT, errno.EIO):
                 raise StoreCorruptError(f"{path}: {error.strerror}") from error
             raise _refused(path, "read", error) from error
-        if zlib.crc32(contents) != segment.checksum:
-            raise StoreCorruptError(f"{path} is damaged")
-        return contents
+
+    def unverified_ns(self, segment: Segment) -> float:
+        """Return the time since `read` last verified a segment; infinite if it never did."""
+        return self._clock_ns() - self._verified_ns.get(segment, -math.inf)
+
+    def mark_disposable(self, number: int) -> None:
+        """Allow recovery to delete a segment's file if the catalog does not list it.
+
+        Best effort: without the marker, such a file is quarantined.
+        """
+        with suppress(OSError):
+            self._marker(number).touch(_PRIVATE_FILE)
+
+    def keep(self, number: int) -> None:
+        """Undo `mark_disposable`."""
+        with suppress(OSError):
+            self._marker(number).unlink()
+
+    def disposable(self) -> set[int]:
+        """Return the numbers given to `mark_disposable`."""
+        markers = self.directory.glob("[0-9]" * 12 + _MARKER_SUFFIX)
+        return {int(marker.stem) for marker in markers}
+
+    def _marker(self, number: int) -> Path:
+        return self.path(number).with_suffix(_MARKER_SUFFIX)
 
     def require_directory(self) -> None:
         """Make sure that the directory is there: an open log survives it, unnoticed.
@@ -109,6 +148,7 @@ class SegmentFiles:
             path.unlink(missing_ok=True)
         except OSError as error:
             raise _refused(path, "removed", error) from error
+        self.keep(number)
 
     def _sync_names(self) -> None:
         # A new name is durable only once its directory is.

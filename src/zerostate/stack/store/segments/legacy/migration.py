@@ -33,6 +33,11 @@ def import_logs(directory: Path, catalog: Catalog, upkeep: Upkeep) -> None:
     try:
         if not logs.is_dir():
             return
+        if catalog.read_only:
+            raise StoreUnavailableError(
+                f"{logs} is in the format of version 0.1.0, which must be converted: "
+                "start once without --read-only, on a copy if you prefer"
+            )
         for path in sorted(logs.iterdir()):
             if _LOG_FILE.fullmatch(path.name):
                 _import(path, catalog, upkeep)

@@ -17,9 +17,9 @@ from zerostate.stack.store.records import Accepted
 from zerostate.stack.store.segments.logs.log_search import LogSearch, LogSnapshot
 from zerostate.stack.store.segments.logs.log_volume import log_volume
 from zerostate.stack.store.segments.read.query_runner import SegmentRespondent
-from zerostate.stack.store.segments.write.catalog import Catalog
 from zerostate.stack.store.segments.write.counters import StoreCounters
-from zerostate.stack.store.segments.write.segment_store import SegmentStore
+from zerostate.stack.store.segments.write.recovery import open_catalog
+from zerostate.stack.store.segments.write.segment_store import READ_ONLY, SegmentStore
 from zerostate.stack.store.segments.write.signal import LOG_RECORDS
 
 _Answer = TypeVar("_Answer")
@@ -34,7 +34,14 @@ _QUERY_THREADS: Final = 2
 class LogStore:
     """A `LogWriter` and `LogReader`. What it needs is made when the first record comes."""
 
-    def __init__(self, path: Path, bounds: StoreBounds, clock: Clock | None) -> None:
+    def __init__(
+        self,
+        path: Path,
+        bounds: StoreBounds,
+        clock: Clock | None,
+        *,
+        read_only: bool = False,
+    ) -> None:
         """Read back what the directory holds, which this process alone must use.
 
         Raises:
@@ -44,6 +51,7 @@ class LogStore:
         self._path = path
         self._bounds = bounds
         self._clock = clock
+        self._read_only = read_only
         self._opening = asyncio.Lock()
         self._is_closed = False
         self._threads = ThreadPoolExecutor(
@@ -59,7 +67,9 @@ class LogStore:
                 f"{self._path} cannot be made: {error.strerror}"
             ) from error
         with ExitStack() as undoing:
-            catalog = Catalog(self._path / "catalog.db")
+            catalog = open_catalog(
+                self._path, LOG_RECORDS, self._clock, read_only=self._read_only
+            )
             undoing.callback(catalog.close)
             store = SegmentStore(
                 self._path, catalog, LOG_RECORDS, self._bounds, self._clock
@@ -75,6 +85,8 @@ class LogStore:
 
     async def write_protobuf(self, body: bytes) -> Accepted:
         """See `LogWriter.write_protobuf`."""
+        if self._read_only:
+            raise StoreUnavailableError(READ_ONLY)
         if self._store is None:
             async with self._opening:
                 self._require_open()
@@ -95,6 +107,11 @@ class LogStore:
     async def services(self) -> tuple[str, ...]:
         """See `LogReader.services`."""
         return await self._ask(_services, ())
+
+    async def scrub(self) -> None:
+        """Verify the checksums of the segments that are due."""
+        if self._store is not None:
+            await self._store.scrub()
 
     async def tidy(self) -> None:
         """Expire and merge segments, and return when it is done."""

@@ -8,16 +8,19 @@ from collections.abc import Callable, Iterable
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
 from urllib.parse import quote
 
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
 from zerostate.stack.store.segments.write.catalog import Catalog
-
-_CATALOG: Final = "catalog.db"
-_LOGS: Final = "logs"
+from zerostate.stack.store.segments.write.catalog_file import (
+    CATALOG,
+    LOGS,
+    repair_command,
+)
+from zerostate.stack.store.segments.write.manifest import write_acknowledged
+from zerostate.stack.store.segments.write.quarantine import Quarantine
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,7 +29,7 @@ class Backup:
 
     size_bytes: int
     damaged: tuple[Path, ...]
-    """Segments that cannot be read any more; the copy is without them."""
+    """Segments that cannot be read any more, or are in quarantine; the copy is without them."""
 
 
 def back_up(
@@ -51,7 +54,7 @@ def back_up(
         StoreCorruptError: The catalog is damaged, or was written by a newer version.
     """
     try:
-        if not (source / _CATALOG).is_file():
+        if not (source / CATALOG).is_file():
             raise StoreUnavailableError(
                 f"{source} holds no traces; --data names the stack's directory"
             )
@@ -63,9 +66,9 @@ def back_up(
         )
         try:
             damaged = _copy_segments(source, begun, on_copied)
-            if (source / _LOGS / _CATALOG).is_file():
-                (begun / _LOGS).mkdir(mode=0o700)
-                damaged += _copy_segments(source / _LOGS, begun / _LOGS, on_copied)
+            if (source / LOGS / CATALOG).is_file():
+                (begun / LOGS).mkdir(mode=0o700)
+                damaged += _copy_segments(source / LOGS, begun / LOGS, on_copied)
             for name in others:
                 with suppress(FileNotFoundError):
                     shutil.copy2(source / name, begun / name)
@@ -91,7 +94,7 @@ def _copy_segments(source: Path, to: Path, on_copied: Callable[[], None]) -> lis
     copied: dict[int, int] = {}
     unread: set[int] = set()
     while True:
-        listed = _copy_catalog(source / _CATALOG, to / _CATALOG)
+        listed = _copy_catalog(source / CATALOG, to / CATALOG)
         unread_before, unread = unread, set()
         for one in listed:
             if copied.get(one.number) == one.checksum:
@@ -108,7 +111,7 @@ def _copy_segments(source: Path, to: Path, on_copied: Callable[[], None]) -> lis
             break
     for number in copies.numbers() - {one.number for one in listed}:
         copies.remove(number)
-    return [files.path(number) for number in sorted(unread)]
+    return [*map(files.path, sorted(unread)), *Quarantine(source).pending()]
 
 
 def _copy_catalog(source: Path, to: Path) -> list[Segment]:
@@ -126,9 +129,16 @@ def _copy_catalog(source: Path, to: Path) -> list[Segment]:
     except sqlite3.OperationalError as error:
         raise StoreUnavailableError(f"{source} cannot be copied: {error}") from error
     except sqlite3.Error as error:
-        raise StoreCorruptError(f"{source} is damaged: {error}") from error
+        raise StoreCorruptError(
+            f"{source} is damaged: {error}; run {repair_command(source.parent)}"
+        ) from error
     with closing(Catalog(to)) as catalog:
-        return catalog.segments()
+        segments = catalog.segments()
+        # Derived from the copy: the source's own may be ahead of it already.
+        if moment := catalog.moment():
+            catalog.manifest(moment, segments).write(to.parent)
+        write_acknowledged(to.parent, catalog.last_log_id())
+        return segments
 
 
 def _sync(paths: Iterable[Path]) -> None:

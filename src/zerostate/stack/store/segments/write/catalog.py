@@ -5,117 +5,89 @@ Whatever becomes true of the store becomes true by one transaction here.
 
 import json
 import sqlite3
+import zlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from threading import Lock
 from typing import Any, Final, Literal, TypeVar, final
 
-import numpy as np
-
 from zerostate._base.files import touch_private
 from zerostate._base.sqlite import transaction
 from zerostate.errors import StoreCorruptError, StoreError, StoreUnavailableError
-from zerostate.stack.store.segments.format.bloom_filter import ValueFilter
+from zerostate.stack.store.directory import DISK_FULL
 from zerostate.stack.store.segments.format.segment import Segment
-from zerostate.stack.store.segments.format.segment_metadata import Labels
 from zerostate.stack.store.segments.rollups.rollup_codec import KeptCalls, KeptSums
+from zerostate.stack.store.segments.write import catalog_file
+from zerostate.stack.store.segments.write.catalog_rows import from_row, to_row
+from zerostate.stack.store.segments.write.manifest import Entry, Manifest, Position
 from zerostate.stack.store.segments.write.retention_clock import Moment
 
 _Result = TypeVar("_Result")
 
-FORMAT: Final = 3
-"""The version of the data directory's format; 1 had logs only, 2 no rollups."""
-
-_SCHEMA: Final = """
-create table log(id integer primary key autoincrement, body blob not null);
-create table imported(digest blob primary key) without rowid;
-create table moment(store_ns int not null, wall_ns int not null);
-create table segment(
-    id integer primary key, stored_ns int not null, bytes int not null,
-    checksum int not null, request_bytes int not null, spans int not null,
-    first_start_ns int not null, last_start_ns int not null,
-    traces blob not null, linked blob not null, labels text not null,
-    attribute_values blob not null
-);
-"""
-
-_ROLLUPS: Final = """
-create table rollup(
-    segment int not null, service text not null, whole blob not null,
-    minutes blob not null
-);
-create unique index rollup_of_service on rollup(service, segment);
-create index rollup_of_segment on rollup(segment);
-create table calls(
-    segment integer primary key, whole blob not null, minutes blob not null,
-    ends blob not null
-);
-"""
-
 _AMONG: Final = "segment in (select value from json_each(?))"
-_LOG: Final = "insert into log(body) values(?)"
+_LOG: Final = "insert into log(body, checksum) values(?,?)"
+_ADVANCE: Final = (
+    "update position set generation=generation+1, last_number=max(last_number,?)"
+)
 
 TimeSpan = Literal["whole", "minutes"]
 """Whether sums are of all spans of a segment, or of those of each minute."""
 
-_PAGE_BYTES: Final = 65_536
-"""Large, because bodies are: with SQLite's own 4 KiB each would be cut into dozens."""
-
-_TIME_RANGE_NS: Final = 2**64
+_DISK_ERRORS: Final = frozenset({sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR})
+"""A full disk causes the second one when a file cannot be extended."""
 
 
 @final
 class Catalog:
     """The log and the segments of a store. Safe for threads."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, *, read_only: bool = False) -> None:
         """Open the catalog at `path`, or create it.
+
+        On a full disk it is opened read-only, and each write tries to reopen it.
 
         Raises:
             StoreCorruptError: It is no catalog, or one of a newer version.
             StoreUnavailableError: It cannot be read or written.
         """
+        self.read_only: Final = read_only
+        self.is_writable = False
         self._path = path
         self._lock = Lock()
         self._reading_lock = Lock()
-        try:
-            touch_private(path)
-        except OSError as error:
-            raise StoreUnavailableError(
-                f"{path} cannot be opened: {error.strerror}; make its directory "
-                "writable, or choose another with --data"
-            ) from error
-        with self._mapped("opened", StoreCorruptError):
-            self._db = _connect(path)
-            self._db.row_factory = sqlite3.Row
-            try:
-                self._prepare()
-                self._reading = _connect(path)
-            except BaseException:
-                self._db.close()
-                raise
+        self._connect()
 
-    def _prepare(self) -> None:
-        self._db.execute(f"pragma page_size={_PAGE_BYTES}")
-        version = self._db.execute("pragma user_version").fetchone()[0]
-        if version > FORMAT:
-            raise StoreCorruptError(
-                f"{self._path.parent} was written by a newer version of zerostate "
-                f"(format {version}, this one knows {FORMAT}): update zerostate, or "
-                "choose another directory with --data"
-            )
-        self._db.execute("pragma journal_mode=wal")
-        # Each commit is on disk when it returns.
-        self._db.execute("pragma synchronous=full")
-        # Debian's SQLite overwrites what is deleted: as much again as the whole log, whose
-        # pages the next requests take anyway.
-        self._db.execute("pragma secure_delete=fast")
-        if version < FORMAT:
-            schema = _ROLLUPS if version else _SCHEMA + _ROLLUPS
-            self._db.executescript(
-                f"begin;{schema}pragma user_version={FORMAT};commit;"
-            )
+    def _connect(self) -> str:
+        """Open both connections; return the disk error if that makes them read-only."""
+        problem = ""
+        with self._mapped("opened", StoreCorruptError):
+            if not self.read_only:
+                problem = self._connect_writable()
+            if not self.is_writable:
+                self._db = catalog_file.connect_read_only(self._path)
+                self._reading = catalog_file.connect_read_only(self._path)
+        self._db.row_factory = sqlite3.Row
+        return problem
+
+    def _connect_writable(self) -> str:
+        try:
+            touch_private(self._path)
+            self._db = catalog_file.connect_writable(self._path)
+        except OSError as error:
+            if error.errno in DISK_FULL:
+                return str(error.strerror)
+            raise StoreUnavailableError(
+                f"{self._path} cannot be opened: {error.strerror}; make its directory "
+                "writable, use --read-only, or choose another with --data"
+            ) from error
+        except sqlite3.OperationalError as error:
+            if error.sqlite_errorcode & 0xFF in _DISK_ERRORS:
+                return str(error)
+            raise
+        self._reading = catalog_file.connect(self._path)
+        self.is_writable = True
+        return ""
 
     def append(self, bodies: Sequence[bytes]) -> range:
         """Log `bodies`, all or none, and return their numbers.
@@ -125,31 +97,37 @@ class Catalog:
         """
 
         def insert(db: sqlite3.Connection) -> range:
-            db.executemany(_LOG, [(body,) for body in bodies])
+            db.executemany(_LOG, [(body, zlib.crc32(body)) for body in bodies])
             end: int = db.execute("select max(id) from log").fetchone()[0] + 1
             return range(end - len(bodies), end)
 
         return self._transact(insert)
 
     def logged(self) -> Iterator[tuple[int, bytes]]:
-        """Yield what no segment holds yet, by number."""
-        row: tuple[int, bytes] | None = (0, b"")
-        while row is not None:
+        """Yield what no segment holds yet, by number.
+
+        Raises:
+            StoreCorruptError: An entry does not match its checksum.
+        """
+        query, number = "select * from log where id > ? order by id limit 1", 0
+        while True:
             # One by one: what is sealed meanwhile is deleted from the log.
             with self._lock, self._mapped("read", StoreCorruptError):
-                row = self._db.execute(
-                    "select id, body from log where id > ? order by id limit 1",
-                    (row[0],),
-                ).fetchone()
-            if row is not None:
-                yield row
+                row = self._db.execute(query, (number,)).fetchone()
+                if row is None:
+                    return
+                # Entries of earlier versions have no checksum.
+                number, body, checksum, *_ = (*row, None)
+                if type(body) is not bytes or checksum not in {None, zlib.crc32(body)}:
+                    raise sqlite3.DatabaseError(f"wrong checksum of log entry {number}")
+            yield number, body
 
     def segments(self) -> list[Segment]:
         """Return all segments, by number."""
         with self._lock, self._mapped("read", StoreCorruptError):
             rows = self._db.execute("select * from segment order by id").fetchall()
         try:
-            return list(map(_segment, rows))
+            return list(map(from_row, rows))
         except (KeyError, TypeError, ValueError) as error:
             raise self._damaged("read", error, StoreCorruptError) from error
 
@@ -231,7 +209,8 @@ class Catalog:
             if db.execute(query, (segment,)).fetchone():
                 _insert_sums(db, segment, sums)
 
-        self._transact(add)
+        if self.is_writable:
+            self._transact(add)
 
     def moment(self) -> Moment | None:
         """Return when the store was last written to; None if it never was."""
@@ -279,18 +258,63 @@ class Catalog:
             db.executemany("delete from calls where segment=?", gone)
             if new is not None:
                 db.execute(
-                    "insert into segment values(?,?,?,?,?,?,?,?,?,?,?,?)", _row(new)
+                    "insert into segment values(?,?,?,?,?,?,?,?,?,?,?,?)", to_row(new)
                 )
                 if sums is not None:
                     _insert_sums(db, new.number, sums)
-            if logged:
-                db.execute(
-                    "delete from log where id between ? and ?", (logged[0], logged[-1])
-                )
+            if new is not None or gone:
+                db.execute(_ADVANCE, (new.number if new else 0,))
             if imported is not None:
                 db.execute("insert into imported values(?)", (imported,))
+            if logged:
+                catalog_file.delete_logged(db, logged)
 
         self._transact(change)
+
+    def last_log_id(self) -> int:
+        """Return the highest id that a log entry ever had."""
+        with self._lock, self._mapped("read", StoreCorruptError):
+            return catalog_file.last_log_id(self._db)
+
+    def position(self) -> Position:
+        """Return how far the catalog has advanced."""
+        with self._lock, self._mapped("read", StoreCorruptError):
+            row = self._db.execute("select * from position").fetchone() or (0, 0)
+            (first_id,) = self._db.execute("select min(id) from log").fetchone()
+            last_id = catalog_file.last_log_id(self._db)
+        return Position(row[0], row[1], last_id if first_id is None else first_id - 1)
+
+    def manifest(self, now: Moment, segments: Iterable[Segment]) -> Manifest:
+        """Return the manifest for `segments`, which must be those listed."""
+        return Manifest(self.position(), now, tuple(map(Entry.of, segments)))
+
+    def advance(self, generation: int, last_number: int) -> None:
+        """Set the position of a rebuilt catalog."""
+        query = "update position set generation=?, last_number=?"
+        self._transact(lambda db: db.execute(query, (generation, last_number)))
+
+    def skip_log_ids(self, last_id: int) -> None:
+        """Let the log of a new catalog begin after `last_id`."""
+        query = "insert into sqlite_sequence values('log', ?)"
+        self._transact(lambda db: db.execute(query, (last_id,)))
+
+    def erase_deleted(self, *, free_pages: bool) -> bool:
+        """Remove deleted data from the write-ahead log, and optionally from free pages.
+
+        Returns:
+            False if another process is reading, so that it must be repeated.
+        """
+        with (
+            self._reading_lock,
+            self._lock,
+            self._mapped("written to", StoreUnavailableError),
+        ):
+            try:
+                if free_pages:
+                    catalog_file.erase_free_pages(self._db)
+            finally:
+                is_done = catalog_file.truncate_wal(self._db)
+        return is_done
 
     def close(self) -> None:
         """Close the file."""
@@ -301,6 +325,8 @@ class Catalog:
                 self._db.close()
 
     def _transact(self, work: Callable[[sqlite3.Connection], _Result]) -> _Result:
+        if not self.is_writable:
+            self._reconnect()
         with (
             self._lock,
             self._mapped("written to", StoreUnavailableError),
@@ -308,70 +334,47 @@ class Catalog:
         ):
             return work(self._db)
 
+    def _reconnect(self) -> None:
+        if self.read_only:
+            raise StoreUnavailableError(f"{self._path} was opened read-only")
+        with self._reading_lock, self._lock:
+            if self.is_writable:
+                return
+            # Closed first: closing a file releases all POSIX locks that we hold on it.
+            self._reading.close()
+            self._db.close()
+            try:
+                problem = self._connect()
+            except StoreError:
+                self._db = self._reading = catalog_file.connect_read_only(self._path)
+                raise
+        if problem:
+            raise StoreUnavailableError(f"{self._path} cannot be written to: {problem}")
+
     @contextmanager
     def _mapped(self, done: str, damage: type[StoreError]) -> Iterator[None]:
         try:
             yield
         except sqlite3.OperationalError as error:
+            # A generic error in one of our own statements means a damaged schema.
+            if getattr(error, "sqlite_errorcode", 1) == sqlite3.SQLITE_ERROR:
+                raise self._damaged(done, error, damage) from error
             raise StoreUnavailableError(
                 f"{self._path} cannot be {done}: {error}"
             ) from error
-        except sqlite3.Error as error:
+        except (sqlite3.Error, UnicodeDecodeError) as error:
             raise self._damaged(done, error, damage) from error
 
     def _damaged(
         self, done: str, error: Exception, kind: type[StoreError]
     ) -> StoreError:
         return kind(
-            f"{self._path} is damaged and cannot be {done}: {error}; move its directory "
-            "away, or choose another with --data"
+            f"{self._path} is damaged and cannot be {done}: {error}; run "
+            f"{catalog_file.repair_command(self._path.parent)} while no stack uses it"
         )
-
-
-def _connect(path: Path) -> sqlite3.Connection:
-    return sqlite3.connect(path, isolation_level=None, check_same_thread=False)
 
 
 def _insert_sums(db: sqlite3.Connection, segment: int, sums: KeptSums) -> None:
     rows = [(segment, *one) for one in sums.services]
     db.executemany("insert into rollup values(?,?,?,?)", rows)
     db.execute("insert into calls values(?,?,?,?)", (segment, *sums.calls))
-
-
-def _row(segment: Segment) -> tuple[int | bytes | str, ...]:
-    return (
-        segment.number,
-        segment.stored_ns,
-        segment.file_bytes,
-        segment.checksum,
-        segment.request_bytes,
-        segment.span_count,
-        _signed(segment.first_start_ns),
-        _signed(segment.last_start_ns),
-        segment.traces.tobytes(),
-        segment.linked.tobytes(),
-        segment.labels.to_json(),
-        segment.values.bits,
-    )
-
-
-def _segment(row: sqlite3.Row) -> Segment:
-    return Segment(
-        number=row["id"],
-        stored_ns=row["stored_ns"],
-        file_bytes=row["bytes"],
-        checksum=row["checksum"],
-        request_bytes=row["request_bytes"],
-        span_count=row["spans"],
-        first_start_ns=row["first_start_ns"] % _TIME_RANGE_NS,
-        last_start_ns=row["last_start_ns"] % _TIME_RANGE_NS,
-        traces=np.frombuffer(row["traces"], np.uint32),
-        linked=np.frombuffer(row["linked"], np.uint32),
-        labels=Labels.from_json(row["labels"]),
-        values=ValueFilter(row["attribute_values"]),
-    )
-
-
-def _signed(time_ns: int) -> int:
-    """Return a time as SQLite's integers hold it: 64 bits with a sign."""
-    return time_ns - _TIME_RANGE_NS if time_ns >= _TIME_RANGE_NS // 2 else time_ns

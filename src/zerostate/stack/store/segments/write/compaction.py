@@ -2,6 +2,7 @@
 
 import logging
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from threading import Event
 from types import MappingProxyType
 from typing import Final, TypeVar, final
@@ -20,6 +21,7 @@ from zerostate.stack.store.segments.rollups.service_graph import merged as merge
 from zerostate.stack.store.segments.write.catalog import Catalog
 from zerostate.stack.store.segments.write.compaction_policy import expired, mergeable
 from zerostate.stack.store.segments.write.memtable import Recent
+from zerostate.stack.store.segments.write.quarantine import Quarantine
 from zerostate.stack.store.segments.write.retention_clock import StoreTime
 from zerostate.stack.store.segments.write.segment_set import Holdings
 from zerostate.stack.store.segments.write.service_graph_finalise import Settling
@@ -43,8 +45,9 @@ _log: Final = logging.getLogger(__name__)
 class Upkeep:
     """Writes the files of segments and removes them. For one thread at a time.
 
-    A file counts once the catalog names it. It is removed a round after the catalog has
-    forgotten it, if nobody looks at it any more.
+    A file counts once the catalog names it. Until then, and again before the catalog drops
+    it, it is marked as disposable. An expired file is removed as soon as no query reads it,
+    a merged one a round later.
     """
 
     def __init__(  # noqa: PLR0917  # what it works on
@@ -70,8 +73,20 @@ class Upkeep:
         self._closing = closing
         self._contents = contents
         self._settling = Settling(catalog, holdings)
-        self._last_number = max(files.numbers(), default=0)
+        self._quarantine = Quarantine(files.directory)
+        self.quarantined = len(self._quarantine.pending())
+        """Segments in quarantine that await a repair."""
+
+        self._last_number = max([catalog.position().last_number, *files.numbers()])
+        self._is_manifest_stale = True
+        self._erased_ns = 0
+        """When the catalog's free pages were last zeroed."""
+        self._expired_ns: int | None = 0
+        """`stored_ns` of the newest expired segment whose data the catalog file may still
+        hold. Initially set, because the previous process may not have erased it."""
         self._forgotten: list[int] = []
+        self._unrecorded: list[int] = []
+        """Expired segments that the catalog still lists."""
         self._dropped_early = 0
         self._warned_ns = 0
 
@@ -106,7 +121,17 @@ class Upkeep:
         new = self._write(segment, to_parquet(segment.table))
         sums = self._sums(segment.table)
         self._catalog.replace(self._time.now(), new, sums=sums, imported=digest)
-        self._holdings.replace((), new)
+        self._committed(new, ())
+
+    def write_manifest(self) -> None:
+        """Bring the manifest up to date; after a failure, the next round retries."""
+        if self._is_manifest_stale:
+            held = self._holdings.now
+            with suppress(StoreUnavailableError):
+                self._catalog.manifest(
+                    self._time.now(), (*held.segments, *held.damaged)
+                ).write(self._files.directory)
+                self._is_manifest_stale = False
 
     def tend(self) -> None:
         """Drop what is beyond the bounds, and merge what is small."""
@@ -118,22 +143,28 @@ class Upkeep:
                 if not self._closing.is_set():
                     self._merge(group)
             self._settling.settle(self._time.now().store_ns)
+            self._erase_expired()
         except StoreUnavailableError as error:
             self.trouble.met(error)
         else:
             self.trouble.over()
 
     def _expire(self) -> None:
-        self._remove_forgotten()
+        self.remove_forgotten()
         held = self._holdings.now
         now = self._time.now()
         old, too_many = expired(
             (*held.segments, *held.damaged), self._bounds, now.store_ns
         )
         gone = [*old, *too_many]
-        self._catalog.replace(now, old=[one.number for one in gone])
+        self._quarantine.expire(now.store_ns - round(self._bounds.keep_s * NS_PER_S))
+        self.quarantined = len(self._quarantine.pending())
+        self._unrecorded += [segment.number for segment in gone]
+        self._forgotten += [segment.number for segment in gone]
+        for segment in gone:
+            self._files.mark_disposable(segment.number)
+            self._expired_ns = max(self._expired_ns or 0, segment.stored_ns)
         self._holdings.replace(gone)
-        self._forgotten += [one.number for one in gone]
         self.retired_spans += sum(one.span_count for one in gone)
         self._dropped_early += sum(one.span_count for one in too_many)
         if self._dropped_early and now.store_ns - self._warned_ns >= _WARN_EVERY_NS:
@@ -145,8 +176,29 @@ class Upkeep:
             )
             self._dropped_early = 0
             self._warned_ns = now.store_ns
+        try:
+            self._catalog.replace(now, old=self._unrecorded)
+        except StoreUnavailableError:
+            # On a full disk, the transaction needs the space that the files take.
+            self.remove_forgotten()
+            self._catalog.replace(now, old=self._unrecorded)
+        self._is_manifest_stale |= bool(self._unrecorded)
+        self._unrecorded = []
+        self.write_manifest()
+        self.remove_forgotten()
 
-    def _remove_forgotten(self) -> None:
+    def _erase_expired(self) -> None:
+        if self._expired_ns is None:
+            return
+        # Requests of a segment sealed before the last erasure are in no free page.
+        is_in_free_pages = self._expired_ns >= self._erased_ns
+        if self._catalog.erase_deleted(free_pages=is_in_free_pages):
+            self._expired_ns = None
+            if is_in_free_pages:
+                self._erased_ns = self._time.now().store_ns
+
+    def remove_forgotten(self) -> None:
+        """Delete the files of merged and expired segments that no query reads."""
         looked_at = self._holdings.looked_at()
         for number in self._forgotten[:]:
             if number not in looked_at:
@@ -190,6 +242,7 @@ class Upkeep:
         # A segment that others went into is as old as they are.
         stored_ns = segment.stored_ns or self._time.now().store_ns
         stored = segment.on_disk(self._last_number + 1, stored_ns, contents)
+        self._files.mark_disposable(stored.number)
         self._files.write(stored, contents)
         self._last_number = stored.number
         return stored
@@ -205,13 +258,28 @@ class Upkeep:
         # Until this is settled the file must stay: a transaction that failed may be
         # found complete by the next start.
         numbers = [one.number for one in old if isinstance(one, Segment)]
-        self._until_done(
-            lambda: self._catalog.replace(
-                self._time.now(), new, numbers, sums=sums, logged=logged
-            )
-        )
-        self._holdings.replace(old, new)
+        for number in numbers:
+            self._files.mark_disposable(number)
+
+        def commit() -> None:
+            now = self._time.now()
+            try:
+                self._catalog.replace(now, new, numbers, sums=sums, logged=logged)
+            except StoreUnavailableError:
+                # Retrying blocks the rounds that would free the space.
+                if not numbers:
+                    self._expire()
+                raise
+
+        self._until_done(commit)
+        self._committed(new, old)
         self._forgotten += numbers
+
+    def _committed(self, new: Segment, old: Sequence[Segment | Recent]) -> None:
+        self._holdings.replace(old, new)
+        self._is_manifest_stale = True
+        self.write_manifest()
+        self._files.keep(new.number)
 
     def _until_done(self, work: Callable[[], _Result]) -> _Result:
         while True:

@@ -12,11 +12,13 @@ class StoreCounters:
         segments: Segments on disk.
         segment_bytes: Bytes of these.
         damaged_segments: Segments that cannot be read; their spans are not in `spans`.
+        unlisted_segments: Segment files that the catalog does not list, and that await
+            a repair; their spans are not in `spans` either.
         oldest_ns: The earliest start of a span held; 0 if there is none.
         log_bytes: Bytes of requests in the log that no segment holds yet.
         replayed_spans: Spans found in the log at start.
         retired_spans: Spans dropped to stay within the bounds.
-        corrupt_regions: Requests in the log that could not be read at start.
+        corrupt_regions: Requests in the log that could not be decoded at start.
         corrupt_bytes: Bytes in these.
         failed_writes: Groups of requests that the disk refused.
         repeated_requests: Requests that came again because their sender saw no answer;
@@ -35,6 +37,12 @@ class StoreCounters:
     corrupt_bytes: int = 0
     failed_writes: int = 0
     repeated_requests: int = 0
+    unlisted_segments: int = 0
+
+    @property
+    def damaged_files(self) -> int:
+        """Files whose records are missing from query results."""
+        return self.damaged_segments + self.unlisted_segments
 
     def to_json(self) -> dict[str, int]:
         """Return the counters as the API shows them."""
@@ -43,6 +51,7 @@ class StoreCounters:
             "segments": self.segments,
             "segmentBytes": self.segment_bytes,
             "damagedSegments": self.damaged_segments,
+            "unlistedSegments": self.unlisted_segments,
             "oldestNs": self.oldest_ns,
             "logBytes": self.log_bytes,
             "replayedSpans": self.replayed_spans,

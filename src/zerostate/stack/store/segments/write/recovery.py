@@ -3,16 +3,28 @@
 import logging
 import shutil
 from collections.abc import Iterable, Iterator
+from contextlib import closing
+from pathlib import Path
 from typing import Final
 
-from zerostate.errors import StoreCorruptError
+from zerostate.clock import Clock
+from zerostate.errors import StoreCorruptError, StoreUnavailableError
 from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.store.records import Accepted
 from zerostate.stack.store.request_dedup import KnownRequests
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
 from zerostate.stack.store.segments.write.catalog import Catalog
+from zerostate.stack.store.segments.write.catalog_file import CATALOG, repair_command
 from zerostate.stack.store.segments.write.counters import StoreCounters
+from zerostate.stack.store.segments.write.manifest import Manifest, read_acknowledged
 from zerostate.stack.store.segments.write.memtable import Recent
+from zerostate.stack.store.segments.write.quarantine import Quarantine
+from zerostate.stack.store.segments.write.repair import (
+    REPAIRED,
+    install_repaired,
+    repair_store,
+)
+from zerostate.stack.store.segments.write.retention_clock import MachineClock
 from zerostate.stack.store.segments.write.segment_set import Held, Holdings
 from zerostate.stack.store.segments.write.signal import Contents
 
@@ -25,6 +37,50 @@ _GROUP_BYTES: Final = 1024 * 1024
 _log: Final = logging.getLogger(__name__)
 
 
+def open_catalog(
+    directory: Path, contents: Contents, clock: Clock | None, *, read_only: bool
+) -> Catalog:
+    """Open a store's catalog, after repairing it if it has been rolled back.
+
+    Raises:
+        StoreCorruptError: The catalog is damaged or missing, or of a newer version.
+        StoreUnavailableError: The directory cannot be read or written.
+    """
+    path = directory / CATALOG
+    if not read_only:
+        install_repaired(directory)
+    elif (directory / REPAIRED).exists():
+        path = directory / REPAIRED
+    if _is_rolled_back(path):
+        if read_only:
+            raise StoreCorruptError(
+                f"{path} is older than the other files: run {repair_command(directory)}"
+            )
+        _log.warning("%s is older than the other files; rebuilding it", path)
+        report = repair_store(directory, contents, clock or MachineClock())
+        _log.warning("%s: adopted %d segments", path, report.adopted_segments)
+        for loss in report.losses:
+            _log.error("%s", loss)
+    return Catalog(path, read_only=read_only)
+
+
+def _is_rolled_back(path: Path) -> bool:
+    directory, files = path.parent, SegmentFiles(path.parent)
+    # Read-only: a writer would checkpoint a stale write-ahead log over newer pages.
+    with closing(Catalog(path, read_only=True)) as catalog:
+        position, last_log_id = catalog.position(), catalog.last_log_id()
+        is_new = catalog.moment() is None and not last_log_id
+    manifest, acknowledged_id = Manifest.read(directory), read_acknowledged(directory)
+    generation = manifest.position.generation if manifest else 0
+    is_behind = position.generation < generation or last_log_id < (acknowledged_id or 0)
+    if is_new and (is_behind or files.numbers() - files.disposable()):
+        raise StoreCorruptError(
+            f"{path} is missing or empty, but {directory} has held data: put it back, "
+            f"or rebuild it with {repair_command(directory)}"
+        )
+    return is_behind
+
+
 def read_back(
     catalog: Catalog,
     files: SegmentFiles,
@@ -34,30 +90,64 @@ def read_back(
     *,
     contents: Contents,
 ) -> Holdings:
-    """Return what is stored, and remove what a process that died left half done.
+    """Return what is stored.
 
     Raises:
-        StoreCorruptError: The catalog is damaged, or gone.
-        StoreUnavailableError: The directory cannot be read or written.
+        StoreCorruptError: The catalog is damaged.
+        StoreUnavailableError: The directory cannot be read.
     """
     segments = catalog.segments()
-    present = files.numbers()
-    # Asked of its contents, not of its age: a start that was refused leaves a new one behind.
-    if present and catalog.moment() is None:
-        raise StoreCorruptError(
-            f"{files.directory} holds {len(present)} segments, but not the catalog.db "
-            "that lists them: put it back, or choose another directory with --data"
-        )
-    for number in present - {one.number for one in segments}:
-        files.remove(number)
-    shutil.rmtree(files.temporary, ignore_errors=True)
     logged = _logged(catalog, bounds, counted, known, contents)
     holdings = Holdings(Held(tuple(segments), tuple(logged)))
     for one in segments:
         if not files.has_size(one):
-            why = StoreCorruptError(f"{files.path(one.number)} is gone or cut off")
+            why = StoreCorruptError(f"{files.path(one.number)} is missing or truncated")
             holdings.set_aside(one, why)
     return holdings
+
+
+def clear_unlisted(
+    catalog: Catalog, files: SegmentFiles, held: Held, now_ns: int
+) -> int:
+    """Delete what a crash left behind, and quarantine all other unlisted segments.
+
+    Returns:
+        The number of those that had to stay in place, and may hold acknowledged data.
+    """
+    listed = {segment.number for segment in (*held.segments, *held.damaged)}
+    disposable = files.disposable()
+    unknown = files.numbers() - listed - disposable
+    retired: set[int] = set()
+    if not catalog.position().generation:
+        # Earlier versions left merged and expired files without a marker.
+        newest = max(listed, default=0)
+        retired = {number for number in unknown if number < newest}
+    if catalog.read_only:
+        return len(unknown - retired)
+    shutil.rmtree(files.temporary, ignore_errors=True)
+    for number in disposable:
+        (files.keep if number in listed else files.remove)(number)
+    quarantine = Quarantine(files.directory)
+    for number in sorted(unknown):
+        path, remedy = files.path(number), repair_command(files.directory)
+        try:
+            moved = quarantine.add(
+                path, now_ns, ".retired" if number in retired else ""
+            )
+        except StoreUnavailableError as error:
+            _log.error("%s; to adopt it, run %s", error, remedy)
+            continue
+        unknown.remove(number)
+        if number in retired:
+            _log.warning("%s was merged or had expired; moved it to %s", path, moved)
+        else:
+            _log.error(
+                "%s is not in the catalog; moved it to %s. To adopt it, run %s",
+                path,
+                moved,
+                remedy,
+            )
+    return len(unknown - retired)
 
 
 def _logged(

@@ -92,11 +92,19 @@ class Holdings:
                 damaged=(*held.damaged, damaged),
             )
         _log.error(
-            "%s; answers come without its %d spans until it is restored and the store "
-            "opened again",
+            "%s; results are partial, without its %d records, until the file is restored "
+            "or `zerostate repair` is run",
             why,
             damaged.span_count,
         )
+
+    def reinstate(self, segment: Segment) -> None:
+        """Undo `set_aside` for a segment whose file is intact again."""
+        with self._changed:
+            if segment not in self.now.damaged:
+                return
+            self.replace([segment], segment)
+        _log.warning("segment %d is intact again", segment.number)
 
     def wait_for_room(self, most_unsealed: int, timeout_s: float) -> bool:
         """Wait until fewer than that are unsealed; return whether it came to that."""

@@ -21,9 +21,11 @@ from zerostate.stack.store.segments.format.segment_files import SegmentFiles
 from zerostate.stack.store.segments.write.catalog import Catalog
 from zerostate.stack.store.segments.write.compaction import Upkeep
 from zerostate.stack.store.segments.write.counters import StoreCounters
+from zerostate.stack.store.segments.write.manifest import write_acknowledged
 from zerostate.stack.store.segments.write.memtable import Recent
-from zerostate.stack.store.segments.write.recovery import read_back
+from zerostate.stack.store.segments.write.recovery import clear_unlisted, read_back
 from zerostate.stack.store.segments.write.retention_clock import MachineClock, StoreTime
+from zerostate.stack.store.segments.write.scrub import scrub
 from zerostate.stack.store.segments.write.signal import Contents
 from zerostate.units import NS_PER_S
 
@@ -38,7 +40,10 @@ _ROOM_TIMEOUT_S: Final = 2.0
 """How long senders wait for a segment to be written before they are turned away."""
 
 _SEAL_AFTER_NS: Final = 3600 * NS_PER_S
-"""Age at which what came becomes a segment, however little it is."""
+"""Age at which what came becomes a segment, however little it is; a tenth of the
+retention time if that is less, because only segments expire."""
+
+READ_ONLY: Final = "the stack runs with --read-only and stores nothing"
 
 _log: Final = logging.getLogger(__name__)
 
@@ -71,16 +76,19 @@ class SegmentStore:
             StoreCorruptError: Something is damaged.
             StoreUnavailableError: The directory cannot be used.
         """
+        clock = clock or MachineClock()
         self.catalog: Final = catalog
-        self.files: Final = SegmentFiles(directory.resolve())
+        self.files: Final = SegmentFiles(directory.resolve(), clock.monotonic_ns)
         self._counted = StoreCounters()
         known = KnownRequests()
         self.holdings: Final = read_back(
             catalog, self.files, bounds, self._counted, known, contents=contents
         )
         self.closing: Final = Event()
-        self._time = StoreTime(clock or MachineClock(), catalog.moment())
-        catalog.replace(self._time.now())
+        self._time = StoreTime(clock, catalog.moment())
+        self._unlisted = clear_unlisted(
+            catalog, self.files, self.holdings.now, self._time.now().store_ns
+        )
         self._begun_ns = 0
         """When the first came of what is added to now."""
         self._contents = contents
@@ -94,14 +102,29 @@ class SegmentStore:
             self.closing,
             contents,
         )
-        self.engine: Final = Engine(self.files)
+        if not catalog.read_only:
+            self._record_start()
+        self.engine: Final = Engine(self.files, spill=not catalog.read_only)
         self._writes = GroupedWrites(
             self._commit, group_bytes=_MAX_GROUP_BYTES, at_once=1, known=known
         )
         self._sealing = ThreadPoolExecutor(1, thread_name_prefix="zerostate-seal")
 
+    def _record_start(self) -> None:
+        try:
+            self.catalog.replace(self._time.now())
+        except StoreUnavailableError as error:
+            # Queries work on a full disk, and expiry may free it.
+            self.upkeep.trouble.met(error)
+        self.upkeep.write_manifest()
+        write_acknowledged(self.files.directory, self.catalog.last_log_id())
+
     def start(self) -> None:
         """Begin to make segments; until then, `upkeep` is the caller's to use."""
+        if self.catalog.read_only:
+            return
+        if self.upkeep.trouble.error:
+            self._sealing.submit(self.upkeep.tend)
         for full in self.holdings.now.unsealed[:-1]:
             self._sealing.submit(self._seal, full)
 
@@ -116,6 +139,7 @@ class SegmentStore:
             segments=len(held.segments),
             segment_bytes=sum(one.file_bytes for one in held.segments),
             damaged_segments=len(held.damaged),
+            unlisted_segments=self._unlisted + self.upkeep.quarantined,
             oldest_ns=min(starts, default=0),
             log_bytes=sum(one.body_bytes for one in held.unsealed),
             retired_spans=self.upkeep.retired_spans,
@@ -130,10 +154,18 @@ class SegmentStore:
             OtlpDecodeError: It is no request; nothing was stored.
             StoreUnavailableError: It cannot be stored now, or too much waits.
         """
+        if self.catalog.read_only:
+            raise StoreUnavailableError(READ_ONLY)
         return await self._writes.write(body)
+
+    async def scrub(self) -> None:
+        """Verify the checksums of the segments that are due."""
+        await asyncio.to_thread(scrub, self.files, self.holdings, self.closing)
 
     async def tidy(self) -> None:
         """Expire and merge segments, and return when it is done."""
+        if self.catalog.read_only:
+            return
         if not self.closing.is_set():
             await self._writes.run(self._begin_next_if_old)
         if not self.closing.is_set():
@@ -165,6 +197,8 @@ class SegmentStore:
         self.engine.interrupt()
         answered()
         self.engine.close()
+        with suppress(StoreUnavailableError):
+            self.upkeep.remove_forgotten()
         try:
             self.catalog.close()
         except StoreError as error:
@@ -185,7 +219,9 @@ class SegmentStore:
             if kept:
                 if not recent.span_count:
                     self._begun_ns = self._time.now().store_ns
-                recent.publish(kept, self.catalog.append(kept))
+                logged = self.catalog.append(kept)
+                write_acknowledged(self.files.directory, logged[-1])
+                recent.publish(kept, logged)
         except BaseException:
             recent.forget_unpublished()
             raise
@@ -213,7 +249,7 @@ class SegmentStore:
         age_ns = self._time.now().store_ns - self._begun_ns
         if (
             held.unsealed[-1].span_count
-            and age_ns >= _SEAL_AFTER_NS
+            and age_ns >= min(_SEAL_AFTER_NS, self._bounds.keep_s * NS_PER_S / 10)
             and len(held.unsealed) < _MAX_UNSEALED
         ):
             self._begin_next()

@@ -12,7 +12,9 @@ from zerostate.stack.otlp.columns import Columns
 from zerostate.stack.otlp.groups import Counts
 from zerostate.stack.otlp.log_columns import LogColumns
 from zerostate.stack.otlp.log_decoder import decode_logs
+from zerostate.stack.store.segments.format.columns import FIXED_OF_LOGS, REST
 from zerostate.stack.store.segments.format.log_table import log_segment
+from zerostate.stack.store.segments.format.reindex import reindex_logs, reindex_spans
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.format.table import part_of
 from zerostate.stack.store.segments.rollups.rollup_codec import KeptSums
@@ -26,6 +28,9 @@ class Contents:
     Attributes:
         decode: Returns what is in some requests as columns, and what became of each.
         segment: Returns such columns as a segment in memory.
+        reindex: Returns the table of a segment file as a segment in memory.
+        identity: Columns in which two copies of a record are equal.
+        unit: What the records are called in messages.
         sums: Returns what is kept of a segment's table beside it, given its calls if they
             are known; None if nothing is.
     """
@@ -34,6 +39,9 @@ class Contents:
         [Sequence[bytes]], tuple[list[Any], list[Counts | OtlpDecodeError]]
     ]
     segment: Callable[[Sequence[Any]], Segment]
+    reindex: Callable[[pa.Table], Segment]
+    identity: tuple[str, ...]
+    unit: str
     sums: Callable[[pa.Table, Calls | None], KeptSums] | None = None
 
 
@@ -45,5 +53,19 @@ def _log_segment(parts: Sequence[LogColumns]) -> Segment:
     return log_segment(LogColumns.join(parts))
 
 
-SPANS: Final = Contents(decode_requests, _span_segment, KeptSums.of_spans)
-LOG_RECORDS: Final = Contents(decode_logs, _log_segment)
+SPANS: Final = Contents(
+    decode_requests,
+    _span_segment,
+    reindex_spans,
+    ("trace_id", "span_id", "kind", "start_ns"),
+    "spans",
+    KeptSums.of_spans,
+)
+LOG_RECORDS: Final = Contents(
+    decode_logs,
+    _log_segment,
+    reindex_logs,
+    # Which attributes are in `REST` varies from segment to segment.
+    tuple(name for name in FIXED_OF_LOGS.names if name != REST),
+    "log records",
+)

@@ -1,0 +1,32 @@
+"""Segment metadata, computed from the table of a segment file."""
+
+import json
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from zerostate.stack.store.segments.format.columns import REST
+from zerostate.stack.store.segments.format.log_table import log_segment_of
+from zerostate.stack.store.segments.format.segment import Segment
+from zerostate.stack.store.segments.format.table import Part
+
+
+def reindex_spans(table: pa.Table) -> Segment:
+    """Return a table of spans as a segment in memory."""
+    event_keys, link_keys = (
+        _keys(pc.struct_field(pc.list_flatten(table[name]), "attributes"))
+        for name in ("events", "links")
+    )
+    return Segment.of(Part(table, _keys(table[REST]), event_keys, link_keys))
+
+
+def reindex_logs(table: pa.Table) -> Segment:
+    """Return a table of log records as a segment in memory."""
+    return log_segment_of(table, _keys(table[REST]))
+
+
+def _keys(objects: pa.ChunkedArray) -> frozenset[str]:
+    texts = pc.unique(objects.drop_null()).to_pylist()
+    return frozenset(
+        key.removeprefix("$") for text in texts for key in json.loads(text)
+    )

@@ -1,0 +1,193 @@
+"""The catalog's SQLite file: schema, connections, and erasure of deleted data."""
+
+import shlex
+import sqlite3
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Final
+from urllib.parse import quote
+
+from zerostate._base.sqlite import transaction
+from zerostate.errors import StoreCorruptError
+
+CATALOG: Final = "catalog.db"
+
+LOGS: Final = "logs"
+"""The subdirectory of the log store."""
+
+FORMAT: Final = 3
+"""The version of the data directory's format; 1 had logs only, 2 no rollups."""
+
+_SCHEMA: Final = """
+create table log(id integer primary key autoincrement, body blob not null);
+create table imported(digest blob primary key) without rowid;
+create table moment(store_ns int not null, wall_ns int not null);
+create table segment(
+    id integer primary key, stored_ns int not null, bytes int not null,
+    checksum int not null, request_bytes int not null, spans int not null,
+    first_start_ns int not null, last_start_ns int not null,
+    traces blob not null, linked blob not null, labels text not null,
+    attribute_values blob not null
+);
+"""
+
+_ROLLUPS: Final = """
+create table rollup(
+    segment int not null, service text not null, whole blob not null,
+    minutes blob not null
+);
+create unique index rollup_of_service on rollup(service, segment);
+create index rollup_of_segment on rollup(segment);
+create table calls(
+    segment integer primary key, whole blob not null, minutes blob not null,
+    ends blob not null
+);
+"""
+
+_POSITION: Final = """
+create table position(generation int not null, last_number int not null);
+"""
+
+_INTEGRITY: Final = f"""{_POSITION}
+insert into position select 0, coalesce(max(id), 0) from segment;
+alter table log add column checksum int;
+"""  # noqa: S608  # constants only
+"""Additions that earlier readers and writers of format 3 ignore."""
+
+PAGE_BYTES: Final = 65_536
+"""Large, because bodies are: with SQLite's own 4 KiB each would be cut into dozens."""
+
+_ERASE_PAGES: Final = 256
+"""Pages overwritten per row, which keeps each far below SQLite's limit for a blob."""
+
+
+def repair_command(directory: Path) -> str:
+    """Return the command that repairs the span or log store in `directory`, quoted."""
+    is_log_store = directory.name == LOGS and (directory.parent / "LOCK").exists()
+    data = directory.parent if is_log_store else directory
+    return f"`zerostate repair --data {shlex.quote(str(data))}`"
+
+
+def connect_writable(path: Path) -> sqlite3.Connection:
+    """Open the catalog for writing; create or migrate its schema as needed."""
+    with ExitStack() as undo:
+        db = connect(path)
+        undo.callback(db.close)
+        db.execute(f"pragma page_size={PAGE_BYTES}")
+        version = _version(db, path)
+        db.execute("pragma journal_mode=wal")
+        # Each commit is on disk when it returns.
+        db.execute("pragma synchronous=full")
+        db.execute("pragma secure_delete=on")
+        if not _has_position(db):
+            schema = _missing_tables(version) + _INTEGRITY
+            db.executescript(f"begin;{schema}pragma user_version={FORMAT};commit;")
+        undo.pop_all()
+    return db
+
+
+def connect_read_only(path: Path) -> sqlite3.Connection:
+    """Open a catalog that no process writes to, without creating or changing any file.
+
+    A missing file reads as an empty catalog, and missing tables as empty ones.
+    """
+    with ExitStack() as undo:
+        db = connect_raw(path) if path.exists() else connect(":memory:")
+        undo.callback(db.close)
+        db.execute("pragma temp_store=memory")
+        schema = _missing_tables(_version(db, path))
+        schema += "" if _has_position(db) else _POSITION
+        db.executescript(schema.replace("create table", "create temp table"))
+        undo.pop_all()
+    return db
+
+
+def connect_raw(path: Path, *, with_wal: bool = True) -> sqlite3.Connection:
+    """Open a database read-only, without locks and without a shared memory file."""
+    uri = f"file:{quote(bytes(path.absolute()))}?mode=ro"
+    # SQLite deletes the write-ahead log of an empty database, even in this mode.
+    if not (with_wal and Path(f"{path}-wal").exists() and path.stat().st_size):
+        return connect(f"{uri}&immutable=1")
+    db = connect(f"{uri}&vfs=unix-none")
+    # In this mode the index of the write-ahead log is kept on the heap.
+    db.execute("pragma locking_mode=exclusive")
+    return db
+
+
+def connect(path: Path | str) -> sqlite3.Connection:
+    """Open a path, or a URI given as a string, in autocommit mode."""
+    return sqlite3.connect(
+        path, isolation_level=None, check_same_thread=False, uri=isinstance(path, str)
+    )
+
+
+def last_log_id(db: sqlite3.Connection) -> int:
+    """Return the highest id that a log entry ever had."""
+    row = db.execute("select seq from sqlite_sequence where name='log'").fetchone()
+    return int(row[0]) if row else 0
+
+
+def delete_logged(db: sqlite3.Connection, ids: range) -> None:
+    """Delete log entries, leaving their pages to `erase_free_pages`.
+
+    Zeroing them here would double the writes of ingestion, which reuses them anyway.
+    """
+    first = ids.start
+    # The first freed page becomes the trunk of the free list. SQLite reuses that page
+    # without clearing it, so its content could survive in the tail of a live page.
+    while first < ids.stop and not _free_pages(db):
+        db.execute("delete from log where id=?", (first,))
+        first += 1
+    db.execute("pragma secure_delete=fast")
+    try:
+        db.execute("delete from log where id between ? and ?", (first, ids[-1]))
+    finally:
+        db.execute("pragma secure_delete=on")
+
+
+def erase_free_pages(db: sqlite3.Connection) -> None:
+    """Overwrite all free pages with zeros, by allocating and freeing them."""
+    with transaction(db):
+        db.execute("create table filler(zeros blob)")
+        while pages := min(_free_pages(db), _ERASE_PAGES):
+            db.execute("insert into filler values(zeroblob(?))", (pages * PAGE_BYTES,))
+        db.execute("drop table filler")
+
+
+def truncate_wal(db: sqlite3.Connection) -> bool:
+    """Checkpoint and empty the write-ahead log; return False if a reader prevents it."""
+    (timeout_ms,) = db.execute("pragma busy_timeout").fetchone()
+    # Senders must not wait for a backup to finish.
+    db.execute("pragma busy_timeout=0")
+    try:
+        return not db.execute("pragma wal_checkpoint(truncate)").fetchone()[0]
+    finally:
+        db.execute(f"pragma busy_timeout={timeout_ms}")
+
+
+def require_known_format(version: int, path: Path) -> None:
+    """Raise `StoreCorruptError` if the catalog at `path` has a newer format."""
+    if version > FORMAT:
+        raise StoreCorruptError(
+            f"{path.parent} was written by a newer version of zerostate "
+            f"(format {version}, this one knows {FORMAT}): update zerostate, or "
+            "choose another directory with --data"
+        )
+
+
+def _version(db: sqlite3.Connection, path: Path) -> int:
+    version: int = db.execute("pragma user_version").fetchone()[0]
+    require_known_format(version, path)
+    return version
+
+
+def _missing_tables(version: int) -> str:
+    return ("" if version else _SCHEMA) + (_ROLLUPS if version < FORMAT else "")
+
+
+def _has_position(db: sqlite3.Connection) -> bool:
+    return bool(db.execute("pragma table_info(position)").fetchall())
+
+
+def _free_pages(db: sqlite3.Connection) -> int:
+    return int(db.execute("pragma freelist_count").fetchone()[0])

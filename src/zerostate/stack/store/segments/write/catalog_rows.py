@@ -1,0 +1,53 @@
+"""Segment metadata as rows of the catalog."""
+
+import sqlite3
+from typing import Final
+
+import numpy as np
+
+from zerostate.stack.store.segments.format.bloom_filter import ValueFilter
+from zerostate.stack.store.segments.format.segment import Segment
+from zerostate.stack.store.segments.format.segment_metadata import Labels
+
+_TIME_RANGE_NS: Final = 2**64
+
+
+def to_row(segment: Segment) -> tuple[int | bytes | str, ...]:
+    """Return a row of the table ``segment``."""
+    return (
+        segment.number,
+        segment.stored_ns,
+        segment.file_bytes,
+        segment.checksum,
+        segment.request_bytes,
+        segment.span_count,
+        _signed(segment.first_start_ns),
+        _signed(segment.last_start_ns),
+        segment.traces.tobytes(),
+        segment.linked.tobytes(),
+        segment.labels.to_json(),
+        segment.values.bits,
+    )
+
+
+def from_row(row: sqlite3.Row) -> Segment:
+    """Return the segment that `to_row` was given."""
+    return Segment(
+        number=row["id"],
+        stored_ns=row["stored_ns"],
+        file_bytes=row["bytes"],
+        checksum=row["checksum"],
+        request_bytes=row["request_bytes"],
+        span_count=row["spans"],
+        first_start_ns=row["first_start_ns"] % _TIME_RANGE_NS,
+        last_start_ns=row["last_start_ns"] % _TIME_RANGE_NS,
+        traces=np.frombuffer(row["traces"], np.uint32),
+        linked=np.frombuffer(row["linked"], np.uint32),
+        labels=Labels.from_json(row["labels"]),
+        values=ValueFilter(row["attribute_values"]),
+    )
+
+
+def _signed(time_ns: int) -> int:
+    """Return a time as SQLite's integers hold it: 64 bits with a sign."""
+    return time_ns - _TIME_RANGE_NS if time_ns >= _TIME_RANGE_NS // 2 else time_ns

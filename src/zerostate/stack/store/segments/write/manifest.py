@@ -1,0 +1,132 @@
+"""Redundant copies of the catalog's state, which expose a rolled-back or lost catalog.
+
+Both files are written after the transaction that they describe. They may lag behind the
+catalog, so one that is ahead of it proves that the catalog has lost transactions.
+"""
+
+import os
+import struct
+import zlib
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from zerostate._base.files import PRIVATE_MODE, write_over
+from zerostate.errors import StoreUnavailableError
+from zerostate.stack.store.segments.format.segment import Segment
+from zerostate.stack.store.segments.write.retention_clock import Moment
+
+MANIFEST: Final = "MANIFEST"
+ACKNOWLEDGED: Final = "ACKNOWLEDGED"
+
+_MAGIC: Final = b"ZSM1"
+_HEADER: Final = struct.Struct("<4s5q")
+_ENTRY: Final = struct.Struct("<6q")
+_CRC_BYTES: Final = 4
+
+
+class Entry(NamedTuple):
+    """The fields of a `Segment` that are needed to verify it and to index it again."""
+
+    number: int
+    stored_ns: int
+    file_bytes: int
+    checksum: int
+    request_bytes: int
+    span_count: int
+
+    @classmethod
+    def of(cls, segment: Segment) -> "Entry":
+        """Return the entry of a segment on disk."""
+        return cls(
+            segment.number,
+            segment.stored_ns,
+            segment.file_bytes,
+            segment.checksum,
+            segment.request_bytes,
+            segment.span_count,
+        )
+
+
+class Position(NamedTuple):
+    """How far a catalog has advanced.
+
+    Attributes:
+        generation: Number of changes to the segment list; 0 before the first manifest.
+        last_number: The highest segment number ever committed. Numbers are not reused.
+        sealed_id: All log entries up to this id have been moved to segments.
+    """
+
+    generation: int = 0
+    last_number: int = 0
+    sealed_id: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Manifest:
+    """The segment list at one position."""
+
+    position: Position
+    moment: Moment
+    entries: tuple[Entry, ...]
+
+    @classmethod
+    def read(cls, directory: Path) -> "Manifest | None":
+        """Return the manifest in `directory`; None if it is missing or damaged."""
+        data = _read_checked(directory / MANIFEST)
+        if not data.startswith(_MAGIC):
+            return None
+        _, *position, store_ns, wall_ns = _HEADER.unpack_from(data)
+        entries = map(Entry._make, _ENTRY.iter_unpack(data[_HEADER.size :]))
+        return cls(Position(*position), Moment(store_ns, wall_ns), tuple(entries))
+
+    def write(self, directory: Path) -> None:
+        """Replace the manifest in `directory` atomically.
+
+        Raises:
+            StoreUnavailableError: It cannot be written; the previous one remains.
+        """
+        moment = self.moment
+        header = _HEADER.pack(_MAGIC, *self.position, moment.store_ns, moment.wall_ns)
+        data = header + b"".join(_ENTRY.pack(*entry) for entry in self.entries)
+        try:
+            write_over(directory / MANIFEST, data + _crc(data))
+        except OSError as error:
+            raise StoreUnavailableError(
+                f"{directory / MANIFEST} cannot be written: {error.strerror}"
+            ) from error
+
+
+def read_acknowledged(directory: Path) -> int | None:
+    """Return the id of the last acknowledged log entry; None if it is unknown."""
+    data = _read_checked(directory / ACKNOWLEDGED)
+    return int.from_bytes(data, "little") if data else None
+
+
+def write_acknowledged(directory: Path, log_id: int) -> None:
+    """Record the id of the last committed log entry.
+
+    Best effort and without fsync: it runs for every commit, and a lower bound suffices.
+    """
+    data = log_id.to_bytes(8, "little")
+    with suppress(OSError):
+        flags = os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC
+        descriptor = os.open(directory / ACKNOWLEDGED, flags, PRIVATE_MODE)
+        try:
+            os.write(descriptor, data + _crc(data))
+        finally:
+            os.close(descriptor)
+
+
+def _read_checked(path: Path) -> bytes:
+    try:
+        contents = path.read_bytes()
+    except OSError:
+        return b""
+    data = contents[:-_CRC_BYTES]
+    return data if contents[-_CRC_BYTES:] == _crc(data) else b""
+
+
+def _crc(data: bytes) -> bytes:
+    return zlib.crc32(data).to_bytes(_CRC_BYTES, "little")

@@ -1,0 +1,333 @@
+"""Rebuilds a catalog from the segment files, the manifest and what is left of the catalog."""
+
+import zlib
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import closing
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Final, final
+
+import pyarrow as pa
+
+from zerostate._base.files import remove_durably
+from zerostate.clock import Clock
+from zerostate.errors import StoreCorruptError, StoreUnavailableError
+from zerostate.stack.store.directory import DataDirectory
+from zerostate.stack.store.records import Accepted
+from zerostate.stack.store.segments.format.parquet import from_parquet, to_parquet
+from zerostate.stack.store.segments.format.segment import Segment
+from zerostate.stack.store.segments.format.segment_files import SegmentFiles
+from zerostate.stack.store.segments.write.catalog import Catalog
+from zerostate.stack.store.segments.write.catalog_file import (
+    CATALOG,
+    LOGS,
+    require_known_format,
+)
+from zerostate.stack.store.segments.write.manifest import (
+    ACKNOWLEDGED,
+    MANIFEST,
+    Entry,
+    Manifest,
+    Position,
+    read_acknowledged,
+    write_acknowledged,
+)
+from zerostate.stack.store.segments.write.memtable import Recent
+from zerostate.stack.store.segments.write.quarantine import Quarantine
+from zerostate.stack.store.segments.write.retention_clock import MachineClock, Moment
+from zerostate.stack.store.segments.write.salvage import salvage
+from zerostate.stack.store.segments.write.signal import LOG_RECORDS, SPANS, Contents
+
+REPAIRED: Final = f"{CATALOG}.repaired"
+"""A complete new catalog. Renaming the draft to this name commits a repair."""
+
+_DRAFT: Final = f"{CATALOG}.draft"
+
+
+@dataclass(slots=True)
+class RepairReport:
+    """The outcome of repairing the span store or the log store.
+
+    Attributes:
+        unit: "spans" or "log records".
+        segments: Segments in the new catalog.
+        records: Spans or log records that can be queried.
+        adopted_segments: Segments that the old catalog did not list.
+        losses: One sentence for each loss.
+    """
+
+    unit: str
+    segments: int = 0
+    records: int = 0
+    adopted_segments: int = 0
+    losses: list[str] = field(default_factory=list)
+
+
+def repair(path: Path, clock: Clock | None = None) -> list[RepairReport]:
+    """Repair the span store and the log store of a data directory.
+
+    Safe to interrupt and to repeat. Applies no retention.
+
+    Raises:
+        StoreLockedError: A stack uses the directory.
+        StoreCorruptError: It was written by a newer version.
+        StoreUnavailableError: It is no data directory, or cannot be written.
+    """
+    stores = [
+        (directory, contents)
+        for directory, contents in ((path, SPANS), (path / LOGS, LOG_RECORDS))
+        if any(directory.glob(f"{CATALOG}*"))
+        or any(directory.glob("[0-9]" * 12 + ".parquet"))
+        or (directory / ACKNOWLEDGED).exists()
+    ]
+    if not stores:
+        raise StoreUnavailableError(
+            f"{path} holds no catalog and no segments; --data names the stack's directory"
+        )
+    with closing(DataDirectory(path)):
+        return [repair_store(*store, clock or MachineClock()) for store in stores]
+
+
+def repair_store(directory: Path, contents: Contents, clock: Clock) -> RepairReport:
+    """Repair one store, whose data directory the caller has locked."""
+    install_repaired(directory)
+    try:
+        return _Repair(directory, contents, clock).run()
+    except OSError as error:
+        raise StoreUnavailableError(
+            f"{error.filename or directory} cannot be repaired: {error.strerror}"
+        ) from error
+
+
+def install_repaired(directory: Path, keep_old_at_ns: int | None = None) -> None:
+    """Replace the catalog with the result of a committed repair, if there is one.
+
+    Args:
+        directory: The store's directory.
+        keep_old_at_ns: If given, the old catalog is quarantined at this store time.
+    """
+    if not (directory / REPAIRED).exists():
+        return
+    try:
+        for suffix in ("-shm", "-wal", ""):
+            old = directory / f"{CATALOG}{suffix}"
+            if keep_old_at_ns is not None and suffix != "-shm" and old.exists():
+                Quarantine(directory).add(old, keep_old_at_ns)
+            remove_durably(old)
+        (directory / REPAIRED).rename(directory / CATALOG)
+    except OSError as error:
+        raise StoreUnavailableError(
+            f"{directory / REPAIRED} cannot be installed: {error.strerror}"
+        ) from error
+
+
+@final
+class _Repair:
+    """One repair. It changes no existing file before the new catalog is complete."""
+
+    def __init__(self, directory: Path, contents: Contents, clock: Clock) -> None:
+        self._directory = directory
+        self._contents = contents
+        self._files = SegmentFiles(directory)
+        self._quarantine = Quarantine(directory)
+        self._report = RepairReport(contents.unit)
+        manifest = Manifest.read(directory)
+        self._acknowledged_id = read_acknowledged(directory)
+        self._old = salvage(
+            directory / CATALOG,
+            range(manifest.position.sealed_id + 1, (self._acknowledged_id or 0) + 1)
+            if manifest
+            else range(0),
+        )
+        if manifest is None:
+            require_known_format(self._old.version, directory / CATALOG)
+        # The manifest wins a tie: unlike the catalog, it has a checksum.
+        self._lists = [*filter(None, [manifest]), *self._old.manifests]
+        now = Moment(clock.wall_ns(), clock.wall_ns())
+        self._newest = max(
+            self._lists,
+            key=lambda listed: listed.position.generation,
+            default=Manifest(Position(), now, ()),
+        )
+        self._moment = self._newest.moment
+        self._last_number = max(
+            [self._newest.position.last_number, *self._files.numbers()]
+        )
+        self._segments: list[Segment] = []
+        self._damaged: list[Path] = []
+        self._redundant: list[Path] = []
+
+    def run(self) -> RepairReport:
+        draft = self._directory / _DRAFT
+        for suffix in ("-shm", "-wal", ""):
+            remove_durably(Path(f"{draft}{suffix}"))
+        with closing(Catalog(draft)) as catalog:
+            logged = self._copy_log(catalog)
+            for segment in self._listed():
+                self._add(catalog, segment)
+            for segment in self._unlisted(logged):
+                self._add(catalog, segment)
+            for digest in self._old.imported:
+                catalog.replace(self._moment, imported=digest)
+            catalog.replace(self._moment)
+            catalog.advance(self._newest.position.generation + 1, self._last_number)
+            manifest = catalog.manifest(self._moment, self._segments)
+            last_log_id = catalog.last_log_id()
+            # Closing would checkpoint too, but does not report a failure.
+            catalog.erase_deleted(free_pages=False)
+        draft.rename(self._directory / REPAIRED)
+        now_ns = self._moment.store_ns
+        install_repaired(self._directory, now_ns if self._report.losses else None)
+        remove_durably(self._directory / MANIFEST)
+        manifest.write(self._directory)
+        remove_durably(self._directory / ACKNOWLEDGED)
+        write_acknowledged(self._directory, last_log_id)
+        for path in self._damaged:
+            self._quarantine.add(path, now_ns, ".damaged")
+        for path in self._redundant:
+            path.unlink()
+        for number in self._files.disposable():
+            self._files.keep(number)
+        known = {e.number for listed in self._old.manifests[:1] for e in listed.entries}
+        numbers = {segment.number for segment in self._segments}
+        self._report.segments = len(numbers)
+        self._report.adopted_segments = len(numbers - known)
+        return self._report
+
+    def _copy_log(self, catalog: Catalog) -> list[Segment]:
+        """Copy the log entries that are in no segment; return them as segments in memory."""
+        old, sealed_id = self._old, self._newest.position.sealed_id
+        ids = sorted(log_id for log_id in old.bodies if log_id > sealed_id)
+        bodies = [old.bodies[log_id] for log_id in ids]
+        recent = Recent(self._contents)
+        kept = [
+            body for body in bodies if isinstance(recent.decode([body])[0], Accepted)
+        ]
+        recent.publish(kept, range(0))
+        last_id = max(sealed_id, self._acknowledged_id or 0)
+        lost = {*range(sealed_id + 1, last_id + 1)}
+        lost |= {log_id for log_id in old.damaged_ids if log_id > sealed_id}
+        path = self._directory / CATALOG
+        if count := len(lost - set(ids)) + len(bodies) - len(kept):
+            self._report.losses.append(
+                f"{path}: lost {count:,} acknowledged request(s) with "
+                f"{self._contents.unit} that were not in a segment yet"
+            )
+        elif not old.is_complete and self._acknowledged_id is None:
+            self._report.losses.append(
+                f"{path}: unreadable; any {self._contents.unit} that were not in a "
+                "segment yet are lost"
+            )
+        # New ids, so that the next repair finds no gaps to report.
+        catalog.skip_log_ids(max([last_id, *ids]))
+        if kept:
+            catalog.append(kept)
+        self._report.records += recent.span_count
+        return list(recent.segments())
+
+    def _listed(self) -> Iterator[Segment]:
+        checksums = {(e.number, e.checksum) for m in self._lists for e in m.entries}
+        for entry in self._newest.entries:
+            path = self._files.path(entry.number)
+            try:
+                data = self._files.read_unverified(path)
+            except StoreCorruptError:
+                data = b""
+            if (entry.number, zlib.crc32(data)) in checksums:
+                segment = self._contents.reindex(from_parquet(data))
+                segment = replace(segment, request_bytes=entry.request_bytes)
+                yield _stored(segment, entry.number, entry.stored_ns, data)
+            else:
+                self._lose(path, entry)
+
+    def _lose(self, path: Path, entry: Entry | None = None) -> None:
+        state = "missing"
+        if path.exists():
+            state = f"damaged, moved to {self._quarantine.directory}"
+            self._damaged.append(path)
+        count = f"{entry.span_count:,}" if entry else "an unknown number of"
+        self._report.losses.append(
+            f"{path}: {state}; lost {count} {self._contents.unit}"
+        )
+
+    def _unlisted(self, logged: list[Segment]) -> Iterator[Segment]:
+        """Yield the rows of unlisted and quarantined files that are stored nowhere else."""
+        present = self._files.numbers()
+        unlisted = present - {entry.number for entry in self._newest.entries}
+        last_number = self._newest.position.last_number
+        retired = {n for n in unlisted & self._files.disposable() if n <= last_number}
+        self._redundant += map(self._files.path, retired)
+        paths = [*map(self._files.path, sorted(unlisted - retired))]
+        paths += self._quarantine.pending()
+        # Ages count from the newest file: the time since the store stopped is no age.
+        every = (*paths, *map(self._files.path, present))
+        newest_ns = max((path.stat().st_mtime_ns for path in every), default=0)
+        for path in paths:
+            try:
+                data = self._files.read_unverified(path)
+                table = from_parquet(data, verify=True)
+                segment = self._contents.reindex(table)
+                new_rows = self._new_rows(segment, logged)
+            except (
+                StoreCorruptError,
+                pa.ArrowException,
+                OSError,
+                KeyError,
+                ValueError,
+            ):
+                self._lose(path)
+                continue
+            age_ns = newest_ns - path.stat().st_mtime_ns
+            stored_ns = max(1, self._moment.store_ns - age_ns)
+            if len(new_rows) == len(table) and path.parent == self._directory:
+                yield _stored(segment, int(path.stem), stored_ns, data)
+                continue
+            self._redundant.append(path)
+            if new_rows:
+                segment = self._contents.reindex(table.take(new_rows))
+                data = to_parquet(segment.table)
+                self._last_number += 1
+                segment = _stored(segment, self._last_number, stored_ns, data)
+                self._files.mark_disposable(segment.number)
+                self._files.write(segment, data)
+                yield segment
+
+    def _new_rows(self, segment: Segment, logged: list[Segment]) -> list[int]:
+        """Return the rows of `segment` that neither another segment nor the log holds."""
+        stored = Counter[tuple[object, ...]]()
+        for other in (*self._segments, *logged):
+            if (
+                other.first_start_ns <= segment.last_start_ns
+                and other.last_start_ns >= segment.first_start_ns
+            ):
+                table = other.table or from_parquet(self._files.read(other))
+                stored.update(self._identities(table))
+        rows = []
+        for row, identity in enumerate(self._identities(segment.table)):
+            if stored[identity]:
+                stored[identity] -= 1
+            else:
+                rows.append(row)
+        return rows
+
+    def _identities(self, table: pa.Table) -> Iterator[tuple[object, ...]]:
+        columns = (table[name].to_pylist() for name in self._contents.identity)
+        return zip(*columns, strict=True)
+
+    def _add(self, catalog: Catalog, segment: Segment) -> None:
+        sums = self._contents.sums and self._contents.sums(segment.table, None)
+        segment = replace(segment, table=None)
+        catalog.replace(self._moment, segment, sums=sums)
+        self._segments.append(segment)
+        self._report.records += segment.span_count
+
+
+def _stored(segment: Segment, number: int, stored_ns: int, data: bytes) -> Segment:
+    """Return `segment` as stored in the file `data`, with its table still attached."""
+    # Compaction bounds its memory by `request_bytes`, which no file records.
+    request_bytes = segment.request_bytes or (
+        segment.table.nbytes if segment.table else 0
+    )
+    stored = segment.on_disk(number, stored_ns, data)
+    return replace(stored, table=segment.table, request_bytes=request_bytes)

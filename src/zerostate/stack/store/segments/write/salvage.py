@@ -1,0 +1,96 @@
+"""Reads whatever is still readable in a catalog, without modifying it."""
+
+import sqlite3
+import zlib
+from contextlib import closing, suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from zerostate.stack.store.segments.write.catalog_file import connect_raw, last_log_id
+from zerostate.stack.store.segments.write.manifest import Entry, Manifest, Position
+from zerostate.stack.store.segments.write.retention_clock import Moment
+
+_DAMAGE: Final = (sqlite3.Error, OSError, TypeError, ValueError, MemoryError)
+"""A damaged page may yield values of any type and size."""
+
+_MAX_INTEGER: Final = 2**62
+
+_ENTRIES: Final = (
+    "select id, stored_ns, bytes, checksum, request_bytes, spans from segment"
+)
+
+
+@dataclass(slots=True)
+class Salvage:
+    """What was read from a catalog.
+
+    Attributes:
+        version: The format version.
+        manifests: The segment list with and without the write-ahead log, where readable.
+        bodies: Intact log entries by id.
+        damaged_ids: Log entries that exist and cannot be read.
+        imported: Digests of imported files of format 1.
+        is_complete: Whether the database and its write-ahead log were read without error.
+    """
+
+    version: int = 0
+    manifests: list[Manifest] = field(default_factory=list)
+    bodies: dict[int, bytes] = field(default_factory=dict)
+    damaged_ids: set[int] = field(default_factory=set)
+    imported: set[bytes] = field(default_factory=set)
+    is_complete: bool = False
+
+
+def salvage(path: Path, expected_ids: range) -> Salvage:
+    """Read the catalog at `path`; look up `expected_ids` even if the log cannot be scanned.
+
+    It is read with and without its write-ahead log, because a stale one hides newer pages.
+    """
+    result = Salvage()
+    for with_wal in (True, False):
+        with suppress(*_DAMAGE), closing(connect_raw(path, with_wal=with_wal)) as db:
+            # Lets SQLite read a truncated file, and skip damaged schema entries.
+            db.execute("pragma writable_schema=on")
+            result.version = db.execute("pragma user_version").fetchone()[0]
+            is_scanned = _read_log(db, expected_ids, result)
+            result.manifests.append(_manifest(db))
+            digests = db.execute("select digest from imported")
+            result.imported.update(row[0] for row in digests if type(row[0]) is bytes)
+            result.is_complete |= with_wal and is_scanned
+    result.damaged_ids -= result.bodies.keys()
+    return result
+
+
+def _read_log(db: sqlite3.Connection, expected_ids: range, result: Salvage) -> bool:
+    ids, is_scanned = set[int](), False
+    with suppress(*_DAMAGE):
+        for (log_id,) in db.execute("select id from log"):
+            ids.add(_integer(log_id))
+        is_scanned = True
+    for log_id in ids.union(expected_ids) - result.bodies.keys():
+        with suppress(*_DAMAGE):
+            row = db.execute("select * from log where id=?", (log_id,)).fetchone()
+            _, body, checksum, *_ = (*row, None)
+            if isinstance(body, bytes) and checksum in {None, zlib.crc32(body)}:
+                result.bodies[log_id] = body
+    result.damaged_ids |= ids
+    return is_scanned
+
+
+def _manifest(db: sqlite3.Connection) -> Manifest:
+    entries = tuple(Entry(*map(_integer, row)) for row in db.execute(_ENTRIES))
+    generation, last_number = 0, max((entry.number for entry in entries), default=0)
+    if db.execute("pragma table_info(position)").fetchall():
+        generation, last_number = db.execute("select * from position").fetchone()
+    (first_id,) = db.execute("select min(id) from log").fetchone()
+    sealed_id = last_log_id(db) if first_id is None else first_id - 1
+    moment = Moment(*map(int, db.execute("select * from moment").fetchone()))
+    position = Position(*map(_integer, (generation, last_number, sealed_id)))
+    return Manifest(position, moment, entries)
+
+
+def _integer(value: object) -> int:
+    if not isinstance(value, int) or not 0 <= value < _MAX_INTEGER:
+        raise ValueError(value)
+    return value
