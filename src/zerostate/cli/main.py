@@ -38,6 +38,7 @@ from zerostate.cli.stack.commands import (
     logs,
     mcp,
     metrics,
+    repair,
     services,
 )
 from zerostate.cli.stack.token import token_app
@@ -212,7 +213,7 @@ def doctor(
     return asyncio.run(run_doctor(url=url, shows_defaults=verbose, peer=config))
 
 
-for command in (metrics, backup, compare, logs, services, mcp):
+for command in (metrics, backup, repair, compare, logs, services, mcp):
     app.command()(command)
 
 

@@ -17,7 +17,6 @@ from zerostate.stack.access.variables import (
     is_on,
     path_of,
 )
-from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.config.retention import (
     KEEP_VARIABLE,
     MAX_DISK_VARIABLE,
@@ -32,6 +31,7 @@ from zerostate.stack.config.settings import (
     StackConfig,
     StackUrls,
     default_data_dir,
+    given_retention,
 )
 from zerostate.stack.config.store_address import STORE_VARIABLE, StoreAddress
 from zerostate.stack.server.cors import ORIGINS_VARIABLE, split_origins
@@ -62,15 +62,12 @@ def _config(options: argparse.Namespace, environ: Mapping[str, str]) -> StackCon
     alerts = options.alerts or environ.get(ALERTS_VARIABLE)
     pipelines = options.config or environ.get(CONFIG_VARIABLE)
     tls_variables = (TLS_CERT_VARIABLE, TLS_KEY_VARIABLE, TLS_CLIENT_CA_VARIABLE)
-    bounds = StoreBounds()
-    if not options.supervised:
-        bounds = store_bounds(
-            data_dir,
-            keep=environ.get(KEEP_VARIABLE, ""),
-            max_disk=environ.get(MAX_DISK_VARIABLE, ""),
-            max_log_disk=environ.get(MAX_LOG_DISK_VARIABLE, ""),
-            max_spans=environ.get(MAX_SPANS_VARIABLE, ""),
-        )
+    retention = given_retention(
+        keep=environ.get(KEEP_VARIABLE, ""),
+        max_disk=environ.get(MAX_DISK_VARIABLE, ""),
+        max_log_disk=environ.get(MAX_LOG_DISK_VARIABLE, ""),
+        max_spans=environ.get(MAX_SPANS_VARIABLE, ""),
+    )
     return StackConfig(
         data_dir=data_dir,
         host=options.host,
@@ -80,7 +77,9 @@ def _config(options: argparse.Namespace, environ: Mapping[str, str]) -> StackCon
         cors_origins=split_origins(
             options.cors_origin or [environ.get(ORIGINS_VARIABLE, "")]
         ),
-        bounds=bounds,
+        bounds=store_bounds(data_dir, **retention),
+        retention=retention,
+        read_only=is_on(environ, "ZEROSTATE_READ_ONLY"),
         store=StoreAddress.parse(store) if store else None,
         alerts=Path(alerts) if alerts else None,
         pipelines=Path(pipelines) if pipelines else None,

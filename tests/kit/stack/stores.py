@@ -28,11 +28,13 @@ def with_store(
     work: Callable[[DurableStore], Awaitable[_Result]],
     bounds: StoreBounds | None = None,
     clock: Clock | None = None,
+    *,
+    read_only: bool = False,
 ) -> _Result:
     """Open the store at `path` for some work and return what comes of it."""
 
     async def run() -> _Result:
-        store = DurableStore.open(path, bounds, clock=clock)
+        store = DurableStore.open(path, bounds, clock=clock, read_only=read_only)
         try:
             return await work(store)
         finally:

@@ -178,20 +178,59 @@ def backup(
 ) -> int:
     """Copy what a stack has stored, while it runs.
 
-    That is traces, logs and tokens. 'zerostate up --data DIR' opens the copy.
+    That is traces, logs, tokens and the retention options. 'zerostate up --read-only
+    --data DIR' opens the copy without changing it.
     """
     from zerostate.stack.access.tokens import TOKENS_FILE
+    from zerostate.stack.app.saved_retention import RETENTION_FILE
     from zerostate.stack.config.settings import default_data_dir
     from zerostate.stack.store.segments.write.backup import back_up
 
     with failing_as_json(as_json=as_json):
-        made = back_up(data or default_data_dir(), to.absolute(), (TOKENS_FILE,))
+        made = back_up(
+            data or default_data_dir(), to.absolute(), (TOKENS_FILE, RETENTION_FILE)
+        )
     if as_json:
         damaged = [str(one) for one in made.damaged]
         print_json({"directory": str(to), "bytes": made.size_bytes, "damaged": damaged})
         return EXIT_OK
     print_text([f"{made.size_bytes / _MB:,.1f} MB are in {to}."])
     print_notes(f"{one} is damaged and was left out." for one in made.damaged)
+    return EXIT_OK
+
+
+def repair(
+    *,
+    data: StackDataDir = None,
+    as_json: Json = False,
+    _verbose: Verbose = False,
+) -> int:
+    """Rebuild a stopped stack's catalogs from its files.
+
+    Verifies every segment of traces and logs, adopts those that a catalog lacks,
+    quarantines damaged ones and reports what is lost. Safe to interrupt and to repeat.
+    """
+    from dataclasses import asdict
+
+    from zerostate.stack.config.settings import default_data_dir
+    from zerostate.stack.store.segments.write.repair import repair as repair_directory
+
+    with failing_as_json(as_json=as_json):
+        reports = repair_directory(
+            (data or default_data_dir()).absolute(),
+            on_loss=lambda loss: print_notes([f"warning: {loss}"]),
+        )
+    if as_json:
+        print_json({"stores": list(map(asdict, reports))})
+        return EXIT_OK
+    print_text(
+        [
+            f"{report.records:,} {report.unit} can be queried. Segments: "
+            f"{report.segments:,}, of which adopted: {report.adopted_segments:,}. "
+            f"Losses: {len(report.losses) or 'none'}."
+            for report in reports
+        ]
+    )
     return EXIT_OK
 
 

@@ -45,6 +45,7 @@ def report_ready(
             "otlp_http": urls.otlp_http,
             "otlp_grpc": urls.otlp_grpc,
             "data": str(place),
+            "retention": urls.retention,
             "access": [line.strip() for line in about_access],
         }
         _log.info("ready", extra=facts)
@@ -95,6 +96,7 @@ def ready_lines(
         *(f"                 {one}" for one in places[1:]),
         f"Traces are in    {place}",
         *_since(urls.oldest_ns),
+        *([f"Retention        {urls.retention}"] if urls.retention else []),
         f"Try it out       {doctor_command(urls, token)}",
         *about_access,
         "Ctrl-C stops the stack.",

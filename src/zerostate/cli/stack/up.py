@@ -32,6 +32,7 @@ from zerostate.stack.config.settings import (
     PORT_OPTIONS,
     StackConfig,
     default_data_dir,
+    given_retention,
 )
 from zerostate.stack.config.store_address import STORE_VARIABLE, StoreAddress
 from zerostate.stack.server.cors import ORIGINS_VARIABLE, split_origins
@@ -161,6 +162,14 @@ def up(
             help="Most spans to keep, such as 5M. Default: no limit.",
         ),
     ] = "",
+    read_only: Annotated[
+        bool,
+        typer.Option(
+            "--read-only",
+            envvar="ZEROSTATE_READ_ONLY",
+            help="Serve queries only, and change no file in --data: to inspect a backup.",
+        ),
+    ] = False,
     store: Annotated[
         str,
         typer.Option(
@@ -220,6 +229,9 @@ def up(
 
     It receives traces over OTLP, keeps them on disk, and also answers the query
     APIs of Jaeger and Tempo. Port 0 picks any free port. Ctrl-C stops the stack.
+
+    --keep and the --max-* options are saved in the data directory and apply to later
+    starts; the value "default" resets one.
     """
     from zerostate.stack.access.tls_files import tls_files
 
@@ -232,6 +244,9 @@ def up(
             "--keep says how long the server keeps traces"
         )
     data_dir = (data or default_data_dir()).absolute()
+    retention = given_retention(
+        keep=keep, max_disk=max_disk, max_log_disk=max_log_disk, max_spans=max_spans
+    )
     settings = StackConfig(
         data_dir=data_dir,
         host=host,
@@ -239,13 +254,9 @@ def up(
         otlp_grpc_port=otlp_grpc,
         ui_port=ui,
         cors_origins=split_origins(cors_origin or ()),
-        bounds=store_bounds(
-            data_dir,
-            keep=keep,
-            max_disk=max_disk,
-            max_log_disk=max_log_disk,
-            max_spans=max_spans,
-        ),
+        bounds=store_bounds(data_dir, **retention),
+        retention=retention,
+        read_only=read_only,
         store=StoreAddress.parse(store) if store else None,
         alerts=alerts,
         pipelines=config,

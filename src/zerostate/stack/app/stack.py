@@ -8,7 +8,7 @@ import shutil
 import signal
 import sys
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import AsyncExitStack
 from dataclasses import replace
 from functools import partial
@@ -18,6 +18,7 @@ from starlette.applications import Starlette
 from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response
 from starlette.routing import BaseRoute
+from starlette.types import ASGIApp
 
 from zerostate.stack.access.tokens import TOKENS_FILE, Tokens
 from zerostate.stack.alerts import Alerting, AlertsApi, WatchedRules
@@ -26,12 +27,19 @@ from zerostate.stack.api.native.logs import LogsApi
 from zerostate.stack.api.native.pipeline_stats import flow_routes
 from zerostate.stack.api.native.status import about_route
 from zerostate.stack.api.native.trace_import import ImportApi
+from zerostate.stack.api.partial_results import PartialResults, damage_warnings
+from zerostate.stack.api.prometheus.exposition import unsuffixed
 from zerostate.stack.api.prometheus.self_metrics import FlowMetrics
 from zerostate.stack.api.prometheus.span_metrics import PrometheusApi
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.api.tempo import tempo_routes
 from zerostate.stack.app.listeners import Doors, open_doors
 from zerostate.stack.app.receivers import Receivers
+from zerostate.stack.app.saved_retention import (
+    describe_retention,
+    save_retention,
+    with_saved_retention,
+)
 from zerostate.stack.collector import (
     Ingest,
     Ledger,
@@ -54,6 +62,8 @@ from zerostate.stack.server.http_server import WebServer
 from zerostate.stack.server.request_limit import RequestLimit
 from zerostate.stack.server.sd_notify import Supervisor
 from zerostate.stack.store import ProtobufWriter, Store, open_store
+from zerostate.stack.store.factory import damaged_files
+from zerostate.stack.store.segments.write.segment_store import READ_ONLY
 from zerostate.stack.ui import AccessGuard, ui_routes
 
 DRAIN_DEADLINE_S: Final = 10.0
@@ -117,8 +127,12 @@ class _Stack:
             doors = resources.enter_context(open_doors(config, configuration))
             self._handle_signals(resources)
             gc.set_threshold(*_GC_THRESHOLDS)
-            store = open_store(config.store, config.data_dir, config.bounds)
+            config = self._config = with_saved_retention(config)
+            store = open_store(
+                config.store, config.data_dir, config.bounds, read_only=config.read_only
+            )
             resources.push_async_callback(store.aclose)
+            save_retention(config)
             await self._serve(store, rules, configuration, doors)
 
     async def _serve(
@@ -135,8 +149,13 @@ class _Stack:
             has_lasting_tokens=len(tokens) > 0,
             token=tokens.add_temporary() if needs_token else None,
             oldest_ns=store.counters.oldest_ns,
+            retention=describe_retention(self._config),
         )
         writer = WatchedWriter(store, partial(_free_bytes, self._config))
+        # A read-only stack is healthy, but its receivers are not ready.
+        is_read_only = self._config.read_only
+        problem = (lambda: "") if is_read_only else writer.problem
+        ingest_problem = (lambda: READ_ONLY) if is_read_only else writer.problem
         refuse_loops(configuration.pipelines, [one.number for one in doors.ports])
         pipelines = Pipelines(
             configuration.pipelines,
@@ -159,12 +178,14 @@ class _Stack:
         )
         metrics = FlowMetrics(ingest.ledger, pipelines)
         own_routes = [
-            about_route(self._config, urls, writer.problem),
+            about_route(self._config, urls, problem),
             *flow_routes(ingest.ledger, pipelines, store),
-            *PrometheusApi(store.reader, own_lines=metrics.lines).routes(),
+            *PrometheusApi(
+                store.reader, own_lines=partial(_own_lines, metrics, store)
+            ).routes(),
         ]
         page = RequestLimit(
-            LeftClients(_page_app(store, ingest, writer, alerting, own_routes))
+            LeftClients(_page_app(store, ingest, problem, alerting, own_routes))
         )
         guard = AccessGuard(
             page,
@@ -178,7 +199,7 @@ class _Stack:
             entry,
             tokens,
             store.log_writer if configuration.keeps_logs else None,
-            problem=writer.problem,
+            problem=ingest_problem,
             max_connections=descriptors.for_connections,
         )
         servers = [doors.page.web_server(guard, _REQUESTS_DRAIN_S, descriptors)]
@@ -266,19 +287,35 @@ def _free_bytes(config: StackConfig) -> int:
     return sys.maxsize if config.store else shutil.disk_usage(config.data_dir).free
 
 
+def _own_lines(metrics: FlowMetrics, store: Store, *, is_open: bool) -> Iterator[str]:
+    yield from metrics.lines(is_open=is_open)
+    yield from unsuffixed(
+        "gauge",
+        "zerostate_store_damaged_files",
+        "Segment files that are damaged, missing or quarantined; results are partial.",
+        [({"signal": name}, count) for name, count in damaged_files(store).items()],
+        is_open=is_open,
+    )
+
+
 def _page_app(
     store: Store,
     ingest: Ingest,
-    writer: WatchedWriter,
+    problem: Callable[[], str],
     alerting: Alerting | None,
     own_routes: list[BaseRoute],
-) -> Starlette:
-    return Starlette(
+) -> ASGIApp:
+    def warnings() -> dict[str, str]:
+        return damage_warnings(damaged_files(store))
+
+    app = Starlette(
         routes=[
             *own_routes,
             ImportApi(ingest).route(),
-            health_route(writer.problem, alerting.firing_count if alerting else None),
-            readiness_route(writer.problem),
+            health_route(
+                problem, alerting.firing_count if alerting else None, warnings
+            ),
+            readiness_route(problem),
             *AlertsApi(
                 alerting, store.reader, lambda: store.counters.oldest_ns
             ).routes(),
@@ -289,6 +326,7 @@ def _page_app(
         ],
         exception_handlers={404: _say_what_is_here},
     )
+    return PartialResults(app, warnings)
 
 
 async def _say_what_is_here(request: Request, _error: Exception) -> Response:

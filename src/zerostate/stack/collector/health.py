@@ -1,6 +1,6 @@
 """Whether spans can be stored now, for those who watch over a stack."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Final, final
 
@@ -79,20 +79,26 @@ class WatchedWriter:
 
 
 def health_route(
-    problem: Callable[[], str], firing_alerts: Callable[[], int] | None = None
+    problem: Callable[[], str],
+    firing_alerts: Callable[[], int] | None = None,
+    warnings: Callable[[], Mapping[str, str]] = dict,
 ) -> Route:
     """Return ``GET /healthz``: 200, or 503 with what `problem` returns if anything.
 
     Either tells how many alerts are firing, if a stack has rules for them. These are about
-    other programs, so they do not make it unwell.
+    other programs, so they do not make it unwell. With `warnings` about damaged files the
+    status is "degraded", still with 200: a restart repairs nothing.
     """
 
     async def healthz(_request: Request) -> Response:
         alerts = {"firingAlerts": firing_alerts()} if firing_alerts else {}
+        damage = {"warnings": list(texts.values())} if (texts := warnings()) else {}
         if found := problem():
-            told = {"status": "unavailable", "problem": found, **alerts}
+            told = {"status": "unavailable", "problem": found, **alerts, **damage}
             return JSONResponse(told, 503)
-        return JSONResponse({"status": "ok", **alerts})
+        return JSONResponse(
+            {"status": "degraded" if damage else "ok", **alerts, **damage}
+        )
 
     return Route("/healthz", healthz, methods=["GET"])
 

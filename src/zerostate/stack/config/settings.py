@@ -63,6 +63,13 @@ class StackConfig:
     bounds: StoreBounds = field(default_factory=StoreBounds)
     """How much the store holds."""
 
+    retention: Mapping[str, str] | None = None
+    """The retention options given, as arguments of `store_bounds`. Unless None, they
+    override those saved in `data_dir`, are saved in turn, and the result replaces `bounds`."""
+
+    read_only: bool = False
+    """Serve queries only, and change no file in `data_dir`."""
+
     store: StoreAddress | None = None
     """The server that keeps the spans instead of `data_dir`. `bounds` are up to it."""
 
@@ -101,6 +108,11 @@ class StackConfig:
         problems += self._shared_ports()
         if self.requires_tokens and self.open_otlp:
             problems.append("open_otlp: --open-otlp contradicts --require-tokens")
+        if self.read_only and (self.store or self.alerts or self.pipelines):
+            problems.append(
+                "read_only: --read-only cannot be used with --store, --alerts or "
+                "--config, which write; remove them and their variables"
+            )
         problems += [
             f"cors_origins: {one}" for one in origin_problems(self.cors_origins)
         ]
@@ -148,6 +160,9 @@ class StackUrls:
     oldest_ns: int = 0
     """The earliest start of a span that was stored before; 0 if there is none."""
 
+    retention: str = ""
+    """The retention options in effect, as on the command line; empty if unknown."""
+
     has_lasting_tokens: bool = False
     """Whether there are tokens that outlive the stack."""
 
@@ -161,6 +176,18 @@ class StackUrls:
         It stays in the browser's history; `ui` and the token apart do not.
         """
         return self.ui if self.token is None else f"{self.ui}/?token={self.token}"
+
+
+def given_retention(**options: str) -> dict[str, str]:
+    """Return `StackConfig.retention` for the options as typed.
+
+    Empty ones are omitted, and ``default`` becomes empty, which resets the saved value.
+    """
+    return {
+        name: "" if text.strip().lower() == "default" else text
+        for name, text in options.items()
+        if text
+    }
 
 
 def default_data_dir(environ: Mapping[str, str] = os.environ) -> Path:

@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+from collections.abc import Awaitable, Callable
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
@@ -138,11 +139,20 @@ class DurableStore:
 
     async def tend(self) -> None:
         """Verify, expire and merge segments for as long as the store is open."""
-        await self._scrub()
+        # Independently: on a full disk, one store may wait for the other to free space.
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._repeat(self._spans.tidy, self._round_s))
+            tasks.create_task(self._repeat(self.logs.tidy, self._round_s))
+            tasks.create_task(self._repeat(self._scrub, 0))
+
+    async def _repeat(
+        self, work: Callable[[], Awaitable[None]], delay_s: float
+    ) -> None:
         while not self._spans.closing.is_set():
-            await asyncio.sleep(self._round_s)
+            await asyncio.sleep(delay_s)
+            delay_s = self._round_s
             try:
-                await self.tidy()
+                await work()
             except Exception:  # noqa: BLE001 - a task's top: the next round may do better
                 _log.exception("cannot tend the segments")
 

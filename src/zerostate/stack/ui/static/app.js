@@ -60,6 +60,20 @@ async function render() {
   } catch (error) {
     if (!page.signal.aborted) view.replaceChildren(failure(error, page));
   }
+  // After the view's queries, which may be what detects the damage.
+  await showDamage(page.signal);
+}
+
+/** @param {AbortSignal} signal */
+async function showDamage(signal) {
+  // Not getJson: a 503 response carries the warnings too.
+  const health = await fetch("/healthz", { signal }).then((response) => response.json()).catch(() => null);
+  if (!health) return;
+  const banner = /** @type {HTMLElement} */ (document.getElementById("damage"));
+  /** @type {string[]} */
+  const warnings = health.warnings ?? [];
+  banner.textContent = warnings.map((text) => `${text[0].toUpperCase()}${text.slice(1)}.`).join(" ");
+  banner.hidden = !warnings.length;
 }
 
 /** @param {string} url Of this origin. */

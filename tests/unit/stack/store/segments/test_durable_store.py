@@ -145,10 +145,9 @@ def test_when_the_disk_is_full_nothing_is_acknowledged_and_later_writes_work(tmp
     assert with_store(tmp_path, numbers) == [1, 3]
 
 
-def test_a_disk_full_at_start_is_told_with_advice_and_the_lock_given_back(tmp_path):
+def test_new_store_opens_empty_on_a_full_disk(tmp_path):
     with files_at_most(0):
-        with pytest.raises(StoreUnavailableError, match="make room on its disk"):
-            DurableStore.open(tmp_path)
+        assert with_store(tmp_path, numbers) == []
     assert with_store(tmp_path, write(1)) == [1]
 
 

@@ -79,8 +79,8 @@ def connect_writable(path: Path) -> sqlite3.Connection:
         # Each commit is on disk when it returns.
         db.execute("pragma synchronous=full")
         db.execute("pragma secure_delete=on")
-        if not _has_position(db):
-            schema = _missing_tables(version) + _INTEGRITY
+        schema = _missing_tables(version) + ("" if _has_position(db) else _INTEGRITY)
+        if schema:
             db.executescript(f"begin;{schema}pragma user_version={FORMAT};commit;")
         undo.pop_all()
     return db
@@ -105,8 +105,12 @@ def connect_read_only(path: Path) -> sqlite3.Connection:
 def connect_raw(path: Path, *, with_wal: bool = True) -> sqlite3.Connection:
     """Open a database read-only, without locks and without a shared memory file."""
     uri = f"file:{quote(bytes(path.absolute()))}?mode=ro"
-    # SQLite deletes the write-ahead log of an empty database, even in this mode.
-    if not (with_wal and Path(f"{path}-wal").exists() and path.stat().st_size):
+    wal = Path(f"{path}-wal")
+    # Even in this mode, SQLite deletes the write-ahead log if either file has no pages.
+    has_pages = (
+        wal.exists() and min(wal.stat().st_size, path.stat().st_size) >= PAGE_BYTES
+    )
+    if not (with_wal and has_pages):
         return connect(f"{uri}&immutable=1")
     db = connect(f"{uri}&vfs=unix-none")
     # In this mode the index of the write-ahead log is kept on the heap.

@@ -267,8 +267,7 @@ class Upkeep:
                 self._catalog.replace(now, new, numbers, sums=sums, logged=logged)
             except StoreUnavailableError:
                 # Retrying blocks the rounds that would free the space.
-                if not numbers:
-                    self._expire()
+                self._expire()
                 raise
 
         self._until_done(commit)

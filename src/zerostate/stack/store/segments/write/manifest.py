@@ -15,12 +15,13 @@ from typing import Final, NamedTuple
 from zerostate._base.files import PRIVATE_MODE, write_over
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.store.segments.format.segment import Segment
+from zerostate.stack.store.segments.write.catalog_file import FORMAT
 from zerostate.stack.store.segments.write.retention_clock import Moment
 
 MANIFEST: Final = "MANIFEST"
 ACKNOWLEDGED: Final = "ACKNOWLEDGED"
 
-_MAGIC: Final = b"ZSM1"
+_MAGIC: Final = f"ZSM{FORMAT}".encode()
 _HEADER: Final = struct.Struct("<4s5q")
 _ENTRY: Final = struct.Struct("<6q")
 _CRC_BYTES: Final = 4

@@ -4,6 +4,7 @@ import logging
 import shutil
 from collections.abc import Iterable, Iterator
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -57,10 +58,10 @@ def open_catalog(
                 f"{path} is older than the other files: run {repair_command(directory)}"
             )
         _log.warning("%s is older than the other files; rebuilding it", path)
-        report = repair_store(directory, contents, clock or MachineClock())
+        report = repair_store(
+            directory, contents, clock or MachineClock(), partial(_log.error, "%s")
+        )
         _log.warning("%s: adopted %d segments", path, report.adopted_segments)
-        for loss in report.losses:
-            _log.error("%s", loss)
     return Catalog(path, read_only=read_only)
 
 

@@ -2,7 +2,7 @@
 
 import zlib
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -64,10 +64,16 @@ class RepairReport:
     losses: list[str] = field(default_factory=list)
 
 
-def repair(path: Path, clock: Clock | None = None) -> list[RepairReport]:
+def repair(
+    path: Path,
+    clock: Clock | None = None,
+    *,
+    on_loss: Callable[[str], None] = lambda _: None,
+) -> list[RepairReport]:
     """Repair the span store and the log store of a data directory.
 
-    Safe to interrupt and to repeat. Applies no retention.
+    Safe to interrupt and to repeat. Applies no retention. `on_loss` is called for each
+    loss before the repair is committed, so that an interruption hides none.
 
     Raises:
         StoreLockedError: A stack uses the directory.
@@ -86,14 +92,18 @@ def repair(path: Path, clock: Clock | None = None) -> list[RepairReport]:
             f"{path} holds no catalog and no segments; --data names the stack's directory"
         )
     with closing(DataDirectory(path)):
-        return [repair_store(*store, clock or MachineClock()) for store in stores]
+        return [
+            repair_store(*store, clock or MachineClock(), on_loss) for store in stores
+        ]
 
 
-def repair_store(directory: Path, contents: Contents, clock: Clock) -> RepairReport:
+def repair_store(
+    directory: Path, contents: Contents, clock: Clock, on_loss: Callable[[str], None]
+) -> RepairReport:
     """Repair one store, whose data directory the caller has locked."""
     install_repaired(directory)
     try:
-        return _Repair(directory, contents, clock).run()
+        return _Repair(directory, contents, clock).run(on_loss)
     except OSError as error:
         raise StoreUnavailableError(
             f"{error.filename or directory} cannot be repaired: {error.strerror}"
@@ -158,7 +168,7 @@ class _Repair:
         self._damaged: list[Path] = []
         self._redundant: list[Path] = []
 
-    def run(self) -> RepairReport:
+    def run(self, on_loss: Callable[[str], None]) -> RepairReport:
         draft = self._directory / _DRAFT
         for suffix in ("-shm", "-wal", ""):
             remove_durably(Path(f"{draft}{suffix}"))
@@ -176,6 +186,8 @@ class _Repair:
             last_log_id = catalog.last_log_id()
             # Closing would checkpoint too, but does not report a failure.
             catalog.erase_deleted(free_pages=False)
+        for loss in self._report.losses:
+            on_loss(loss)
         draft.rename(self._directory / REPAIRED)
         now_ns = self._moment.store_ns
         install_repaired(self._directory, now_ns if self._report.losses else None)

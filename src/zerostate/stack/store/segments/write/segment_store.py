@@ -251,6 +251,7 @@ class SegmentStore:
             held.unsealed[-1].span_count
             and age_ns >= min(_SEAL_AFTER_NS, self._bounds.keep_s * NS_PER_S / 10)
             and len(held.unsealed) < _MAX_UNSEALED
+            and not self.upkeep.trouble.error
         ):
             self._begin_next()
 

@@ -1,0 +1,105 @@
+"""Marks query results as partial while stored files are damaged: an ASGI middleware."""
+
+import asyncio
+import json
+from collections.abc import Callable, Mapping
+from typing import Any, Final, final
+
+from starlette.datastructures import MutableHeaders
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
+
+from zerostate.stack.api.responses import answer
+from zerostate.stack.api.tempo.traces import PROTOBUF
+from zerostate.stack.api.tempo.values import progress
+
+HEADER: Final = "ZeroState-Partial"
+"""Carries the warning on every query response, including "trace not found"."""
+
+_NO_QUERIES: Final = tuple(
+    f"/api/zs/{name}" for name in ("about", "ledger", "dropped-spans", "import")
+)
+
+_OK: Final = 200
+
+_TEMPO_PARTIAL: Final = b"\x18\x01\x22"
+"""In ``TraceByIDResponse``: field 3, ``status``, set to PARTIAL, and the tag of field 4,
+``message``."""
+
+
+def damage_warnings(damaged_files: Mapping[str, int]) -> dict[str, str]:
+    """Return a warning for each signal that has damaged files.
+
+    Each is shorter than 128 bytes, so its protobuf length takes one byte.
+    """
+    return {
+        signal: f"results are partial: {count} segment file(s) with {signal} cannot be "
+        "read; restore them or run `zerostate repair`"
+        for signal, count in damaged_files.items()
+        if count
+    }
+
+
+@final
+class PartialResults:
+    """Adds `HEADER`, and the protocol's own field where it has one."""
+
+    def __init__(self, app: ASGIApp, warnings: Callable[[], Mapping[str, str]]) -> None:
+        """Wrap `app`; `warnings` returns the current `damage_warnings`."""
+        self._app = app
+        self._warnings = warnings
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Pass the request on, and mark its response if necessary."""
+        path = scope.get("path", "")
+        if not path.startswith(("/api/", "/tempo/api/")) or path in _NO_QUERIES:
+            await self._app(scope, receive, send)
+            return
+        signal = "logs" if path.startswith("/api/zs/logs") else "traces"
+        start: Message = {}
+        body = bytearray()
+        warning = ""
+
+        async def send_marked(message: Message) -> None:
+            nonlocal start, warning
+            if message["type"] == "http.response.start":
+                # After the query, which may be what detects the damage.
+                start, warning = message, self._warnings().get(signal, "")
+            if not warning:
+                await send(message)
+            elif message["type"] == "http.response.body":
+                body.extend(message.get("body", b""))
+                if not message.get("more_body"):
+                    marked = await asyncio.to_thread(_mark, path, start, body, warning)
+                    await send(start)
+                    await send({"type": "http.response.body", "body": marked})
+
+        await self._app(scope, receive, send_marked)
+
+
+def _mark(path: str, start: Message, original: bytearray, warning: str) -> bytes:
+    """Update the headers in `start`, and return the body."""
+    headers, body = MutableHeaders(scope=start), bytes(original)
+    headers[HEADER] = warning
+    media_type = headers.get("content-type", "") if start["status"] == _OK else ""
+    if media_type == PROTOBUF and path.startswith("/tempo/api/v2/traces/"):
+        body += _TEMPO_PARTIAL + bytes([len(warning)]) + warning.encode()
+    elif media_type == "application/json":
+        content = json.loads(body)
+        if isinstance(content, dict) and (fields := _fields(path, content, warning)):
+            body = bytes(answer(content | fields).body)
+    headers["content-length"] = str(len(body))
+    return body
+
+
+def _fields(path: str, content: dict[str, Any], warning: str) -> Mapping[str, object]:
+    if path.startswith(("/tempo/api/v2/traces/", "/tempo/api/metrics/")):
+        message = "; ".join(filter(None, [content.get("message"), warning]))
+        return {"status": "PARTIAL", "message": message}
+    if path.startswith(("/tempo/api/search", "/tempo/api/v2/search")):
+        return {"metrics": content.get("metrics", {}) | progress(is_partial=True)}
+    if path.startswith(("/api/zs/", "/api/v3/trace-summaries")):
+        return {"partial": True, "warnings": [*content.get("warnings", ()), warning]}
+    if "errors" in content:
+        return {"errors": [*(content["errors"] or ()), {"msg": warning}]}
+    # Clients of the other routes may reject unknown fields.
+    return {}

@@ -1,0 +1,144 @@
+"""The retention options of a data directory, which outlive the process that set them."""
+
+import json
+import logging
+import math
+import zlib
+from collections.abc import Iterator, Mapping
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from zerostate._base.files import write_over
+from zerostate.errors import StoreError
+from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.config.retention import store_bounds
+from zerostate.stack.config.settings import StackConfig
+from zerostate.stack.store.segments.format.segment import Segment
+from zerostate.stack.store.segments.write.catalog import Catalog
+from zerostate.stack.store.segments.write.catalog_file import CATALOG, LOGS
+from zerostate.units import NS_PER_S
+
+RETENTION_FILE: Final = "retention.json"
+
+_MB: Final = 10**6
+_DAY_S: Final = 86_400
+
+_SLACK_NS: Final = 300 * NS_PER_S
+"""How long a limit may be exceeded by a store that enforces it: a few rounds of expiry."""
+
+_log: Final = logging.getLogger(__name__)
+
+
+def with_saved_retention(config: StackConfig) -> StackConfig:
+    """Return `config` with the saved options for those that it does not give."""
+    data_dir, given = config.data_dir, config.retention
+    if given is None or config.store:
+        return config
+    saved = _read(data_dir / RETENTION_FILE)
+    if saved is None:
+        saved = {} if config.read_only else _inferred(data_dir, given)
+    options = {name: text for name, text in {**saved, **given}.items() if text}
+    # The default depends on the disk, and a backup may be opened on a smaller one.
+    default_mb = max(1, store_bounds(data_dir).max_bytes // _MB)
+    options.setdefault("max_disk", f"{default_mb}MB")
+    return replace(config, retention=options, bounds=store_bounds(data_dir, **options))
+
+
+def describe_retention(config: StackConfig) -> str:
+    """Return the retention options in effect, for the startup message."""
+    if config.read_only:
+        return "none: --read-only deletes nothing and rejects new data"
+    if config.retention is None or config.store:
+        return ""
+    options = {"keep": f"{config.bounds.keep_s / _DAY_S:g}d", **config.retention}
+    return " ".join(f"{_option(name)} {text}" for name, text in options.items())
+
+
+def _option(name: str) -> str:
+    return f"--{name.replace('_', '-')}"
+
+
+def save_retention(config: StackConfig) -> None:
+    """Save the options in the data directory, which must be locked; log a failure."""
+    path, options = config.data_dir / RETENTION_FILE, config.retention
+    if options is None or config.store or config.read_only:
+        return
+    if _read(path, warn=False) == options:
+        return
+    document = {"options": options, "crc32": _checksum(options)}
+    try:
+        write_over(path, f"{json.dumps(document)}\n".encode())
+    except OSError as error:
+        _log.warning(
+            "%s cannot be written: %s; repeat the retention options at the next start",
+            path,
+            error.strerror,
+        )
+
+
+def _read(path: Path, *, warn: bool = True) -> dict[str, str] | None:
+    try:
+        document = json.loads(path.read_bytes())
+        if document["crc32"] == _checksum(document["options"]):
+            return dict(document["options"])
+    except (FileNotFoundError, NotADirectoryError):
+        return None
+    except (OSError, ValueError, KeyError, TypeError):
+        pass
+    if warn:
+        _log.warning("%s is damaged or unreadable, and is ignored", path)
+    return None
+
+
+def _checksum(options: object) -> int:
+    return zlib.crc32(json.dumps(options, sort_keys=True).encode())
+
+
+def _inferred(data_dir: Path, given: Mapping[str, str]) -> dict[str, str]:
+    """Return wider limits where the stored data shows that the default did not apply."""
+    bounds = store_bounds(data_dir, **given)
+    options = {
+        name: text for name, text in _exceeded(data_dir, bounds) if name not in given
+    }
+    for name, text in options.items():
+        option = _option(name)
+        _log.warning(
+            "%s has no saved retention options and holds more than the default of %s "
+            "allows; using %s %s so that nothing is deleted. Pass the option to change it",
+            *(data_dir, option, option, text),
+        )
+    return options
+
+
+def _exceeded(data_dir: Path, bounds: StoreBounds) -> Iterator[tuple[str, str]]:
+    """Yield each exceeded limit with twice the amount that is stored."""
+    oldest_s = 0.0
+    for name, directory, max_bytes in (
+        ("max_disk", data_dir, bounds.max_bytes),
+        ("max_log_disk", data_dir / LOGS, bounds.max_log_bytes),
+    ):
+        segments, now_ns = _stored(directory)
+        checked = [one for one in segments if one.stored_ns < now_ns - _SLACK_NS]
+        if sum(one.file_bytes for one in checked) > max_bytes:
+            yield (
+                name,
+                f"{2 * math.ceil(sum(one.file_bytes for one in segments) / _MB)}MB",
+            )
+        for segment in checked:
+            age_s = (now_ns - _SLACK_NS - segment.stored_ns) / NS_PER_S
+            oldest_s = max(oldest_s, age_s)
+    if oldest_s > bounds.keep_s:
+        yield "keep", f"{2 * math.ceil(oldest_s / _DAY_S)}d"
+
+
+def _stored(directory: Path) -> tuple[list[Segment], int]:
+    """Return a store's segments, and the store time at which it was last running."""
+    try:
+        with closing(Catalog(directory / CATALOG, read_only=True)) as catalog:
+            moment = catalog.moment()
+            return catalog.segments(), moment.store_ns if moment else 0
+    except (StoreError, OSError):
+        # Opening the store reports it, and nothing is saved then.
+        return [], 0

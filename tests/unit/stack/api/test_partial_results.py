@@ -1,0 +1,62 @@
+"""Every query API marks its results as partial while a segment is damaged."""
+
+import asyncio
+
+import pytest
+from google.protobuf.empty_pb2 import Empty
+from google.protobuf.unknown_fields import UnknownFieldSet
+from starlette.applications import Starlette
+
+from kit.stack.client import AppClient
+from kit.stack.spans import trace_id
+from kit.stack.stores import one
+from zerostate.stack.api.partial_results import HEADER, PartialResults, damage_warnings
+from zerostate.stack.api.routes import query_routes
+from zerostate.stack.api.tempo import tempo_routes
+from zerostate.stack.store import MemoryStore
+
+TRACE = trace_id(1).hex()
+WARNING = damage_warnings({"traces": 10**6})["traces"]
+INCOMPLETE = {"metrics": {"completedJobs": 0, "totalJobs": 1}}
+
+
+def client(**damaged):
+    store = MemoryStore()
+    asyncio.run(store.write(one(1)))
+    app = Starlette(routes=[*query_routes(store.reader), *tempo_routes(store.reader)])
+    return AppClient(PartialResults(app, lambda: damage_warnings(damaged)))
+
+
+@pytest.mark.parametrize(
+    ("path", "fields"),
+    [
+        (f"/api/traces/{TRACE}", {"errors": [{"msg": WARNING}]}),
+        ("/api/services", {"errors": [{"msg": WARNING}]}),
+        (f"/api/v3/traces/{TRACE}", {}),
+        (f"/api/v3/traces/{trace_id(2).hex()}", {}),
+        (f"/api/zs/links/{TRACE}", {"partial": True, "warnings": [WARNING]}),
+        (f"/tempo/api/v2/traces/{TRACE}", {"status": "PARTIAL", "message": WARNING}),
+        ("/tempo/api/search?q={}", INCOMPLETE),
+        ("/tempo/api/v2/search/tags", INCOMPLETE),
+    ],
+)
+def test_response_has_the_header_and_the_field_of_its_protocol(path, fields):
+    complete = client(traces=0, logs=1).get(path)
+    partial = client(traces=10**6).get(path)
+
+    assert HEADER not in complete.headers
+    assert partial.headers[HEADER] == WARNING
+    assert partial.json() == complete.json() | fields
+    assert int(partial.headers["content-length"]) == len(partial.content)
+
+
+def test_tempo_protobuf_response_has_status_and_message():
+    response = client(traces=10**6).get(
+        f"/tempo/api/v2/traces/{TRACE}", headers={"accept": "application/protobuf"}
+    )
+
+    fields = UnknownFieldSet(Empty.FromString(response.content))
+    assert [(field.field_number, field.data) for field in fields][1:] == [
+        (3, 1),
+        (4, WARNING.encode()),
+    ]

@@ -1,0 +1,68 @@
+"""Retention options that are saved in the data directory."""
+
+import pytest
+
+from kit.stack.stores import with_store, write
+from zerostate.cli.main import main
+from zerostate.errors import ConfigError
+from zerostate.stack.app.saved_retention import save_retention, with_saved_retention
+from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.config.settings import StackConfig, given_retention
+from zerostate.testing import FakeClock
+
+DAY_S = 86_400
+
+
+def start(path, **options):
+    config = StackConfig(data_dir=path, retention=given_retention(**options))
+    config = with_saved_retention(config)
+    save_retention(config)
+    return config.bounds
+
+
+def test_options_persist_until_overridden_or_reset(tmp_path):
+    first = start(tmp_path, keep="30d", max_disk="50GB", max_spans="5M")
+
+    assert start(tmp_path, keep="") == first
+    start(tmp_path, keep="2d", max_spans="default")
+    bounds = start(tmp_path)
+    assert (bounds.keep_s, bounds.max_bytes) == (2 * DAY_S, 50 * 10**9)
+    assert bounds.max_spans == StoreBounds().max_spans
+
+
+def test_backup_carries_the_options(tmp_path):
+    data, copy = tmp_path / "data", tmp_path / "copy"
+    with_store(data, write(1))
+    start(data, keep="30d")
+
+    assert main(["backup", str(copy), "--data", str(data)]) == 0
+
+    assert start(copy).keep_s == 30 * DAY_S
+
+
+@pytest.mark.parametrize(
+    ("age_days", "options", "keep_days"),
+    [(6, {}, 7), (20, {}, 40), (20, {"keep": "3d"}, 3)],
+)
+def test_default_is_widened_for_older_data_without_valid_saved_options(
+    tmp_path, age_days, options, keep_days
+):
+    clock = FakeClock()
+
+    async def age(store):
+        await write(1)(store)
+        for days in (1, age_days):
+            clock.advance(days * DAY_S)
+            await store.tidy()
+
+    with_store(tmp_path, age, StoreBounds(keep_s=30 * DAY_S), clock)
+    start(tmp_path, keep="31d")
+    saved = tmp_path / "retention.json"
+    saved.write_text(saved.read_text().replace("31d", "11d"))
+
+    assert start(tmp_path, **options).keep_s == keep_days * DAY_S
+
+
+def test_read_only_with_alerts_is_rejected(tmp_path):
+    with pytest.raises(ConfigError, match="--read-only cannot be used with"):
+        StackConfig(data_dir=tmp_path, read_only=True, alerts=tmp_path / "rules.yaml")

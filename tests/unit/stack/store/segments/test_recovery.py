@@ -1,0 +1,170 @@
+"""Rolled-back catalogs, unlisted and damaged segments, and interrupted repairs."""
+
+import shutil
+import sqlite3
+import sys
+from contextlib import closing, suppress
+from itertools import count
+
+import pytest
+
+from kit.stack.spans import trace_id
+from kit.stack.stores import FOUR_A_SEGMENT, numbers, one, with_store, write
+from zerostate.errors import StoreCorruptError, StoreLockedError, StoreUnavailableError
+from zerostate.stack.store import DurableStore
+from zerostate.stack.store.segments.write.backup import back_up
+from zerostate.stack.store.segments.write.repair import repair
+from zerostate.testing import FakeClock
+
+ALL = list(range(1, 14))
+
+
+def fill(path, *given):
+    async def work(store):
+        await write(*given)(store)
+        await store.tidy()
+
+    with_store(path, work, FOUR_A_SEGMENT)
+
+
+async def state(store):
+    held = await numbers(store)
+    assert store.counters.spans == len(held)
+    return held, store.counters.damaged_files
+
+
+@pytest.fixture
+def data(tmp_path):
+    """Segments of 1 to 12 and 13 in the log; the backup has a segment, and 5 and 6."""
+    fill(tmp_path / "data", *ALL[:6])
+    back_up(tmp_path / "data", tmp_path / "backup")
+    fill(tmp_path / "data", *ALL[6:])
+    return tmp_path / "data"
+
+
+def test_start_with_an_older_catalog_adopts_segments_and_logs_the_loss(data, caplog):
+    shutil.copy(data.parent / "backup" / "catalog.db", data)
+
+    assert with_store(data, state) == (ALL[:12], 0)
+    assert "adopted 2 segments" in caplog.text
+    assert "lost 1 acknowledged request" in caplog.text
+
+
+def test_backup_copied_over_newer_segments_quarantines_them_until_repair(data):
+    shutil.copytree(data.parent / "backup", data, dirs_exist_ok=True)
+
+    assert with_store(data, state) == (ALL[:6], 2)
+    fill(data, 20, 21, 22)
+    [report] = repair(data)
+
+    assert (report.adopted_segments, report.losses) == (2, [])
+    assert with_store(data, state) == ([*ALL[:12], 20, 21, 22], 0)
+
+
+def test_repair_with_nothing_but_segments_drops_duplicates(data):
+    shutil.copy(data / "000000000001.parquet", data / "000000000009.parquet")
+    for name in ("catalog.db", "MANIFEST", "ACKNOWLEDGED"):
+        (data / name).unlink()
+    with pytest.raises(StoreCorruptError, match=f"zerostate repair --data {data}`"):
+        DurableStore.open(data)
+
+    [report] = repair(data)
+
+    assert "not in a segment yet are lost" in report.losses[0]
+    assert with_store(data, state) == (ALL[:12], 0)
+
+
+def test_damaged_log_entry_is_detected_and_repair_drops_only_it(data):
+    with_store(data, write(14))
+    with closing(sqlite3.connect(data / "catalog.db")) as db, db:
+        db.execute("update log set body=? where id=13", (one(99).payload,))
+    with pytest.raises(StoreCorruptError, match=r"checksum.*zerostate repair"):
+        DurableStore.open(data)
+
+    repair(data)
+
+    assert with_store(data, state) == ([*ALL[:12], 14], 0)
+
+
+def test_flipped_bit_is_detected_on_first_read_and_restored_file_is_reinstated(data):
+    path = data / "000000000002.parquet"
+    intact = path.read_bytes()
+    path.write_bytes(intact[:20] + bytes([intact[20] ^ 1]) + intact[21:])
+
+    async def work(store):
+        assert await store.reader.trace(trace_id(5)) is None
+        assert store.counters.damaged_files == 1
+        path.write_bytes(intact)
+        await store.tidy()
+        return await state(store)
+
+    assert with_store(data, work, FOUR_A_SEGMENT) == (ALL, 0)
+
+
+def test_scrub_detects_later_damage_without_a_query(data):
+    clock = FakeClock()
+
+    async def work(store):
+        await store.tidy()
+        (data / "000000000001.parquet").unlink()
+        await store.tidy()
+        assert store.counters.damaged_files == 1
+        path = data / "000000000002.parquet"
+        path.write_bytes(bytes(path.stat().st_size))
+        clock.advance(25 * 3600)
+        await store.tidy()
+        assert store.counters.damaged_files == 2
+
+    with_store(data, work, FOUR_A_SEGMENT, clock)
+
+
+def test_segment_numbers_are_not_reused_and_quarantine_expires(data):
+    clock = FakeClock()
+    shutil.copy(data / "000000000001.parquet", data / "000000000009.parquet")
+
+    async def expire(store):
+        for _ in range(2):
+            clock.advance(FOUR_A_SEGMENT.keep_s + 1)
+            await store.tidy()
+        return await state(store)
+
+    assert with_store(data, expire, FOUR_A_SEGMENT, clock) == ([], 0)
+    fill(data, *ALL[:5])
+
+    assert [path.name for path in data.rglob("*.parquet")] == ["000000000005.parquet"]
+
+
+def test_repair_rejects_a_directory_in_use_and_one_without_data(data):
+    async def work(_store):
+        with pytest.raises(StoreLockedError):
+            repair(data)
+
+    with_store(data, work)
+    with pytest.raises(StoreUnavailableError, match="--data names"):
+        repair(data / "typo")
+
+
+@pytest.mark.slow
+def test_interrupted_repair_loses_nothing(data):
+    (data / "quarantine").mkdir()
+    (data / "000000000003.parquet").rename(data / "quarantine/1-000000000003.parquet")
+    for step in count():
+        copy = shutil.copytree(data, data.parent / f"{step}")
+        calls = count()
+
+        def interrupt(_frame, event, function, step=step, calls=calls):
+            is_step = event == "c_return" and function.__name__ in {"rename", "fsync"}
+            if is_step and next(calls) == step:
+                raise KeyboardInterrupt
+
+        sys.setprofile(interrupt)
+        with suppress(KeyboardInterrupt):
+            repair(copy)
+        sys.setprofile(None)
+        if next(calls) <= step:
+            break
+        if step % 2:
+            with_store(copy, numbers)
+        repair(copy)
+        assert with_store(copy, state) == (ALL, 0)
+    assert step > 8
