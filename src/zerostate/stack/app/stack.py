@@ -20,6 +20,7 @@ from starlette.responses import PlainTextResponse, Response
 from starlette.routing import BaseRoute
 from starlette.types import ASGIApp
 
+from zerostate._base.sqlite import ensure_temporary_directory
 from zerostate.stack.access.tokens import TOKENS_FILE, Tokens
 from zerostate.stack.alerts import Alerting, AlertsApi, WatchedRules
 from zerostate.stack.api.jaeger.remote_sampling import remote_sampling
@@ -128,6 +129,8 @@ class _Stack:
             self._handle_signals(resources)
             gc.set_threshold(*_GC_THRESHOLDS)
             config = self._config = with_saved_retention(config)
+            if not config.read_only:
+                ensure_temporary_directory(config.data_dir)
             store = open_store(
                 config.store, config.data_dir, config.bounds, read_only=config.read_only
             )
@@ -156,12 +159,14 @@ class _Stack:
         is_read_only = self._config.read_only
         problem = (lambda: "") if is_read_only else writer.problem
         ingest_problem = (lambda: READ_ONLY) if is_read_only else writer.problem
-        refuse_loops(configuration.pipelines, [one.number for one in doors.ports])
+        refuse_loops(configuration.all_pipelines, [one.number for one in doors.ports])
         pipelines = Pipelines(
             configuration.pipelines,
             writer,
             self._config.data_dir / "pipelines",
             configuration.extensions,
+            log_pipelines=configuration.log_pipelines,
+            log_store=store.log_writer,
         )
         sampling = remote_sampling(configuration)
 
@@ -179,13 +184,14 @@ class _Stack:
         metrics = FlowMetrics(ingest.ledger, pipelines)
         own_routes = [
             about_route(self._config, urls, problem),
+            ImportApi(ingest, None if is_read_only else self._config.data_dir).route(),
             *flow_routes(ingest.ledger, pipelines, store),
             *PrometheusApi(
                 store.reader, own_lines=partial(_own_lines, metrics, store)
             ).routes(),
         ]
         page = RequestLimit(
-            LeftClients(_page_app(store, ingest, problem, alerting, own_routes))
+            LeftClients(_page_app(store, problem, alerting, own_routes))
         )
         guard = AccessGuard(
             page,
@@ -198,7 +204,7 @@ class _Stack:
             ingest,
             entry,
             tokens,
-            store.log_writer if configuration.keeps_logs else None,
+            pipelines,
             problem=ingest_problem,
             max_connections=descriptors.for_connections,
         )
@@ -300,7 +306,6 @@ def _own_lines(metrics: FlowMetrics, store: Store, *, is_open: bool) -> Iterator
 
 def _page_app(
     store: Store,
-    ingest: Ingest,
     problem: Callable[[], str],
     alerting: Alerting | None,
     own_routes: list[BaseRoute],
@@ -311,7 +316,6 @@ def _page_app(
     app = Starlette(
         routes=[
             *own_routes,
-            ImportApi(ingest).route(),
             health_route(
                 problem, alerting.firing_count if alerting else None, warnings
             ),

@@ -11,7 +11,7 @@ from sqlglot import exp, select
 
 from zerostate.stack.server.cpu_limiter import LONG_WORK
 from zerostate.stack.store.call_metrics import CallMetrics
-from zerostate.stack.store.memory import collapse
+from zerostate.stack.store.matching import collapse
 from zerostate.stack.store.queries.backend import (
     CALLER_WITHIN_NS,
     NONE,

@@ -11,6 +11,7 @@ from typing import Final, final
 import pyarrow as pa
 
 from zerostate._base.files import remove_durably
+from zerostate._base.sqlite import ensure_temporary_directory
 from zerostate.clock import Clock
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
 from zerostate.stack.store.directory import DataDirectory
@@ -91,6 +92,7 @@ def repair(
         raise StoreUnavailableError(
             f"{path} holds no catalog and no segments; --data names the stack's directory"
         )
+    ensure_temporary_directory(path)
     with closing(DataDirectory(path)):
         return [
             repair_store(*store, clock or MachineClock(), on_loss) for store in stores
