@@ -1,4 +1,4 @@
-"""Connections of a `Host`: who may have one, and what becomes of several at once."""
+"""Contract tests for `Host` connections: admission control and concurrent dials."""
 
 from contextlib import suppress
 
@@ -17,7 +17,7 @@ async def test_simultaneous_dials_give_each_peer_one_session(open_hosts):
             nursery.start_soon(bob.connect, alice.addresses[0])
 
         await eventually(lambda: of_alice.presence and of_bob.presence)
-        # Whatever one of two connections would do to the other, it has done by now.
+        # Give the two connections time to interfere with each other.
         with trio.fail_after(5):
             for _ in range(3):
                 await alice.ping(BOB.peer_id)
@@ -32,7 +32,7 @@ async def test_simultaneous_dials_give_each_peer_one_session(open_hosts):
         assert of_alice.presence[1:] == [("disconnected", BOB.peer_id)]
 
 
-async def test_a_dial_that_another_connection_has_overtaken_succeeds(open_hosts):
+async def test_dial_succeeds_when_remote_peer_connects_first(open_hosts):
     async with open_hosts(ALICE, BOB) as [(alice, of_alice), (bob, of_bob)]:
         for listener in (of_alice, of_bob):
             listener.wanted = lambda n: n.inbound or not n.others_of_peer
@@ -43,12 +43,12 @@ async def test_a_dial_that_another_connection_has_overtaken_succeeds(open_hosts)
 
             assert alice.connected() == {BOB.peer_id}
             with trio.fail_after(10):
-                while bob.connected():  # his dial may still arrive
+                while bob.connected():  # Bob's dial may still arrive
                     await alice.disconnect(BOB.peer_id)
                     await trio.sleep(0.01)
 
 
-async def test_two_concurrent_dials_make_one_connection(open_hosts):
+async def test_concurrent_dials_open_one_connection(open_hosts):
     async with open_hosts(ALICE, BOB) as [(alice, of_alice), (bob, _)]:
         async with trio.open_nursery() as nursery:
             for _ in range(3):
@@ -58,7 +58,7 @@ async def test_two_concurrent_dials_make_one_connection(open_hosts):
         assert of_alice.presence == [("connected", BOB.peer_id)]
 
 
-async def test_a_listener_is_asked_before_and_after_the_handshake(open_hosts):
+async def test_listener_is_consulted_before_and_after_handshake(open_hosts):
     async with open_hosts(ALICE, BOB, CAROL) as pairs:
         (alice, of_alice), (bob, of_bob), (carol, _) = pairs
         await alice.connect(bob.addresses[0])
@@ -76,13 +76,13 @@ async def test_a_listener_is_asked_before_and_after_the_handshake(open_hosts):
     ]
 
 
-@pytest.mark.parametrize("knows_who", [False, True])
-async def test_a_refused_connection_is_closed_without_a_notification(
-    open_hosts, knows_who
+@pytest.mark.parametrize("after_handshake", [False, True])
+async def test_rejected_connection_is_closed_without_notification(
+    open_hosts, after_handshake
 ):
     async with open_hosts(ALICE, BOB) as [(alice, of_alice), (bob, of_bob)]:
-        of_bob.wanted = lambda n: (n.peer_id is not None) != knows_who
-        # It may be noticed only when the other end has hung up: a stay, if a short one.
+        of_bob.wanted = lambda n: (n.peer_id is not None) != after_handshake
+        # The rejection may only show as a disconnect after a short session.
         with suppress(PeerUnreachableError):
             await alice.connect(bob.addresses[0])
         await eventually(lambda: alice.connected() == frozenset())
@@ -92,7 +92,9 @@ async def test_a_refused_connection_is_closed_without_a_notification(
                 in ([], ["connected", "disconnected"])
             )
         )
-        assert of_bob.newcomers[-1].peer_id == (ALICE.peer_id if knows_who else None)
+        assert of_bob.newcomers[-1].peer_id == (
+            ALICE.peer_id if after_handshake else None
+        )
         assert of_bob.presence == []
         assert bob.connected() == frozenset()
 
@@ -101,7 +103,7 @@ async def test_a_refused_connection_is_closed_without_a_notification(
         await eventually(lambda: of_bob.presence == [("connected", ALICE.peer_id)])
 
 
-async def test_a_dialled_connection_that_we_refuse_is_closed(open_hosts):
+async def test_locally_rejected_outbound_connection_is_closed(open_hosts):
     async with open_hosts(ALICE, BOB) as [(alice, of_alice), (bob, _)]:
         of_alice.wanted = lambda _newcomer: False
 
@@ -112,7 +114,7 @@ async def test_a_dialled_connection_that_we_refuse_is_closed(open_hosts):
         await eventually(lambda: bob.connected() == frozenset())
 
 
-async def test_refused_connections_do_not_count(open_hosts):
+async def test_rejected_connections_do_not_count_towards_limit(open_hosts):
     async with open_hosts(ALICE, BOB) as [(alice, _), (bob, of_bob)]:
         of_bob.wanted = lambda newcomer: newcomer.peer_id is None
         for _ in range(5):
@@ -125,7 +127,7 @@ async def test_refused_connections_do_not_count(open_hosts):
         assert {newcomer.others for newcomer in of_bob.newcomers} == {0}
 
 
-async def test_a_path_contains_address_and_direction(open_hosts):
+async def test_path_contains_address_and_direction(open_hosts):
     async with open_hosts(ALICE, BOB) as [(alice, _), (bob, of_bob)]:
         assert alice.path(BOB.peer_id) is None
 
@@ -142,7 +144,7 @@ async def test_a_path_contains_address_and_direction(open_hosts):
         assert alice.path(BOB.peer_id) is None
 
 
-async def test_a_peer_that_does_not_listen_can_only_dial(open_hosts):
+async def test_non_listening_peer_can_dial(open_hosts):
     async with open_hosts(ALICE, BOB, silent=[ALICE]) as pairs:
         [(alice, _), (bob, of_bob)] = pairs
         assert alice.addresses == ()
@@ -152,9 +154,9 @@ async def test_a_peer_that_does_not_listen_can_only_dial(open_hosts):
         await eventually(lambda: of_bob.presence == [("connected", ALICE.peer_id)])
 
 
-async def test_a_silent_refusal_is_explained():
+async def test_remote_rejection_error_names_likely_causes():
     async with host_opener("libp2p")(ALICE, BOB) as [(alice, _), (bob, seen)]:
         seen.wanted = lambda _newcomer: False
 
-        with pytest.raises(PeerUnreachableError, match="may be full or may not want"):
+        with pytest.raises(PeerUnreachableError, match="may be full or may deny"):
             await alice.connect(bob.addresses[0])

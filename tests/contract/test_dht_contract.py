@@ -1,4 +1,4 @@
-"""`zerostate.p2p.dht_host.DhtHost`: one text, held against Kademlia and the memory."""
+"""Contract tests for `DhtHost`, run against the Kademlia and in-memory implementations."""
 
 import itertools
 from contextlib import asynccontextmanager
@@ -9,7 +9,7 @@ import trio
 
 from kit.node.hosts import ALICE, BOB, CAROL, eventually, host_opener
 from zerostate.evidence.identity import Identity
-from zerostate.p2p.dht_host import Held
+from zerostate.p2p.dht_host import StoredValue
 
 CAPABILITY = "/zerostate/capability/wasm"
 KEY = f"/zerostate/peer/{ALICE.peer_id}/status"
@@ -44,13 +44,13 @@ async def dial(host, address):
     await host.connect(address)
 
 
-def knows_its_neighbours(host):
+def table_has_all_neighbours(host):
     return host.dht.table_size() >= len(host.connected())
 
 
 @pytest.fixture(params=["libp2p", "memory"])
 def open_dht(request):
-    """Returns a context manager: hosts that take part, connected one with the next."""
+    """Return a context manager that runs DHT hosts connected in a chain."""
     open_hosts = host_opener(request.param)
 
     @asynccontextmanager
@@ -70,28 +70,28 @@ def open_dht(request):
             for near, far in itertools.pairwise(chain):
                 await near.connect(far.addresses[0])
             for host in chain:
-                await eventually(lambda host=host: knows_its_neighbours(host))
+                await eventually(lambda host=host: table_has_all_neighbours(host))
             yield hosts
 
     return open_chain
 
 
-async def test_a_value_is_held_by_the_others_and_found_by_each(open_dht):
+async def test_put_replicates_value_and_every_peer_gets_it(open_dht):
     async with open_dht(ALICE, BOB, CAROL) as hosts:
         alice, bob, carol = (host.dht for host in hosts)
 
-        assert await alice.put(KEY, b"v1") == Held(b"v1", 2)
-        assert await alice.get(KEY) == Held(b"v1", 2)
-        # Bob and Carol hold it themselves: two others do, too.
-        assert await bob.get(KEY) == Held(b"v1", 2)
-        assert await carol.get(KEY) == Held(b"v1", 2)
+        assert await alice.put(KEY, b"v1") == StoredValue(b"v1", 2)
+        assert await alice.get(KEY) == StoredValue(b"v1", 2)
+        # Bob and Carol each count the two other replicas.
+        assert await bob.get(KEY) == StoredValue(b"v1", 2)
+        assert await carol.get(KEY) == StoredValue(b"v1", 2)
 
 
-async def test_a_value_of_an_isolated_peer_is_held_by_no_other(open_dht):
+async def test_isolated_peer_stores_value_without_replicas(open_dht):
     async with open_dht(ALICE) as [alice]:
         assert await alice.dht.get(KEY) is None
-        assert await alice.dht.put(KEY, b"v1") == Held(b"v1", 0)
-        assert await alice.dht.get(KEY) == Held(b"v1", 0)
+        assert await alice.dht.put(KEY, b"v1") == StoredValue(b"v1", 0)
+        assert await alice.dht.get(KEY) == StoredValue(b"v1", 0)
         assert await alice.dht.provide(CAPABILITY) == 0
         assert await alice.dht.find_providers(CAPABILITY, 5) == ()
         assert await alice.dht.find_peer(BOB.peer_id) == ()
@@ -99,32 +99,32 @@ async def test_a_value_of_an_isolated_peer_is_held_by_no_other(open_dht):
         assert alice.dht.table_size() == 0
 
 
-async def test_the_best_value_is_returned_even_if_our_own_copy_is_older(open_dht):
+async def test_get_returns_best_value_over_stale_local_copy(open_dht):
     async with open_dht(ALICE, BOB, CAROL) as hosts:
         alice, bob, carol = (host.dht for host in hosts)
         await alice.put(KEY, b"v1")
 
-        assert await carol.put(KEY, b"v2") == Held(b"v2", 2)
+        assert await carol.put(KEY, b"v2") == StoredValue(b"v2", 2)
 
-        assert await alice.get(KEY) == Held(b"v2", 2)
-        assert await bob.get(KEY) == Held(b"v2", 2)
+        assert await alice.get(KEY) == StoredValue(b"v2", 2)
+        assert await bob.get(KEY) == StoredValue(b"v2", 2)
 
 
-async def test_an_inferior_value_is_not_stored_and_the_better_one_is_returned(open_dht):
+async def test_put_of_inferior_value_returns_existing_value(open_dht):
     async with open_dht(ALICE, BOB, CAROL) as hosts:
         alice, _, carol = (host.dht for host in hosts)
         await alice.put(KEY, b"v2")
 
-        assert await carol.put(KEY, b"v1") == Held(b"v2", 2)
+        assert await carol.put(KEY, b"v1") == StoredValue(b"v2", 2)
 
-        assert await alice.get(KEY) == Held(b"v2", 2)
+        assert await alice.get(KEY) == StoredValue(b"v2", 2)
 
 
-async def test_a_value_stored_again_is_counted_again(open_dht):
+async def test_repeated_put_counts_replicas_again(open_dht):
     async with open_dht(ALICE, BOB, CAROL) as [alice, *_]:
         await alice.dht.put(KEY, b"v1")
 
-        assert await alice.dht.put(KEY, b"v1") == Held(b"v1", 2)
+        assert await alice.dht.put(KEY, b"v1") == StoredValue(b"v1", 2)
 
 
 async def test_peers_with_outdated_values_are_updated(open_dht):
@@ -133,11 +133,11 @@ async def test_peers_with_outdated_values_are_updated(open_dht):
         async with open_dht(CAROL) as [carol]:
             await carol.connect(bob.addresses[0])
 
-            assert await carol.dht.put(KEY, b"v3") == Held(b"v3", 2)
+            assert await carol.dht.put(KEY, b"v3") == StoredValue(b"v3", 2)
         assert (await bob.dht.get(KEY)).value == b"v3"
 
 
-async def test_values_that_the_rules_refuse_are_not_stored(open_dht):
+async def test_invalid_values_are_not_stored(open_dht):
     async with open_dht(ALICE, BOB) as [alice, bob]:
         alice.rules.valid = lambda key, value: True
         alice.rules.select = lambda key, values: len(values) - 1
@@ -162,7 +162,7 @@ async def test_invalid_values_of_other_peers_are_ignored(open_dht):
         assert (KEY, b"bad") in bob.rules.invalid
 
 
-async def test_a_peer_that_is_not_connected_is_found(open_dht):
+async def test_find_peer_resolves_unconnected_peer(open_dht):
     async with open_dht(ALICE, BOB, CAROL) as [alice, bob, carol]:
         assert CAROL.peer_id not in alice.connected()
 
@@ -172,13 +172,16 @@ async def test_a_peer_that_is_not_connected_is_found(open_dht):
         assert await alice.dht.find_peer(Identity(b"x" * 32).peer_id) == ()
 
 
-async def test_providers_are_listed_by_others_and_found_with_addresses(open_dht):
+async def test_find_providers_returns_addresses(open_dht):
     async with open_dht(ALICE, BOB, CAROL) as [alice, bob, carol]:
         assert await carol.dht.provide(CAPABILITY) == 2
         assert await carol.dht.provide(CAPABILITY) == 2
 
-        (found,) = await alice.dht.find_providers(CAPABILITY, 5)
-        assert (found.peer_id, found.addresses) == (CAROL.peer_id, carol.addresses)
+        (provider,) = await alice.dht.find_providers(CAPABILITY, 5)
+        assert (provider.peer_id, provider.addresses) == (
+            CAROL.peer_id,
+            carol.addresses,
+        )
         assert await carol.dht.find_providers(CAPABILITY, 5) == ()
         assert await alice.dht.find_providers("/zerostate/capability/other", 5) == ()
 
@@ -188,26 +191,26 @@ async def test_providers_are_listed_by_others_and_found_with_addresses(open_dht)
         assert len(await alice.dht.find_providers(CAPABILITY, 1)) == 1
 
 
-async def test_peers_that_do_not_participate_are_not_asked(open_dht):
+async def test_non_dht_peers_are_not_queried(open_dht):
     async with open_dht(ALICE, BOB, outsiders=[CAROL]) as [alice, _, carol]:
         await carol.connect(alice.addresses[0])
 
-        assert await alice.dht.put(KEY, b"v1") == Held(b"v1", 1)
+        assert await alice.dht.put(KEY, b"v1") == StoredValue(b"v1", 1)
         assert await alice.dht.provide(CAPABILITY) == 1
         await alice.dht.refresh()
         assert alice.dht.table_size() == 1
 
 
-async def test_a_lost_peer_delays_nothing(open_dht):
+async def test_lost_peer_does_not_delay_operations(open_dht):
     async with open_dht(ALICE, BOB) as [alice, bob]:
         async with open_dht(CAROL) as [carol]:
             await carol.connect(bob.addresses[0])
             await eventually(lambda: bob.dht.table_size() == 2)
-            assert await alice.dht.put(KEY, b"v1") == Held(b"v1", 2)
+            assert await alice.dht.put(KEY, b"v1") == StoredValue(b"v1", 2)
         await eventually(lambda: CAROL.peer_id not in bob.connected())
 
         with trio.fail_after(5):
-            assert await alice.dht.get(KEY) == Held(b"v1", 1)
+            assert await alice.dht.get(KEY) == StoredValue(b"v1", 1)
             assert await bob.dht.provide(CAPABILITY) == 1
 
 
@@ -222,7 +225,7 @@ async def test_expired_values_are_removed(open_dht):
         assert await alice.dht.get(KEY) is None
 
 
-async def test_a_peer_behind_a_relay_is_found_by_its_relayed_address(open_dht):
+async def test_find_peer_returns_relayed_address(open_dht):
     async with open_dht(ALICE, CAROL, BOB) as [alice, carol, bob]:
         circuit = f"{carol.addresses[0]}/p2p-circuit/p2p/{BOB.peer_id}"
         bob.own_addresses = (circuit,)
@@ -230,17 +233,17 @@ async def test_a_peer_behind_a_relay_is_found_by_its_relayed_address(open_dht):
         await bob.dht.announce()
         assert await bob.dht.find_peer(BOB.peer_id) == (circuit,)
         with trio.fail_after(5):
-            # The one who is told confirms nothing.
+            # The address push is not acknowledged, so poll.
             while await alice.dht.find_peer(BOB.peer_id) != (circuit,):
                 await alice.disconnect(BOB.peer_id)
                 await trio.sleep(0.05)
 
         assert await bob.dht.provide(CAPABILITY) >= 1
-        (found,) = await alice.dht.find_providers(CAPABILITY, 5)
-        assert (found.peer_id, found.addresses) == (BOB.peer_id, (circuit,))
+        (provider,) = await alice.dht.find_providers(CAPABILITY, 5)
+        assert (provider.peer_id, provider.addresses) == (BOB.peer_id, (circuit,))
 
 
-async def test_a_peer_without_an_address_is_not_listed(open_dht):
+async def test_provide_without_address_is_noop(open_dht):
     async with open_dht(ALICE, BOB) as [alice, bob]:
         bob.own_addresses = ()
 
@@ -248,9 +251,9 @@ async def test_a_peer_without_an_address_is_not_listed(open_dht):
         assert await alice.dht.find_providers(CAPABILITY, 5) == ()
 
 
-async def test_peers_are_only_dialled_with_the_given_function(open_dht):
+async def test_dht_dials_only_through_connect_callback(open_dht):
     async with open_dht(ALICE, BOB, CAROL) as [alice, _, carol]:
-        assert await alice.dht.put(KEY, b"v1") == Held(b"v1", 2)
+        assert await alice.dht.put(KEY, b"v1") == StoredValue(b"v1", 2)
 
         assert set(alice.dials) <= set(carol.addresses)
         assert len(alice.connected()) == 1 + len(alice.dials)

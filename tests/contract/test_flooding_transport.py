@@ -1,6 +1,6 @@
-"""However much a peer sends, it takes neither all memory nor all turns of the loop.
+"""Flood resistance: one peer cannot exhaust a node's memory or starve its event loop.
 
-A host that keeps to no bound speaks with a whole node over real sockets.
+A host that ignores all limits talks to a full node over real sockets.
 """
 
 import secrets
@@ -34,7 +34,7 @@ GOSSIP = "/meshsub/1.1.0"
 PING = "/ipfs/ping/1.0.0"
 SYN = 1
 FRAME_BYTES = 64 << 10
-FAR_TOO_MUCH_BYTES = 40 << 20
+FLOOD_BYTES = 40 << 20
 """More than twice the largest window of Yamux, which libp2p soon grants."""
 
 MESSAGES = 500
@@ -70,20 +70,20 @@ async def send_rpc(stream, rpc):
     await stream.write(encode_uvarint(len(data)) + data)
 
 
-async def test_a_peer_that_exceeds_a_streams_window_is_disconnected():
+async def test_peer_exceeding_stream_window_is_disconnected():
     async with open_scene() as (bob, eve):
         stream = await eve.open_stream(bob.peer_id, PING)
         stream_id = stream._stream.muxed_stream.stream_id
         data = frame(TYPE_DATA, 0, stream_id, FRAME_BYTES) + bytes(FRAME_BYTES)
         conn = muxed(eve)
         with suppress(BaseLibp2pError):
-            for _ in range(FAR_TOO_MUCH_BYTES // FRAME_BYTES):
+            for _ in range(FLOOD_BYTES // FRAME_BYTES):
                 await conn._write_frame(data)
         await eventually(lambda: not bob.connected())
         assert bob.stats()["transport.unread_limit"] == 1
 
 
-async def test_streams_above_the_limit_are_refused_and_others_continue():
+async def test_excess_streams_are_rejected_without_disconnect():
     async with open_scene() as (bob, eve):
         conn = muxed(eve)
         first_id = 10_001
@@ -95,7 +95,7 @@ async def test_streams_above_the_limit_are_refused_and_others_continue():
         assert bob.stats()["transport.streams_refused"] < 60
 
 
-async def test_other_tasks_run_between_the_messages_of_one_neighbour():
+async def test_gossip_flood_does_not_starve_other_tasks():
     async with open_scene() as (bob, eve):
         stream = await eve.open_stream(bob.peer_id, GOSSIP)
         forged = rpc_pb2.RPC(
@@ -131,7 +131,7 @@ async def test_other_tasks_run_between_the_messages_of_one_neighbour():
 
 @pytest.fixture
 def router():
-    """The router of a host that takes part in one topic, without a neighbour."""
+    """Return the router of a host with one topic and no neighbours."""
     guard = Guard()
     pubsub, router = build_gossip(build_host(BOB, ()), guard)
     assert router.pubsub is pubsub
@@ -146,7 +146,7 @@ def topics(count):
 NEIGHBOUR = ID.from_string(EVE.peer_id)
 
 
-async def test_unknown_topics_of_a_neighbour_are_not_stored(router):
+async def test_router_ignores_unknown_topics(router):
     named = [*topics(2000), TOPIC]
     control = rpc_pb2.ControlMessage(
         prune=(rpc_pb2.ControlPrune(topicID=t, backoff=2**60) for t in named),
@@ -158,7 +158,7 @@ async def test_unknown_topics_of_a_neighbour_are_not_stored(router):
     assert set(router.ihave_message_limits[NEIGHBOUR]) == {TOPIC}
 
 
-async def test_control_messages_of_a_neighbour_are_limited(router):
+async def test_router_limits_control_messages(router):
     ids = [b"%d" % number for number in range(MAX_IDS)]
     control = rpc_pb2.ControlMessage(
         graft=[rpc_pb2.ControlGraft(topicID=TOPIC)] * 100,
@@ -167,28 +167,28 @@ async def test_control_messages_of_a_neighbour_are_limited(router):
         iwant=[rpc_pb2.ControlIWant(messageIDs=[b"one"] * 5000 + ids)] * 3,
         idontwant=[rpc_pb2.ControlIDontWant()] * 5000,
     )
-    kept = router._within_limits(control)
-    assert [graft.topicID for graft in kept.graft] == [TOPIC]
-    assert [prune.backoff for prune in kept.prune] == [3600]
-    assert [len(ihave.messageIDs) for ihave in kept.ihave] == [MAX_IDS]
-    assert [len(set(iwant.messageIDs)) for iwant in kept.iwant] == [MAX_IDS]
-    assert [len(iwant.messageIDs) for iwant in kept.iwant] == [MAX_IDS]
-    assert len(kept.idontwant) == MAX_IDONTWANTS
+    limited = router._within_limits(control)
+    assert [graft.topicID for graft in limited.graft] == [TOPIC]
+    assert [prune.backoff for prune in limited.prune] == [3600]
+    assert [len(ihave.messageIDs) for ihave in limited.ihave] == [MAX_IDS]
+    assert [len(set(iwant.messageIDs)) for iwant in limited.iwant] == [MAX_IDS]
+    assert [len(iwant.messageIDs) for iwant in limited.iwant] == [MAX_IDS]
+    assert len(limited.idontwant) == MAX_IDONTWANTS
 
 
-async def test_expired_notes_and_former_topics_are_removed(router):
+async def test_router_cleanup_removes_expired_state_and_former_topics(router):
     router.back_off = {"gone": {NEIGHBOUR: 1}, TOPIC: {NEIGHBOUR: 1}}
     router.graft_flood_tracking[NEIGHBOUR] |= {"gone": inf, TOPIC: inf}
     other = ID.from_string(BOB.peer_id)
     router._add_back_off(other, TOPIC, is_unsubscribe=False)
     router._periodic_security_cleanup()
-    assert {topic: set(noted) for topic, noted in router.back_off.items()} == {
+    assert {topic: set(tracked) for topic, tracked in router.back_off.items()} == {
         TOPIC: {other}
     }
     assert set(router.graft_flood_tracking[NEIGHBOUR]) == {TOPIC}
 
 
-async def test_delivered_messages_are_not_stored(router):
+async def test_router_cleanup_removes_delivery_records(router):
     message = rpc_pb2.Message(data=b"x", seqno=b"1", from_id=EVE.peer_id.encode())
     for topic in (TOPIC, "gone"):
         message.topicIDs[:] = [topic]
@@ -197,5 +197,7 @@ async def test_delivered_messages_are_not_stored(router):
         router.scorer.on_first_delivery(NEIGHBOUR, topic)
     router._periodic_security_cleanup()
     assert not router.recent_message_deliveries
-    noted = {topic for notes in router._notes() for topic in notes[NEIGHBOUR]}
-    assert noted == {TOPIC}
+    tracked = {
+        topic for table in router._scoring_tables() for topic in table[NEIGHBOUR]
+    }
+    assert tracked == {TOPIC}

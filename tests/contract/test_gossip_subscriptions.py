@@ -1,4 +1,4 @@
-"""What neighbours take part in is known, whatever becomes of their gossip streams."""
+"""Gossip subscription state stays consistent when streams break or calls time out."""
 
 import pytest
 import trio
@@ -13,8 +13,10 @@ TOPIC = "zerostate/test/1"
 
 
 @pytest.mark.parametrize("is_left", [False, True])
-async def test_a_change_while_a_neighbour_is_added_is_announced(is_left, monkeypatch):
-    """libp2p writes what we take part in, and only then counts the neighbour as one."""
+async def test_subscription_change_during_neighbour_setup_is_announced(
+    is_left, monkeypatch
+):
+    """libp2p sends its subscriptions before it registers the neighbour."""
     config = P2PConfig()
     async with (
         libp2p_host(config, ALICE)(Recorder(ALICE)) as alice,
@@ -24,21 +26,21 @@ async def test_a_change_while_a_neighbour_is_added_is_announced(is_left, monkeyp
         if is_left:
             await bob.subscribe(TOPIC)
         change = bob.unsubscribe if is_left else bob.subscribe
-        hello, told = bob._pubsub.get_hello_packet, []
+        hello, announced = bob._pubsub.get_hello_packet, []
 
         def hello_and_change():
             packet = hello()
-            if not told:
+            if not announced:
                 nursery.start_soon(change, TOPIC)
-            told.append([each.topicid for each in packet.subscriptions])
+            announced.append([each.topicid for each in packet.subscriptions])
             return packet
 
         monkeypatch.setattr(bob._pubsub, "get_hello_packet", hello_and_change)
         await alice.subscribe("another")
         await bob.connect(alice.addresses[0])
         await eventually(lambda: bob.topic_peers("another"))
-        # So far alice was told what no longer holds.
-        assert told == [[TOPIC] if is_left else []]
+        # The hello packet that Alice received is already stale.
+        assert announced == [[TOPIC] if is_left else []]
         await bob.subscribe("later")
         known = alice._pubsub.peer_topics
         await eventually(lambda: "later" in known)
@@ -46,11 +48,11 @@ async def test_a_change_while_a_neighbour_is_added_is_announced(is_left, monkeyp
         assert [*map(str, known.get(TOPIC, ()))] == expected
 
 
-async def test_a_neighbour_gets_messages_on_a_new_stream_when_the_old_one_broke():
+async def test_broken_gossip_stream_is_replaced():
     config = P2PConfig()
-    heard = Recorder(ALICE)
+    recorder = Recorder(ALICE)
     async with (
-        libp2p_host(config, ALICE)(heard) as alice,
+        libp2p_host(config, ALICE)(recorder) as alice,
         libp2p_host(config, BOB)(Recorder(BOB)) as bob,
     ):
         await alice.subscribe(TOPIC)
@@ -63,27 +65,27 @@ async def test_a_neighbour_gets_messages_on_a_new_stream_when_the_old_one_broke(
         await eventually(lambda: bob.topic_peers(TOPIC))
 
         assert await bob.publish(TOPIC, b"heard") == 1
-        await eventually(lambda: b"heard" in [data for _, _, data in heard.gossip])
+        await eventually(lambda: b"heard" in [data for _, _, data in recorder.gossip])
 
 
 async def stuck(_topic):
     await trio.sleep_forever()
 
 
-async def test_a_subscription_that_takes_too_long_fails_and_is_undone(
+async def test_subscribe_timeout_is_rolled_back(
     monkeypatch,
 ):
     monkeypatch.setattr(host_module, "GOSSIP_TIMEOUT_S", 0.05)
-    heard = Recorder(ALICE)
+    recorder = Recorder(ALICE)
     async with (
-        libp2p_host(P2PConfig(), ALICE)(heard) as alice,
+        libp2p_host(P2PConfig(), ALICE)(recorder) as alice,
         libp2p_host(P2PConfig(), BOB)(Recorder(BOB)) as bob,
     ):
         await bob.connect(alice.addresses[0])
         await bob.subscribe(TOPIC)
         join = alice._pubsub.router.join
         monkeypatch.setattr(alice._pubsub.router, "join", stuck)
-        with pytest.raises(P2PError, match=r"no topic within 0\.05 s"):
+        with pytest.raises(P2PError, match=r"subscription timed out after 0\.05 s"):
             await alice.subscribe(TOPIC)
         assert TOPIC not in alice._pubsub.topic_ids
         assert TOPIC not in alice._pubsub.topic_validators
@@ -92,13 +94,13 @@ async def test_a_subscription_that_takes_too_long_fails_and_is_undone(
         await alice.subscribe(TOPIC)
         await eventually(lambda: bob.topic_peers(TOPIC))
         await bob.publish(TOPIC, b"hello")
-        await eventually(lambda: heard.gossip == [(TOPIC, BOB.peer_id, b"hello")])
+        await eventually(lambda: recorder.gossip == [(TOPIC, BOB.peer_id, b"hello")])
 
 
-async def test_a_topic_is_left_even_if_neighbours_cannot_be_notified(monkeypatch):
+async def test_unsubscribe_succeeds_when_notification_times_out(monkeypatch):
     monkeypatch.setattr(host_module, "GOSSIP_TIMEOUT_S", 0.05)
-    heard = Recorder(ALICE)
-    async with libp2p_host(P2PConfig(), ALICE)(heard) as alice:
+    recorder = Recorder(ALICE)
+    async with libp2p_host(P2PConfig(), ALICE)(recorder) as alice:
         await alice.subscribe(TOPIC)
         monkeypatch.setattr(alice._pubsub.router, "leave", stuck)
         await alice.unsubscribe(TOPIC)

@@ -1,4 +1,4 @@
-"""`zerostate.p2p.host.Host`: one text, held against libp2p and the network in memory."""
+"""Contract tests for `Host`, run against the libp2p and in-memory implementations."""
 
 import pytest
 import trio
@@ -14,7 +14,7 @@ from zerostate.p2p.host import MESSAGE_PROTOCOL
 TOPIC = "zerostate/test/1"
 
 
-async def test_both_peers_are_notified_of_a_connection_and_its_end(open_hosts):
+async def test_both_peers_are_notified_of_connect_and_disconnect(open_hosts):
     async with open_hosts(ALICE, BOB) as [(alice, of_alice), (bob, of_bob)]:
         await alice.connect(bob.addresses[0])
         assert of_alice.presence == [("connected", BOB.peer_id)]
@@ -34,7 +34,7 @@ async def test_both_peers_are_notified_of_a_connection_and_its_end(open_hosts):
         assert of_alice.presence[2:] == [("connected", BOB.peer_id)]
 
 
-async def test_a_host_that_closes_is_noticed(open_hosts):
+async def test_remote_shutdown_is_reported_as_disconnect(open_hosts):
     async with open_hosts(ALICE) as [(alice, of_alice)]:
         async with open_hosts(BOB) as [(bob, _)]:
             await alice.connect(bob.addresses[0])
@@ -46,7 +46,7 @@ async def test_a_host_that_closes_is_noticed(open_hosts):
             await alice.connect(address)
 
 
-async def test_another_peer_at_the_address_is_an_error(open_hosts):
+async def test_connect_fails_on_peer_id_mismatch(open_hosts):
     async with open_hosts(ALICE, BOB) as [(alice, _), (bob, _)]:
         wrong = bob.addresses[0].replace(BOB.peer_id, CAROL.peer_id)
 
@@ -56,7 +56,7 @@ async def test_another_peer_at_the_address_is_an_error(open_hosts):
         assert CAROL.peer_id not in alice.connected()
 
 
-async def test_a_stream_carries_bytes_in_both_directions_in_order(open_hosts):
+async def test_stream_is_bidirectional_and_ordered(open_hosts):
     async with open_hosts(ALICE, BOB) as [(alice, _), (bob, of_bob)]:
         await alice.connect(bob.addresses[0])
         stream = await alice.open_stream(BOB.peer_id)
@@ -70,7 +70,7 @@ async def test_a_stream_carries_bytes_in_both_directions_in_order(open_hosts):
         assert of_bob.streams[0].remote == ALICE.peer_id
 
 
-async def test_data_written_immediately_arrives_in_order_or_not_at_all(open_hosts):
+async def test_write_now_is_ordered_and_all_or_nothing(open_hosts):
     async with open_hosts(ALICE, BOB) as [(alice, _), (bob, _)]:
         await alice.connect(bob.addresses[0])
         stream = await alice.open_stream(BOB.peer_id)
@@ -85,7 +85,7 @@ async def test_data_written_immediately_arrives_in_order_or_not_at_all(open_host
         assert not stream.write_now(b"late")
 
 
-async def test_a_closed_stream_ends_the_remote_peers_read(open_hosts):
+async def test_closing_stream_aborts_remote_read(open_hosts):
     async with open_hosts(ALICE, BOB) as [(alice, _), (bob, of_bob)]:
         await alice.connect(bob.addresses[0])
         stream = await alice.open_stream(BOB.peer_id)
@@ -101,7 +101,7 @@ async def test_a_closed_stream_ends_the_remote_peers_read(open_hosts):
             await stream.write(b"late")
 
 
-async def test_a_cancelled_write_breaks_no_other_stream(open_hosts):
+async def test_cancelled_write_does_not_break_other_streams(open_hosts):
     async with open_hosts(ALICE, BOB) as [(alice, of_alice), (bob, of_bob)]:
         await alice.connect(bob.addresses[0])
         other = await alice.open_stream(BOB.peer_id)
@@ -121,7 +121,7 @@ async def test_a_cancelled_write_breaks_no_other_stream(open_hosts):
         assert of_bob.presence == [("connected", ALICE.peer_id)]
 
 
-async def test_a_lost_connection_ends_blocked_reads(open_hosts):
+async def test_disconnect_aborts_blocked_reads(open_hosts):
     async with open_hosts(ALICE, BOB) as [(alice, _), (bob, _)]:
         await alice.connect(bob.addresses[0])
         stream = await alice.open_stream(BOB.peer_id)
@@ -137,7 +137,7 @@ async def test_a_lost_connection_ends_blocked_reads(open_hosts):
                 await bob.disconnect(ALICE.peer_id)
 
 
-async def test_a_failure_on_a_stream_only_ends_that_stream_and_is_counted(open_hosts):
+async def test_stream_handler_failure_is_isolated_and_counted(open_hosts):
     async with open_hosts(ALICE, BOB) as [(alice, _), (bob, of_bob)]:
 
         async def fail(_stream, _protocol):
@@ -156,13 +156,13 @@ async def test_a_failure_on_a_stream_only_ends_that_stream_and_is_counted(open_h
             assert await stream.read_exactly(1) == b"x"
 
 
-async def test_no_stream_without_a_connection(open_hosts):
+async def test_open_stream_requires_connection(open_hosts):
     async with open_hosts(ALICE) as [(alice, _)]:
         with pytest.raises(PeerUnreachableError):
             await alice.open_stream(BOB.peer_id)
 
 
-async def test_both_peers_know_the_protocol_of_a_stream(open_hosts):
+async def test_stream_protocol_is_negotiated(open_hosts):
     async with open_hosts(ALICE, BOB) as [(alice, _), (bob, of_bob)]:
         await alice.connect(bob.addresses[0])
         with trio.fail_after(5):
@@ -177,7 +177,7 @@ async def test_both_peers_know_the_protocol_of_a_stream(open_hosts):
         assert of_bob.spoken == [MESSAGE_PROTOCOL, OTHER_PROTOCOL]
 
 
-async def test_an_unsupported_protocol_is_distinguished_from_silence(open_hosts):
+async def test_unsupported_protocol_raises_distinct_error(open_hosts):
     async with open_hosts(ALICE, BOB) as [(alice, _), (bob, of_bob)]:
         await alice.connect(bob.addresses[0])
 
@@ -188,7 +188,7 @@ async def test_an_unsupported_protocol_is_distinguished_from_silence(open_hosts)
         assert alice.connected() == {BOB.peer_id}
 
 
-async def test_a_ping_takes_some_time_and_may_be_repeated(open_hosts):
+async def test_ping_returns_round_trip_time_repeatedly(open_hosts):
     async with open_hosts(ALICE, BOB) as [(alice, _), (bob, _)]:
         await alice.connect(bob.addresses[0])
         for _ in range(3):
@@ -214,7 +214,7 @@ async def test_gossip_reaches_subscribers_over_two_hops_once(open_hosts):
         assert of_alice.gossip == []
 
 
-async def test_messages_that_the_listener_refuses_are_not_forwarded(open_hosts):
+async def test_gossip_rejected_by_listener_is_not_forwarded(open_hosts):
     async with open_hosts(ALICE, BOB, CAROL) as pairs:
         (alice, _), (bob, of_bob), (carol, of_carol) = pairs
         await alice.connect(bob.addresses[0])
@@ -233,7 +233,7 @@ async def test_messages_that_the_listener_refuses_are_not_forwarded(open_hosts):
         assert [data for _, _, data in of_carol.gossip] == [b"good"]
 
 
-async def test_a_peer_that_left_a_topic_receives_nothing(open_hosts):
+async def test_unsubscribed_peer_receives_nothing(open_hosts):
     async with open_hosts(ALICE, BOB) as [(alice, _), (bob, of_bob)]:
         await alice.connect(bob.addresses[0])
         await bob.subscribe(TOPIC)
@@ -252,17 +252,17 @@ async def test_a_peer_that_left_a_topic_receives_nothing(open_hosts):
         assert [data for _, _, data in of_bob.gossip] == [b"here"]
 
 
-async def test_both_peers_notice_each_ping_even_after_a_long_pause(
+async def test_ping_updates_last_received_time_after_idle_period(
     open_hosts, mock_clock
 ):
     mock_clock.rate = 1
     async with open_hosts(ALICE, BOB) as [(alice, _), (bob, _)]:
-        assert alice.heard_s(BOB.peer_id) < 0
+        assert alice.last_received_s(BOB.peer_id) < 0
         await alice.connect(bob.addresses[0])
         for _ in range(3):
-            began_s = trio.current_time()
+            started_s = trio.current_time()
             await alice.ping(BOB.peer_id)
-            assert alice.heard_s(BOB.peer_id) >= began_s
-            assert bob.heard_s(ALICE.peer_id) >= began_s
+            assert alice.last_received_s(BOB.peer_id) >= started_s
+            assert bob.last_received_s(ALICE.peer_id) >= started_s
             mock_clock.jump(11)
             await trio.testing.wait_all_tasks_blocked(0.01)

@@ -1,4 +1,4 @@
-"""Whatever a peer sends is refused with a counted reason, and the node stays up.
+"""Hostile messages are rejected and counted by reason, and the node keeps running.
 
 Over real libp2p and over the network in memory, with the real codec.
 """
@@ -39,18 +39,18 @@ CONFIG = P2PConfig(
 TRACEPARENT = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 
 
-class Answering(Recorder):
-    """Eve's listener: answers each request with what `answer` makes of it."""
+class Responder(Recorder):
+    """Eve's listener, which replies to each request with ``respond(request)``."""
 
     def __init__(self):
         super().__init__(EVE)
-        self.answer = None
+        self.respond = None
 
     async def stream_opened(self, stream, protocol):
         try:
             while True:
                 data = await read_frame(stream, max_bytes=MAX_BYTES)
-                reply = self.answer(open_message(data))
+                reply = self.respond(open_message(data))
                 await write_frame(stream, reply, max_bytes=MAX_BYTES)
         except PeerLostError:
             return
@@ -79,7 +79,7 @@ class Scene:
         return self.bob.stats().get(name, 0)
 
     async def send(self, *frames):
-        """Send `frames` on a stream of their own, and return that stream."""
+        """Send `frames` on a new stream and return the stream."""
         stream = await self.eve.open_stream(BOB.peer_id)
         for frame in frames:
             await stream.write(frame)
@@ -88,8 +88,8 @@ class Scene:
     async def publish(self, data):
         await self.eve.publish(TOPIC, data)
 
-    async def still_works(self):
-        """Bob answers a proper request and acts on proper gossip."""
+    async def assert_still_works(self):
+        """Assert that Bob still handles a valid request and valid gossip."""
         self.handled.clear()
         stream = await self.send(framed(request(body=b"request")))
         await self.publish(gossip(body=b"gossip"))
@@ -111,7 +111,7 @@ def open_scene(request):
 
     @asynccontextmanager
     async def open_it():
-        recorder, listener = SpanRecorder(), Answering()
+        recorder, listener = SpanRecorder(), Responder()
         async with AsyncExitStack() as stack:
             bob = await stack.enter_async_context(
                 open_peer_node(
@@ -159,15 +159,15 @@ def gossip(identity=EVE, **fields):
 
 
 def signed(**fields):
-    """A message with whatever fields, correctly signed by Eve."""
+    """Return a message with arbitrary fields, validly signed by Eve."""
     now_ns = time.time_ns()
-    whole = {
+    defaults = {
         "id": now_ns.to_bytes(16, "big"),
         "from": EVE.peer_id,
         "sent_unix_ns": now_ns,
         "expires_unix_ns": now_ns + 60 * NS_PER_S,
     }
-    payload = pb.Message(**(whole | fields)).SerializeToString()
+    payload = pb.Message(**(defaults | fields)).SerializeToString()
     return seal(EVE, domain=DOMAIN, payload_type=PAYLOAD_TYPE, payload=payload)
 
 
@@ -204,12 +204,12 @@ UNREADABLE = {
             seal(EVE, domain=DOMAIN, payload_type=PAYLOAD_TYPE, payload=b"\xff")
         ),
     ),
-    "a name that is not hers": (
+    "a spoofed author": (
         "author_mismatch",
         lambda: framed(signed_request(**{"from": CAROL.peer_id})),
     ),
-    "what another has signed": ("peer_mismatch", lambda: framed(request(CAROL))),
-    "what is for another": (
+    "signed by another peer": ("peer_mismatch", lambda: framed(request(CAROL))),
+    "addressed to another peer": (
         "not_addressed",
         lambda: framed(request(to=CAROL.peer_id)),
     ),
@@ -218,16 +218,16 @@ UNREADABLE = {
         lambda: framed(signed_request(type="coffee_request")),
     ),
     "a short id": ("malformed", lambda: framed(signed_request(id=b"short"))),
-    "a short id to call off": (
+    "a short id to cancel": (
         "malformed",
         lambda: framed(signed_request(cancels=b"short")),
     ),
 }
-"""What ends a stream, by what it is."""
+"""Inputs that close the stream, by description."""
 
 
 @pytest.mark.parametrize("name", UNREADABLE)
-async def test_malformed_data_only_ends_its_stream(open_scene, name):
+async def test_malformed_frame_closes_only_its_stream(open_scene, name):
     reason, make = UNREADABLE[name]
     async with open_scene() as scene:
         stream = await scene.send(make())
@@ -236,28 +236,28 @@ async def test_malformed_data_only_ends_its_stream(open_scene, name):
 
         assert scene.count(f"refused.{reason}") == 1
         assert scene.handled == []
-        await scene.still_works()
+        await scene.assert_still_works()
 
 
-REFUSED = {
+REJECTED = {
     "an expired request": ("expired", lambda: [request(age_s=30, ttl_s=20)]),
-    "one of another time": (
+    "a stale timestamp": (
         "clock_skew",
         lambda: [request(age_s=MAX_CLOCK_SKEW_S + 9, ttl_s=999)],
     ),
-    "one from the future": (
+    "a future timestamp": (
         "clock_skew",
         lambda: [request(age_s=-MAX_CLOCK_SKEW_S - 9)],
     ),
     "a replayed request": ("replayed", lambda: [request()] * 2),
     "a reply": ("malformed", lambda: [request(in_reply_to=b"i" * 16)]),
 }
-"""What is answered with a refusal, by what it is; the last of several."""
+"""Request sequences whose last request gets an error reply, by description."""
 
 
-@pytest.mark.parametrize("name", REFUSED)
-async def test_invalid_requests_are_refused_with_the_reason(open_scene, name):
-    reason, make = REFUSED[name]
+@pytest.mark.parametrize("name", REJECTED)
+async def test_invalid_request_is_rejected_with_reason(open_scene, name):
+    reason, make = REJECTED[name]
     async with open_scene() as scene:
         frames = make()
         stream = await scene.send(*(framed(data) for data in frames))
@@ -267,52 +267,52 @@ async def test_invalid_requests_are_refused_with_the_reason(open_scene, name):
                 for _ in frames
             ]
 
-        refusals = [reply for reply in replies if reply.error_code]
-        (refusal,) = refusals
-        assert refusal.error_code == "message_refused"
-        assert refusal.error_message.startswith(reason)
+        rejections = [reply for reply in replies if reply.error_code]
+        (rejection,) = rejections
+        assert rejection.error_code == "message_refused"
+        assert rejection.error_message.startswith(reason)
         assert scene.count(f"refused.{reason}") == 1
         assert len(scene.handled) == len(frames) - 1
-        await scene.still_works()
+        await scene.assert_still_works()
 
 
-async def test_an_unexpected_reply_is_dropped_and_counted(open_scene):
+async def test_unexpected_reply_is_dropped_and_counted(open_scene):
     async with open_scene() as scene:
-        asked = []
+        request_ids = []
 
-        def answer_another(message):
-            asked.append(message.id)
-            wrong = b"w" * 16 if len(asked) == 1 else asked[-1]
+        def respond_with_wrong_id(message):
+            request_ids.append(message.id)
+            wrong = b"w" * 16 if len(request_ids) == 1 else request_ids[-1]
             return request(in_reply_to=wrong, body=b"right")
 
-        scene.listener.answer = answer_another
+        scene.listener.respond = respond_with_wrong_id
         async with trio.open_nursery() as nursery:
 
-            async def ask_in_vain():
+            async def request_until_timeout():
                 with trio.move_on_after(5):
                     await scene.bob.request(EVE.peer_id, "guild_join", b"")
 
-            nursery.start_soon(ask_in_vain)
+            nursery.start_soon(request_until_timeout)
             await eventually(lambda: scene.count("replies.unexpected") == 1)
             assert await scene.bob.request(EVE.peer_id, "guild_join", b"") == b"right"
             nursery.cancel_scope.cancel()
-        await scene.still_works()
+        await scene.assert_still_works()
 
 
-async def test_a_forged_reply_ends_the_wait_and_the_stream(open_scene):
+async def test_forged_reply_fails_request_and_closes_stream(open_scene):
     async with open_scene() as scene:
-        scene.listener.answer = lambda message: tampered(
+        scene.listener.respond = lambda message: tampered(
             request(in_reply_to=message.id)
         )
         with trio.fail_after(5), pytest.raises(PeerLostError):
             await scene.bob.request(EVE.peer_id, "guild_join", b"")
 
         assert scene.count("refused.bad_envelope") == 1
-        await scene.still_works()
+        await scene.assert_still_works()
 
 
 def _twice_with_the_same_id():
-    # The transport knows the same bytes again; these differ, and mean the same.
+    # The transport deduplicates identical bytes, so vary the bytes but not the id.
     return [gossip(message_id=b"i" * 16, ttl_s=ttl_s) for ttl_s in (60, 61)]
 
 
@@ -323,11 +323,11 @@ GOSSIP = {
         "refused.gossip_too_large",
         lambda: [gossip(body=bytes(CONFIG.max_gossip_bytes))],
     ),
-    "a name that is not hers": (
+    "a spoofed author": (
         "refused.author_mismatch",
         lambda: [signed_gossip(**{"from": CAROL.peer_id})],
     ),
-    "what is for another topic": (
+    "signed for another topic": (
         "refused.topic_mismatch",
         lambda: [gossip(topic="other")],
     ),
@@ -336,7 +336,7 @@ GOSSIP = {
         lambda: [signed_gossip(type="coffee_request")],
     ),
     "an expired message": ("refused.expired", lambda: [gossip(age_s=30, ttl_s=20)]),
-    "one of another time": (
+    "a stale timestamp": (
         "refused.clock_skew",
         lambda: [gossip(age_s=MAX_CLOCK_SKEW_S + 9, ttl_s=999)],
     ),
@@ -347,7 +347,7 @@ GOSSIP = {
         _twice_with_the_same_id,
     ),
 }
-"""What is not acted on, by what it is; all but the last of several is proper."""
+"""Gossip sequences whose last message is not handled, by description."""
 
 
 @pytest.mark.parametrize("name", GOSSIP)
@@ -360,14 +360,14 @@ async def test_invalid_gossip_is_counted(open_scene, name):
         await eventually(lambda: scene.count(counted) == 1)
 
         assert len(scene.handled) == len(messages) - 1
-        await scene.still_works()
+        await scene.assert_still_works()
 
 
 MALFORMED = {"traceparent": "00-garbage", "tracestate": "a=1"}
 
 
 @pytest.mark.parametrize("way", ["stream", "gossip"])
-async def test_a_message_survives_its_malformed_trace_header(open_scene, way):
+async def test_message_with_malformed_trace_header_is_handled(open_scene, way):
     async with open_scene() as scene:
         if way == "stream":
             await scene.send(framed(signed_request(headers=MALFORMED)))
@@ -383,7 +383,7 @@ async def test_a_message_survives_its_malformed_trace_header(open_scene, way):
 
 
 @pytest.mark.parametrize("way", ["stream", "gossip"])
-async def test_a_strangers_trace_is_linked_and_not_continued(open_scene, way):
+async def test_untrusted_trace_is_linked_not_continued(open_scene, way):
     async with open_scene() as scene:
         carrier = TraceCarrier(TRACEPARENT, "vendor=1", "user=eve")
         if way == "stream":

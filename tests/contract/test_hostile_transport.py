@@ -1,6 +1,6 @@
-"""Whatever a peer sends on a protocol of libp2p's own, the node stays up and counts it.
+"""Hostile input on libp2p's built-in protocols is counted and does not stop the node.
 
-A bare host speaks with a whole node over real sockets.
+A bare host talks to a full node over real sockets.
 """
 
 import logging
@@ -70,7 +70,7 @@ MALFORMED = {
     "a length too large": b"\xff\xff\xff\xff\x0f",
     "half a frame": b"\x40abc",
 }
-"""What is sent on each protocol, by what it is."""
+"""Malformed byte strings that are sent on every protocol."""
 
 CRAFTED = {
     "a forged message": (GOSSIP, published(topicIDs=[TOPIC], **FORGED)),
@@ -82,7 +82,7 @@ CRAFTED = {
         GOSSIP,
         controlled(ihave=[rpc_pb2.ControlIHave(topicID=TOPIC, messageIDs=[b"?"])]),
     ),
-    "a wish for no message": (
+    "an IWANT for an unknown message": (
         GOSSIP,
         controlled(iwant=[rpc_pb2.ControlIWant(messageIDs=[b"?"])]),
     ),
@@ -98,8 +98,8 @@ CRAFTED = {
         ),
     ),
     "a forged record": (GOSSIP, rpc(senderRecord=b"garbage")),
-    "a question of the DHT": (KAD, framed(Kad(type=Kad.FIND_NODE, key=b"\xff"))),
-    "an empty question": (KAD, framed(Kad())),
+    "a DHT query": (KAD, framed(Kad(type=Kad.FIND_NODE, key=b"\xff"))),
+    "an empty DHT query": (KAD, framed(Kad())),
     "an odd key": (KAD, framed(Kad(type=Kad.GET_VALUE, key=b"\xff\xfe"))),
     "an odd record": (
         KAD,
@@ -116,7 +116,7 @@ CRAFTED = {
     "a reservation": (HOP, framed(HopMessage(type=HopMessage.RESERVE))),
     "a circuit from nowhere": (STOP, framed(StopMessage(type=StopMessage.CONNECT))),
 }
-"""What is sent on one protocol, by what it is."""
+"""Crafted messages, each for one protocol."""
 
 
 @asynccontextmanager
@@ -150,12 +150,12 @@ async def send(bob, eve, protocol, data, *, abruptly):
                 await stream.read_exactly(1)
         await stream.aclose()
     except P2PError:
-        # It may be thrown out at once.
+        # The node may disconnect Eve immediately.
         return
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-async def test_malformed_bytes_do_not_end_the_node_on_any_protocol(protocol):
+async def test_malformed_bytes_do_not_crash_node(protocol):
     async with open_scene() as (bob, eve, carol):
         for data in MALFORMED.values():
             for abruptly in (True, False):
@@ -166,7 +166,7 @@ async def test_malformed_bytes_do_not_end_the_node_on_any_protocol(protocol):
 
 
 @pytest.mark.parametrize("name", CRAFTED)
-async def test_no_crafted_message_ends_the_node(name):
+async def test_crafted_message_does_not_crash_node(name):
     protocol, data = CRAFTED[name]
     async with open_scene() as (bob, eve, carol):
         for abruptly in (True, False):
@@ -192,7 +192,7 @@ async def test_malformed_gossip_is_counted(data, counted):
         assert EVE.peer_id in bob.connected()
 
 
-async def test_a_bug_in_a_handler_ends_its_stream_and_is_logged_once(caplog):
+async def test_handler_exception_resets_stream_and_is_logged_once(caplog):
     caplog.set_level(logging.WARNING, "zerostate")
     async with open_scene() as (bob, eve, carol):
 
@@ -210,5 +210,5 @@ async def test_a_bug_in_a_handler_ends_its_stream_and_is_logged_once(caplog):
 
         await eventually(lambda: carol.stats() == {"transport.streams_failed": 3})
         assert await carol.ping(bob.peer_id) > 0
-    told = [r.getMessage() for r in caplog.records if "was ended" in r.getMessage()]
-    assert told == ["/zerostate/future/1 failed and was ended"]
+    logged = [r.getMessage() for r in caplog.records if "was aborted" in r.getMessage()]
+    assert logged == ["/zerostate/future/1 failed and was aborted"]

@@ -1,6 +1,6 @@
-"""`zerostate.p2p.host.RelayHost`: connections through a third peer.
+"""Contract tests for `RelayHost`: connections through a third peer.
 
-Alice and Bob listen nowhere, so that what they have with each other cannot be direct.
+Alice and Bob do not listen, so any connection between them must be relayed.
 """
 
 from contextlib import asynccontextmanager
@@ -48,8 +48,8 @@ def circuit(relay, to):
 
 @asynccontextmanager
 async def open_ends(open_hosts, *identities, limits=LIMITS, listening=()):
-    """The relay first; the others listen nowhere, and are connected with it."""
-    silent = [one for one in identities[1:] if one not in listening]
+    """Run a relay (the first identity) and non-listening peers connected to it."""
+    silent = [identity for identity in identities[1:] if identity not in listening]
     async with open_hosts(*identities, silent=silent) as pairs:
         ends = [End(host, recorder, RelayRecorder()) for host, recorder in pairs]
         for end in ends:
@@ -66,7 +66,7 @@ async def echo(host, to, text=b"hello"):
         return await stream.read_exactly(len(text))
 
 
-async def test_two_peers_that_do_not_listen_communicate_through_a_relay(open_hosts):
+async def test_non_listening_peers_communicate_through_relay(open_hosts):
     async with open_ends(open_hosts, CAROL, ALICE, BOB) as [relay, alice, bob]:
         lifetime_s = await bob.host.relays.reserve(relay.peer_id)
         assert 58 < lifetime_s <= 61
@@ -92,7 +92,7 @@ async def test_two_peers_that_do_not_listen_communicate_through_a_relay(open_hos
         ]
 
 
-async def test_a_disconnection_is_noticed_by_the_other_peer(open_hosts):
+async def test_relayed_disconnect_is_seen_by_remote_peer(open_hosts):
     async with open_ends(open_hosts, CAROL, ALICE, BOB) as [relay, alice, bob]:
         await bob.host.relays.reserve(relay.peer_id)
         await alice.host.connect(circuit(relay, to=bob))
@@ -103,12 +103,12 @@ async def test_a_disconnection_is_noticed_by_the_other_peer(open_hosts):
         await eventually(lambda: alice.peer_id not in bob.host.connected())
         await eventually(lambda: relay.relaying.events[-1] == ("ended", "closed"))
         assert relay.peer_id in alice.host.connected()
-        # The place is still there, and the circuit's room is free again.
+        # The reservation remains, and the circuit slot is free again.
         await alice.host.connect(circuit(relay, to=bob))
         assert await echo(alice.host, bob) == b"hello"
 
 
-async def test_the_end_of_a_relay_ends_its_circuits(open_hosts):
+async def test_relay_shutdown_closes_its_circuits(open_hosts):
     async with open_hosts(ALICE, BOB, silent=[ALICE, BOB]) as pairs:
         alice, bob = (End(*pair, RelayRecorder()) for pair in pairs)
         for end in (alice, bob):
@@ -129,7 +129,7 @@ async def test_the_end_of_a_relay_ends_its_circuits(open_hosts):
             assert [what for what, _ in end.seen.presence].count("disconnected") == 2
 
 
-async def test_a_peer_without_a_reservation_is_not_reached(open_hosts):
+async def test_peer_without_reservation_is_unreachable(open_hosts):
     async with open_ends(open_hosts, CAROL, ALICE, BOB) as [relay, alice, bob]:
         with pytest.raises(RelayRefusedError):
             await alice.host.connect(circuit(relay, to=bob))
@@ -138,7 +138,7 @@ async def test_a_peer_without_a_reservation_is_not_reached(open_hosts):
         assert relay.relaying.events == [("refused", alice.peer_id, "no_reservation")]
 
 
-async def test_a_reservation_ends_with_the_connection(open_hosts):
+async def test_reservation_ends_on_disconnect(open_hosts):
     async with open_ends(open_hosts, CAROL, ALICE, BOB) as [relay, alice, bob]:
         await bob.host.relays.reserve(relay.peer_id)
         await bob.host.disconnect(relay.peer_id)
@@ -150,13 +150,13 @@ async def test_a_reservation_ends_with_the_connection(open_hosts):
             await alice.host.connect(circuit(relay, to=bob))
 
 
-async def test_a_peer_that_is_not_a_relay_reports_it(open_hosts):
+async def test_reserve_at_non_relay_raises_protocol_error(open_hosts):
     async with open_ends(open_hosts, CAROL, ALICE, limits=None) as [relay, alice]:
         with pytest.raises(ProtocolNotSpokenError):
             await alice.host.relays.reserve(relay.peer_id)
 
 
-async def test_a_relay_that_is_not_connected_is_not_dialled(open_hosts):
+async def test_unconnected_relay_is_not_dialled(open_hosts):
     async with open_hosts(CAROL, ALICE, silent=[ALICE]) as [(relay, _), (alice, _)]:
         alice.relays.start(RelayRecorder(), None)
 
@@ -197,7 +197,7 @@ async def test_circuits_are_limited(open_hosts):
         )
 
 
-async def test_the_end_of_one_circuit_does_not_end_others(open_hosts):
+async def test_closing_one_circuit_leaves_others_open(open_hosts):
     limits = replace(LIMITS, max_circuits_per_peer=2)
     async with open_ends(open_hosts, CAROL, ALICE, BOB, DAVE, limits=limits) as ends:
         relay, alice, bob, dave = ends
@@ -211,7 +211,7 @@ async def test_the_end_of_one_circuit_does_not_end_others(open_hosts):
         assert bob.host.connected() == {relay.peer_id, dave.peer_id}
 
 
-async def test_a_circuit_ends_when_its_time_is_up(open_hosts):
+async def test_circuit_closes_at_time_limit(open_hosts):
     limits = replace(LIMITS, circuit_s=1.0)
     async with open_ends(open_hosts, CAROL, ALICE, BOB, limits=limits) as ends:
         relay, alice, bob = ends
@@ -223,7 +223,7 @@ async def test_a_circuit_ends_when_its_time_is_up(open_hosts):
         assert relay.relaying.events[-1] == ("ended", "time_up")
 
 
-async def test_a_relay_serves_only_the_peers_that_its_listener_admits(open_hosts):
+async def test_relay_serves_only_permitted_peers(open_hosts):
     async with open_ends(open_hosts, CAROL, ALICE, BOB) as [relay, alice, bob]:
         relay.relaying.wanted = lambda peer_id: peer_id == bob.peer_id
         await bob.host.relays.reserve(relay.peer_id)
@@ -238,21 +238,21 @@ async def test_a_relay_serves_only_the_peers_that_its_listener_admits(open_hosts
         ]
 
 
-async def test_a_peer_that_refuses_all_connections_is_not_connected(open_hosts):
+async def test_destination_can_reject_relayed_connection(open_hosts):
     async with open_ends(open_hosts, CAROL, ALICE, BOB) as [relay, alice, bob]:
         await bob.host.relays.reserve(relay.peer_id)
         bob.seen.wanted = lambda _newcomer: False
 
         with pytest.raises(PeerUnreachableError):
             await alice.host.connect(circuit(relay, to=bob))
-            # Where only the loss of the connection tells:
+            # Some transports signal the rejection only by disconnecting.
             await eventually(lambda: bob.peer_id not in alice.host.connected())
             raise PeerUnreachableError
 
         assert bob.host.connected() == {relay.peer_id}
 
 
-async def test_a_direct_connection_takes_over_from_a_relayed_one(open_hosts):
+async def test_direct_connection_supersedes_relayed_one(open_hosts):
     opened = open_ends(open_hosts, CAROL, ALICE, BOB, listening=[BOB])
     async with opened as [relay, alice, bob]:
         await bob.host.relays.reserve(relay.peer_id)
@@ -264,7 +264,7 @@ async def test_a_direct_connection_takes_over_from_a_relayed_one(open_hosts):
 
         assert alice.host.path(bob.peer_id).relay is None
         assert await echo(alice.host, bob) == b"hello"
-        # The relay may go now.
+        # The relay is no longer needed.
         await alice.host.disconnect(relay.peer_id)
         await eventually(lambda: relay.relaying.events[-1] == ("ended", "closed"))
         assert await echo(alice.host, bob) == b"hello"

@@ -1,4 +1,4 @@
-"""zerostate.p2p.clock_offset: the true offset is within the bound, whatever the delays."""
+"""Properties of `zerostate.p2p.clock_offset`: the true offset is within the error bound."""
 
 from hypothesis import example, given
 from hypothesis import strategies as st
@@ -19,34 +19,37 @@ OFFSETS = st.integers(-(10**18), 10**18)
 TIMES = st.integers(-(2**70), 2**70)
 
 
-def exchange(offset_ns, there_ns, held_ns, back_ns):
-    received = NOW_NS + there_ns + offset_ns
+def exchange(offset_ns, outbound_ns, processing_ns, inbound_ns):
+    received = NOW_NS + outbound_ns + offset_ns
     return Exchange(
-        NOW_NS, received, received + held_ns, NOW_NS + there_ns + held_ns + back_ns
+        NOW_NS,
+        received,
+        received + processing_ns,
+        NOW_NS + outbound_ns + processing_ns + inbound_ns,
     )
 
 
-@given(offset_ns=OFFSETS, there_ns=DELAYS, held_ns=DELAYS, back_ns=DELAYS)
-def test_the_true_offset_is_within_the_error_of_the_measured_one(
-    offset_ns, there_ns, held_ns, back_ns
+@given(offset_ns=OFFSETS, outbound_ns=DELAYS, processing_ns=DELAYS, inbound_ns=DELAYS)
+def test_true_offset_is_within_error_bound(
+    offset_ns, outbound_ns, processing_ns, inbound_ns
 ):
-    reading = read_clock(exchange(offset_ns, there_ns, held_ns, back_ns))
+    reading = read_clock(exchange(offset_ns, outbound_ns, processing_ns, inbound_ns))
 
     assert abs(reading.offset_ns - offset_ns) <= reading.error_ns
 
 
-@given(offset_ns=OFFSETS, way_ns=DELAYS, held_ns=DELAYS)
-def test_equal_ways_give_the_offset_itself(offset_ns, way_ns, held_ns):
-    reading = read_clock(exchange(offset_ns, way_ns, held_ns, way_ns))
+@given(offset_ns=OFFSETS, delay_ns=DELAYS, processing_ns=DELAYS)
+def test_symmetric_delays_give_exact_offset(offset_ns, delay_ns, processing_ns):
+    reading = read_clock(exchange(offset_ns, delay_ns, processing_ns, delay_ns))
 
-    assert reading == ClockReading(offset_ns, way_ns + CLOCK_RESOLUTION_NS)
+    assert reading == ClockReading(offset_ns, delay_ns + CLOCK_RESOLUTION_NS)
 
 
 @given(st.builds(Exchange, TIMES, TIMES, TIMES, TIMES))
 @example(Exchange(NOW_NS, 0, 2**64 - 1, NOW_NS + 1))
 @example(Exchange(NOW_NS, 2**64 - 1, 2**64 - 1, NOW_NS + 1))
 @example(Exchange(NOW_NS, 0, 0, NOW_NS + 1))
-def test_what_is_measured_from_any_timestamps_fits_a_span_attribute(anything):
+def test_reading_from_any_timestamps_fits_in_int64(anything):
     reading = read_clock(anything)
 
     if reading is not None:
@@ -55,23 +58,23 @@ def test_what_is_measured_from_any_timestamps_fits_a_span_attribute(anything):
 
 
 @given(OFFSETS, st.lists(st.tuples(DELAYS, DELAYS, DELAYS), max_size=8))
-def test_the_best_of_several_is_the_one_with_the_least_delay(offset_ns, ways):
-    exchanges = [exchange(offset_ns, *way) for way in ways]
+def test_best_reading_has_smallest_delay(offset_ns, delays):
+    exchanges = [exchange(offset_ns, *delay) for delay in delays]
 
     best = best_reading(exchanges)
 
-    if not ways:
+    if not delays:
         assert best is None
     else:
-        least = min(there + back for there, _, back in ways)
+        least = min(there + back for there, _, back in delays)
         assert best.error_ns == least // 2 + CLOCK_RESOLUTION_NS
 
 
-def test_an_answer_sent_before_its_question_came_is_not_believed():
+def test_negative_processing_time_is_implausible():
     assert read_clock(Exchange(NOW_NS, NOW_NS + 2, NOW_NS + 1, NOW_NS + 3)) is None
 
 
-def test_an_answer_held_for_longer_than_the_whole_exchange_is_not_believed():
+def test_processing_time_above_round_trip_is_implausible():
     late = NOW_NS + 10 + CLOCK_RESOLUTION_NS
     assert read_clock(Exchange(NOW_NS, NOW_NS, late + 1, NOW_NS + 10)) is None
     assert read_clock(Exchange(NOW_NS, NOW_NS, late, NOW_NS + 10)) is not None

@@ -1,4 +1,4 @@
-"""Our envelope codec and py-libp2p's are one format (docs/adr/0001)."""
+"""Signed envelopes are byte-compatible with py-libp2p's (docs/adr/0001)."""
 
 import pytest
 from hypothesis import given, settings
@@ -29,7 +29,7 @@ def sealed_by_libp2p(
 
 @settings(deadline=None)
 @given(seeds, domains, types, payloads)
-def test_both_make_the_same_bytes(seed, domain, payload_type, payload):
+def test_envelope_bytes_match_libp2p(seed, domain, payload_type, payload):
     ours = seal(
         Identity(seed), domain=domain, payload_type=payload_type, payload=payload
     )
@@ -39,7 +39,7 @@ def test_both_make_the_same_bytes(seed, domain, payload_type, payload):
 
 @settings(deadline=None)
 @given(seeds, domains, types, payloads)
-def test_libp2p_opens_ours_and_we_open_its(seed, domain, payload_type, payload):
+def test_envelopes_interoperate_in_both_directions(seed, domain, payload_type, payload):
     identity = Identity(seed)
     ours = seal(identity, domain=domain, payload_type=payload_type, payload=payload)
     theirs = unmarshal_envelope(ours)
@@ -55,7 +55,7 @@ def test_libp2p_opens_ours_and_we_open_its(seed, domain, payload_type, payload):
     assert opened.author == str(ID.from_pubkey(create_new_key_pair(seed).public_key))
 
 
-def test_both_refuse_an_envelope_of_another_domain():
+def test_both_implementations_reject_wrong_domain():
     envelope = seal(Identity(bytes(32)), domain="a", payload_type=b"t", payload=b"p")
 
     with pytest.raises(ValueError, match=r"[Ii]nvalid"):

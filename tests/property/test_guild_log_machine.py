@@ -1,4 +1,4 @@
-"""A guild's log under any order of right, forged, replayed and shuffled entries."""
+"""State machine test of `GuildLog` with valid, forged, replayed and reordered entries."""
 
 from dataclasses import replace
 
@@ -29,7 +29,7 @@ from zerostate.guild.transitions import sign_transition
 from zerostate.units import NS_PER_S
 
 PEERS = [peer(number) for number in range(2, 8)]
-ANYBODY = st.sampled_from(PEERS)
+ANY_PEER = st.sampled_from(PEERS)
 MAX_MEMBERS = 4
 OFFERS = st.sampled_from(
     [
@@ -41,7 +41,7 @@ OFFERS = st.sampled_from(
 
 
 class GuildLogMachine(RuleBasedStateMachine):
-    """The creator's log beside a model of who should be in it."""
+    """Compares the creator's log with a model of the expected membership."""
 
     @initialize()
     def create(self):
@@ -58,11 +58,11 @@ class GuildLogMachine(RuleBasedStateMachine):
         draft.setdefault("at_unix_ns", self.now_ns)
         return self.founder.signed(kind, by=by, changes=changes, **draft)
 
-    def take(self, data):
+    def accept(self, data):
         self.log.append(data)
         self.accepted.append(data)
 
-    def refuse(self, data):
+    def assert_rejected(self, data):
         with pytest.raises(GuildError):
             self.log.append(data)
 
@@ -70,42 +70,42 @@ class GuildLogMachine(RuleBasedStateMachine):
     def time_passes(self, seconds):
         self.now_ns += seconds * NS_PER_S
 
-    # What an honest creator does
+    # Honest creator
 
-    @rule(who=ANYBODY, offer=OFFERS)
+    @rule(who=ANY_PEER, offer=OFFERS)
     def join(self, who, offer):
         fields, role = offer
         request = join_request(who, at_unix_ns=self.now_ns, **fields)
         data = self.signed("join", evidence=request)
         free = len(self.members) < MAX_MEMBERS and self.now_ns < NOW_NS + TTL_NS
         if self.ended or who.peer_id in self.members or not free:
-            self.refuse(data)
+            self.assert_rejected(data)
             return
-        self.take(data)
+        self.accept(data)
         self.requests.append(request)
         self.members[who.peer_id] = role
         self.epoch += 1
 
-    @rule(who=ANYBODY)
+    @rule(who=ANY_PEER)
     def leave(self, who):
         join_sha256 = self.log.join_sha256(who.peer_id) or "ab" * 32
         request = sign_leave(who, guild_id=GUILD, join_sha256=join_sha256)
         data = self.signed("leave", evidence=request)
         if self.ended or who.peer_id not in self.members:
-            self.refuse(data)
+            self.assert_rejected(data)
             return
-        self.take(data)
+        self.accept(data)
         self.requests.append(request)
         del self.members[who.peer_id]
         self.epoch += 1
 
-    @rule(who=ANYBODY)
+    @rule(who=ANY_PEER)
     def evict(self, who):
         data = self.signed("evict", subject=who.peer_id)
         if self.ended or who.peer_id not in self.members:
-            self.refuse(data)
+            self.assert_rejected(data)
             return
-        self.take(data)
+        self.accept(data)
         del self.members[who.peer_id]
         self.epoch += 1
 
@@ -114,48 +114,50 @@ class GuildLogMachine(RuleBasedStateMachine):
     def dissolve(self):
         data = self.signed("dissolve")
         if self.ended:
-            self.refuse(data)
+            self.assert_rejected(data)
             return
-        self.take(data)
+        self.accept(data)
         self.ended = True
 
-    # What a hostile creator, member or network does
+    # Hostile creator, member or network
 
-    @rule(by=ANYBODY, kind=st.sampled_from(["join", "evict", "dissolve"]), who=ANYBODY)
-    def another_signs(self, by, kind, who):
+    @rule(
+        by=ANY_PEER, kind=st.sampled_from(["join", "evict", "dissolve"]), who=ANY_PEER
+    )
+    def non_creator_signs(self, by, kind, who):
         evidence = join_request(who, at_unix_ns=self.now_ns) if kind == "join" else b""
         subject = CREATOR if kind == "dissolve" else who
         fields = {"subject": subject.peer_id, "evidence": evidence}
-        self.refuse(self.signed(kind, by=by, **fields))
+        self.assert_rejected(self.signed(kind, by=by, **fields))
 
     @rule(data=st.data())
-    def an_entry_is_replayed(self, data):
-        self.refuse(data.draw(st.sampled_from(self.accepted)))
+    def replay_entry(self, data):
+        self.assert_rejected(data.draw(st.sampled_from(self.accepted)))
 
     @precondition(lambda self: self.requests)
     @rule(data=st.data())
-    def an_old_request_is_used_again(self, data):
+    def replay_request(self, data):
         request = data.draw(st.sampled_from(self.requests))
         for kind in ("join", "leave"):
             try:
                 entry = self.signed(kind, evidence=request)
             except GuildError:
                 continue
-            self.refuse(entry)
+            self.assert_rejected(entry)
 
-    @rule(who=ANYBODY)
-    def a_request_that_was_kept_back_is_used(self, who):
+    @rule(who=ANY_PEER)
+    def use_stale_request(self, who):
         too_old_ns = self.now_ns - (MAX_REQUEST_AGE_S + 1) * NS_PER_S
         request = join_request(who, at_unix_ns=too_old_ns)
-        self.refuse(self.signed("join", evidence=request))
+        self.assert_rejected(self.signed("join", evidence=request))
 
-    @rule(who=ANYBODY, other=ANYBODY)
-    def a_request_is_used_for_another(self, who, other):
+    @rule(who=ANY_PEER, other=ANY_PEER)
+    def use_request_for_other_subject(self, who, other):
         if who.peer_id == other.peer_id:
             return
         request = join_request(who, at_unix_ns=self.now_ns)
         changes = {"subject": other.peer_id}
-        self.refuse(self.signed("join", evidence=request, changes=changes))
+        self.assert_rejected(self.signed("join", evidence=request, changes=changes))
 
     @rule(
         changes=st.sampled_from(
@@ -167,34 +169,34 @@ class GuildLogMachine(RuleBasedStateMachine):
                 {"at_unix_ns": 0},
             ]
         ),
-        who=ANYBODY,
+        who=ANY_PEER,
     )
-    def a_field_is_wrong(self, changes, who):
+    def corrupt_field(self, changes, who):
         request = join_request(who, at_unix_ns=self.now_ns)
-        self.refuse(self.signed("join", evidence=request, changes=changes))
+        self.assert_rejected(self.signed("join", evidence=request, changes=changes))
 
-    @rule(by=st.integers(1, 3), who=ANYBODY)
-    def an_entry_is_left_out(self, by, who):
+    @rule(by=st.integers(1, 3), who=ANY_PEER)
+    def skip_version(self, by, who):
         draft = self.log.draft("evict", at_unix_ns=self.now_ns, subject=who.peer_id)
         ahead = replace(draft, version=draft.version + by)
-        self.refuse(sign_transition(CREATOR, ahead))
+        self.assert_rejected(sign_transition(CREATOR, ahead))
 
-    @rule(data=st.data(), who=ANYBODY)
-    def bytes_are_cut_or_changed(self, data, who):
+    @rule(data=st.data(), who=ANY_PEER)
+    def corrupt_bytes(self, data, who):
         entry = self.signed("join", evidence=join_request(who, at_unix_ns=self.now_ns))
         cut = data.draw(st.integers(0, len(entry) - 1))
-        self.refuse(entry[:cut])
-        # The signed parts: envelope fields that nobody signs may vary.
+        self.assert_rejected(entry[:cut])
+        # Mutate only signed bytes; unsigned envelope fields are malleable.
         start = entry.index(b"guild-")
         position = data.draw(st.integers(start, len(entry) - 1))
         changed = bytearray(entry)
         changed[position] ^= data.draw(st.integers(1, 255))
-        self.refuse(bytes(changed))
+        self.assert_rejected(bytes(changed))
 
-    # What always holds
+    # Invariants
 
     @invariant()
-    def the_log_says_what_happened(self):
+    def log_matches_model(self):
         log = self.log
         assert {m.peer_id: m.role for m in log.membership.members} == self.members
         assert log.epoch == self.epoch
@@ -202,7 +204,7 @@ class GuildLogMachine(RuleBasedStateMachine):
         assert log.dissolved == self.ended
 
     @invariant()
-    def the_creator_is_first_and_the_guild_is_not_overfull(self):
+    def membership_is_well_formed(self):
         members = self.log.membership.members
         assert members[0].peer_id == CREATOR.peer_id
         assert [m.role for m in members].count("creator") == 1

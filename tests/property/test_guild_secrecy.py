@@ -1,7 +1,6 @@
-"""Who can read what: exactly those who were members when it was said.
+"""Secrecy: a message is readable by exactly the peers that were members when it was sent.
 
-Everybody sees everything that goes over the network and keeps it for ever: each wrapped
-key, whoever it is for, and each sealed message.
+Every peer is assumed to record all traffic: every wrapped key and every sealed message.
 """
 
 from dataclasses import dataclass, field
@@ -20,7 +19,7 @@ STEPS = st.lists(
     st.tuples(st.sampled_from(["join", "leave", "evict", "send"]), st.integers(0, 3)),
     max_size=24,
 )
-WHAT = {"guild_id": GUILD, "author": CREATOR.peer_id, "message_type": "task_request"}
+BINDING = {"guild_id": GUILD, "author": CREATOR.peer_id, "message_type": "task_request"}
 
 
 @dataclass
@@ -30,7 +29,7 @@ class Network:
     founder: Founder = field(default_factory=Founder)
     key: EpochKey = field(default_factory=lambda: new_epoch_key(1))
     wrapped: list[bytes] = field(default_factory=list)
-    said: list[tuple[bytes, frozenset[str]]] = field(default_factory=list)
+    sent: list[tuple[bytes, frozenset[str]]] = field(default_factory=list)
 
     def rotate(self):
         log = self.founder.log
@@ -46,15 +45,15 @@ class Network:
             )
 
     def send(self):
-        body = str(len(self.said)).encode()
-        sealed = seal_body(self.key, **WHAT, body=body, carrier=TraceCarrier())
+        body = str(len(self.sent)).encode()
+        sealed = seal_body(self.key, **BINDING, body=body, carrier=TraceCarrier())
         members = self.founder.log.membership.members
-        self.said.append((sealed, frozenset(m.peer_id for m in members)))
+        self.sent.append((sealed, frozenset(m.peer_id for m in members)))
 
 
 def keys_of(person: KeyHolder, holders: list[KeyHolder], network: Network):
-    """Return every epoch's key that `person` can get at with its own member keys."""
-    found: dict[int, EpochKey] = {}
+    """Return every epoch key that `person` can unwrap with its own member keys."""
+    epoch_keys: dict[int, EpochKey] = {}
     own = [h for h in holders if h.identity.peer_id == person.identity.peer_id]
     for wrapped in network.wrapped:
         for holder in own:
@@ -67,8 +66,8 @@ def keys_of(person: KeyHolder, holders: list[KeyHolder], network: Network):
                 )
             except GuildError:
                 continue
-            found[key.epoch] = key
-    return found
+            epoch_keys[key.epoch] = key
+    return epoch_keys
 
 
 def can_open(keys: dict[int, EpochKey], sealed: bytes) -> bool:
@@ -76,7 +75,7 @@ def can_open(keys: dict[int, EpochKey], sealed: bytes) -> bool:
         ring = KeyRing()
         ring.add(key, now_ns=0)
         try:
-            open_body(ring, sealed, **WHAT, now_ns=0)
+            open_body(ring, sealed, **BINDING, now_ns=0)
         except GuildError:
             continue
         return True
@@ -84,29 +83,29 @@ def can_open(keys: dict[int, EpochKey], sealed: bytes) -> bool:
 
 
 @given(STEPS)
-def test_exactly_the_members_of_the_moment_can_read_a_message(steps):
+def test_only_members_at_send_time_can_decrypt(steps):
     network = Network()
     founder = network.founder
     holders: list[KeyHolder] = [KeyHolder(identity) for identity in PEERS]
     for step, number in steps:
         identity = PEERS[number]
-        inside = founder.log.membership.find(identity.peer_id) is not None
+        is_member = founder.log.membership.find(identity.peer_id) is not None
         if step == "send":
             network.send()
-        elif step == "join" and not inside:
+        elif step == "join" and not is_member:
             holder = KeyHolder(identity)
             holders.append(holder)
             founder.join(identity, public_key=holder.member_key.public)
             network.rotate()
-        elif step == "leave" and inside:
+        elif step == "leave" and is_member:
             founder.leave(identity)
             network.rotate()
-        elif step == "evict" and inside:
+        elif step == "evict" and is_member:
             founder.evict(identity)
             network.rotate()
 
     for person in holders[: len(PEERS)]:
         keys = keys_of(person, holders, network)
-        readable = [can_open(keys, sealed) for sealed, _ in network.said]
-        entitled = [person.identity.peer_id in members for _, members in network.said]
+        readable = [can_open(keys, sealed) for sealed, _ in network.sent]
+        entitled = [person.identity.peer_id in members for _, members in network.sent]
         assert readable == entitled

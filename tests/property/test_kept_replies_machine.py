@@ -1,4 +1,4 @@
-"""Kept replies, against the plainest model: a list of what was kept, oldest first."""
+"""State machine test of `ReplyCache` against a simple model."""
 
 from hypothesis import strategies as st
 from hypothesis.stateful import Bundle, RuleBasedStateMachine, invariant, rule
@@ -30,12 +30,12 @@ def message(author, number, sent_unix_ns):
     )
 
 
-class KeptRepliesMachine(RuleBasedStateMachine):
+class ReplyCacheMachine(RuleBasedStateMachine):
     requests = Bundle("requests")
 
     def __init__(self):
         super().__init__()
-        self.kept = ReplyCache(limit=LIMIT, limit_bytes=LIMIT_BYTES)
+        self.cache = ReplyCache(limit=LIMIT, limit_bytes=LIMIT_BYTES)
         self.now_ns = 0
         self.first = {}
 
@@ -49,39 +49,39 @@ class KeptRepliesMachine(RuleBasedStateMachine):
         return message(author, number, self.now_ns - age_s * NS_PER_S)
 
     @rule(request=requests, size=st.integers(0, 150))
-    def keep(self, request, size):
+    def add(self, request, size):
         reply = b"%d" % self.now_ns + bytes(size)
-        known = self.kept.find(request)
-        self.kept.add(request, reply, now_unix_ns=self.now_ns)
-        found = self.kept.find(request)
+        known = self.cache.find(request)
+        self.cache.add(request, reply, now_unix_ns=self.now_ns)
+        cached = self.cache.find(request)
         fits = len(reply) <= LIMIT_BYTES // AUTHOR_SHARE
         in_time = request.sent_unix_ns + HORIZON_NS >= self.now_ns
         if known is None or not in_time:
-            assert found in ((reply,) if fits and in_time else (None, known))
+            assert cached in ((reply,) if fits and in_time else (None, known))
         else:
-            assert found in (known, None) or (found == reply and fits)
-        if found is not None:
-            self.first[request.author, request.id] = found
+            assert cached in (known, None) or (cached == reply and fits)
+        if cached is not None:
+            self.first[request.author, request.id] = cached
 
     @rule(request=requests)
-    def ask(self, request):
-        found = self.kept.find(request)
-        assert found in (None, self.first.get((request.author, request.id)))
+    def look_up(self, request):
+        cached = self.cache.find(request)
+        assert cached in (None, self.first.get((request.author, request.id)))
 
     @rule(seconds=st.integers(0, 300))
     def wait(self, seconds):
         self.now_ns += seconds * NS_PER_S
 
     @invariant()
-    def is_bounded_and_adds_up(self):
-        authors = self.kept._authors
+    def sizes_are_bounded_and_consistent(self):
+        authors = self.cache._authors
         replies = [r for author in authors.values() for r in author.replies.values()]
-        assert len(replies) == len(self.kept) <= LIMIT
-        assert sum(map(len, replies)) == self.kept.size_bytes <= LIMIT_BYTES
+        assert len(replies) == len(self.cache) <= LIMIT
+        assert sum(map(len, replies)) == self.cache.size_bytes <= LIMIT_BYTES
         for author in authors.values():
             assert author.size_bytes == sum(map(len, author.replies.values()))
             assert author.size_bytes <= LIMIT_BYTES // AUTHOR_SHARE
             assert 0 < len(author.replies) <= LIMIT // AUTHOR_SHARE
 
 
-TestKeptReplies = KeptRepliesMachine.TestCase
+TestReplyCache = ReplyCacheMachine.TestCase

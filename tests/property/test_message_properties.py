@@ -1,4 +1,4 @@
-"""Whatever is sent comes back as it was; whatever else comes in is refused."""
+"""Properties of the message codec: valid messages round-trip, and all else is rejected."""
 
 from itertools import product
 
@@ -58,7 +58,7 @@ NEARLY_TRACEPARENTS = [
         ["", " ", "\n", "-more"],
     )
 ]
-"""Each way to be one, or not quite."""
+"""Valid traceparent headers and near misses."""
 
 
 @given(
@@ -77,7 +77,7 @@ NEARLY_TRACEPARENTS = [
         }
     )
 )
-def test_a_message_round_trips(fields):
+def test_message_round_trips(fields):
     data = encode_message(
         ALICE,
         sent_unix_ns=NOW,
@@ -90,15 +90,15 @@ def test_a_message_round_trips(fields):
         data, now_unix_ns=NOW, me=BOB.peer_id, remote=ALICE.peer_id
     )
 
-    got = {name: getattr(message, name) for name in fields if hasattr(message, name)}
-    wanted = dict(fields)
-    assert message.type == wanted.pop("message_type")
-    assert message.id == wanted.pop("message_id")
-    assert got == wanted
+    actual = {name: getattr(message, name) for name in fields if hasattr(message, name)}
+    expected = dict(fields)
+    assert message.type == expected.pop("message_type")
+    assert message.id == expected.pop("message_id")
+    assert actual == expected
 
 
 def signed(**fields):
-    """A message with whatever fields, correctly signed by Alice."""
+    """Return a message with arbitrary fields, validly signed by Alice."""
     payload = pb.Message(**fields).SerializeToString()
     return seal(ALICE, domain=DOMAIN, payload_type=PAYLOAD_TYPE, payload=payload)
 
@@ -112,7 +112,7 @@ def signed(**fields):
         ("traceparent", {"tracestate": "zs=1"}),
     ],
 )
-def test_trace_headers_are_read_as_everywhere_else(name, others):
+def test_header_fast_path_matches_trace_carrier(name, others):
     for traceparent in NEARLY_TRACEPARENTS:
         headers = {name: traceparent, **others}
         fields = {"id": b"m" * 16, "type": "task_request", "from": ALICE.peer_id}
@@ -146,7 +146,7 @@ numbers = st.integers(0, 2**64 - 1)
         },
     )
 )
-def test_whatever_is_signed_is_refused_or_has_the_shape_of_a_message(fields):
+def test_signed_arbitrary_fields_are_rejected_or_well_formed(fields):
     try:
         message = decode_message(signed(**fields), now_unix_ns=NOW)
     except MessageRefusedError:
@@ -165,7 +165,7 @@ def test_whatever_is_signed_is_refused_or_has_the_shape_of_a_message(fields):
         st.text(max_size=60) | traceparents,
     )
 )
-def test_a_message_survives_any_headers_and_what_was_dropped_is_counted(headers):
+def test_malformed_headers_are_dropped_and_counted(headers):
     message = decode_message(
         signed(
             **{
@@ -181,21 +181,21 @@ def test_a_message_survives_any_headers_and_what_was_dropped_is_counted(headers)
     )
 
     names = {name.lower() for name, value in headers.items() if value}
-    kept = message.carrier.headers()
+    parsed = message.carrier.headers()
     assert message.dropped_headers <= len(names & TRACE_HEADERS)
     if message.dropped_headers == 0:
-        assert "traceparent" in kept or "traceparent" not in names
-        assert "baggage" in kept or "baggage" not in names
+        assert "traceparent" in parsed or "traceparent" not in names
+        assert "baggage" in parsed or "baggage" not in names
 
 
 @given(st.binary(max_size=400))
-def test_any_bytes_are_refused(data):
+def test_arbitrary_bytes_are_rejected(data):
     with pytest.raises(MessageRefusedError):
         decode_message(data, now_unix_ns=NOW)
 
 
 @given(st.binary(max_size=200), st.data())
-def test_a_changed_envelope_is_refused_or_means_the_same(payload, data):
+def test_mutated_envelope_is_rejected_or_equivalent(payload, data):
     sealed = seal(ALICE, domain="d", payload_type=b"t", payload=payload)
     position = data.draw(st.integers(0, len(sealed) - 1))
     flipped = bytearray(sealed)
@@ -209,7 +209,7 @@ def test_a_changed_envelope_is_refused_or_means_the_same(payload, data):
 
 
 @given(carriers)
-def test_a_carrier_round_trips_through_a_context(carrier):
+def test_carrier_round_trips_through_context(carrier):
     assert TraceCarrier.from_headers(carrier.headers()) == carrier
     again = TraceCarrier.inject(carrier.extract())
     assert again.traceparent[:52] == carrier.traceparent[:52]

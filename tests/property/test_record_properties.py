@@ -1,4 +1,4 @@
-"""What holds for every DHT record, whatever its author or an attacker does."""
+"""Properties of DHT record encoding and validation, including hostile input."""
 
 import itertools
 
@@ -37,19 +37,19 @@ def record(name="status", value=b"up", sequence=1, ttl_ns=NS_PER_S, by=AUTHOR):
 
 
 @given(NAMES, VALUES, SEQUENCES, TTLS_NS)
-def test_what_an_author_signs_is_read_back_and_fits(name, value, sequence, ttl_ns):
+def test_record_round_trips_within_size_limit(name, value, sequence, ttl_ns):
     data = record(name, value, sequence, ttl_ns)
 
-    found = validate_record(record_key(AUTHOR.peer_id, name), data, now_unix_ns=NOW_NS)
+    parsed = validate_record(record_key(AUTHOR.peer_id, name), data, now_unix_ns=NOW_NS)
 
     assert len(data) <= MAX_RECORD_BYTES
-    assert (found.author, found.name) == (AUTHOR.peer_id, name)
-    assert (found.value, found.sequence) == (value, sequence)
-    assert found.expires_unix_ns == NOW_NS + ttl_ns
+    assert (parsed.author, parsed.name) == (AUTHOR.peer_id, name)
+    assert (parsed.value, parsed.sequence) == (value, sequence)
+    assert parsed.expires_unix_ns == NOW_NS + ttl_ns
 
 
 @given(NAMES)
-def test_a_key_is_read_back_and_fits_into_a_request(name):
+def test_key_round_trips_within_size_limit(name):
     key = record_key(AUTHOR.peer_id, name)
 
     assert parse_record_key(key) == (AUTHOR.peer_id, name)
@@ -57,62 +57,62 @@ def test_a_key_is_read_back_and_fits_into_a_request(name):
 
 
 @given(st.one_of(st.text(), st.from_regex(r"/zerostate/peer/12D3Koo\w{45}/a+")))
-def test_any_other_key_is_refused(text):
-    with pytest.raises(RecordRefusedError) as refused:
+def test_malformed_key_is_rejected(text):
+    with pytest.raises(RecordRefusedError) as caught:
         parse_record_key(text)
 
-    assert refused.value.reason == "namespace"
+    assert caught.value.reason == "namespace"
 
 
 @given(st.binary(max_size=MAX_RECORD_BYTES + 10))
-def test_any_bytes_are_refused_with_a_reason(data):
-    with pytest.raises(RecordRefusedError) as refused:
+def test_arbitrary_bytes_are_rejected_with_reason(data):
+    with pytest.raises(RecordRefusedError) as caught:
         open_record(record_key(AUTHOR.peer_id, "status"), data)
 
-    assert refused.value.reason in {"bad_envelope", "too_large"}
+    assert caught.value.reason in {"bad_envelope", "too_large"}
 
 
 @given(VALUES, st.integers(min_value=0), st.integers(1, 255))
-def test_one_changed_byte_is_refused_or_changes_nothing(value, position, difference):
+def test_mutated_record_is_rejected_or_equivalent(value, position, difference):
     data = bytearray(record(value=value))
     data[position % len(data)] ^= difference
     key = record_key(AUTHOR.peer_id, "status")
 
     try:
-        found = open_record(key, bytes(data))
+        parsed = open_record(key, bytes(data))
     except RecordRefusedError:
         return
-    assert found == open_record(key, record(value=value))
+    assert parsed == open_record(key, record(value=value))
 
 
 @given(NAMES, NAMES)
-def test_a_record_stands_under_its_own_name_only(name, other):
+def test_record_under_other_name_is_rejected(name, other):
     assume(name != other)
 
-    with pytest.raises(RecordRefusedError) as refused:
+    with pytest.raises(RecordRefusedError) as caught:
         open_record(record_key(AUTHOR.peer_id, other), record(name))
 
-    assert refused.value.reason == "wrong_key"
+    assert caught.value.reason == "wrong_key"
 
 
 @given(NAMES, VALUES)
-def test_nobody_writes_under_anothers_id(name, value):
-    with pytest.raises(RecordRefusedError) as refused:
+def test_record_under_other_author_is_rejected(name, value):
+    with pytest.raises(RecordRefusedError) as caught:
         open_record(record_key(AUTHOR.peer_id, name), record(name, value, by=OTHER))
 
-    assert refused.value.reason == "wrong_author"
+    assert caught.value.reason == "wrong_author"
 
 
 @given(TTLS_NS, st.integers(0, 2 * round(MAX_TTL_S) * NS_PER_S))
-def test_a_record_is_believed_until_it_expires(ttl_ns, later_ns):
+def test_record_is_valid_until_expiry(ttl_ns, later_ns):
     key, data = record_key(AUTHOR.peer_id, "status"), record(ttl_ns=ttl_ns)
 
     if later_ns < ttl_ns:
         validate_record(key, data, now_unix_ns=NOW_NS + later_ns)
     else:
-        with pytest.raises(RecordRefusedError) as refused:
+        with pytest.raises(RecordRefusedError) as caught:
             validate_record(key, data, now_unix_ns=NOW_NS + later_ns)
-        assert refused.value.reason == "expired"
+        assert caught.value.reason == "expired"
 
 
 @given(
@@ -129,7 +129,7 @@ def test_a_record_is_believed_until_it_expires(ttl_ns, later_ns):
         max_size=4,
     )
 )
-def test_all_orders_select_the_same_newest_valid_record(values):
+def test_select_record_is_order_independent(values):
     key = record_key(AUTHOR.peer_id, "status")
     chosen = set()
     for order in itertools.permutations(values):

@@ -1,4 +1,4 @@
-"""Gaps in numbering, against who knows what was sent and what has arrived."""
+"""State machine test of `SequenceGaps` against a model of sent and received messages."""
 
 from hypothesis import assume, given
 from hypothesis import strategies as st
@@ -11,14 +11,14 @@ AUTHOR = PeerId("a")
 
 
 class SequenceGapsMachine(RuleBasedStateMachine):
-    """One author, whose messages arrive in any order, or never, but once each."""
+    """One author whose messages are reordered or lost, but never duplicated."""
 
     def __init__(self):
         super().__init__()
         self.gaps = SequenceGaps()
         self.clock = 0
         self.sequence = 0
-        self.under_way = []
+        self.in_flight = []
         self.arrived = set()
         self.first = None
         self.newest = 0
@@ -27,13 +27,13 @@ class SequenceGapsMachine(RuleBasedStateMachine):
     def send(self):
         self.clock += 1
         self.sequence += 1
-        self.under_way.append((self.sequence, self.clock))
+        self.in_flight.append((self.sequence, self.clock))
 
-    @precondition(lambda self: self.under_way)
+    @precondition(lambda self: self.in_flight)
     @rule(data=st.data())
     def arrive(self, data):
-        index = data.draw(st.integers(0, len(self.under_way) - 1))
-        number, sent_ns = self.under_way.pop(index)
+        index = data.draw(st.integers(0, len(self.in_flight) - 1))
+        number, sent_ns = self.in_flight.pop(index)
         self.gaps.note(AUTHOR, "t", number, sent_unix_ns=sent_ns)
         if self.first is None:
             self.first = number
@@ -41,13 +41,13 @@ class SequenceGapsMachine(RuleBasedStateMachine):
             self.arrived.add(number)
             self.newest = max(self.newest, number)
 
-    @precondition(lambda self: self.under_way)
+    @precondition(lambda self: self.in_flight)
     @rule()
     def lose(self):
-        self.under_way.pop(0)
+        self.in_flight.pop(0)
 
     @invariant()
-    def missing_is_what_is_between_the_first_and_the_newest_and_did_not_arrive(self):
+    def missing_count_matches_model(self):
         if self.first is None:
             assert self.gaps.missing == 0
         else:
@@ -70,7 +70,7 @@ TestSequenceGaps = SequenceGapsMachine.TestCase
         max_size=60,
     )
 )
-def test_whatever_numbers_come_the_memory_is_bounded_and_nothing_goes_below_zero(
+def test_arbitrary_sequence_numbers_keep_state_bounded(
     arrivals,
 ):
     gaps = SequenceGaps(limit=2)
@@ -79,15 +79,15 @@ def test_whatever_numbers_come_the_memory_is_bounded_and_nothing_goes_below_zero
 
         assert gaps.missing >= 0
         assert len(gaps) <= 2
-        followed = sum(len(n.missing) for n in gaps._sequences.values())
-        assert gaps._tracked == followed
+        tracked = sum(len(n.missing) for n in gaps._sequences.values())
+        assert gaps._tracked == tracked
         for numbering in gaps._sequences.values():
             assert len(numbering.missing) <= MAX_MISSING
             assert all(number < numbering.newest for number in numbering.missing)
 
 
 @given(st.integers(1, 1000), st.integers(1, 1000))
-def test_a_restart_loses_nothing(before, after):
+def test_restart_is_not_counted_as_loss(before, after):
     assume(before != after)
     gaps = SequenceGaps()
     numbers = [*range(1, before + 1), *range(1, after + 1)]

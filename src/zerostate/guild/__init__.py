@@ -1,7 +1,7 @@
-"""Guilds: a few peers who agree to work on one requester's tasks.
+"""Guilds: small groups of peers that work on one requester's tasks.
 
-Receives messages from `zerostate.p2p`, hands members and their messages to
-`zerostate.node`.
+This layer receives messages from `zerostate.p2p` and exposes memberships and decrypted
+member messages to `zerostate.node`.
 """
 
 from zerostate.guild.config import GuildConfig as GuildConfig

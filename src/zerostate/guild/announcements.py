@@ -1,4 +1,4 @@
-"""What a creator announces: its guild, until enough have joined, and each change to the members."""
+"""Guild announcements and membership update broadcasts, sent by the creator."""
 
 import logging
 from collections.abc import Sequence
@@ -8,7 +8,7 @@ import trio
 
 from zerostate.errors import GuildNotFormedError, ZeroStateError
 from zerostate.guild import messages_pb2 as pb
-from zerostate.guild.context import ANNOUNCE_TOPIC, Parts, topic_of
+from zerostate.guild.context import ANNOUNCE_TOPIC, GuildContext, topic_of
 from zerostate.guild.registry import Guild
 from zerostate.ids import PeerId
 from zerostate.p2p import Published
@@ -16,76 +16,83 @@ from zerostate.p2p.background import open_background
 from zerostate.p2p.dht.discovery import MAX_FOUND
 
 REANNOUNCE_S: Final = 3.0
-"""Pause before a guild that has too few members is announced once more, in seconds:
-gossip is best effort, and peers come later."""
+"""Interval between announcements of a guild that still needs members.
+
+Gossip is best effort, and peers may connect later.
+"""
 
 SEARCH_AFTER_S: Final = 4.0
-"""After this others are looked for, in seconds: who has heard the second announcement has
-joined by then, and whom a search finds hears the third. The pause before each further
-search is twice the one before."""
+"""Delay before the first DHT search; it doubles for each further search.
 
-MAX_SOUGHT: Final = 8
-"""Capabilities that are looked up for one guild in one round; what is needed first."""
+By then, peers that received the second announcement have joined, and peers found by the
+search receive the third.
+"""
+
+MAX_SEARCHED_CAPABILITIES: Final = 8
+"""Maximum capabilities looked up per guild and round; required ones come first."""
 
 SEARCH_TIMEOUT_S: Final = 5.0
-"""Longest search for one capability, the dials included, in seconds."""
+"""Timeout of the search for one capability, including dials."""
 
-MAX_TRIES: Final = 3
-"""How often a change is published until the mesh takes it, and then sent to a connected
-member until that confirms it."""
+MAX_ATTEMPTS: Final = 3
+"""Maximum attempts to publish an update, and then to deliver it to each connected member."""
 
-RETRY_PAUSE_S: Final = 1.0
-"""Pause between two tries, in seconds."""
+RETRY_DELAY_S: Final = 1.0
 
 CONFIRM_TIMEOUT_S: Final = 5.0
-"""Longest wait for one confirmation, in seconds: a frozen member is disconnected by then,
-and all tries are over before the message expires."""
+"""Timeout for one confirmation.
 
-CONFIRMING_AT_ONCE: Final = 16
-"""Members of whom a confirmation is waited for at once; of 256 the frozen ones hold up
-the others by some seconds at most."""
+An unresponsive member is disconnected by then, and all attempts finish before the
+message expires.
+"""
+
+MAX_CONCURRENT_CONFIRMATIONS: Final = 16
+"""Maximum confirmations awaited concurrently.
+
+With 256 members, unresponsive ones delay the others by a few seconds at most.
+"""
 
 _logger: Final = logging.getLogger("zerostate.guild")
 
 
 @final
-class Former:
-    """Brings guilds of this peer together."""
+class GuildFormation:
+    """Recruitment of members for the guilds that this peer creates."""
 
-    def __init__(self, parts: Parts) -> None:
-        self._parts = parts
+    def __init__(self, context: GuildContext) -> None:
+        self._context = context
 
     async def form(self, guild: Guild, timeout_s: float) -> None:
-        """Announce `guild` until those that it waits for have joined.
+        """Announce `guild` until the required members have joined.
 
-        Whoever hears an announcement may join. If too few do, peers that the DHT lists
-        for what is wanted are dialled, so that they hear the next one.
+        Any peer that receives an announcement may join. If too few do, DHT providers of
+        the wanted capabilities are dialled so that they receive the next announcement.
 
         Raises:
-            GuildNotFormedError: They have not within `timeout_s`.
-            GuildEndedError: The guild ended meanwhile.
+            GuildNotFormedError: The required members did not join within `timeout_s`.
+            GuildEndedError: The guild ended while forming.
         """
         with trio.move_on_after(timeout_s):
             async with open_background() as nursery:
-                nursery.start_soon(self._seek, guild)
-                await self._gather(guild)
+                nursery.start_soon(self._search_loop, guild)
+                await self._announce_loop(guild)
         if not guild.is_formed():
-            lacks = (
+            unmet_needs = (
                 "" if guild.has_needs() else f"; none offers {', '.join(guild.needs)}"
             )
-            connected = len(self._parts.peers.connected())
+            connected = len(self._context.peers.connected())
             peers = "1 peer" if connected == 1 else f"{connected or 'no'} peers"
             raise GuildNotFormedError(
                 f"{len(guild.workers)} of {guild.needed} members joined within"
-                f" {timeout_s:.0f} s{lacks}; {peers} connected"
+                f" {timeout_s:.0f} s{unmet_needs}; {peers} connected"
             )
         guild.needed, guild.needs, guild.passed_over = 0, (), frozenset()
 
     async def announce(self, guild: Guild) -> None:
-        """Tell everybody of `guild`, once.
+        """Publish one announcement of `guild`.
 
         Raises:
-            P2PError: It could not be handed to the mesh.
+            P2PError: Publishing failed.
         """
         body = pb.Announce(
             guild_id=guild.guild_id,
@@ -93,14 +100,14 @@ class Former:
             wanted=guild.wanted,
             max_members=guild.log.max_members,
             expires_unix_ns=guild.expires_unix_ns,
-            addresses=self._parts.peers.addresses,
+            addresses=self._context.peers.addresses,
             heartbeat_ms=max(1, round(guild.heartbeat_interval_s * 1000)),
         )
-        await self._parts.peers.publish(
+        await self._context.peers.publish(
             ANNOUNCE_TOPIC, "guild_announce", body.SerializeToString()
         )
 
-    async def _gather(self, guild: Guild) -> None:
+    async def _announce_loop(self, guild: Guild) -> None:
         while not guild.is_formed():
             await self.announce(guild)
             with trio.move_on_after(REANNOUNCE_S):
@@ -108,44 +115,46 @@ class Former:
                     guild.require_open()
                     await guild.changed.wait()
 
-    async def _seek(self, guild: Guild) -> None:
-        """Look for who offers what is wanted, again and again, until cancelled."""
-        pause_s = SEARCH_AFTER_S
-        while self._parts.peers.dht.is_on:
-            await trio.sleep(pause_s)
-            pause_s *= 2
-            for capability in _sought(guild):
+    async def _search_loop(self, guild: Guild) -> None:
+        """Search for providers of the wanted capabilities, with backoff, until cancelled."""
+        delay_s = SEARCH_AFTER_S
+        while self._context.peers.dht.is_on:
+            await trio.sleep(delay_s)
+            delay_s *= 2
+            for capability in _capabilities_to_search(guild):
                 with trio.move_on_after(SEARCH_TIMEOUT_S):
                     await self._search(guild, capability)
 
     async def _search(self, guild: Guild, capability: str) -> None:
-        peers, counts = self._parts.peers, self._parts.counts
+        peers, counts = self._context.peers, self._context.counts
         counts["guild.searches"] += 1
         missing = max(1, guild.needed - len(guild.workers))
-        # Who is connected has heard the announcement: they do not count.
+        # Connected peers have already received the announcement, so they do not count.
         limit = min(MAX_FOUND, len(peers.connected()) + missing)
         try:
-            found = await peers.discovery.find(capability, limit=limit)
+            providers = await peers.discovery.find(capability, limit=limit)
         except (ZeroStateError, ValueError) as exc:
             counts["guild.searches.failed"] += 1
-            _logger.warning("no search for who offers %s: %s", capability, exc)
+            _logger.warning("cannot search for providers of %s: %s", capability, exc)
         except Exception:  # top of a background task: the guild may form without it
             counts["guild.errors"] += 1
-            _logger.exception("the search for who offers %s failed", capability)
+            _logger.exception("search for providers of %s failed", capability)
         else:
-            _logger.info("connected and listed for %s: %d", capability, len(found))
+            _logger.info("connected providers of %s: %d", capability, len(providers))
 
 
-def _sought(guild: Guild) -> tuple[str, ...]:
-    return tuple(dict.fromkeys((*guild.needs, *guild.wanted)))[:MAX_SOUGHT]
+def _capabilities_to_search(guild: Guild) -> tuple[str, ...]:
+    return tuple(dict.fromkeys((*guild.needs, *guild.wanted)))[
+        :MAX_SEARCHED_CAPABILITIES
+    ]
 
 
 @final
-class Teller:
-    """Tells members what has changed."""
+class UpdateBroadcaster:
+    """Sender of membership updates to the members of a guild."""
 
-    def __init__(self, parts: Parts) -> None:
-        self._parts = parts
+    def __init__(self, context: GuildContext) -> None:
+        self._context = context
 
     async def publish(
         self, guild: Guild, message_type: str, update: pb.Update
@@ -153,72 +162,75 @@ class Teller:
         """Gossip `update` to all members; best effort.
 
         Returns:
-            What was handed to the mesh; None if nothing was, which is counted.
+            The published message, or None if publishing failed (the failure is
+                counted).
         """
         try:
-            return await self._parts.peers.publish(
+            return await self._context.peers.publish(
                 topic_of(guild.guild_id), message_type, update.SerializeToString()
             )
         except ZeroStateError as exc:
-            # They learn it from the answer to their next heartbeat.
-            self._parts.counts["guild.updates.unsent"] += 1
-            _logger.warning("%s of %s not sent: %s", message_type, guild.guild_id, exc)
+            # Members receive the update in their next heartbeat response.
+            self._context.counts["guild.updates.unsent"] += 1
+            _logger.warning(
+                "cannot send %s in %s: %s", message_type, guild.guild_id, exc
+            )
             return None
 
-    async def tell_surely(
+    async def publish_confirmed(
         self, guild: Guild, update: pb.Update, members: Sequence[PeerId]
     ) -> None:
-        """Gossip `update`, and send it to each of `members` until it confirms it.
+        """Gossip `update`, then deliver it directly to each of `members` until confirmed.
 
-        For a change after which somebody must not read on: whoever has missed it would
-        go on talking under the key that is known to who has gone. Who cannot be told is
-        counted (``guild.updates.unconfirmed``), and learns it by its next heartbeat.
+        Used when a member is removed: a member that missed the update would keep
+        encrypting with a key that the removed peer knows. Unreachable members are
+        counted (``guild.updates.unconfirmed``) and catch up with their next heartbeat.
         """
-        published = await self._publish_surely(guild, update)
+        published = await self._publish_with_retry(guild, update)
         if published is None:
-            self._parts.counts["guild.updates.unconfirmed"] += len(members)
+            self._context.counts["guild.updates.unconfirmed"] += len(members)
             return
-        turns = trio.Semaphore(CONFIRMING_AT_ONCE)
+        slots = trio.Semaphore(MAX_CONCURRENT_CONFIRMATIONS)
         async with trio.open_nursery() as nursery:
             for peer_id in members:
-                nursery.start_soon(self._confirm, guild, published, peer_id, turns)
+                nursery.start_soon(self._confirm, guild, published, peer_id, slots)
 
-    async def _publish_surely(
+    async def _publish_with_retry(
         self, guild: Guild, update: pb.Update
     ) -> Published | None:
-        for attempt in range(MAX_TRIES):
+        for attempt in range(MAX_ATTEMPTS):
             if attempt:
-                await trio.sleep(RETRY_PAUSE_S)
+                await trio.sleep(RETRY_DELAY_S)
             published = await self.publish(guild, "guild_update", update)
             if published is not None:
                 return published
         return None
 
     async def _confirm(
-        self, guild: Guild, published: Published, peer_id: PeerId, turns: trio.Semaphore
+        self, guild: Guild, published: Published, peer_id: PeerId, slots: trio.Semaphore
     ) -> None:
-        async with turns:
-            for attempt in range(MAX_TRIES):
+        async with slots:
+            for attempt in range(MAX_ATTEMPTS):
                 if attempt:
-                    await trio.sleep(RETRY_PAUSE_S)
-                is_over = guild.end_reason is not None
-                if is_over or guild.membership.find(peer_id) is None:
+                    await trio.sleep(RETRY_DELAY_S)
+                has_ended = guild.end_reason is not None
+                if has_ended or guild.membership.find(peer_id) is None:
                     return
-                if peer_id not in self._parts.peers.connected():
-                    # It asks for what it has missed as soon as it is back.
+                if peer_id not in self._context.peers.connected():
+                    # The member catches up as soon as it reconnects.
                     break
                 if await self.deliver(published, peer_id):
                     return
-        self._parts.counts["guild.updates.unconfirmed"] += 1
-        _logger.warning("%s may not know a change of %s", peer_id, guild.guild_id)
+        self._context.counts["guild.updates.unconfirmed"] += 1
+        _logger.warning("%s may have missed an update of %s", peer_id, guild.guild_id)
 
     async def deliver(self, published: Published, peer_id: PeerId) -> bool:
-        """Send gossip to a member directly, too; return whether it has confirmed it."""
+        """Deliver a published message directly; return whether the member confirmed it."""
         try:
-            await self._parts.peers.deliver_direct(
+            await self._context.peers.deliver_direct(
                 published, peer_id, timeout_s=CONFIRM_TIMEOUT_S
             )
         except ZeroStateError as exc:
-            _logger.info("%s has not confirmed a change: %s", peer_id, exc)
+            _logger.info("%s did not confirm an update: %s", peer_id, exc)
             return False
         return True

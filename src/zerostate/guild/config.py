@@ -1,4 +1,4 @@
-"""How guilds form and keep together."""
+"""Guild settings."""
 
 from dataclasses import dataclass
 from typing import Final
@@ -8,13 +8,13 @@ from zerostate.guild.membership import MAX_CAPABILITIES, MAX_CAPABILITY_CHARS, M
 from zerostate.guild.transitions import MAX_MEMBERS
 
 MAX_GUILDS: Final = 1024
-"""Upper bound of `GuildConfig.max_guilds`: each costs a task, a topic and its log."""
+"""Maximum of `GuildConfig.max_guilds`; each guild costs a task, a topic and a log."""
 
 MAX_TTL_S: Final = 30 * 86_400.0
-"""Upper bound of `GuildConfig.ttl_s`: thirty days, in seconds."""
+"""Maximum of `GuildConfig.ttl_s`: 30 days."""
 
 MAX_HEARTBEAT_INTERVAL_S: Final = 3600.0
-"""Upper bound of `GuildConfig.heartbeat_interval_s`, in seconds."""
+"""Maximum of `GuildConfig.heartbeat_interval_s`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -22,45 +22,49 @@ class GuildConfig:
     """Settings of a peer's guilds."""
 
     capabilities: tuple[str, ...] = ()
-    """What this peer offers; without any it joins no guild of others."""
+    """Capabilities that this peer offers. If empty, it joins no other peer's guild."""
 
     observes: bool = False
-    """Join every announced guild that has room as an observer: to receive what goes to
-    all members, and nothing else. Not together with `capabilities`."""
+    """Join every announced guild that is not full as an observer, which only receives broadcasts.
+
+    Mutually exclusive with `capabilities`.
+    """
 
     price_base: int | None = None
-    """Price offered for any good result, in the smallest unit; None names no price."""
+    """Base price per successful result, in the smallest unit; None offers no price."""
 
     price_per_gigafuel: int | None = None
-    """Price offered for each thousand million units of fuel, in the smallest unit; given
-    with `price_base`."""
+    """Price per billion units of fuel, in the smallest unit; requires `price_base`."""
 
     heartbeat_interval_s: float = 30.0
-    """Between two heartbeats of a member, in seconds. Who created a guild sets the pace
-    for its members, a second at the fastest, and evicts who has missed two."""
+    """Interval between a member's heartbeats, in seconds.
+
+    The creator of a guild sets the interval (at least 1 s) and evicts members that miss
+    two heartbeats.
+    """
 
     confirm_timeout_s: float = 2.0
-    """Wait for a gossiped message's confirmation before it is sent on a direct stream
-    too, in seconds."""
+    """Time to wait for confirmation of a gossiped message before resending it on a
+    direct stream, in seconds.
+    """
 
     max_guilds: int = 64
-    """Guilds that this peer takes part in at once. For one more it leaves the one that it
-    has not worked for longest, after a minute; otherwise announcements are let pass.
-    Half of them may be of one other peer's making."""
+    """Maximum concurrent guilds.
+
+    At the limit, the peer leaves the guild that has been idle longest (at least a
+    minute) or else ignores announcements. At most half may have been created by any one
+    other peer.
+    """
 
     max_members: int = 50
-    """Members of a guild that this peer creates, itself included."""
+    """Maximum size of a guild that this peer creates, including itself."""
 
     ttl_s: float = 3600.0
-    """Life of a guild that this peer creates, in seconds."""
+    """Lifetime of a guild that this peer creates, in seconds."""
 
     def __post_init__(self) -> None:
-        """Check every field.
-
-        Raises:
-            ConfigError: With every problem at once.
-        """
-        bounds = {
+        """Validate all fields and report every problem in one `ConfigError`."""
+        limits = {
             "heartbeat_interval_s": MAX_HEARTBEAT_INTERVAL_S,
             "confirm_timeout_s": MAX_HEARTBEAT_INTERVAL_S,
             "max_guilds": MAX_GUILDS,
@@ -68,33 +72,33 @@ class GuildConfig:
             "ttl_s": MAX_TTL_S,
         }
         problems = [
-            f"guild.{name}: {value} is not above 0 and at most {most:g}"
-            for name, most in bounds.items()
-            if not 0 < (value := getattr(self, name)) <= most
+            f"guild.{name}: must be > 0 and <= {limit:g}, got {value}"
+            for name, limit in limits.items()
+            if not 0 < (value := getattr(self, name)) <= limit
         ]
         problems += self._offer_problems()
         if problems:
             raise ConfigError(*problems)
 
     def _offer_problems(self) -> list[str]:
-        """Return what a creator would refuse of our request to join."""
+        """Return the problems for which a creator would reject this peer's join request."""
         names = self.capabilities
         prices = (self.price_base, self.price_per_gigafuel)
-        named = [price for price in prices if price is not None]
+        set_prices = [price for price in prices if price is not None]
         problems = {
-            f"guild.capabilities: more than {MAX_CAPABILITIES}": (
+            f"guild.capabilities: at most {MAX_CAPABILITIES} are allowed": (
                 len(names) > MAX_CAPABILITIES
             ),
-            f"guild.capabilities: each has 1 to {MAX_CAPABILITY_CHARS} characters": any(
+            f"guild.capabilities: each needs 1 to {MAX_CAPABILITY_CHARS} characters": any(
                 not 0 < len(name) <= MAX_CAPABILITY_CHARS for name in names
             ),
-            "guild.price_base, guild.price_per_gigafuel: give both or neither": (
-                len(named) == 1
+            "guild.price_base, guild.price_per_gigafuel: set both or neither": (
+                len(set_prices) == 1
             ),
-            "guild.price_base, guild.price_per_gigafuel: each is 0 to 2**63 - 1": any(
-                not 0 <= price <= MAX_PRICE for price in named
+            "guild.price_base, guild.price_per_gigafuel: must be 0 to 2**63 - 1": any(
+                not 0 <= price <= MAX_PRICE for price in set_prices
             ),
-            "guild.observes: an observer offers nothing; leave out capabilities and"
-            " prices, or do not observe": self.observes and bool(names or named),
+            "guild.observes: an observer cannot make offers; remove capabilities and"
+            " prices, or disable observes": self.observes and bool(names or set_prices),
         }
-        return [problem for problem, is_there in problems.items() if is_there]
+        return [problem for problem, applies in problems.items() if applies]

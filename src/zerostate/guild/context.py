@@ -1,4 +1,4 @@
-"""What the parts of the guild service share."""
+"""State, rate limits and parsing helpers shared by the guild service's components."""
 
 import logging
 from collections import Counter
@@ -15,7 +15,7 @@ from zerostate.errors import GuildError, OverloadedError, WireError, ZeroStateEr
 from zerostate.evidence.identity import Identity
 from zerostate.guild import messages_pb2 as pb
 from zerostate.guild.config import GuildConfig
-from zerostate.guild.registry import EndReason, Guild, GuildBook
+from zerostate.guild.registry import EndReason, Guild, GuildRegistry
 from zerostate.guild.tracing import GuildTracer, LeaveReason
 from zerostate.ids import GuildId, PeerId, parse_guild_id
 from zerostate.p2p import Message, PeerNode
@@ -25,64 +25,64 @@ from zerostate.telemetry.token_bucket import BucketTable, TokenBucket
 _Body = TypeVar("_Body", bound=ProtobufMessage)
 
 PEER_RATE_PER_S: Final = 20.0
-"""Requests of one kind that one peer may make a second in the long run: it joins a guild
-for each task of a busy requester, and its heart beats once in each of them."""
+"""Sustained rate limit per peer and request type.
+
+A peer joins one guild per task of a busy requester and sends heartbeats in each.
+"""
 
 PEER_BURST: Final = 128.0
-"""Requests of one kind that one peer may make at once: two for each guild that a peer
-takes part in."""
+"""Burst limit per peer and request type: two requests for each guild of a peer."""
 
-ALL_RATE_PER_S: Final = 200.0
-"""Requests of one kind that all peers together may make a second in the long run.
-Identities are free, so a bound for each is none for all."""
+GLOBAL_RATE_PER_S: Final = 200.0
+"""Sustained rate limit per request type across all peers.
 
-ALL_BURST: Final = 1000.0
-"""Requests of one kind that all peers together may make at once."""
+Identities are free to create, so a per-peer limit alone does not bound the total.
+"""
+
+GLOBAL_BURST: Final = 1000.0
+"""Burst limit per request type across all peers."""
 
 MAX_PEERS: Final = 1024
-"""Peers whose budget is remembered; the one that asked longest ago is forgotten."""
+"""Maximum per-peer token buckets; the least recently used is evicted."""
 
 ANNOUNCE_TOPIC: Final = "zerostate/guilds/1"
-"""Topic on which guilds are announced to everybody."""
+"""Gossip topic for guild announcements."""
 
 MIN_HEARTBEAT_INTERVAL_S: Final = 1.0
-"""Fastest pace of heartbeats that a creator can set for its members, in seconds:
-announcements come from anybody."""
+"""Shortest heartbeat interval that a creator can impose; announcements are untrusted."""
 
 _logger: Final = logging.getLogger("zerostate.guild")
 
 _Result = TypeVar("_Result")
 _Args = TypeVarTuple("_Args")
 
-_TOLD_REASONS: Final[dict[EndReason, LeaveReason]] = {
+_TRACED_END_REASONS: Final[dict[EndReason, LeaveReason]] = {
     "evicted": "evicted",
     "expired": "expired",
     "creator_lost": "creator_lost",
     "forked": "forked",
 }
-"""Ends of another's guild for which this peer opens a span: nothing else tells of
-them. That a guild was dissolved, or that we left, has its span already."""
+"""End reasons for which a member records a ``guild.leave`` span.
+
+Dissolving and leaving voluntarily already have spans.
+"""
 
 
 def parse(body: _Body, data: bytes) -> _Body:
-    """Read `data` into the empty message `body`, and return that.
+    """Parse `data` into the empty message `body` and return it.
 
     Raises:
-        GuildError: It is no such message.
+        GuildError: `data` is not a valid message of that type.
     """
     try:
         body.ParseFromString(data)
     except DecodeError as exc:
-        raise GuildError(f"not a {type(body).__name__} message") from exc
+        raise GuildError(f"invalid {type(body).__name__} message") from exc
     return body
 
 
 def parse_id(text: str) -> GuildId:
-    """Return `text` as a guild id.
-
-    Raises:
-        GuildError: It is none.
-    """
+    """Parse a guild id, raising `GuildError` if it is invalid."""
     try:
         return parse_guild_id(text)
     except ValueError as exc:
@@ -90,60 +90,60 @@ def parse_id(text: str) -> GuildId:
 
 
 def guild_of(message: Message) -> GuildId:
-    """Return the guild on whose topic `message` came.
-
-    Raises:
-        GuildError: It came on no guild's topic.
-    """
+    """Return the guild id in the topic of `message`, or raise `GuildError`."""
     return parse_id((message.topic or "").rpartition("/")[2])
 
 
 def wrapped_for(peer_id: PeerId, update: pb.Update) -> bytes:
-    """Return the wrapped key for `peer_id` in `update`; empty if there is none."""
-    found = (key.wrapped_key for key in update.keys if key.peer_id == peer_id)
-    return next(found, b"")
+    """Return the wrapped key for `peer_id` in `update`, or empty bytes if absent."""
+    keys = (key.wrapped_key for key in update.keys if key.peer_id == peer_id)
+    return next(keys, b"")
 
 
 @final
-class RequestBudget:
-    """Tokens for one kind of request: of each peer, and of all together.
+class RequestLimiter:
+    """Per-peer and global token buckets for one request type.
 
     Args:
-        clock: Its monotonic reading refills the buckets.
-        what: What is asked, in words, for the refusal.
-        rate_per_s: For one peer, in the long run.
-        burst: For one peer, at once.
+        clock: Time source for refilling the buckets.
+        request_name: Plural name of the request, for error messages.
+        rate_per_s: Sustained rate per peer.
+        burst: Burst size per peer.
     """
 
     def __init__(
         self,
         clock: Clock,
-        what: str,
+        request_name: str,
         *,
         rate_per_s: float = PEER_RATE_PER_S,
         burst: float = PEER_BURST,
     ) -> None:
         self._clock = clock
-        self._what = what
+        self._request_name = request_name
         self._peers = BucketTable(rate_per_s, burst, MAX_PEERS)
-        self._all = TokenBucket(ALL_RATE_PER_S, ALL_BURST, clock.monotonic_ns())
+        self._all = TokenBucket(GLOBAL_RATE_PER_S, GLOBAL_BURST, clock.monotonic_ns())
 
     def charge(self, peer_id: PeerId) -> None:
-        """Take one token of `peer_id`, and one of all.
+        """Take one token from the bucket of `peer_id` and one from the global bucket.
 
         Raises:
-            OverloadedError: There is none; what was asked must not be done.
+            OverloadedError: A bucket is empty; the request must be rejected.
         """
         now_ns = self._clock.monotonic_ns()
         if not self._peers.take(peer_id, now_ns):
-            raise OverloadedError(f"{peer_id} asks for too many {self._what}")
+            raise OverloadedError(
+                f"{peer_id} exceeded the rate limit for {self._request_name}"
+            )
         if not self._all.take(now_ns):
-            raise OverloadedError(f"too many peers ask for {self._what}")
+            raise OverloadedError(
+                f"global rate limit exceeded for {self._request_name}"
+            )
 
 
 @dataclass(frozen=True, slots=True)
-class Parts:
-    """Surroundings, and the state that all parts look at."""
+class GuildContext:
+    """Dependencies and state shared by the components of the guild service."""
 
     peers: PeerNode
     identity: Identity
@@ -151,24 +151,24 @@ class Parts:
     tracer: GuildTracer
     clock: Clock
     nursery: trio.Nursery
-    book: GuildBook
+    registry: GuildRegistry
     counts: Counter[str] = field(default_factory=Counter)
 
     joining: dict[GuildId, trio.Event] = field(default_factory=dict)
-    """Guilds to which our request to join is under way."""
+    """Guilds for which a join request is in flight."""
 
     closing: trio.Event = field(default_factory=trio.Event)
-    """Set when the guild service stops; handlers of the last messages may go on."""
+    """Set when the service stops; message handlers may still be running."""
 
     def spawn(self, run: Callable[[*_Args], Awaitable[object]], *args: *_Args) -> None:
-        """Start ``run(*args)`` as a part of what goes on, unless the service stops."""
+        """Start ``run(*args)`` in the current trace context, unless the service is stopping."""
         if not self.closing.is_set():
             self.nursery.start_soon(self._guard, run, *args)
 
     def spawn_clean(
         self, run: Callable[[*_Args], Awaitable[object]], *args: *_Args
     ) -> None:
-        """Start ``run(*args)`` apart from what goes on, unless the service stops."""
+        """Start ``run(*args)`` in an empty context, unless the service is stopping."""
         if not self.closing.is_set():
             start_clean(self.nursery, self._guard, run, *args)
 
@@ -182,70 +182,69 @@ class Parts:
             _logger.exception("%s failed", getattr(run, "__qualname__", run))
 
     async def until_joined(self, guild_id: GuildId) -> None:
-        """Wait for the answer to our join, which the guild's messages may overtake."""
+        """Wait for a pending join response, which guild messages may overtake."""
         joined = self.joining.get(guild_id)
         if joined is not None:
             await joined.wait()
 
-    def own(self, guild_id: GuildId) -> Guild:
-        """Return a guild that this peer has created.
+    def find_created(self, guild_id: GuildId) -> Guild:
+        """Return a guild that this peer created.
 
         Raises:
-            GuildNotFoundError: There is none with that id.
-            GuildError: Somebody else created it.
+            GuildNotFoundError: The guild is unknown.
+            GuildError: Another peer created the guild.
         """
-        guild = self.book.find(guild_id)
+        guild = self.registry.find(guild_id)
         if guild.creator != self.identity.peer_id:
             raise GuildError(
-                f"only {guild.creator}, its creator, decides in {guild_id}"
+                f"{guild_id} can only be managed by its creator, {guild.creator}"
             )
         return guild
 
     def end(self, guild: Guild, reason: EndReason) -> None:
-        """Let a guild be over for this peer; does nothing if it is.
+        """End a guild locally. Idempotent.
 
-        At once: it is unknown, its keys are cleared, its loops cancelled, and whoever
-        waits in it is told. In the background its topic is left.
+        The guild is unregistered, its keys are cleared, its loops are cancelled and its
+        waiters are woken immediately. Its topic is unsubscribed in the background.
         """
-        if not self.book.end(guild, reason):
+        if not self.registry.end(guild, reason):
             return
         self.counts[f"guild.ended.{reason}"] += 1
-        _logger.info("guild %s is over: %s", guild.guild_id, reason)
-        self.spawn_clean(self._go, guild, reason)
+        _logger.info("guild %s ended: %s", guild.guild_id, reason)
+        self.spawn_clean(self._unsubscribe, guild, reason)
 
-    async def _go(self, guild: Guild, reason: EndReason) -> None:
+    async def _unsubscribe(self, guild: Guild, reason: EndReason) -> None:
         me = self.identity.peer_id
-        told = _TOLD_REASONS.get(reason)
-        if guild.creator == me or told is None:
+        leave_reason = _TRACED_END_REASONS.get(reason)
+        if guild.creator == me or leave_reason is None:
             await self.peers.unsubscribe(topic_of(guild.guild_id))
             return
         with self.tracer.trace_leave_guild(
-            guild.guild_id, told, member=me, guild=guild.entered
+            guild.guild_id, leave_reason, member=me, guild=guild.trace_context
         ):
             await self.peers.unsubscribe(topic_of(guild.guild_id))
 
     def counted(
         self, handler: Callable[[Message], Awaitable[_Result]]
     ) -> Callable[[Message], Awaitable[_Result]]:
-        """Return `handler`, with its refusals counted by their code."""
+        """Wrap `handler` so that its rejections are counted by error code."""
 
         async def run(message: Message) -> _Result:
             try:
                 return await handler(message)
             except (GuildError, OverloadedError, WireError) as exc:
-                self.refuse(exc)
+                self.count_rejection(exc)
                 raise
 
         return run
 
-    def refuse(self, refusal: ZeroStateError) -> None:
-        """Count a refusal, as ``guild.refused.<code>`` and with its reason, if any."""
-        self.counts[f"guild.refused.{refusal.code}"] += 1
-        reason = getattr(refusal, "reason", "")
+    def count_rejection(self, error: ZeroStateError) -> None:
+        """Count a rejection under ``guild.refused.<code>`` and its reason, if it has one."""
+        self.counts[f"guild.refused.{error.code}"] += 1
+        reason = getattr(error, "reason", "")
         if reason:
-            self.counts[f"guild.refused.{refusal.code}.{reason}"] += 1
+            self.counts[f"guild.refused.{error.code}.{reason}"] += 1
 
 
 def topic_of(guild_id: GuildId) -> str:
-    """Return the gossip topic of a guild."""
     return f"zerostate/guild/1/{guild_id}"

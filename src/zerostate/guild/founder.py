@@ -1,4 +1,4 @@
-"""The creator's side: a guild's forming, its members, its keys, its end."""
+"""Creator side of the guild protocol: formation, membership, key rotation, dissolution."""
 
 import logging
 from collections.abc import Sequence
@@ -13,11 +13,11 @@ from zerostate.errors import (
     OverloadedError,
 )
 from zerostate.guild import messages_pb2 as pb
-from zerostate.guild.announcements import Former, Teller
+from zerostate.guild.announcements import GuildFormation, UpdateBroadcaster
 from zerostate.guild.context import (
     MIN_HEARTBEAT_INTERVAL_S,
-    Parts,
-    RequestBudget,
+    GuildContext,
+    RequestLimiter,
     parse,
     parse_id,
     topic_of,
@@ -36,54 +36,56 @@ from zerostate.guild.tracing import DissolveReason
 from zerostate.guild.transitions import (
     MAX_MEMBERS,
     Kind,
-    found,
+    create_transition,
     sign_transition,
 )
 from zerostate.ids import GuildId, PeerId, new_guild_id
 from zerostate.p2p import Message
 from zerostate.units import NS_PER_S
 
-RETURN_RATE_PER_S: Final = 0.1
-"""Times a second that one peer may ask to join a guild in which it is or was, in the long
-run: each time it is sent the whole log, and if it comes anew, everybody else gets a new
-key and one of the guild's joins is used up."""
+REJOIN_RATE_PER_S: Final = 0.1
+"""Sustained rate limit per peer for rejoining a guild.
 
-RETURN_BURST: Final = 4.0
-"""Times that one peer may do so at once."""
+Each rejoin sends the entire log. One with a new member key also rotates the key for all
+members and uses up one of the guild's joins.
+"""
+
+REJOIN_BURST: Final = 4.0
 
 MAX_LOG_BYTES: Final = 8 << 20
-"""Most of a guild's log that a joiner is sent at once, in bytes: half of what a direct
-message may hold. A log of 4,000 entries has some 2 MB; see `RETURN_RATE_PER_S`."""
+"""Maximum log size in a join response: half of the direct message limit.
+
+A log of 4,000 entries takes about 2 MB; see `REJOIN_RATE_PER_S`.
+"""
 
 MISSED_HEARTBEATS: Final = 2
 """Heartbeats that a member may miss before it is evicted."""
 
 MAX_LATENESS_S: Final = 5.0
-"""How late a heartbeat may come and is not missed, in seconds; half of the interval if
-that is less."""
+"""Grace period for a late heartbeat, capped at half of the heartbeat interval."""
 
 _logger: Final = logging.getLogger("zerostate.guild")
 
 
 @final
 class Founder:
-    """The guilds that this peer creates."""
+    """Manager of the guilds that this peer creates."""
 
-    def __init__(self, parts: Parts) -> None:
-        self._parts = parts
-        self._me = parts.identity.peer_id
-        self._teller = Teller(parts)
-        self._former: Final = Former(parts)
-        self._joins = RequestBudget(parts.clock, "joins")
-        self._returns = RequestBudget(
-            parts.clock, "joins anew", rate_per_s=RETURN_RATE_PER_S, burst=RETURN_BURST
+    def __init__(self, context: GuildContext) -> None:
+        self._context = context
+        self._me = context.identity.peer_id
+        self._broadcaster = UpdateBroadcaster(context)
+        self._formation: Final = GuildFormation(context)
+        self._joins = RequestLimiter(context.clock, "joins")
+        self._rejoins = RequestLimiter(
+            context.clock, "rejoins", rate_per_s=REJOIN_RATE_PER_S, burst=REJOIN_BURST
         )
-        self._leaves = RequestBudget(parts.clock, "leaves")
-        self._heartbeats = RequestBudget(parts.clock, "heartbeats")
-        peers = parts.peers
-        peers.handle("guild_join", parts.counted(self._on_join))
-        peers.handle("guild_leave", parts.counted(self._on_leave))
-        peers.handle("guild_heartbeat", parts.counted(self._on_heartbeat))
+        self._leaves = RequestLimiter(context.clock, "leaves")
+        self._heartbeats = RequestLimiter(context.clock, "heartbeats")
+        peers = context.peers
+        peers.handle("guild_join", context.counted(self._on_join))
+        peers.handle("guild_leave", context.counted(self._on_leave))
+        peers.handle("guild_heartbeat", context.counted(self._on_heartbeat))
 
     async def create(
         self,
@@ -99,26 +101,26 @@ class Founder:
         """See `zerostate.guild.service.GuildService.create`."""
         if not members < max_members <= MAX_MEMBERS:
             raise ValueError(
-                f"max_members is {max_members}; it is above members ({members}, the"
-                f" creator not counted) and at most {MAX_MEMBERS}"
+                f"max_members must be > members ({members}, excluding the creator)"
+                f" and <= {MAX_MEMBERS}, got {max_members}"
             )
-        if len(self._parts.book) >= self._parts.config.max_guilds:
+        if len(self._context.registry) >= self._context.config.max_guilds:
             raise OverloadedError(
-                f"this peer takes part in {len(self._parts.book)} guilds already"
+                f"this peer is already in {len(self._context.registry)} guilds (guild.max_guilds)"
             )
         guild_id = new_guild_id()
-        tracer = self._parts.tracer
+        tracer = self._context.tracer
         with tracer.trace_create_guild(
             guild_id, wanted=wanted, max_members=max_members
         ):
-            guild = self._found(guild_id, max_members, ttl_s)
+            guild = self._new_guild(guild_id, max_members, ttl_s)
             guild.forming = tracer.here()
             is_formed = False
             try:
-                await self._parts.peers.subscribe(topic_of(guild_id))
+                await self._context.peers.subscribe(topic_of(guild_id))
                 guild.wanted, guild.needed, guild.needs = wanted, members, needs
                 guild.passed_over = passed_over
-                await self._former.form(guild, timeout_s)
+                await self._formation.form(guild, timeout_s)
                 is_formed = True
             finally:
                 guild.forming = None
@@ -126,10 +128,10 @@ class Founder:
                     self.dissolve_soon(guild, "not_formed")
             return guild.membership
 
-    def _found(self, guild_id: GuildId, max_members: int, ttl_s: float) -> Guild:
-        parts = self._parts
-        now_ns = parts.clock.wall_ns()
-        founding = found(
+    def _new_guild(self, guild_id: GuildId, max_members: int, ttl_s: float) -> Guild:
+        context = self._context
+        now_ns = context.clock.wall_ns()
+        founding = create_transition(
             guild_id,
             self._me,
             max_members=max_members,
@@ -137,97 +139,103 @@ class Founder:
             at_unix_ns=now_ns,
         )
         log = GuildLog(guild_id, self._me)
-        log.append(sign_transition(parts.identity, founding))
-        pace_s = max(parts.config.heartbeat_interval_s, MIN_HEARTBEAT_INTERVAL_S)
-        guild = Guild(log, pace_s)
-        guild.ring.add(new_epoch_key(log.epoch), now_ns=parts.clock.monotonic_ns())
-        parts.book.add(guild)
-        parts.spawn_clean(self._look_after, guild)
+        log.append(sign_transition(context.identity, founding))
+        interval_s = max(context.config.heartbeat_interval_s, MIN_HEARTBEAT_INTERVAL_S)
+        guild = Guild(log, interval_s)
+        guild.ring.add(new_epoch_key(log.epoch), now_ns=context.clock.monotonic_ns())
+        context.registry.add(guild)
+        context.spawn_clean(self._supervise, guild)
         return guild
 
-    # What members ask
+    # Request handlers
 
     async def _on_join(self, message: Message) -> bytes:
         self._joins.charge(message.author)
         body = parse(pb.Join(), message.body)
-        guild = self._parts.own(parse_id(body.guild_id))
-        asked = open_join(body.request)
-        if asked.subject != message.author or asked.request.guild_id != guild.guild_id:
-            raise GuildError("the request to join is another peer's or guild's")
+        guild = self._context.find_created(parse_id(body.guild_id))
+        join = open_join(body.request)
+        if join.subject != message.author or join.request.guild_id != guild.guild_id:
+            raise GuildError("join request belongs to another peer or guild")
         if guild.log.has_joined(message.author):
-            self._returns.charge(message.author)
-        if guild.membership.find(message.author) == asked.member:
-            wrapped_key = self._wrap(guild, asked.member)
+            self._rejoins.charge(message.author)
+        if guild.membership.find(message.author) == join.member:
+            wrapped_key = self._wrap(guild, join.member)
         else:
-            wrapped_key = self._take_in(guild, asked, body.request)
-        guild.heard_ns[message.author] = self._parts.clock.monotonic_ns()
+            wrapped_key = self._admit(guild, join, body.request)
+        guild.last_seen_ns[message.author] = self._context.clock.monotonic_ns()
         return pb.Joined(
             log=guild.log.since(0, limit_bytes=MAX_LOG_BYTES), wrapped_key=wrapped_key
         ).SerializeToString()
 
-    def _take_in(self, guild: Guild, asked: SignedJoin, evidence: bytes) -> bytes:
-        """Enter a new member, or one that has lost its key, under a new epoch.
+    def _admit(self, guild: Guild, join: SignedJoin, evidence: bytes) -> bytes:
+        """Admit a new member, or readmit one that lost its key, in a new epoch.
 
         Returns:
             The new epoch's key, wrapped to the member.
         """
-        member = asked.member
-        is_back = guild.membership.find(member.peer_id) is not None
-        self._check_fits(guild, member, is_back=is_back)
-        at_unix_ns = self._parts.clock.wall_ns()
-        # Before anything is signed: nobody is evicted for a join that is refused.
-        guild.log.check_join(asked, at_unix_ns=at_unix_ns)
+        member = join.member
+        is_rejoin = guild.membership.find(member.peer_id) is not None
+        self._check_admissible(guild, member, is_rejoin=is_rejoin)
+        at_unix_ns = self._context.clock.wall_ns()
+        # Validate before signing, so that a rejected rejoin does not evict the member.
+        guild.log.check_join(join, at_unix_ns=at_unix_ns)
         others = [m for m in self._others(guild) if m.peer_id != member.peer_id]
-        with self._parts.tracer.trace_key_exchange(
+        with self._context.tracer.trace_key_exchange(
             guild.guild_id,
             member.peer_id,
-            epoch=guild.log.epoch + 1 + is_back,
+            epoch=guild.log.epoch + 1 + is_rejoin,
             recipients=len(others) + 1,
             forming=guild.forming,
         ):
             entries: list[bytes] = []
-            if is_back:
-                gone = self._append(guild, "evict", at_unix_ns, subject=member.peer_id)
-                entries.append(gone)
+            if is_rejoin:
+                eviction = self._append(
+                    guild, "evict", at_unix_ns, subject=member.peer_id
+                )
+                entries.append(eviction)
             entries.append(self._append(guild, "join", at_unix_ns, evidence=evidence))
-            self._tell(guild, entries, others)
+            self._send_update(guild, entries, others)
             return self._wrap(guild, member)
 
-    def _check_fits(self, guild: Guild, member: Member, *, is_back: bool) -> None:
-        """Check that the guild has a use for a member, and room.
+    def _check_admissible(
+        self, guild: Guild, member: Member, *, is_rejoin: bool
+    ) -> None:
+        """Check that the guild wants `member` and has a free slot for it.
 
-        An observer takes none of the last places that the guild forms with; and the
-        very last is kept for who meets the guild's needs, until somebody does.
+        Observers cannot take the slots that the guild needs in order to form. The last
+        slot is reserved until a member satisfies the guild's `needs`.
         """
         is_observer = member.role == "observer"
         if not is_observer and not set(member.capabilities) & set(guild.wanted):
-            raise GuildError(f"{guild.guild_id} wants one of {', '.join(guild.wanted)}")
-        free = guild.log.max_members - len(guild.membership.members) + is_back
-        kept = max(0, guild.needed - len(guild.workers)) if is_observer else 0
+            raise GuildError(
+                f"{guild.guild_id} requires one of these capabilities: {', '.join(guild.wanted)}"
+            )
+        free = guild.log.max_members - len(guild.membership.members) + is_rejoin
+        reserved = max(0, guild.needed - len(guild.workers)) if is_observer else 0
         if not (guild.has_needs() or guild.meets_needs(member)):
-            kept = max(kept, 1)
-        if free <= kept:
+            reserved = max(reserved, 1)
+        if free <= reserved:
             raise GuildFullError(
-                f"{guild.guild_id} has its {guild.log.max_members} members, or keeps"
-                " the last places for who works"
+                f"{guild.guild_id} is full ({guild.log.max_members} members), or its"
+                " remaining slots are reserved for workers"
             )
 
     async def _on_leave(self, message: Message) -> bytes:
         body = parse(pb.Leave(), message.body)
-        guild = self._parts.own(parse_id(body.guild_id))
+        guild = self._context.find_created(parse_id(body.guild_id))
         self._require_member(guild, message.author)
         self._leaves.charge(message.author)
         if open_leave(body.request).subject != message.author:
-            raise GuildError("the request to leave is another peer's")
-        self._strike_off(guild, "leave", evidence=body.request)
+            raise GuildError("leave request belongs to another peer")
+        self._remove_member(guild, "leave", evidence=body.request)
         return b""
 
     async def _on_heartbeat(self, message: Message) -> bytes:
         body = parse(pb.Heartbeat(), message.body)
-        guild = self._parts.own(parse_id(body.guild_id))
+        guild = self._context.find_created(parse_id(body.guild_id))
         member = self._require_member(guild, message.author)
         self._heartbeats.charge(message.author)
-        guild.heard_ns[member.peer_id] = self._parts.clock.monotonic_ns()
+        guild.last_seen_ns[member.peer_id] = self._context.clock.monotonic_ns()
         needs_key = body.epoch < guild.epoch
         return pb.HeartbeatReply(
             log=guild.log.since(body.version),
@@ -237,10 +245,10 @@ class Founder:
     def _require_member(self, guild: Guild, peer_id: PeerId) -> Member:
         member = guild.membership.find(peer_id)
         if member is None:
-            raise NotAMemberError(f"{peer_id} is not in {guild.guild_id}")
+            raise NotAMemberError(f"{peer_id} is not a member of {guild.guild_id}")
         return member
 
-    # What changes the guild
+    # Transitions
 
     def _append(
         self,
@@ -251,31 +259,31 @@ class Founder:
         subject: PeerId | None = None,
         evidence: bytes = b"",
     ) -> bytes:
-        """Sign and take the next transition, with a new key if it begins an epoch.
+        """Sign and append the next transition, rotating the key if it starts an epoch.
 
-        Its time is `at_unix_ns`, or now.
+        `at_unix_ns` defaults to the current time.
 
         Raises:
-            GuildError: The log's rules do not allow it; nothing was changed.
+            GuildError: The transition is invalid; the log is unchanged.
         """
-        parts = self._parts
+        context = self._context
         draft = guild.log.draft(
             kind,
-            at_unix_ns=parts.clock.wall_ns() if at_unix_ns is None else at_unix_ns,
+            at_unix_ns=context.clock.wall_ns() if at_unix_ns is None else at_unix_ns,
             subject=subject,
             evidence=evidence,
         )
-        data = sign_transition(parts.identity, draft)
+        data = sign_transition(context.identity, draft)
         guild.log.append(data)
         if kind in {"leave", "evict"}:
-            guild.heard_ns.pop(draft.subject, None)
+            guild.last_seen_ns.pop(draft.subject, None)
         if guild.log.epoch > guild.epoch:
             key = new_epoch_key(guild.log.epoch)
-            guild.ring.add(key, now_ns=parts.clock.monotonic_ns())
+            guild.ring.add(key, now_ns=context.clock.monotonic_ns())
         guild.wake()
         return data
 
-    def _strike_off(
+    def _remove_member(
         self,
         guild: Guild,
         kind: Kind,
@@ -287,10 +295,10 @@ class Founder:
         others = self._others(guild)
         if not others:
             return
-        with self._parts.tracer.trace_key_exchange(
+        with self._context.tracer.trace_key_exchange(
             guild.guild_id, epoch=guild.epoch, recipients=len(others)
         ):
-            self._tell(guild, [entry], others, is_secret=True)
+            self._send_update(guild, [entry], others, needs_confirmation=True)
 
     def _others(self, guild: Guild) -> list[Member]:
         return [m for m in guild.membership.members if m.peer_id != self._me]
@@ -303,22 +311,18 @@ class Founder:
             member_public=member.public_key,
         )
 
-    def _tell(
+    def _send_update(
         self,
         guild: Guild,
         entries: Sequence[bytes],
         others: Sequence[Member],
         *,
-        is_secret: bool = False,
+        needs_confirmation: bool = False,
     ) -> None:
-        """Send transitions and the new key to members, in the background.
+        """Send transitions and the new key to `others` in the background.
 
-        Args:
-            guild: Which guild.
-            entries: The transitions.
-            others: Who is told.
-            is_secret: Somebody has gone who must not read on: nobody of `others` may
-                miss it.
+        Set `needs_confirmation` after removing a member: every remaining member must
+        then switch to the new key.
         """
         if not others:
             return
@@ -327,67 +331,69 @@ class Founder:
             for m in others
         ]
         update = pb.Update(log=entries, keys=keys)
-        if is_secret:
+        if needs_confirmation:
             to = [m.peer_id for m in others]
-            self._parts.spawn(self._teller.tell_surely, guild, update, to)
+            self._context.spawn(self._broadcaster.publish_confirmed, guild, update, to)
         else:
-            self._parts.spawn(self._teller.publish, guild, "guild_update", update)
+            self._context.spawn(
+                self._broadcaster.publish, guild, "guild_update", update
+            )
 
-    # What ends
+    # Eviction and dissolution
 
-    async def _look_after(self, guild: Guild) -> None:
-        """Evict who is silent; a guild in which nobody can be evicted ends."""
+    async def _supervise(self, guild: Guild) -> None:
+        """Run the eviction loop, and dissolve the guild if the loop fails."""
         try:
-            await self._evict_silent(guild)
+            await self._eviction_loop(guild)
         except Exception:
-            self._parts.counts["guild.errors"] += 1
-            _logger.exception("a guild cannot be kept up: %s", guild.guild_id)
+            self._context.counts["guild.errors"] += 1
+            _logger.exception("eviction loop of %s failed", guild.guild_id)
             self.dissolve_soon(guild, "failed")
 
-    async def _evict_silent(self, guild: Guild) -> None:
-        """Evict who has missed its heartbeats, until the guild ends."""
+    async def _eviction_loop(self, guild: Guild) -> None:
+        """Evict members that miss their heartbeats, until the guild ends."""
         interval_s = guild.heartbeat_interval_s
-        patience_s = MISSED_HEARTBEATS * interval_s + min(
-            interval_s / 2, MAX_LATENESS_S
-        )
+        timeout_s = MISSED_HEARTBEATS * interval_s + min(interval_s / 2, MAX_LATENESS_S)
         with guild.loops:
             while True:
-                now_ns = self._parts.clock.monotonic_ns()
+                now_ns = self._context.clock.monotonic_ns()
                 waits_s = [interval_s]
-                for peer_id, heard_ns in list(guild.heard_ns.items()):
-                    left_s = patience_s - (now_ns - heard_ns) / NS_PER_S
-                    if left_s > 0:
-                        waits_s.append(left_s)
+                for peer_id, last_seen_ns in list(guild.last_seen_ns.items()):
+                    remaining_s = timeout_s - (now_ns - last_seen_ns) / NS_PER_S
+                    if remaining_s > 0:
+                        waits_s.append(remaining_s)
                     else:
                         self._evict(guild, peer_id)
                 await trio.sleep(min(waits_s))
 
     def _evict(self, guild: Guild, peer_id: PeerId) -> None:
-        """Evict a member; if that fails, the others are looked after all the same."""
+        """Evict a member. A failure is logged so that other members are still checked."""
         try:
-            with self._parts.tracer.trace_leave_guild(
-                guild.guild_id, "evicted", member=peer_id, guild=guild.entered
+            with self._context.tracer.trace_leave_guild(
+                guild.guild_id, "evicted", member=peer_id, guild=guild.trace_context
             ):
-                self._strike_off(guild, "evict", subject=peer_id)
+                self._remove_member(guild, "evict", subject=peer_id)
         except GuildError as exc:
-            guild.heard_ns.pop(peer_id, None)
-            self._parts.counts["guild.evictions.failed"] += 1
-            _logger.warning("%s not evicted: %s", peer_id, exc)
+            guild.last_seen_ns.pop(peer_id, None)
+            self._context.counts["guild.evictions.failed"] += 1
+            _logger.warning("cannot evict %s: %s", peer_id, exc)
         else:
-            self._parts.counts["guild.evicted"] += 1
-            _logger.info("%s is silent; evicted from %s", peer_id, guild.guild_id)
+            self._context.counts["guild.evicted"] += 1
+            _logger.info(
+                "evicted %s from %s after missed heartbeats", peer_id, guild.guild_id
+            )
 
     def dissolve_soon(
         self, guild: Guild, reason: DissolveReason, at_work: PeerId | None = None
     ) -> None:
-        """End a guild of our own, in the background; `at_work` is told for sure."""
+        """Dissolve a guild in the background, also notifying `at_work` directly."""
         if guild.end_reason is None:
             entry = self._end(guild, reason)
-            self._parts.spawn_clean(self._dissolve, guild, reason, entry, at_work)
+            self._context.spawn_clean(self._dissolve, guild, reason, entry, at_work)
 
     async def dissolve(self, guild: Guild) -> None:
-        """End a guild of our own, and tell its members."""
-        with self._parts.tracer.trace_dissolve_guild(guild.guild_id):
+        """Dissolve a guild and notify its members."""
+        with self._context.tracer.trace_dissolve_guild(guild.guild_id):
             entry = self._end(guild, "requested")
             await self._publish_end(guild, entry, None)
 
@@ -398,29 +404,29 @@ class Founder:
         entry: bytes,
         at_work: PeerId | None,
     ) -> None:
-        with self._parts.tracer.trace_dissolve_guild(
-            guild.guild_id, reason, guild=guild.entered
+        with self._context.tracer.trace_dissolve_guild(
+            guild.guild_id, reason, guild=guild.trace_context
         ):
             if reason == "expired":
-                # Members tell the time themselves, and have left the topic by now.
-                await self._parts.peers.unsubscribe(topic_of(guild.guild_id))
+                # Members expire the guild themselves and have already unsubscribed.
+                await self._context.peers.unsubscribe(topic_of(guild.guild_id))
             else:
                 await self._publish_end(guild, entry, at_work)
 
     def _end(self, guild: Guild, reason: DissolveReason) -> bytes:
         entry = self._append(guild, "dissolve")
         ending: EndReason = "expired" if reason == "expired" else "dissolved"
-        self._parts.book.end(guild, ending)
-        self._parts.counts[f"guild.ended.{ending}"] += 1
+        self._context.registry.end(guild, ending)
+        self._context.counts[f"guild.ended.{ending}"] += 1
         return entry
 
     async def _publish_end(
         self, guild: Guild, entry: bytes, at_work: PeerId | None
     ) -> None:
-        # Who is not told learns it from the answer to its next heartbeat, or expires.
+        # A member that misses this finds out with its next heartbeat, or at expiry.
         if guild.log.membership.members[1:]:
             update = pb.Update(log=[entry])
-            published = await self._teller.publish(guild, "guild_dissolve", update)
+            published = await self._broadcaster.publish(guild, "guild_dissolve", update)
             if published is not None and at_work is not None:
-                await self._teller.deliver(published, at_work)
-        await self._parts.peers.unsubscribe(topic_of(guild.guild_id))
+                await self._broadcaster.deliver(published, at_work)
+        await self._context.peers.unsubscribe(topic_of(guild.guild_id))

@@ -1,34 +1,30 @@
-"""A guild's keys: one for each epoch, wrapped to each member's own X25519 key.
+"""Guild key management: one key per epoch, wrapped to each member's X25519 key.
 
-An epoch is the time between two changes of the members. Its key is drawn by the creator
-and wrapped to each member:
+An epoch is the period between two membership changes. The creator generates its key and
+wraps it to each member:
 
-1. an ephemeral X25519 key is drawn, used once and forgotten;
-2. key-encryption key = HKDF-SHA256(shared secret, no salt, info = label, guild, epoch,
-   recipient, ephemeral public key, recipient's public key), 32 bytes;
-3. the epoch's key is encrypted by ChaCha20-Poly1305 under it, with an all-zero nonce
-   (each such key encrypts exactly once) and label, guild, epoch and recipient as
-   associated data.
+1. Generate a single-use ephemeral X25519 key.
+2. Derive a 32-byte key-encryption key: HKDF-SHA256(shared secret, no salt, info =
+   label, guild, epoch, recipient, ephemeral public key, recipient's public key).
+3. Encrypt the epoch key with ChaCha20-Poly1305, an all-zero nonce (the key-encryption
+   key is used once), and label, guild, epoch and recipient as associated data.
 
-Contributory: a public key of low order, which would make the shared secret all zero
-whatever the other side brings, is refused on both sides (RFC 7748, section 6.1), and
-both public keys go into the derivation. Who made a wrapped key is not proven here but
-by the signed message that carries it.
+The exchange is contributory: both sides reject low-order public keys, which would force
+an all-zero shared secret (RFC 7748, section 6.1), and both public keys are inputs to
+the derivation. A wrapped key is authenticated by the signed message that carries it.
 
-Messages are encrypted under the epoch's key with random 96-bit nonces. A counter would
-be safe for one author; here all members share the key, and one that lost its count would
-repeat a nonce, which breaks the cipher. Numbers for a key's life: 50 members at the
-gossip limit of 200 messages a second for a guild's hour are 3.6e7 (2^25) messages; two
-nonces are equal with probability n^2 / 2^97 = 2^-47. The limit of NIST SP 800-38D,
-section 8.3, for random 96-bit nonces is 2^32 messages a key, which is five days at that
-rate without anyone joining or leaving.
+Messages are encrypted under the epoch key with random 96-bit nonces. Counters would be
+unsafe: all members share the key, and a member that lost its counter would reuse a
+nonce. 50 members at the gossip limit of 200 messages/s send 3.6e7 (2^25) messages in a
+one-hour guild, for a collision probability of n^2 / 2^97 = 2^-47. NIST SP 800-38D,
+section 8.3, allows 2^32 messages per key with random 96-bit nonces, which is five days
+at that rate without a membership change.
 
-Secrets never show in ``repr``, cannot be pickled or copied, and are not in exceptions.
-``clear()`` overwrites our one copy of an epoch's key; a member's key lives in OpenSSL
-only, which overwrites it when it is freed. Beyond Python's reach are the moments in
-which a secret is an immutable ``bytes``: a new key as drawn, and a shared secret before
-it is derived from. They are freed at once, but not overwritten. Swap and core dumps are
-the operating system's.
+Secrets never appear in ``repr`` or exceptions and cannot be pickled or copied.
+``clear()`` zeroes the only copy of an epoch key. Member keys exist only in OpenSSL,
+which zeroes them when freed. Newly generated keys and shared secrets briefly exist as
+immutable ``bytes``, which are freed immediately but cannot be zeroed. Swap and core
+dumps are out of scope.
 """
 
 import hmac
@@ -50,27 +46,31 @@ from zerostate.ids import GuildId, PeerId
 from zerostate.units import NS_PER_S
 
 KEY_BYTES: Final = 32
-"""Length of every key here: X25519 (RFC 7748) and ChaCha20-Poly1305 (RFC 8439)."""
+"""Length of X25519 (RFC 7748) and ChaCha20-Poly1305 (RFC 8439) keys."""
 
 NONCE_BYTES: Final = 12
-"""Length of a nonce of ChaCha20-Poly1305 (RFC 8439)."""
+"""ChaCha20-Poly1305 nonce length (RFC 8439)."""
 
 TAG_BYTES: Final = 16
 """Length of the authentication tag at the end of each ciphertext."""
 
 MAX_EPOCH: Final = 2**63 - 1
-"""Largest epoch: what every reader's signed 64 bits can hold."""
+"""Largest epoch; fits in a signed 64-bit integer."""
 
 GRACE_S: Final = 5
-"""How long the key of an earlier epoch still opens messages, in seconds: they may be on
-their way when it is rotated. Longer than a gossip's path and one resending."""
+"""Time for which a retired key still decrypts messages that were in flight at rotation.
+
+It exceeds the gossip propagation time plus one resend.
+"""
 
 MAX_RETIRED_KEYS: Final = 64
-"""Earlier keys held during their grace. Many join at once when a guild forms; above
-that, the oldest goes early."""
+"""Maximum retired keys in their grace period; beyond it, the oldest is dropped early.
+
+A forming guild rotates its key many times in quick succession.
+"""
 
 WRAP_LABEL: Final = b"zerostate/guild/1/wrap"
-"""Names the purpose and version of a wrapping."""
+"""Domain separation label for key wrapping."""
 
 WRAP_VERSION: Final = b"\x01"
 """First byte of a wrapped key."""
@@ -80,38 +80,35 @@ WRAPPED_KEY_BYTES: Final = 1 + 8 + KEY_BYTES + KEY_BYTES + TAG_BYTES
 
 _EPOCH_END: Final = 1 + 8
 _PUBLIC_END: Final = _EPOCH_END + KEY_BYTES
-_ONCE: Final = bytes(NONCE_BYTES)
+_ZERO_NONCE: Final = bytes(NONCE_BYTES)
 
 
 def bind(label: bytes, *parts: bytes) -> bytes:
-    """Return `label` and `parts`, each after its length in two bytes.
-
-    Unambiguous, so that no other label and parts give the same bytes.
-    """
+    """Encode `label` and `parts` unambiguously, each with a two-byte length prefix."""
     return b"".join(len(part).to_bytes(2) + part for part in (label, *parts))
 
 
 def epoch_bytes(epoch: int) -> bytes:
-    """Return `epoch` as the eight bytes that stand for it everywhere."""
+    """Encode `epoch` as eight big-endian bytes."""
     return epoch.to_bytes(8)
 
 
 class _Secret:
-    """Neither shown nor serialised."""
+    """Base class for secrets, which cannot be pickled or copied."""
 
     __slots__ = ()
 
     @override
     def __reduce__(self) -> NoReturn:
-        raise TypeError(f"a {type(self).__name__} is neither pickled nor copied")
+        raise TypeError(f"{type(self).__name__} cannot be pickled or copied")
 
 
 @final
 class MemberKey(_Secret):
     """A member's X25519 key for one guild.
 
-    Drawn anew for each join: a guild's log takes a key once, and a key that was cleared
-    cannot open what was wrapped to it.
+    Each join needs a fresh key: the log accepts a key only once, and a cleared key can
+    no longer unwrap epoch keys.
     """
 
     __slots__ = ("_private", "public")
@@ -121,17 +118,17 @@ class MemberKey(_Secret):
         self.public: Final = private.public_key().public_bytes_raw()
 
     def shared_with(self, public: bytes) -> bytes:
-        """Return the shared secret with `public`'s owner; never all zero.
+        """Return the X25519 shared secret with `public`, which is never all zero.
 
         Raises:
             GuildKeyError: ``public_key``: not 32 bytes, or of low order; ``cleared``.
         """
         if self._private is None:
-            raise GuildKeyError("cleared", "this member's key")
+            raise GuildKeyError("cleared", "member key is no longer available")
         return _exchange(self._private, public)
 
     def clear(self) -> None:
-        """Forget the private key; OpenSSL overwrites it. May be called again."""
+        """Drop the private key, which OpenSSL then zeroes. Idempotent."""
         self._private = None
 
     @override
@@ -145,10 +142,10 @@ class EpochKey(_Secret):
 
     Args:
         epoch: 1 to `MAX_EPOCH`.
-        secret: `KEY_BYTES` bytes; taken over, and overwritten by `clear`.
+        secret: `KEY_BYTES` bytes. The key takes ownership, and `clear` zeroes them.
 
     Raises:
-        ValueError: One of them is out of bounds.
+        ValueError: `epoch` is out of range, or `secret` has the wrong length.
     """
 
     __slots__ = ("_secret", "epoch")
@@ -156,9 +153,9 @@ class EpochKey(_Secret):
 
     def __init__(self, epoch: int, secret: bytearray) -> None:
         if not 1 <= epoch <= MAX_EPOCH:
-            raise ValueError(f"epoch {epoch} is not within 1 to {MAX_EPOCH}")
+            raise ValueError(f"epoch must be between 1 and {MAX_EPOCH}, got {epoch}")
         if len(secret) != KEY_BYTES:
-            raise ValueError(f"a key has {KEY_BYTES} bytes, not {len(secret)}")
+            raise ValueError(f"key must be {KEY_BYTES} bytes, got {len(secret)}")
         self.epoch: Final = epoch
         self._secret = secret
 
@@ -171,7 +168,7 @@ class EpochKey(_Secret):
         return self._cipher().encrypt(nonce, plaintext, aad)
 
     def decrypt(self, nonce: bytes, ciphertext: bytes, aad: bytes) -> bytes:
-        """Return the plaintext of what `encrypt` returned.
+        """Authenticate and decrypt the output of `encrypt`.
 
         Raises:
             GuildKeyError: ``authentication``: not encrypted with this key, nonce and
@@ -180,7 +177,7 @@ class EpochKey(_Secret):
         try:
             return self._cipher().decrypt(nonce, ciphertext, aad)
         except InvalidTag as exc:
-            raise GuildKeyError("authentication", "not sealed for this") from exc
+            raise GuildKeyError("authentication", "cannot decrypt the message") from exc
 
     def wrapped(self, cipher: ChaCha20Poly1305, aad: bytes) -> bytes:
         """Return this key encrypted by `cipher`, which must encrypt nothing else.
@@ -189,17 +186,19 @@ class EpochKey(_Secret):
             GuildKeyError: ``cleared``.
         """
         self._cipher()
-        return cipher.encrypt(_ONCE, self._secret, aad)
+        return cipher.encrypt(_ZERO_NONCE, self._secret, aad)
 
     def clear(self) -> None:
-        """Overwrite the secret; nothing can be sealed or opened any more."""
+        """Zero the secret, which makes the key unusable."""
         self._secret[:] = bytes(len(self._secret))
         self._secret = bytearray()
 
     def _cipher(self) -> ChaCha20Poly1305:
         # OpenSSL's copy of the key lives as long as this object does.
         if not self._secret:
-            raise GuildKeyError("cleared", f"the key of epoch {self.epoch}")
+            raise GuildKeyError(
+                "cleared", f"key of epoch {self.epoch} is no longer available"
+            )
         return ChaCha20Poly1305(self._secret)
 
     @override
@@ -215,12 +214,12 @@ class EpochKey(_Secret):
 
 
 def new_member_key() -> MemberKey:
-    """Return a fresh random key of a member."""
+    """Generate a random member key."""
     return MemberKey(X25519PrivateKey.generate())
 
 
 def new_epoch_key(epoch: int) -> EpochKey:
-    """Return a fresh random key for `epoch`; independent of every earlier one.
+    """Generate a random key for `epoch`, independent of all earlier keys.
 
     Raises:
         ValueError: `epoch` is not within 1 to `MAX_EPOCH`.
@@ -234,18 +233,18 @@ def require_public_key(public: bytes) -> None:
     Raises:
         GuildKeyError: ``public_key``: not 32 bytes, or of low order.
     """
-    # Any private key does: it is a multiple of the cofactor, so that the result is
-    # all zero exactly for the points of low order.
+    # Any private key works: clamping makes it a multiple of the cofactor, so the result
+    # is all zero exactly for low-order points.
     _exchange(X25519PrivateKey.from_private_bytes(bytes(KEY_BYTES)), public)
 
 
 def wrap_key(
     key: EpochKey, *, guild_id: GuildId, to: PeerId, member_public: bytes
 ) -> bytes:
-    """Return `key` encrypted to one member: `WRAPPED_KEY_BYTES` bytes.
+    """Encrypt `key` to one member; the result has `WRAPPED_KEY_BYTES` bytes.
 
-    Nobody but the holder of `member_public`'s private key can open it, and only as
-    `to`'s key of this guild and epoch.
+    Unwrapping requires the private key of `member_public` and the same recipient, guild
+    and epoch.
 
     Raises:
         GuildKeyError: ``public_key``: not 32 bytes, or of low order; ``cleared``.
@@ -265,15 +264,15 @@ def unwrap_key(
     """Return the key that `wrap_key` encrypted to this peer.
 
     Raises:
-        GuildKeyError: ``malformed``: not a wrapped key; ``public_key``: of low order;
-            ``authentication``: for another guild, epoch, peer or key, or changed on the
-            way; ``cleared``: `member_key` was.
+        GuildKeyError: ``malformed``: not a wrapped key; ``public_key``: low-order
+            ephemeral key; ``authentication``: wrapped for another guild, epoch, peer or
+            key, or tampered with; ``cleared``: `member_key` was cleared.
     """
     if len(data) != WRAPPED_KEY_BYTES or data[:1] != WRAP_VERSION:
         raise GuildKeyError("malformed", "not a wrapped key of version 1")
     epoch = int.from_bytes(data[1:_EPOCH_END])
     if not 1 <= epoch <= MAX_EPOCH:
-        raise GuildKeyError("malformed", f"epoch {epoch}")
+        raise GuildKeyError("malformed", f"epoch {epoch} is out of range")
     ephemeral_public = data[_EPOCH_END:_PUBLIC_END]
     context = _wrap_context(guild_id, epoch, me)
     cipher = _wrap_cipher(
@@ -284,7 +283,7 @@ def unwrap_key(
     )
     secret = bytearray(KEY_BYTES)
     try:
-        cipher.decrypt_into(_ONCE, data[_PUBLIC_END:], context, secret)
+        cipher.decrypt_into(_ZERO_NONCE, data[_PUBLIC_END:], context, secret)
     except InvalidTag as exc:
         raise GuildKeyError("authentication", "not wrapped for this peer") from exc
     return EpochKey(epoch, secret)
@@ -292,9 +291,9 @@ def unwrap_key(
 
 @final
 class KeyRing(_Secret):
-    """The keys that a member may use now. It owns them: what it drops is cleared.
+    """The current and recently retired epoch keys of one guild.
 
-    Times are of one clock that never goes back, in nanoseconds.
+    The ring owns its keys and clears those that it drops. Times are monotonic nanoseconds.
     """
 
     def __init__(self) -> None:
@@ -306,45 +305,45 @@ class KeyRing(_Secret):
         """The newest key, with which messages are sealed.
 
         Raises:
-            GuildKeyError: ``cleared``: there is none yet, or no longer.
+            GuildKeyError: ``cleared``: the ring is empty.
         """
         if self._current is None:
-            raise GuildKeyError("cleared", "no key of the guild is held")
+            raise GuildKeyError("cleared", "no key is available for the guild")
         return self._current
 
     def add(self, key: EpochKey, *, now_ns: int) -> None:
-        """Take `key` as the current one; the one before it is retired.
+        """Make `key` the current key and retire the previous one.
 
-        Adding the current key again changes nothing, but clears `key` if it is a copy.
+        Adding the current key again is a no-op, except that a copy is cleared.
 
         Raises:
-            OldEpochError: A newer one is held; `key` was not taken.
-            GuildKeyError: ``conflict``: another key of the same epoch is held; `key` was
-                not taken.
+            OldEpochError: The ring has a newer key; `key` was not added.
+            GuildKeyError: ``conflict``: the ring has a different key for the same
+                epoch; `key` was not added.
         """
         self.forget_retired(now_ns=now_ns)
-        held = self._current
-        if held is not None and key.epoch == held.epoch:
-            if key != held:
+        current = self._current
+        if current is not None and key.epoch == current.epoch:
+            if key != current:
                 raise GuildKeyError("conflict", f"two keys of epoch {key.epoch}")
-            if key is not held:
+            if key is not current:
                 key.clear()
             return
-        if held is not None and key.epoch < held.epoch:
+        if current is not None and key.epoch < current.epoch:
             raise OldEpochError(key.epoch)
-        if held is not None:
-            self._retired[held.epoch] = (held, now_ns + GRACE_S * NS_PER_S)
+        if current is not None:
+            self._retired[current.epoch] = (current, now_ns + GRACE_S * NS_PER_S)
         if len(self._retired) > MAX_RETIRED_KEYS:
             self._forget(min(self._retired))
         self._current = key
 
     def find(self, epoch: int, *, now_ns: int) -> EpochKey:
-        """Return the key of `epoch`: the current one, or one within its grace.
+        """Return the key for `epoch` if it is current or within its grace period.
 
         Raises:
-            OldEpochError: It was rotated away longer than `GRACE_S` ago, or before this
+            OldEpochError: The key was retired more than `GRACE_S` ago, or before this
                 peer joined.
-            UnknownEpochError: It is newer than the current one.
+            UnknownEpochError: `epoch` is newer than the current key.
         """
         self.forget_retired(now_ns=now_ns)
         if self._current is None or epoch > self._current.epoch:
@@ -356,13 +355,15 @@ class KeyRing(_Secret):
         return self._retired[epoch][0]
 
     def forget_retired(self, *, now_ns: int) -> None:
-        """Clear the keys whose grace is over; `add` and `find` do so too."""
-        over = [e for e, (_, until_ns) in self._retired.items() if until_ns <= now_ns]
-        for epoch in over:
+        """Clear the keys whose grace period has expired. Also called by `add` and `find`."""
+        expired = [
+            e for e, (_, until_ns) in self._retired.items() if until_ns <= now_ns
+        ]
+        for epoch in expired:
             self._forget(epoch)
 
     def clear(self) -> None:
-        """Clear every key, as after leaving; the ring can be used anew."""
+        """Clear all keys. The ring can be reused afterwards."""
         for epoch in list(self._retired):
             self._forget(epoch)
         if self._current is not None:

@@ -1,15 +1,16 @@
-"""A guild's log: every change of its members, signed by its creator and chained by hash.
+"""Guild log: a hash chain of membership transitions signed by the creator.
 
-Version and, with each join, leave and evict, the epoch of the guild's key rise by one.
-Each entry names the hash of the one before, and only the creator signs: whoever holds
-entry *n* holds proof of everything before it, and a creator that tells two members
-different stories has signed both (``fork``). What a log cannot show is an end that was
-withheld; heartbeats name the newest version for that.
+Every entry increments the version; joins, leaves and evictions also increment the key
+epoch. Each entry contains the hash of its predecessor and only the creator signs, so
+entry *n* commits to the entire history, and a creator that equivocates has signed both
+branches (``fork``). The log cannot reveal withheld trailing entries; heartbeats carry
+the latest version for that purpose.
 
-Joins and leaves carry the subject's own signed request (`zerostate.guild.membership`). A
-join is refused after the guild's time is over; leaving, evicting and dissolving are not.
+Joins and leaves embed the subject's signed request (`zerostate.guild.membership`).
+After the guild expires, joins are rejected, but leaves, evictions and dissolution are
+allowed.
 
-Pure: times are of the creator's clock and come in as arguments.
+This module does no I/O. Timestamps come from the creator's clock and are passed in.
 """
 
 from collections.abc import Iterable, Sequence
@@ -35,21 +36,22 @@ from zerostate.ids import GuildId, PeerId
 from zerostate.units import NS_PER_S
 
 MAX_JOINS: Final = 1024
-"""Joins in a guild's life. Each can be followed by one leave or evict, so that a log has
-at most 2 + 2 x 1024 entries."""
+"""Maximum joins over a guild's lifetime.
+
+Each can be followed by one leave or eviction, so a log has at most 2 + 2 x 1024 entries.
+"""
 
 MAX_SINCE_BYTES: Final = 256 << 10
-"""Entries given out at once, in bytes: half of the largest gossip message."""
+"""Default page size of `GuildLog.since`: half of the largest gossip message."""
 
 _NEW_EPOCH: Final[frozenset[Kind]] = frozenset({"create", "join", "leave", "evict"})
 
 
 @final
 class GuildLog:
-    """The transitions of one guild, and the membership that follows from them.
+    """The transitions of one guild and the membership derived from them.
 
-    The creator appends what it has signed itself, members what they receive; both by
-    `append`, which is the only way in.
+    All entries, whether signed locally or received, are added through `append`.
     """
 
     def __init__(self, guild_id: GuildId, creator: PeerId) -> None:
@@ -63,11 +65,7 @@ class GuildLog:
 
     @classmethod
     def read(cls, guild_id: GuildId, creator: PeerId, entries: Iterable[bytes]) -> Self:
-        """Return the log that `entries` make, from the first on.
-
-        Raises:
-            GuildError: As `append` does.
-        """
+        """Build a log by appending `entries` in order; raises the same errors as `append`."""
         log = cls(guild_id, creator)
         for entry in entries:
             log.append(entry)
@@ -90,54 +88,54 @@ class GuildLog:
 
     @property
     def dissolved(self) -> bool:
-        """Whether the guild has ended; nothing can be appended any more."""
+        """Whether the guild was dissolved, after which no entry can be appended."""
         return bool(self._entries) and self._last.kind == "dissolve"
 
     @property
     def max_members(self) -> int:
-        """Most members, the creator included; 0 before the first entry."""
+        """Maximum guild size including the creator; 0 before the first entry."""
         return self._entries[0].transition.max_members if self._entries else 0
 
     @property
     def expires_unix_ns(self) -> int:
-        """When the guild's time is over; 0 before the first entry."""
+        """Expiry time of the guild; 0 before the first entry."""
         return self._entries[0].transition.expires_unix_ns if self._entries else 0
 
     @property
     def membership(self) -> Membership:
-        """The members after the newest entry; after the end, those it ended with.
+        """The current membership, or the final one if the guild was dissolved.
 
         Raises:
             GuildLogError: ``empty``: there is no entry yet.
         """
         if not self._entries:
-            raise GuildLogError("empty", f"nothing is known of {self.guild_id}")
+            raise GuildLogError("empty", f"log of {self.guild_id} has no entries")
         return Membership(self.guild_id, self.version, self._members)
 
     def join_sha256(self, peer_id: PeerId) -> str | None:
-        """Return the hash of a member's join, which its leave must name."""
+        """Return the hash of a member's join request, which its leave request must cite."""
         return self._joins.get(peer_id)
 
     def has_joined(self, peer_id: PeerId) -> bool:
-        """Whether `peer_id` has joined once, even if it has gone since."""
+        """Return whether `peer_id` has ever joined, even if it has since left."""
         return peer_id in self._joined_ever
 
     def since(
         self, version: int, *, limit_bytes: int = MAX_SINCE_BYTES
     ) -> tuple[bytes, ...]:
-        """Return the entries after `version`, oldest first, as they were appended.
+        """Return the serialised entries after `version`, oldest first.
 
-        As many as fit into `limit_bytes`, but at least one if there is one; ask again
-        from the last one's version for more.
+        The page is limited to `limit_bytes` but contains at least one entry if any
+        exists. Call again with the last returned version for the next page.
         """
-        chosen: list[bytes] = []
+        page: list[bytes] = []
         size_bytes = 0
         for entry in self._entries[max(version, 0) :]:
             size_bytes += len(entry.data)
-            if chosen and size_bytes > limit_bytes:
+            if page and size_bytes > limit_bytes:
                 break
-            chosen.append(entry.data)
-        return tuple(chosen)
+            page.append(entry.data)
+        return tuple(page)
 
     def draft(
         self,
@@ -150,17 +148,18 @@ class GuildLog:
         """Return the next transition, for the creator to sign and then `append`.
 
         Args:
-            kind: Any but ``create`` (see `found`).
-            at_unix_ns: Now; a clock that went back is held at the last entry's time.
-            subject: Whom to evict; else taken from the evidence, or the creator.
+            kind: Any but ``create`` (see `create_transition`).
+            at_unix_ns: Current time, clamped to at least the last entry's time.
+            subject: Peer to evict. For other kinds, the signer of `evidence` or the
+                creator.
             evidence: The subject's signed request, for ``join`` and ``leave``.
 
         Raises:
-            GuildLogError: ``empty``; ``evidence``: not a signed request. Whether the
-                rules allow the transition is looked at by `append`.
+            GuildLogError: ``empty``; ``evidence``: not a signed request. The transition
+                itself is validated by `append`.
         """
         if not self._entries:
-            raise GuildLogError("empty", f"nothing is known of {self.guild_id}")
+            raise GuildLogError("empty", f"log of {self.guild_id} has no entries")
         member = None
         if kind == "join":
             member = open_join(evidence).member
@@ -179,44 +178,42 @@ class GuildLog:
             evidence=evidence,
         )
 
-    def check_join(self, asked: SignedJoin, *, at_unix_ns: int) -> None:
-        """Check that a request to join would be taken now; nothing is changed.
+    def check_join(self, join: SignedJoin, *, at_unix_ns: int) -> None:
+        """Check that a join request would be accepted, without changing the log.
 
-        A subject that is a member must be evicted before: that is assumed, of nobody
-        else.
+        If the subject is already a member, the check assumes that it is evicted first.
 
         Raises:
-            GuildLogError: ``empty``, ``guild``, ``dissolved``, or ``evidence``: used
-                before, too old, to another creator.
-            GuildFullError: The guild is full, or has taken all its joins.
-            GuildExpiredError: The guild's time is over.
+            GuildLogError: ``empty``, ``guild``, ``dissolved``, or ``evidence``
+                (replayed, too old, or addressed to another creator).
+            GuildFullError: The guild is full or has reached `MAX_JOINS`.
+            GuildExpiredError: The guild has expired.
         """
         if not self._entries:
-            raise GuildLogError("empty", f"nothing is known of {self.guild_id}")
-        asked_of = asked.request.guild_id
-        _require(asked_of == self.guild_id, "guild", f"of {asked_of}")
+            raise GuildLogError("empty", f"log of {self.guild_id} has no entries")
+        requested_id = join.request.guild_id
+        _require(
+            requested_id == self.guild_id, "guild", f"request is for {requested_id}"
+        )
         _require(not self.dissolved, "dissolved", f"{self.guild_id} has ended")
-        self._check_request(asked, max(at_unix_ns, self._last.at_unix_ns))
-        self._check_room([m for m in self._members if m.peer_id != asked.subject])
+        self._check_request(join, max(at_unix_ns, self._last.at_unix_ns))
+        self._check_capacity([m for m in self._members if m.peer_id != join.subject])
 
     def append(self, data: bytes) -> Membership:
-        """Check that `data` continues the log, and take it; all or nothing.
-
-        Returns:
-            The membership from then on.
+        """Validate an entry, append it atomically, and return the new membership.
 
         Raises:
-            GuildLogError: It does not; ``reason`` says why: ``malformed``, ``signature``,
-                ``evidence`` (as `open_transition`, or a request that was used before or
-                is too old), ``guild``, ``signer`` (not the creator), ``known`` (held
-                already), ``fork`` (another of a version that is held), ``gap`` (some
-                between are missing), ``dissolved``, ``chain``, ``time``, ``epoch``,
-                ``subject`` (joined already, or no member).
-            GuildFullError: A join to a full guild.
-            GuildExpiredError: A join after the guild's time.
+            GuildLogError: The entry is invalid. ``reason`` is one of ``malformed``,
+                ``signature``, ``evidence`` (see `open_transition`; also a replayed or
+                stale request), ``guild``, ``signer`` (not the creator), ``known``
+                (duplicate), ``fork`` (conflicts with an existing version), ``gap``
+                (earlier entries are missing), ``dissolved``, ``chain``, ``time``,
+                ``epoch``, or ``subject`` (already a member, or not a member).
+            GuildFullError: The entry is a join and the guild is full.
+            GuildExpiredError: The entry is a join and the guild has expired.
         """
         entry = open_transition(data)
-        self._check_place(entry)
+        self._check_sequence(entry)
         transition = entry.transition
         if transition.kind == "join":
             self._check_join(transition, entry.request)
@@ -224,58 +221,68 @@ class GuildLog:
             _require(transition.subject == self.creator, "subject", "not the creator")
         else:
             self._check_departure(transition, entry.request)
-        self._take(entry)
+        self._apply(entry)
         return self.membership
 
     @property
     def _last(self) -> Transition:
         return self._entries[-1].transition
 
-    def _check_place(self, entry: SignedTransition) -> None:
-        """Check what holds for every kind: signer, version, chain, time, epoch."""
+    def _check_sequence(self, entry: SignedTransition) -> None:
+        """Check the rules common to all kinds: signer, version, chain, time and epoch."""
         new = entry.transition
-        _require(new.guild_id == self.guild_id, "guild", f"of {new.guild_id}")
-        _require(entry.author == self.creator, "signer", f"{entry.author} signed")
+        _require(new.guild_id == self.guild_id, "guild", f"entry is for {new.guild_id}")
+        _require(entry.author == self.creator, "signer", f"signed by {entry.author}")
         if new.version <= self.version:
-            held = self._entries[new.version - 1].sha256
-            reason = "known" if held == entry.sha256 else "fork"
-            raise GuildLogError(reason, f"version {new.version} is held already")
+            existing_sha256 = self._entries[new.version - 1].sha256
+            reason = "known" if existing_sha256 == entry.sha256 else "fork"
+            raise GuildLogError(reason, f"version {new.version} already exists")
         _require(not self.dissolved, "dissolved", f"{self.guild_id} has ended")
         missing = f"version {new.version} after {self.version}"
         _require(new.version == self.version + 1, "gap", missing)
-        _require(new.previous_sha256 == self.head_sha256, "chain", "another history")
+        _require(
+            new.previous_sha256 == self.head_sha256, "chain", "previous hash mismatch"
+        )
         epoch = self.epoch + (new.kind in _NEW_EPOCH)
-        _require(new.epoch == epoch, "epoch", f"{new.epoch}; expected {epoch}")
+        _require(new.epoch == epoch, "epoch", f"expected {epoch}, got {new.epoch}")
         last_ns = self._last.at_unix_ns if self._entries else 0
         in_order = new.at_unix_ns >= last_ns
-        _require(in_order, "time", "earlier than the entry before")
+        _require(in_order, "time", "earlier than the previous entry")
 
     def _check_join(
         self, new: Transition, request: SignedJoin | SignedLeave | None
     ) -> None:
         if not isinstance(request, SignedJoin):
-            raise GuildLogError("evidence", "a join without a request to join")
+            raise GuildLogError("evidence", "join entry has no join request")
         self._check_request(request, new.at_unix_ns)
-        inside = any(member.peer_id == new.subject for member in self._members)
-        _require(not inside, "subject", f"{new.subject} is a member already")
-        self._check_room(self._members)
+        is_member = any(member.peer_id == new.subject for member in self._members)
+        _require(not is_member, "subject", f"{new.subject} is already a member")
+        self._check_capacity(self._members)
 
     def _check_request(self, request: SignedJoin, at_unix_ns: int) -> None:
         if at_unix_ns >= self.expires_unix_ns:
-            raise GuildExpiredError(f"the time of {self.guild_id} is over")
-        asked = request.request
-        _require(asked.creator == self.creator, "evidence", "to another creator")
-        age_ns = abs(at_unix_ns - asked.at_unix_ns)
+            raise GuildExpiredError(f"{self.guild_id} has expired")
+        join = request.request
+        _require(
+            join.creator == self.creator, "evidence", "addressed to another creator"
+        )
+        age_ns = abs(at_unix_ns - join.at_unix_ns)
         fresh = age_ns <= MAX_REQUEST_AGE_S * NS_PER_S
-        _require(fresh, "evidence", f"{age_ns // NS_PER_S} s from its entry")
-        known = asked.public_key in self._keys_seen
-        _require(not known, "evidence", "its key has joined before")
+        _require(
+            fresh, "evidence", f"request time is {age_ns // NS_PER_S} s from its entry"
+        )
+        is_reused = join.public_key in self._keys_seen
+        _require(not is_reused, "evidence", "member key was already used")
 
-    def _check_room(self, members: Sequence[Member]) -> None:
+    def _check_capacity(self, members: Sequence[Member]) -> None:
         if len(members) >= self.max_members:
-            raise GuildFullError(f"{self.guild_id} has its {self.max_members} members")
+            raise GuildFullError(
+                f"{self.guild_id} is full ({self.max_members} members)"
+            )
         if len(self._keys_seen) >= MAX_JOINS:
-            raise GuildFullError(f"{self.guild_id} has taken its {MAX_JOINS} joins")
+            raise GuildFullError(
+                f"{self.guild_id} has reached the limit of {MAX_JOINS} joins"
+            )
 
     def _check_departure(
         self, new: Transition, request: SignedJoin | SignedLeave | None
@@ -284,10 +291,12 @@ class GuildLog:
         if joined is None:
             raise GuildLogError("subject", f"{new.subject} has not joined")
         if new.kind == "leave":
-            ends = isinstance(request, SignedLeave) and request.join_sha256 == joined
-            _require(ends, "evidence", "ends another join than the present one")
+            matches = isinstance(request, SignedLeave) and request.join_sha256 == joined
+            _require(
+                matches, "evidence", "leave request does not cite the current join"
+            )
 
-    def _take(self, entry: SignedTransition) -> None:
+    def _apply(self, entry: SignedTransition) -> None:
         new = entry.transition
         self._entries.append(entry)
         if new.member is not None:
@@ -301,6 +310,6 @@ class GuildLog:
             self._members = tuple(m for m in self._members if m.peer_id != new.subject)
 
 
-def _require(held: bool, reason: str, detail: str) -> None:  # noqa: FBT001  # a check
-    if not held:
+def _require(condition: bool, reason: str, detail: str) -> None:  # noqa: FBT001
+    if not condition:
         raise GuildLogError(reason, detail)

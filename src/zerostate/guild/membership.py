@@ -1,15 +1,16 @@
-"""Who belongs to a guild, as what, and its own signed requests to join and to leave.
+"""Guild members, roles, and signed join and leave requests.
 
-The creator puts the request as evidence into the guild's log, so that every member sees
-that nobody was entered or signed off without asking. An old request is of no use:
+The creator embeds each request in the guild log as evidence, so members can verify that
+no peer was added or marked as having left without its consent. Requests cannot be
+replayed:
 
-* A join names guild and creator, brings an X25519 key that the log takes only once, and
-  its time must be within `MAX_REQUEST_AGE_S` of its entry. So neither a request that is
-  in the log already nor one that was never used can be entered later.
-* A leave names the join that it ends by its hash; it is of no use after another join.
+- A join request names the guild and creator, carries an X25519 key that the log accepts
+  only once, and must be timestamped within `MAX_REQUEST_AGE_S` of its log entry.
+  Neither a logged request nor an unused one can be entered later.
+- A leave request cites the hash of the join that it ends, so a rejoin invalidates it.
 
-Hashes are of the signed payload, as received: unlike the envelope around it, nobody
-but the signer can give it another form.
+Hashes cover the signed payload as received, because the envelope is malleable and the
+payload is not.
 """
 
 import hashlib
@@ -28,35 +29,34 @@ from zerostate.ids import GuildId, PeerId, parse_guild_id
 Role = Literal["creator", "member", "executor", "observer"]
 
 ROLES: Final[tuple[Role, ...]] = ("creator", "member", "executor", "observer")
-"""Roles that a member may have."""
 
 EXECUTES: Final = "wasm"
-"""The capability of running WebAssembly tasks; it makes a member an executor."""
+"""Capability to run WebAssembly tasks; a member that offers it is an executor."""
 
 MAX_CAPABILITIES: Final = 16
-"""Capabilities that a member may name; more are refused."""
+"""Maximum capabilities per member."""
 
 MAX_CAPABILITY_CHARS: Final = 64
-"""Longest name of a capability."""
+"""Maximum length of a capability name."""
 
 DOMAIN: Final = "zerostate-guild"
-"""Signing domain of everything in a guild's log."""
+"""Signing domain of guild log entries and requests."""
 
 JOIN_TYPE: Final = b"/zerostate/guild/join/1"
-"""Payload type of a request to join."""
 
 LEAVE_TYPE: Final = b"/zerostate/guild/leave/1"
-"""Payload type of a request to leave."""
 
 MAX_REQUEST_BYTES: Final = 6 << 10
-"""Largest signed request: 16 capabilities of 64 four-byte characters, and the rest."""
+"""Maximum size of a signed request: 16 capabilities of 64 four-byte characters, plus overhead."""
 
 MAX_REQUEST_AGE_S: Final = 120
-"""How far a join's time may be from its entry in the log, either way, in seconds: what
-messages are allowed too, because clocks are not synchronised."""
+"""Maximum difference between the timestamps of a join request and its log entry.
+
+This is the clock skew that is also tolerated for messages.
+"""
 
 MAX_PRICE: Final = 2**63 - 1
-"""Largest price: what a receipt and a channel can hold."""
+"""Largest price that fits in a receipt or payment channel."""
 
 MAX_TIME_NS: Final = 2**63 - 1
 """Largest time, in nanoseconds since the Unix epoch: the year 2262."""
@@ -66,7 +66,7 @@ _SHA256_BYTES: Final = 32
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """One peer of a guild."""
+    """A member of a guild."""
 
     peer_id: PeerId
     role: Role
@@ -76,15 +76,15 @@ class Member:
     """X25519 key to which the guild's key is wrapped; the creator needs none."""
 
     price_base: int | None = None
-    """Asked for any good result, in the smallest unit; None: no price was named."""
+    """Base price per successful result, in the smallest unit; None if no price is set."""
 
     price_per_gigafuel: int | None = None
-    """Asked for each thousand million units of fuel, and pro rata."""
+    """Price per billion units of fuel, prorated."""
 
 
 @dataclass(frozen=True, slots=True)
 class Membership:
-    """The members of a guild at one version; version rises with each change."""
+    """The members of a guild at one version. Every change increments the version."""
 
     guild_id: GuildId
     version: int
@@ -100,37 +100,37 @@ class Membership:
         return next((m for m in self.members if m.peer_id == peer_id), None)
 
     def offering(self, capability: str) -> tuple[Member, ...]:
-        """Return the members who offer `capability`, in the order of joining."""
+        """Return the members that offer `capability`, in join order."""
         return tuple(m for m in self.members if capability in m.capabilities)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JoinRequest:
-    """What a peer asks for and brings.
+    """A peer's request to join a guild, with its key, capabilities and prices.
 
     Raises:
-        ValueError: A field is out of bounds, or an observer offers something.
+        ValueError: A field is out of range, or an observer makes an offer.
     """
 
     guild_id: GuildId
     creator: PeerId
 
     public_key: bytes
-    """Of a `zerostate.guild.keys.MemberKey` drawn for this request."""
+    """Public part of a `zerostate.guild.keys.MemberKey` generated for this request."""
 
     capabilities: tuple[str, ...] = ()
 
     observer: bool = False
-    """Whether it only receives and reads; then it offers no capability and no price."""
+    """Whether the peer only receives messages; observers have no capabilities or prices."""
 
     price_base: int | None = None
-    """Asked for any good result, in the smallest unit; both prices or neither."""
+    """Base price per successful result, in the smallest unit; set both prices or neither."""
 
     price_per_gigafuel: int | None = None
-    """Asked for each thousand million units of fuel, and pro rata."""
+    """Price per billion units of fuel, prorated."""
 
     at_unix_ns: int
-    """The subject's clock."""
+    """Request time by the subject's clock."""
 
     def __post_init__(self) -> None:
         parse_guild_id(self.guild_id)
@@ -141,7 +141,7 @@ class JoinRequest:
             raise ValueError(f"public_key: {exc}") from exc
         _check_offer(self.capabilities, (self.price_base, self.price_per_gigafuel))
         if self.observer and (self.capabilities or self.price_base is not None):
-            raise ValueError("an observer offers no capability and no price")
+            raise ValueError("an observer cannot offer capabilities or prices")
 
     @property
     def role(self) -> Role:
@@ -153,19 +153,19 @@ class JoinRequest:
 
 @dataclass(frozen=True, slots=True)
 class SignedJoin:
-    """A request to join whose signature was verified."""
+    """A join request with a verified signature."""
 
     subject: PeerId
-    """Who signed it."""
+    """The signer."""
 
     request: JoinRequest
 
     sha256: str
-    """Of the signed payload, 64 hex digits; names this join from then on."""
+    """Hex digest of the signed payload, which identifies this join."""
 
     @property
     def member(self) -> Member:
-        """The member that it makes."""
+        """The member that this request describes."""
         return Member(
             peer_id=self.subject,
             role=self.request.role,
@@ -178,10 +178,10 @@ class SignedJoin:
 
 @dataclass(frozen=True, slots=True)
 class SignedLeave:
-    """A request to leave whose signature was verified."""
+    """A leave request with a verified signature."""
 
     subject: PeerId
-    """Who signed it."""
+    """The signer."""
 
     guild_id: GuildId
 
@@ -190,7 +190,7 @@ class SignedLeave:
 
 
 def sign_join(identity: Identity, request: JoinRequest) -> bytes:
-    """Return `request` signed by who wants to join."""
+    """Sign and serialise a join request."""
     payload = pb.JoinRequest(
         guild_id=request.guild_id,
         creator=request.creator,
@@ -205,10 +205,10 @@ def sign_join(identity: Identity, request: JoinRequest) -> bytes:
 
 
 def open_join(data: bytes) -> SignedJoin:
-    """Verify a request to join; whether it may join is the log's to say.
+    """Verify and parse a join request. `GuildLog` decides whether to accept it.
 
     Raises:
-        GuildLogError: ``evidence``: too large, malformed, not signed, or out of bounds.
+        GuildLogError: ``evidence``: too large, malformed, not signed, or out of range.
     """
     envelope = _open(data, JOIN_TYPE)
     try:
@@ -226,18 +226,12 @@ def open_join(data: bytes) -> SignedJoin:
             at_unix_ns=message.at_unix_ns,
         )
     except (DecodeError, ValueError) as exc:
-        raise GuildLogError("evidence", f"not a request to join: {exc}") from exc
+        raise GuildLogError("evidence", f"invalid join request: {exc}") from exc
     return SignedJoin(envelope.author, request, sha256_hex(envelope.payload))
 
 
 def sign_leave(identity: Identity, *, guild_id: GuildId, join_sha256: str) -> bytes:
-    """Return a request to leave, signed by who leaves.
-
-    Args:
-        identity: Who leaves.
-        guild_id: The guild.
-        join_sha256: `SignedJoin.sha256` of its request to join.
-    """
+    """Sign and serialise a request to end the join whose hash is `join_sha256`."""
     payload = pb.LeaveRequest(
         guild_id=guild_id, join_sha256=bytes.fromhex(join_sha256)
     ).SerializeToString(deterministic=True)
@@ -245,7 +239,7 @@ def sign_leave(identity: Identity, *, guild_id: GuildId, join_sha256: str) -> by
 
 
 def open_leave(data: bytes) -> SignedLeave:
-    """Verify a request to leave; whether there is a join that it ends, the log says.
+    """Verify and parse a leave request. `GuildLog` checks that it cites the current join.
 
     Raises:
         GuildLogError: ``evidence``: too large, malformed or not signed.
@@ -255,24 +249,19 @@ def open_leave(data: bytes) -> SignedLeave:
         message = pb.LeaveRequest.FromString(envelope.payload)
         guild_id = parse_guild_id(message.guild_id)
     except (DecodeError, ValueError) as exc:
-        raise GuildLogError("evidence", f"not a request to leave: {exc}") from exc
+        raise GuildLogError("evidence", f"invalid leave request: {exc}") from exc
     if len(message.join_sha256) != _SHA256_BYTES:
-        raise GuildLogError("evidence", "a request to leave names no join")
+        raise GuildLogError("evidence", "leave request has no valid join hash")
     return SignedLeave(envelope.author, guild_id, message.join_sha256.hex())
 
 
 def check_time(unix_ns: int) -> None:
-    """Check a time.
-
-    Raises:
-        ValueError: It is not within 0 to `MAX_TIME_NS`.
-    """
+    """Raise `ValueError` unless `unix_ns` is between 0 and `MAX_TIME_NS`."""
     if not 0 <= unix_ns <= MAX_TIME_NS:
-        raise ValueError("a time is not within 0 to 2**63 - 1 ns")
+        raise ValueError("timestamp must be between 0 and 2**63 - 1 ns")
 
 
 def sha256_hex(payload: bytes) -> str:
-    """Return the SHA-256 of `payload` as 64 lower-case hex digits."""
     return hashlib.sha256(payload).hexdigest()
 
 
@@ -291,9 +280,11 @@ def _check_offer(capabilities: tuple[str, ...], prices: tuple[int | None, ...]) 
     if len(capabilities) > MAX_CAPABILITIES:
         raise ValueError(f"more than {MAX_CAPABILITIES} capabilities")
     if any(not 0 < len(name) <= MAX_CAPABILITY_CHARS for name in capabilities):
-        raise ValueError(f"a capability has 1 to {MAX_CAPABILITY_CHARS} characters")
-    named = [price for price in prices if price is not None]
-    if named and len(named) != len(prices):
-        raise ValueError("one price without the other")
-    if any(not 0 <= price <= MAX_PRICE for price in named):
-        raise ValueError("a price is not within 0 to 2**63 - 1")
+        raise ValueError(
+            f"capability names must have 1 to {MAX_CAPABILITY_CHARS} characters"
+        )
+    set_prices = [price for price in prices if price is not None]
+    if set_prices and len(set_prices) != len(prices):
+        raise ValueError("both prices or neither must be set")
+    if any(not 0 <= price <= MAX_PRICE for price in set_prices):
+        raise ValueError("prices must be between 0 and 2**63 - 1")

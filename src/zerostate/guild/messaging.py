@@ -1,13 +1,12 @@
-"""What the members of a guild say to each other: sealed, to one or to all.
+"""Encrypted unicast and broadcast messaging between guild members.
 
-Body, tracestate and baggage are encrypted under the epoch's key. The associated data
-bind guild, epoch, author and message type, so that none of them can be exchanged.
-``traceparent`` stays in the clear headers of the signed message, so that those who
-forward it can continue the trace; the message's signature protects it. That a message
-is acted on once is the messages' own rule (author and message id), not this one's.
+Body, tracestate and baggage are encrypted under the epoch key. The associated data
+binds guild, epoch, author and message type, so none of them can be substituted.
+``traceparent`` stays in the signed plaintext headers so that forwarding peers can
+continue the trace. Deduplication (by author and message id) is left to the p2p layer.
 
-Every member holds the key, so a sealed message proves only that its author was a member;
-who it was is proven by the signature of the message around it.
+Every member holds the key, so decryption proves only that the author was a member. The
+signature of the enclosing message identifies the author.
 """
 
 import logging
@@ -31,8 +30,8 @@ from zerostate.errors import (
     UnknownEpochError,
 )
 from zerostate.guild import records_pb2 as pb
-from zerostate.guild.context import Parts, guild_of, topic_of
-from zerostate.guild.heartbeat import Heart
+from zerostate.guild.context import GuildContext, guild_of, topic_of
+from zerostate.guild.heartbeat import HeartbeatLoop
 from zerostate.guild.keys import (
     NONCE_BYTES,
     TAG_BYTES,
@@ -47,49 +46,50 @@ from zerostate.p2p import Message, Published
 from zerostate.telemetry import TraceCarrier
 
 SEAL_LABEL: Final = b"zerostate/guild/1/message"
-"""Names the purpose and version of a sealing."""
+"""Domain separation label for message encryption."""
 
 SEAL_VERSION: Final = b"\x01"
 """First byte of a sealed message."""
 
 MAX_SEALED_BYTES: Final = 16 << 20
-"""Largest sealed message: as large as a direct stream's message may be."""
+"""Maximum size of a sealed message; equal to the direct message limit."""
 
 _EPOCH_END: Final = 1 + 8
 _NONCE_END: Final = _EPOCH_END + NONCE_BYTES
 _MIN_SEALED_BYTES: Final = _NONCE_END + TAG_BYTES
 
 KEY_WAIT_S: Final = 0.25
-"""Wait for a newer key before the creator is asked for it, in seconds: who sends with it
-has most often only just been told it, as have we."""
+"""Time to wait for a newer key before requesting it from the creator.
+
+Usually the sender has only just received the key, and this peer is about to.
+"""
 
 TASK_PREFIX: Final = "task_"
-"""Begins the message types that ask a member to work."""
+"""Prefix of the message types that assign work to a member."""
 
 GuildHandler = Callable[[GuildId, Message], Awaitable[None]]
-"""Acts on a member's message, inside ``guild.receive_message``."""
+"""Handler for a member's message; runs inside the ``guild.receive_message`` span."""
 
 GuildContinues = Callable[[GuildId, Message], bool]
-"""Tells whether a member's message goes on with its author's trace here."""
+"""Predicate that decides whether a member's message continues its author's trace."""
 
 _logger: Final = logging.getLogger("zerostate.guild")
 
 
 @dataclass(frozen=True, slots=True)
 class Opened:
-    """What was sealed."""
+    """The decrypted contents of a sealed message."""
 
     body: bytes = field(repr=False)
-    """As it was given to `seal_body`."""
 
     tracestate: str
-    """Header value as the author gave it: any text; a carrier drops it if malformed."""
+    """Unvalidated header value from the author; `TraceCarrier` drops it if malformed."""
 
     baggage: str
-    """Likewise."""
+    """Unvalidated, like `tracestate`."""
 
     epoch: int
-    """Of the key that opened it."""
+    """Epoch of the key that decrypted the message."""
 
 
 def seal_body(
@@ -101,13 +101,11 @@ def seal_body(
     body: bytes,
     carrier: TraceCarrier,
 ) -> bytes:
-    """Return `body`, and `carrier` but for its traceparent, encrypted for the members.
-
-    Each call gives other bytes: the nonce is random.
+    """Encrypt `body` and the tracestate and baggage of `carrier` with a random nonce.
 
     Raises:
-        MessageTooLargeError: It would have more than `MAX_SEALED_BYTES`.
-        GuildKeyError: ``cleared``: `key` was.
+        MessageTooLargeError: The result would exceed `MAX_SEALED_BYTES`.
+        GuildKeyError: ``cleared``: `key` was cleared.
     """
     plaintext = pb.Sealed(
         body=body,
@@ -117,7 +115,7 @@ def seal_body(
     size_bytes = _MIN_SEALED_BYTES + len(plaintext)
     if size_bytes > MAX_SEALED_BYTES:
         raise MessageTooLargeError(
-            f"{size_bytes} bytes sealed; the limit is {MAX_SEALED_BYTES}"
+            f"sealed message has {size_bytes} bytes; the limit is {MAX_SEALED_BYTES}"
         )
     nonce = secrets.token_bytes(NONCE_BYTES)
     aad = _associated_data(guild_id, key.epoch, author, message_type)
@@ -134,26 +132,29 @@ def open_body(
     message_type: str,
     now_ns: int,
 ) -> Opened:
-    """Return what `author` sealed for the members of `guild_id`.
+    """Decrypt a message that `author` sealed for the members of `guild_id`.
 
     Args:
-        ring: This peer's keys of the guild.
-        data: What `seal_body` returned.
-        guild_id: The guild whose topic or request it came by.
-        author: Who signed the message around it.
-        message_type: Type of the message around it.
-        now_ns: The ring's clock.
+        ring: This peer's keys for the guild.
+        data: Output of `seal_body`.
+        guild_id: Guild of the topic or request that carried the message.
+        author: Signer of the enclosing message.
+        message_type: Type of the enclosing message.
+        now_ns: Current time on the ring's clock.
 
     Raises:
         GuildKeyError: ``malformed``: not a sealed message; ``authentication``: sealed
-            for another guild, epoch, author or type, with another key, or changed.
-        OldEpochError: Sealed with a key that was rotated away.
-        UnknownEpochError: Sealed with a key that has not come yet.
+            for another guild, epoch, author or type, with another key, or tampered
+            with.
+        OldEpochError: The key has been retired.
+        UnknownEpochError: The key has not been received yet.
     """
     if not _MIN_SEALED_BYTES <= len(data) <= MAX_SEALED_BYTES:
-        raise GuildKeyError("malformed", f"a sealed message of {len(data)} bytes")
+        raise GuildKeyError(
+            "malformed", f"invalid sealed message size: {len(data)} bytes"
+        )
     if data[:1] != SEAL_VERSION:
-        raise GuildKeyError("malformed", f"version {data[0]}; only 1 is known")
+        raise GuildKeyError("malformed", f"unsupported version {data[0]}; expected 1")
     epoch = int.from_bytes(data[1:_EPOCH_END])
     key = ring.find(epoch, now_ns=now_ns)
     aad = _associated_data(guild_id, epoch, author, message_type)
@@ -161,7 +162,7 @@ def open_body(
     try:
         sealed = pb.Sealed.FromString(plaintext)
     except DecodeError as exc:
-        raise GuildKeyError("malformed", "what was sealed is no message") from exc
+        raise GuildKeyError("malformed", "plaintext is not a valid message") from exc
     return Opened(
         body=sealed.body,
         tracestate=sealed.tracestate.decode("latin-1"),
@@ -171,10 +172,7 @@ def open_body(
 
 
 def epoch_of(data: bytes) -> int:
-    """Return the epoch that a sealed message names; anybody could have written it.
-
-    0 if it is not long enough for one.
-    """
+    """Return the unauthenticated epoch in a sealed message, or 0 if it is too short."""
     return int.from_bytes(data[1:_EPOCH_END]) if len(data) >= _MIN_SEALED_BYTES else 0
 
 
@@ -192,12 +190,12 @@ def _associated_data(
 
 @final
 class Messenger:
-    """Sends to members and receives from them."""
+    """Sender and receiver of encrypted guild messages."""
 
-    def __init__(self, parts: Parts, heart: Heart) -> None:
-        self._parts = parts
-        self._heart = heart
-        self._me = parts.identity.peer_id
+    def __init__(self, context: GuildContext, heartbeat: HeartbeatLoop) -> None:
+        self._context = context
+        self._heartbeat = heartbeat
+        self._me = context.identity.peer_id
 
     async def send(
         self,
@@ -208,20 +206,22 @@ class Messenger:
         confirmed: trio.Event,
     ) -> None:
         """See `zerostate.guild.service.GuildService.send_message`."""
-        guild = self._parts.book.find(guild_id)
+        guild = self._context.registry.find(guild_id)
         self._check_sender(guild, self._me)
-        self._check_addressee(guild, to, message_type)
-        with self._parts.tracer.trace_send_message(
+        self._check_recipient(guild, to, message_type)
+        with self._context.tracer.trace_send_message(
             guild_id, message_type, len(body), to=to
         ):
             sealed = self._seal(guild, message_type, body)
-            published = await self._parts.peers.publish(
+            published = await self._context.peers.publish(
                 topic_of(guild_id), message_type, sealed, to=to
             )
             if await self._is_confirmed(guild, to, confirmed):
                 return
-            _logger.info("%s unconfirmed by gossip; sending it direct", message_type)
-            await self._parts.peers.deliver_direct(published, to)
+            _logger.info(
+                "gossiped %s was not confirmed; sending it directly", message_type
+            )
+            await self._context.peers.deliver_direct(published, to)
             if not await self._is_confirmed(guild, to, confirmed):
                 raise RequestTimeoutError(f"{to} did not confirm {message_type}")
 
@@ -229,16 +229,16 @@ class Messenger:
         self, guild_id: GuildId, message_type: str, body: bytes
     ) -> Published:
         """See `zerostate.guild.service.GuildService.broadcast`."""
-        guild = self._parts.book.find(guild_id)
+        guild = self._context.registry.find(guild_id)
         self._check_sender(guild, self._me)
         recipients = len(guild.membership.members) - 1
         if not recipients:
             raise GuildError(f"{guild_id} has no other members yet")
-        with self._parts.tracer.trace_send_message(
+        with self._context.tracer.trace_send_message(
             guild_id, message_type, len(body), recipients=recipients
         ):
             sealed = self._seal(guild, message_type, body)
-            return await self._parts.peers.publish(
+            return await self._context.peers.publish(
                 topic_of(guild_id), message_type, sealed
             )
 
@@ -249,45 +249,45 @@ class Messenger:
 
         async def receive(message: Message) -> None:
             guild_id = guild_of(message)
-            opened, refusal = await self._try_open(guild_id, message)
-            with self._parts.tracer.trace_receive_message(
+            opened, rejection = await self._try_open(guild_id, message)
+            with self._context.tracer.trace_receive_message(
                 guild_id,
                 message.type,
                 message.author,
                 sealed=None if opened is None else opened.carrier,
             ):
                 if opened is None:
-                    raise refusal or GuildError("nothing was sealed")
+                    raise rejection or GuildError("message is not sealed")
                 await handler(guild_id, opened)
 
-        def goes_on(message: Message) -> bool:
+        def continues_trace(message: Message) -> bool:
             try:
                 guild_id = guild_of(message)
-                opened = self._unseal(self._parts.book.find(guild_id), message)
+                opened = self._unseal(self._context.registry.find(guild_id), message)
             except GuildError:
-                # `receive` waits for what is not there yet, and refuses the rest.
+                # `receive` waits for a pending join or key and rejects everything else.
                 return True
             return continues(guild_id, replace(message, body=opened.body))
 
-        self._parts.peers.on_gossip(message_type, receive, continues=goes_on)
+        self._context.peers.on_gossip(message_type, receive, continues=continues_trace)
 
     async def _try_open(
         self, guild_id: GuildId, message: Message
     ) -> tuple[Message | None, GuildError | None]:
-        """Return `message` as it was before it was sealed, or why it is refused.
+        """Return the decrypted message, or the error for which it is rejected.
 
-        Before any span opens: what is sealed says which tracestate it has.
+        This runs before any span starts, because the tracestate is encrypted.
         """
         try:
-            await self._parts.until_joined(guild_id)
-            guild = self._parts.book.find(guild_id)
-            await self._meet(guild, message)
+            await self._context.until_joined(guild_id)
+            guild = self._context.registry.find(guild_id)
+            await self._await_membership(guild, message)
             self._check_sender(guild, message.author)
             if message.to is not None:
-                self._check_addressee(guild, message.to, message.type)
+                self._check_recipient(guild, message.to, message.type)
             opened = await self._open(guild, message)
         except GuildError as exc:
-            self._parts.refuse(exc)
+            self._context.count_rejection(exc)
             return None, exc
         headers = {
             "traceparent": message.carrier.traceparent,
@@ -297,10 +297,11 @@ class Messenger:
         carrier = TraceCarrier.from_headers(headers)
         return replace(message, body=opened.body, carrier=carrier), None
 
-    async def _meet(self, guild: Guild, message: Message) -> None:
-        """Let a member's message overtake the news that it has joined.
+    async def _await_membership(self, guild: Guild, message: Message) -> None:
+        """Wait for the join of an unknown author whose message may have overtaken it.
 
-        Each join begins an epoch: who is unknown and names a newer one may be new.
+        Every join starts an epoch, so an unknown author with a newer epoch may be a new
+        member.
         """
         epoch = epoch_of(message.body)
         if guild.membership.find(message.author) is None and epoch > guild.epoch:
@@ -314,7 +315,7 @@ class Messenger:
         return self._unseal(guild, message)
 
     async def _await_key(self, guild: Guild, epoch: int) -> None:
-        """Give the key of a newer epoch the time to come, then ask for it, once."""
+        """Wait briefly for the key of a newer epoch, then request it once."""
         with trio.move_on_after(KEY_WAIT_S):
             while guild.end_reason is None and guild.epoch < epoch:
                 await guild.changed.wait()
@@ -322,9 +323,9 @@ class Messenger:
         if guild.epoch >= epoch or guild.creator == self._me:
             return
         try:
-            await self._heart.catch_up(guild)
+            await self._heartbeat.catch_up(guild)
         except P2PError as exc:
-            _logger.warning("no key of %s: %s", guild.guild_id, exc)
+            _logger.warning("cannot fetch the key of %s: %s", guild.guild_id, exc)
         guild.require_open()
 
     def _unseal(self, guild: Guild, message: Message) -> Opened:
@@ -334,7 +335,7 @@ class Messenger:
             guild_id=guild.guild_id,
             author=message.author,
             message_type=message.type,
-            now_ns=self._parts.clock.monotonic_ns(),
+            now_ns=self._context.clock.monotonic_ns(),
         )
 
     def _seal(self, guild: Guild, message_type: str, body: bytes) -> bytes:
@@ -350,45 +351,47 @@ class Messenger:
     def _check_sender(self, guild: Guild, peer_id: PeerId) -> None:
         member = guild.membership.find(peer_id)
         if member is None:
-            raise NotAMemberError(f"{peer_id} is not in {guild.guild_id}")
+            raise NotAMemberError(f"{peer_id} is not a member of {guild.guild_id}")
         if member.role == "observer":
             raise GuildRoleError(
-                f"{peer_id} observes {guild.guild_id}; it says nothing"
+                f"{peer_id} is an observer in {guild.guild_id} and cannot send messages"
             )
 
-    def _check_addressee(
+    def _check_recipient(
         self, guild: Guild, peer_id: PeerId, message_type: str
     ) -> None:
         member = guild.membership.find(peer_id)
         if member is None:
             raise NotAMemberError(f"{peer_id} is not a member of {guild.guild_id}")
         if member.role == "observer" and message_type.startswith(TASK_PREFIX):
-            raise GuildRoleError(f"{peer_id} observes {guild.guild_id}; no task for it")
+            raise GuildRoleError(
+                f"{peer_id} is an observer in {guild.guild_id} and cannot receive tasks"
+            )
 
     async def _is_confirmed(
         self, guild: Guild, to: PeerId, confirmed: trio.Event
     ) -> bool:
-        """Wait for the confirmation; fail at once when member or guild go away."""
+        """Wait for confirmation; fail early if the member disconnects or the guild ends."""
         lost = trio.Event()
 
         async def watch() -> None:
-            await self._parts.peers.wait_lost(to)
+            await self._context.peers.wait_lost(to)
             lost.set()
 
         async with trio.open_nursery() as nursery:
 
-            async def until(happened: Callable[[], Awaitable[None]]) -> None:
-                await happened()
+            async def until(wait: Callable[[], Awaitable[None]]) -> None:
+                await wait()
                 nursery.cancel_scope.cancel()
 
             nursery.start_soon(until, watch)
-            nursery.start_soon(until, guild.over.wait)
-            with trio.move_on_after(self._parts.config.confirm_timeout_s):
+            nursery.start_soon(until, guild.ended.wait)
+            with trio.move_on_after(self._context.config.confirm_timeout_s):
                 await confirmed.wait()
             nursery.cancel_scope.cancel()
         if confirmed.is_set():
             return True
         guild.require_open()
         if lost.is_set():
-            raise PeerLostError(f"{to} went away before it confirmed")
+            raise PeerLostError(f"{to} disconnected before confirming")
         return False

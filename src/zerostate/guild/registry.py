@@ -1,4 +1,4 @@
-"""The guilds that one peer takes part in, how the last ones ended, and what can be seen of them."""
+"""Registry of a peer's open and recently ended guilds, and read-only views of them."""
 
 from collections import deque
 from dataclasses import dataclass, field
@@ -19,109 +19,102 @@ from zerostate.units import NS_PER_S
 EndReason = Literal["dissolved", "left", "evicted", "expired", "creator_lost", "forked"]
 
 END_REASONS: Final[tuple[EndReason, ...]] = get_args(EndReason)
-"""Why a guild is over for this peer."""
 
 MAX_ENDED: Final = 64
-"""Ended guilds that are remembered, for `GuildBook.ended`; the oldest goes first."""
+"""Maximum ended guilds retained for `GuildRegistry.ended`; the oldest is dropped first."""
 
 
 @final
 @dataclass(slots=True, eq=False)
 class Guild:
-    """One guild, as this peer sees it."""
+    """Local state of one guild."""
 
     log: GuildLog
     heartbeat_interval_s: float
-    """Between two heartbeats of each member, in seconds."""
 
     member_key: MemberKey | None = None
-    """To which the guild's key is wrapped for us; None in a guild of our own."""
+    """This peer's key for unwrapping epoch keys; None if it is the creator."""
 
     ring: KeyRing = field(default_factory=KeyRing)
-    """The guild's keys, of this epoch and for a moment the last ones."""
 
-    heard_ns: dict[PeerId, int] = field(default_factory=dict)
-    """When each was last heard of, on the monotonic clock: in a guild of our own the
-    members, otherwise the creator."""
+    last_seen_ns: dict[PeerId, int] = field(default_factory=dict)
+    """Monotonic time of the last contact with each member (at the creator) or with the
+    creator (at a member).
+    """
 
     unanswered: int = 0
-    """In another's guild: our last heartbeats in a row that its creator left so."""
+    """Member only: number of consecutive heartbeats without a response."""
 
     used_ns: int = 0
-    """When this peer joined it, or last worked for it, on the monotonic clock."""
+    """Monotonic time at which this peer joined the guild or last worked for it."""
 
     at_work: int = 0
-    """What this peer is doing for it now; see `GuildService.at_work_for`."""
+    """Number of active `GuildService.at_work_for` blocks."""
 
-    entered: TraceCarrier = field(default_factory=TraceCarrier.inject)
-    """The context in which this peer created or joined it."""
+    trace_context: TraceCarrier = field(default_factory=TraceCarrier.inject)
+    """Trace context in which this peer created or joined the guild."""
 
     wanted: tuple[str, ...] = ()
-    """In a guild of our own: capabilities of which each worker must offer one."""
+    """Creator only: each worker must offer at least one of these capabilities."""
 
     needed: int = 0
-    """In a guild of our own that forms: how many workers it waits for."""
+    """During formation: number of workers required."""
 
     needs: tuple[str, ...] = ()
-    """In a guild of our own that forms: what one of them must offer, all of it."""
+    """During formation: at least one worker must offer all of these capabilities."""
 
     passed_over: frozenset[PeerId] = frozenset()
-    """In a guild of our own that forms: who does not meet `needs`, whatever it offers."""
+    """During formation: peers that never count as satisfying `needs`."""
 
     forming: ParentContext | None = None
-    """The context of ``guild.create`` while that goes on here."""
+    """Context of the ``guild.create`` span while it is open."""
 
     catching_up: trio.Lock = field(default_factory=trio.Lock)
-    """Held while the creator is asked for what we have missed."""
+    """Held during a catch-up request."""
 
     caught_up_ns: int | None = None
-    """When it was last asked, on the monotonic clock; None: never."""
+    """Monotonic time of the last catch-up request, if any."""
 
     loops: trio.CancelScope = field(default_factory=trio.CancelScope)
-    """Cancelled when the guild ends here; what runs for as long runs in it."""
+    """Scope of the guild's background loops; cancelled when the guild ends."""
 
     changed: trio.Event = field(default_factory=trio.Event)
-    """Set, and replaced, when members or key change; set for good at the end."""
+    """Set and replaced when the members or key change; stays set once the guild ends."""
 
-    over: trio.Event = field(default_factory=trio.Event)
-    """Set when the guild has ended here."""
+    ended: trio.Event = field(default_factory=trio.Event)
+    """Set when the guild ends locally."""
 
     end_reason: EndReason | None = None
-    """Why it has ended here; None: it has not."""
 
     @property
     def guild_id(self) -> GuildId:
-        """Which guild."""
         return self.membership.guild_id
 
     @property
     def membership(self) -> Membership:
-        """Who belongs to it, as far as this peer knows."""
         return self.log.membership
 
     @property
     def creator(self) -> PeerId:
-        """Who created it."""
         return self.membership.creator.peer_id
 
     @property
     def expires_unix_ns(self) -> int:
-        """When its time is over."""
         return self.log.expires_unix_ns
 
     @property
     def epoch(self) -> int:
-        """Of the newest key that this peer has; 0: none."""
+        """Epoch of this peer's newest key; 0 once the guild has ended."""
         return self.ring.current.epoch if self.end_reason is None else 0
 
     @property
     def workers(self) -> tuple[Member, ...]:
-        """The members who work for the creator: neither itself nor observers."""
+        """The members other than the creator and observers."""
         members = self.membership.members
         return tuple(m for m in members if m.role not in ("creator", "observer"))
 
     def is_formed(self) -> bool:
-        """Return whether those that a guild of our own waits for have joined."""
+        """Return whether all required workers have joined."""
         return len(self.workers) >= self.needed and self.has_needs()
 
     def has_needs(self) -> bool:
@@ -129,31 +122,27 @@ class Guild:
         return not self.needs or any(map(self.meets_needs, self.workers))
 
     def meets_needs(self, member: Member) -> bool:
-        """Return whether a member offers all of `needs`, and is not passed over."""
-        is_able = set(self.needs) <= set(member.capabilities)
-        return is_able and member.peer_id not in self.passed_over
+        """Return whether `member` offers all of `needs` and is not in `passed_over`."""
+        is_capable = set(self.needs) <= set(member.capabilities)
+        return is_capable and member.peer_id not in self.passed_over
 
     def wake(self) -> None:
-        """Tell whoever waits on `changed`."""
+        """Wake all tasks waiting on `changed`."""
         self.changed.set()
         self.changed = trio.Event()
 
     def require_open(self) -> None:
-        """Check that it has not ended here.
-
-        Raises:
-            GuildEndedError: It has; with the reason.
-        """
+        """Raise `GuildEndedError` if the guild has ended locally."""
         if self.end_reason is not None:
-            raise GuildEndedError(self.end_reason, f"{self.guild_id} is over")
+            raise GuildEndedError(self.end_reason, f"{self.guild_id} has ended")
 
 
 @dataclass(frozen=True, slots=True)
 class EndedGuild:
-    """A guild that is over for this peer."""
+    """Record of a guild that has ended locally."""
 
     membership: Membership
-    """As last known."""
+    """Last known membership."""
 
     reason: EndReason
     ended_unix_ns: int
@@ -161,54 +150,48 @@ class EndedGuild:
 
 
 @final
-class GuildBook:
-    """Guilds by their id; one whose time is over is as good as unknown."""
+class GuildRegistry:
+    """Guilds indexed by id. Lookups treat expired guilds as unknown."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._guilds: dict[GuildId, Guild] = {}
         self._ended: deque[EndedGuild] = deque(maxlen=MAX_ENDED)
         self.added = trio.Event()
-        """Set, and replaced, when one more guild is held."""
+        """Set and replaced whenever a guild is added."""
 
     def __len__(self) -> int:
-        """Return how many are held, expired ones included."""
+        """Return the number of registered guilds, including expired ones."""
         return len(self._guilds)
 
     def __contains__(self, guild_id: GuildId) -> bool:
-        """Whether the guild is held, expired or not."""
+        """Return whether the guild is registered, even if it has expired."""
         return guild_id in self._guilds
 
     def add(self, guild: Guild) -> Guild:
-        """Hold `guild`, and return it."""
         self._guilds[guild.guild_id] = guild
         self.added.set()
         self.added = trio.Event()
         return guild
 
     def find(self, guild_id: GuildId) -> Guild:
-        """Return the guild.
-
-        Raises:
-            GuildNotFoundError: This peer does not belong to it, or it has ended.
-        """
+        """Return an open guild, or raise `GuildNotFoundError`."""
         guild = self._guilds.get(guild_id)
         if guild is None or guild.expires_unix_ns <= self._clock.wall_ns():
-            raise GuildNotFoundError(f"no guild {guild_id} here")
+            raise GuildNotFoundError(f"guild {guild_id} not found on this peer")
         return guild
 
     def guilds(self) -> tuple[Guild, ...]:
-        """Return those whose time is not over, the oldest first."""
+        """Return the unexpired guilds, oldest first."""
         now_ns = self._clock.wall_ns()
         return tuple(g for g in self._guilds.values() if g.expires_unix_ns > now_ns)
 
     def expired(self) -> tuple[Guild, ...]:
-        """Return those whose time is over."""
         now_ns = self._clock.wall_ns()
         return tuple(g for g in self._guilds.values() if g.expires_unix_ns <= now_ns)
 
     def next_expiry_unix_ns(self) -> int | None:
-        """Return when the next guild's time is over; None without any."""
+        """Return the earliest expiry time, or None if there are no guilds."""
         return min((g.expires_unix_ns for g in self._guilds.values()), default=None)
 
     def ended(self) -> tuple[EndedGuild, ...]:
@@ -216,21 +199,21 @@ class GuildBook:
         return tuple(reversed(self._ended))
 
     def find_ended(self, guild_id: GuildId) -> EndedGuild:
-        """Return how a guild ended, the last time if it was joined more than once.
+        """Return the most recent record of an ended guild.
 
         Raises:
-            GuildNotFoundError: It is not among the last `MAX_ENDED` that did.
+            GuildNotFoundError: The guild is not among the last `MAX_ENDED` to end.
         """
         for ended in reversed(self._ended):
             if ended.membership.guild_id == guild_id:
                 return ended
-        raise GuildNotFoundError(f"no guild {guild_id} here")
+        raise GuildNotFoundError(f"guild {guild_id} not found on this peer")
 
     def end(self, guild: Guild, reason: EndReason) -> bool:
-        """Hold `guild` no longer; stop its loops, clear its keys, wake who waits.
+        """Unregister `guild`, cancel its loops, clear its keys and wake its waiters.
 
         Returns:
-            False if it had ended before: nothing was done.
+            False if the guild had already ended.
         """
         if self._guilds.get(guild.guild_id) is not guild:
             return False
@@ -244,75 +227,77 @@ class GuildBook:
         if guild.member_key is not None:
             guild.member_key.clear()
         guild.changed.set()
-        guild.over.set()
+        guild.ended.set()
         guild.loops.cancel()
         return True
 
     def created_by(self, peer_id: PeerId) -> int:
-        """Return how many of the guilds held `peer_id` has created."""
+        """Return the number of registered guilds that `peer_id` created."""
         return sum(guild.creator == peer_id for guild in self._guilds.values())
 
     def has_member(self, peer_id: PeerId) -> bool:
-        """Whether `peer_id` belongs to a guild whose time is not over."""
+        """Return whether `peer_id` is a member of any unexpired guild."""
         return any(g.membership.find(peer_id) is not None for g in self.guilds())
 
 
 @dataclass(frozen=True, slots=True)
 class MemberView:
-    """One member."""
+    """Read-only snapshot of a guild member."""
 
     peer_id: PeerId
     role: Role
     capabilities: tuple[str, ...]
 
     price_base: int | None
-    """Offered for any good result, in the smallest unit; None: no price."""
+    """Base price per successful result, in the smallest unit; None if no price is set."""
 
     price_per_gigafuel: int | None
-    """Offered for each thousand million units of fuel, in the smallest unit."""
+    """Price per billion units of fuel, in the smallest unit."""
 
     heartbeat_age_s: float | None
-    """Since this peer last heard of it, in seconds. A creator hears its members, a
-    member the creator; None for all others."""
+    """Seconds since the last contact with this member.
+
+    Known only between the creator and a member; otherwise None.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class GuildView:
-    """One guild, as one peer knows it."""
+    """Read-only snapshot of a guild as one peer knows it."""
 
     guild_id: GuildId
     state: Literal["open", "ended"]
 
     end_reason: EndReason | None
-    """Why it has ended here; None while it is open."""
+    """Reason the guild ended on this peer; None while it is open."""
 
     ended_unix_ns: int | None
 
     role: Role | None
-    """This peer's own; None if it is no member any more."""
+    """This peer's role; None if it is no longer a member."""
 
     creator: PeerId
     members: tuple[MemberView, ...]
-    """The creator first, then in the order of joining."""
+    """The creator, followed by the other members in join order."""
 
     version: int
-    """Of the membership; rises with each change."""
+    """Membership version, incremented by every change."""
 
     epoch: int | None
-    """Of the guild's key; None once it has ended."""
+    """Key epoch; None once the guild has ended."""
 
     max_members: int | None
-    """The creator included; None once it has ended."""
+    """Maximum size including the creator; None once the guild has ended."""
 
     expires_unix_ns: int
 
 
 def view_open(guild: Guild, me: PeerId, clock: Clock) -> GuildView:
-    """Return what `me` sees of an open guild."""
+    """Build the view of an open guild for peer `me`."""
     now_ns = clock.monotonic_ns()
     membership = guild.membership
     own = membership.find(me)
-    ages_s = {p: (now_ns - ns) / NS_PER_S for p, ns in guild.heard_ns.items()}
+    ages_s = {p: (now_ns - ns) / NS_PER_S for p, ns in guild.last_seen_ns.items()}
     return GuildView(
         guild_id=guild.guild_id,
         state="open",
@@ -329,7 +314,7 @@ def view_open(guild: Guild, me: PeerId, clock: Clock) -> GuildView:
 
 
 def view_ended(ended: EndedGuild, me: PeerId) -> GuildView:
-    """Return what `me` remembers of a guild that has ended."""
+    """Build the view of an ended guild for peer `me`."""
     membership = ended.membership
     own = membership.find(me)
     return GuildView(

@@ -1,7 +1,7 @@
-"""Guilds of one peer: the way in for the layers above.
+"""Public interface of the guild layer.
 
-The parts behind it: `founder` (the creator's side), `joiner` and `heart` (the member's),
-`messaging`. What a guild is, is in `log` and `membership`.
+`founder` implements the creator side, `joiner` and `heartbeat` the member side, and
+`messaging` encrypted messages. `log` and `membership` define the data model.
 """
 
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
@@ -14,13 +14,13 @@ from zerostate.clock import Clock
 from zerostate.errors import GuildNotFoundError
 from zerostate.evidence.identity import Identity
 from zerostate.guild.config import MAX_TTL_S, GuildConfig
-from zerostate.guild.context import ANNOUNCE_TOPIC, Parts
+from zerostate.guild.context import ANNOUNCE_TOPIC, GuildContext
 from zerostate.guild.founder import Founder
-from zerostate.guild.heartbeat import Heart
+from zerostate.guild.heartbeat import HeartbeatLoop
 from zerostate.guild.joiner import Joiner
 from zerostate.guild.membership import Membership
 from zerostate.guild.messaging import GuildContinues, GuildHandler, Messenger
-from zerostate.guild.registry import GuildBook, GuildView, view_ended, view_open
+from zerostate.guild.registry import GuildRegistry, GuildView, view_ended, view_open
 from zerostate.guild.tracing import GuildTracer
 from zerostate.ids import GuildId, PeerId
 from zerostate.p2p import PeerNode, Published
@@ -28,27 +28,26 @@ from zerostate.p2p.background import open_background
 from zerostate.units import NS_PER_S
 
 SWEEP_INTERVAL_S: Final = 30.0
-"""Longest time between two looks for guilds whose time is over, in seconds: the wall
-clock may be set meanwhile."""
+"""Maximum interval between expiry checks, in case the wall clock is adjusted."""
 
 MIN_SWEEP_S: Final = 0.05
-"""Least time between two such looks, in seconds."""
+"""Minimum interval between expiry checks."""
 
 
 @final
 class GuildService:
-    """This peer's guilds. Made by `open_guilds`."""
+    """Guild operations of one peer. Create it with `open_guilds`."""
 
-    def __init__(self, parts: Parts) -> None:
-        self._parts = parts
+    def __init__(self, parts: GuildContext) -> None:
+        self._context = parts
         self._me = parts.identity.peer_id
-        self._heart = Heart(parts)
+        self._heartbeat = HeartbeatLoop(parts)
         self._founder = Founder(parts)
-        self._joiner = Joiner(parts, self._heart)
-        self._messenger = Messenger(parts, self._heart)
+        self._joiner = Joiner(parts, self._heartbeat)
+        self._messenger = Messenger(parts, self._heartbeat)
 
     def join_last_if(self, is_busy: Callable[[], bool]) -> None:
-        """Let others join a new guild first while `is_busy` says so."""
+        """Delay joining new guilds while `is_busy` returns true, so that idle peers join first."""
         self._joiner.is_busy = is_busy
 
     async def create(
@@ -62,51 +61,52 @@ class GuildService:
         needs: tuple[str, ...] = (),
         passed_over: frozenset[PeerId] = frozenset(),
     ) -> Membership:
-        """Announce a guild and wait until enough have joined.
+        """Announce a guild and wait until enough members have joined.
 
-        Peers join by themselves if they offer something that is wanted. If too few have
-        after some seconds, those that the DHT lists for it are dialled, so that they
-        hear the next announcement. Each join gives the guild a new key.
+        Peers that offer a wanted capability join automatically. If too few have joined
+        after a few seconds, providers found in the DHT are dialled so that they receive
+        the next announcement. Every join rotates the guild key.
 
         Args:
-            wanted: Capabilities of which each member must offer one.
-            members: How many must join, neither the creator nor observers counted.
-            ttl_s: Life of the guild, in seconds; None takes the configuration's. Then
-                it ends for every member by that member's own clock.
-            max_members: Most members, the creator included; None: as many as are waited
-                for, within the configuration's limit. With more, later joins go on.
-            timeout_s: Longest wait, in seconds.
-            needs: Capabilities of which one member must offer all. The last place is
-                kept for such a one, however many others come first.
-            passed_over: Peers that do not count as such a one, whatever they offer.
+            wanted: Each member must offer at least one of these capabilities.
+            members: Number of members to wait for, excluding the creator and observers.
+            ttl_s: Lifetime in seconds; defaults to `GuildConfig.ttl_s`. Each member
+                expires the guild by its own clock.
+            max_members: Maximum size including the creator. Defaults to `members` + 1,
+                within the configured limit. A larger value allows later joins.
+            timeout_s: Formation timeout in seconds.
+            needs: At least one member must offer all of these capabilities. The last
+                slot is reserved for such a member.
+            passed_over: Peers that never count as satisfying `needs`.
 
         Returns:
-            The membership at the moment at which enough had joined.
+            The membership at the time the guild formed.
 
         Raises:
-            ValueError: `members`, `max_members` or `ttl_s` is out of bounds.
-            OverloadedError: This peer takes part in ``max_guilds`` guilds already, and
-                none of them is idle.
-            GuildNotFormedError: Fewer than `members` joined in time, or none that has
-                what is needed; the guild is dissolved again.
-            GuildEndedError: It was dissolved meanwhile.
+            ValueError: `members`, `max_members` or `ttl_s` is out of range.
+            OverloadedError: This peer is already in ``max_guilds`` guilds and none is idle.
+            GuildNotFormedError: Too few members joined in time, or none satisfies
+                `needs`. The guild is dissolved.
+            GuildEndedError: The guild was dissolved while forming.
 
-        Cancellation: The guild is dissolved again.
+        Cancellation: The guild is dissolved.
         """
-        config = self._parts.config
-        life_s = config.ttl_s if ttl_s is None else ttl_s
-        if not 0 < life_s <= MAX_TTL_S:
-            raise ValueError(f"ttl_s is {life_s}; it is above 0, up to {MAX_TTL_S:g}")
+        config = self._context.config
+        lifetime_s = config.ttl_s if ttl_s is None else ttl_s
+        if not 0 < lifetime_s <= MAX_TTL_S:
+            raise ValueError(
+                f"ttl_s must be > 0 and <= {MAX_TTL_S:g}, got {lifetime_s}"
+            )
         if max_members is None and members >= config.max_members:
             raise ValueError(
-                f"members is {members}; a guild of this peer has at most"
-                f" {config.max_members} members, the creator included"
+                f"members must be < guild.max_members ({config.max_members},"
+                f" including the creator), got {members}"
             )
-        await self._joiner.make_room()
+        await self._joiner.free_slots()
         return await self._founder.create(
             wanted=wanted,
             members=members,
-            ttl_s=life_s,
+            ttl_s=lifetime_s,
             max_members=members + 1 if max_members is None else max_members,
             timeout_s=timeout_s,
             needs=needs,
@@ -114,41 +114,42 @@ class GuildService:
         )
 
     async def leave(self, guild_id: GuildId) -> None:
-        """Leave a guild of another's. It is over here at once, whatever happens then.
+        """Leave another peer's guild. It ends locally even if the request fails.
 
         Raises:
-            GuildNotFoundError: This peer does not belong to it, or it has ended.
-            GuildRoleError: It is this peer's own: `dissolve` it.
-            P2PError: The creator could not be told; it evicts us after two heartbeats.
+            GuildNotFoundError: This peer is not a member, or the guild has ended.
+            GuildRoleError: This peer is the creator; use `dissolve`.
+            P2PError: The creator could not be notified. It evicts this peer after two
+                missed heartbeats.
         """
-        await self._joiner.leave(self._parts.book.find(guild_id))
+        await self._joiner.leave(self._context.registry.find(guild_id))
 
     async def dissolve(self, guild_id: GuildId) -> None:
-        """End a guild of our own, and tell its members.
+        """Dissolve a guild that this peer created and notify its members by gossip.
 
-        Members are told by gossip. One that misses it learns it at its next heartbeat.
+        A member that misses the message finds out with its next heartbeat.
 
         Raises:
-            GuildNotFoundError: There is no such guild here, or it has ended.
-            GuildError: Somebody else created it: `leave` it.
+            GuildNotFoundError: The guild is unknown or has ended.
+            GuildError: Another peer created the guild; use `leave`.
         """
-        await self._founder.dissolve(self._parts.own(guild_id))
+        await self._founder.dissolve(self._context.find_created(guild_id))
 
     def dissolve_soon(
         self, guild_id: GuildId, *, at_work: PeerId | None = None
     ) -> None:
-        """Do as `dissolve`, in the background; does nothing if there is no such guild.
+        """Run `dissolve` in the background. Does nothing if the guild is unknown.
 
         Args:
-            guild_id: Which guild.
-            at_work: A member that works for the guild and is to stop. It is told
-                directly, too, since gossip may be lost.
+            guild_id: The guild to dissolve.
+            at_work: A member that must stop working for the guild. It is also notified
+                directly, because gossip may be lost.
 
         Raises:
-            GuildError: Somebody else created it.
+            GuildError: Another peer created the guild.
         """
         try:
-            guild = self._parts.own(guild_id)
+            guild = self._context.find_created(guild_id)
         except GuildNotFoundError:
             return
         self._founder.dissolve_soon(guild, "requested", at_work)
@@ -162,43 +163,44 @@ class GuildService:
         *,
         confirmed: trio.Event,
     ) -> None:
-        """Send to one member and wait until it has confirmed.
+        """Send a message to one member and wait for its confirmation.
 
-        The message is sealed for the members and goes by gossip; without a confirmation
-        in time, the same message (same id, so the receiver acts on it once) also goes on
-        a direct stream.
+        The message is encrypted and gossiped. If it is not confirmed in time, it is
+        resent on a direct stream with the same id, so the receiver handles it only
+        once.
 
         Args:
-            guild_id: A guild that both belong to.
-            to: The member.
-            message_type: A registered type.
-            body: Its body.
-            confirmed: Set by whoever sees the member's confirmation.
+            guild_id: A guild that both peers belong to.
+            to: The recipient.
+            message_type: A registered message type.
+            body: The plaintext body.
+            confirmed: Event that the caller sets when the confirmation arrives.
 
         Raises:
-            GuildNotFoundError: This peer does not belong to it; nothing was sent.
-            NotAMemberError: `to` does not belong to the guild; nothing was sent.
-            GuildRoleError: One of the two is an observer; nothing was sent.
+            GuildNotFoundError: This peer is not a member; nothing was sent.
+            NotAMemberError: `to` is not a member; nothing was sent.
+            GuildRoleError: The sender or recipient is an observer; nothing was sent.
             GuildEndedError: The guild ended before the member confirmed.
-            PeerLostError: The member went away before it confirmed.
-            RequestTimeoutError: It did not confirm; it may or may not have acted.
+            PeerLostError: The member disconnected before confirming.
+            RequestTimeoutError: No confirmation arrived; the member may still have
+                handled the message.
         """
         await self._messenger.send(guild_id, to, message_type, body, confirmed)
 
     async def broadcast(
         self, guild_id: GuildId, message_type: str, body: bytes
     ) -> Published:
-        """Send to all other members at once; delivery is best effort.
+        """Send a message to all other members; delivery is best effort.
 
         Returns:
-            What was handed to the mesh. To send it once more to one member, who acts on
-            it once, use `zerostate.p2p.PeerNode.deliver_direct`.
+            The published message. Pass it to `zerostate.p2p.PeerNode.deliver_direct` to
+                resend it to one member, which handles it at most once.
 
         Raises:
-            GuildNotFoundError: This peer does not belong to it; nothing was sent.
-            GuildRoleError: This peer observes it; nothing was sent.
-            GuildError: It has no other members; nothing was sent.
-            P2PError: It could not be handed to the mesh.
+            GuildNotFoundError: This peer is not a member; nothing was sent.
+            GuildRoleError: This peer is an observer; nothing was sent.
+            GuildError: The guild has no other members; nothing was sent.
+            P2PError: Publishing failed.
         """
         return await self._messenger.broadcast(guild_id, message_type, body)
 
@@ -209,116 +211,124 @@ class GuildService:
         *,
         continues: GuildContinues = lambda _guild_id, _message: True,
     ) -> None:
-        """Have `handler` act on each message of `message_type` that a member sends.
+        """Register `handler` for guild messages of `message_type`.
 
-        It gets the message opened: body, tracestate and baggage as the member gave them,
-        and these are current inside. Refused, counted and logged are messages of who is
-        no member, of observers, tasks for observers, and what no key of the guild opens;
-        a key that is on its way is waited for, and with it the news of who has joined.
+        The handler receives the decrypted message and runs with the sender's tracestate
+        and baggage. Messages from non-members or observers, tasks addressed to
+        observers, and messages that no guild key decrypts are rejected, counted and
+        logged. If the key is still in flight, delivery waits for it and for the
+        accompanying membership update.
 
         Args:
-            message_type: A registered type.
-            handler: Acts on it.
-            continues: Whether the opened message goes on with its author's trace; if
-                not, there is a link. Not asked about a message whose key is still on
-                its way. Must be quick.
+            message_type: A registered message type.
+            handler: Called with the guild id and the message.
+            continues: Decides whether the decrypted message continues its author's
+                trace or is only linked to it. Not called if the key is still in flight.
+                Must be fast.
         """
         self._messenger.on_message(message_type, handler, continues)
 
     def membership(self, guild_id: GuildId) -> Membership:
-        """Return who belongs to the guild, as far as this peer knows.
+        """Return this peer's latest known membership of the guild.
 
         Raises:
-            GuildNotFoundError: This peer does not belong to it, or it has ended.
+            GuildNotFoundError: This peer is not a member, or the guild has ended.
         """
-        return self._parts.book.find(guild_id).membership
+        return self._context.registry.find(guild_id).membership
 
     def list(self) -> tuple[GuildView, ...]:
-        """Return the open guilds, the oldest first, then the last ended ones."""
-        parts = self._parts
-        now = [view_open(guild, self._me, parts.clock) for guild in parts.book.guilds()]
-        past = [view_ended(ended, self._me) for ended in parts.book.ended()]
-        return (*now, *past)
+        """Return the open guilds, oldest first, followed by the recently ended ones."""
+        parts = self._context
+        open_views = [
+            view_open(guild, self._me, parts.clock) for guild in parts.registry.guilds()
+        ]
+        ended_views = [view_ended(ended, self._me) for ended in parts.registry.ended()]
+        return (*open_views, *ended_views)
 
     def show(self, guild_id: GuildId) -> GuildView:
-        """Return what this peer knows of one guild, open or recently ended.
+        """Return a view of an open or recently ended guild.
 
         Raises:
-            GuildNotFoundError: It knows nothing of it.
+            GuildNotFoundError: The guild is unknown.
         """
-        parts = self._parts
+        parts = self._context
         try:
-            guild = parts.book.find(guild_id)
+            guild = parts.registry.find(guild_id)
         except GuildNotFoundError:
-            return view_ended(parts.book.find_ended(guild_id), self._me)
+            return view_ended(parts.registry.find_ended(guild_id), self._me)
         return view_open(guild, self._me, parts.clock)
 
     async def wait_changed(
         self, guild_id: GuildId, *, version: int | None = None
     ) -> GuildView:
-        """Return when members or key of the guild change, or it ends.
+        """Wait until the guild's members or key change or it ends, and return its view.
 
         Args:
-            guild_id: Which guild.
-            version: Of the last view; if there is a newer one, or the guild has ended,
-                that is returned at once, so that nothing goes unnoticed between calls.
+            guild_id: The guild to watch.
+            version: Version of the caller's last view. If the guild has changed or
+                ended since, return immediately, so that no change is missed between
+                calls.
 
         Raises:
-            GuildNotFoundError: This peer knows nothing of it.
+            GuildNotFoundError: The guild is unknown.
         """
         view = self.show(guild_id)
         if view.state == "open" and version in (None, view.version):
-            await self._parts.book.find(guild_id).changed.wait()
+            await self._context.registry.find(guild_id).changed.wait()
         return self.show(guild_id)
 
     @contextmanager
     def at_work_for(self, guild_id: GuildId) -> Iterator[None]:
-        """Keep this peer from leaving a guild as idle inside the block.
+        """Mark the guild as in use, so that it is not left as idle during the block.
 
         Raises:
-            GuildNotFoundError: This peer does not belong to it, or it has ended.
+            GuildNotFoundError: This peer is not a member, or the guild has ended.
         """
-        guild = self._parts.book.find(guild_id)
+        guild = self._context.registry.find(guild_id)
         guild.at_work += 1
         try:
             yield
         finally:
             guild.at_work -= 1
-            guild.used_ns = self._parts.clock.monotonic_ns()
+            guild.used_ns = self._context.clock.monotonic_ns()
 
     def is_member_of_a_guild(self, peer_id: PeerId) -> bool:
         """Whether `peer_id` shares a guild with this peer."""
-        return self._parts.book.has_member(peer_id)
+        return self._context.registry.has_member(peer_id)
 
     def stats(self) -> Mapping[str, int]:
-        """Return what was counted so far; a name that never happened is absent.
+        """Return the event counters; counters that are still zero are omitted.
 
         ``guild.refused.<code>`` (and ``.<reason>``), ``guild.ended.<reason>``,
         ``guild.evicted``, ``guild.evictions.failed``, ``guild.catch_ups``,
-        ``guild.creators.gone`` (for longer or shorter), ``guild.searches`` and
+        ``guild.creators.gone`` (even briefly), ``guild.searches`` and
         ``guild.searches.failed``, ``guild.heartbeats.answered|failed``,
         ``guild.updates.unsent|unconfirmed``, ``guild.errors``.
         """
-        return dict(self._parts.counts)
+        return dict(self._context.counts)
 
     def end_expired(self) -> None:
-        """End the guilds whose time is over; their keys are cleared at once."""
-        for guild in self._parts.book.expired():
+        """End all expired guilds and clear their keys immediately."""
+        for guild in self._context.registry.expired():
             if guild.creator == self._me:
                 self._founder.dissolve_soon(guild, "expired")
             else:
-                self._parts.end(guild, "expired")
+                self._context.end(guild, "expired")
 
     async def sweep(self) -> None:
-        """Call `end_expired` as each guild's time is over, until cancelled."""
-        book = self._parts.book
+        """Call `end_expired` whenever a guild expires, until cancelled."""
+        registry = self._context.registry
         while True:
             self.end_expired()
-            left_s = SWEEP_INTERVAL_S
-            if (expiry_unix_ns := book.next_expiry_unix_ns()) is not None:
-                left_s = (expiry_unix_ns - self._parts.clock.wall_ns()) / NS_PER_S
-            with trio.move_on_after(min(SWEEP_INTERVAL_S, max(MIN_SWEEP_S, left_s))):
-                await book.added.wait()
+            remaining_s = SWEEP_INTERVAL_S
+            if (expiry_unix_ns := registry.next_expiry_unix_ns()) is not None:
+                remaining_s = (
+                    expiry_unix_ns - self._context.clock.wall_ns()
+                ) / NS_PER_S
+            with trio.move_on_after(
+                min(SWEEP_INTERVAL_S, max(MIN_SWEEP_S, remaining_s))
+            ):
+                await registry.added.wait()
 
 
 @asynccontextmanager
@@ -330,17 +340,19 @@ async def open_guilds(
     tracer: GuildTracer,
     clock: Clock,
 ) -> AsyncIterator[GuildService]:
-    """Take part in guilds until the block is left; then all that runs for them stops.
+    """Run the guild service; its background tasks stop when the block exits.
 
     Args:
-        peers: This peer on the network.
-        config: What it offers, and its limits.
-        identity: Its key, which signs what it asks for and decides.
-        tracer: Opens the layer's spans.
-        clock: Tells when guilds expire and members are silent.
+        peers: The local peer node.
+        config: Offered capabilities and limits.
+        identity: Key that signs requests and log entries.
+        tracer: Creates the layer's spans.
+        clock: Time source for guild expiry and heartbeat timeouts.
     """
     async with open_background() as nursery:
-        parts = Parts(peers, identity, config, tracer, clock, nursery, GuildBook(clock))
+        parts = GuildContext(
+            peers, identity, config, tracer, clock, nursery, GuildRegistry(clock)
+        )
         service = GuildService(parts)
         await peers.subscribe(ANNOUNCE_TOPIC)
         nursery.start_soon(service.sweep)

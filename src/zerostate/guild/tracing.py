@@ -1,4 +1,4 @@
-"""The spans of the guild layer, one typed method each. Words, not deeds."""
+"""Typed span helpers for the guild layer. They only record; they perform no operations."""
 
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
@@ -21,13 +21,13 @@ from zerostate.semconv import spans
 from zerostate.telemetry import LayerTracer, TraceCarrier
 
 ParentContext = Context
-"""A context of OpenTelemetry that a guild keeps, for a span that opens elsewhere."""
+"""OpenTelemetry context that a guild stores as the parent of a later span."""
 
 LeaveReason = Literal["requested", "evicted", "expired", "creator_lost", "forked"]
-"""Why a member is one no longer."""
+"""Reason a member left or was removed."""
 
 DissolveReason = Literal["requested", "not_formed", "expired", "failed"]
-"""Why a guild is dissolved by its creator."""
+"""Reason the creator dissolved a guild."""
 
 
 class GuildTracer(LayerTracer):
@@ -43,12 +43,12 @@ class GuildTracer(LayerTracer):
         wanted: tuple[str, ...] | None = None,
         max_members: int | None = None,
     ) -> AbstractContextManager[Span]:
-        """Cover a guild's forming, from the announcement until enough have joined.
+        """Trace guild formation, from the announcement until enough members have joined.
 
-        Opened by hand around `GuildService.create`, without arguments, it is the one
-        span of that call.
+        If opened manually without arguments around `GuildService.create`, that call
+        adopts this span instead of starting another.
         """
-        attributes = _known(
+        attributes = _without_none(
             {
                 attr.GUILD_ID: guild_id,
                 attr.GUILD_CAPABILITIES: wanted,
@@ -60,8 +60,8 @@ class GuildTracer(LayerTracer):
     def trace_join_guild(
         self, guild_id: GuildId, *, creator: PeerId | None = None
     ) -> AbstractContextManager[Span]:
-        """Cover joining, from the decision to the creator's answer."""
-        attributes = _known({attr.GUILD_ID: guild_id, attr.PEER_ID: creator})
+        """Trace a join, from the decision to join until the creator's response."""
+        attributes = _without_none({attr.GUILD_ID: guild_id, attr.PEER_ID: creator})
         return self.span(spans.GUILD_JOIN, attributes, adopts=True)
 
     def trace_leave_guild(
@@ -72,17 +72,17 @@ class GuildTracer(LayerTracer):
         member: PeerId | None = None,
         guild: TraceCarrier | None = None,
     ) -> AbstractContextManager[Span]:
-        """Cover a member's going, at whoever makes it go.
+        """Trace a member's departure on the peer that initiates it.
 
         Args:
-            guild_id: Which guild.
-            reason: Why.
-            member: Who goes.
-            guild: The context in which this peer created or joined the guild. Given,
-                the span is a root of its own, linked to it; otherwise it is part of
-                what goes on.
+            guild_id: The guild.
+            reason: Reason for the departure.
+            member: The departing member.
+            guild: Context in which this peer created or joined the guild. If set, the
+                span is a new root linked to it; otherwise it is a child of the current
+                span.
         """
-        return self._ending(
+        return self._end_span(
             spans.GUILD_LEAVE,
             {attr.GUILD_ID: guild_id, attr.LEAVE_REASON: reason, attr.PEER_ID: member},
             guild,
@@ -95,8 +95,8 @@ class GuildTracer(LayerTracer):
         *,
         guild: TraceCarrier | None = None,
     ) -> AbstractContextManager[Span]:
-        """Cover the end of a guild, at its creator; `guild` as in `trace_leave_guild`."""
-        return self._ending(
+        """Trace dissolution at the creator. See `trace_leave_guild` for `guild`."""
+        return self._end_span(
             spans.GUILD_DISSOLVE,
             {attr.GUILD_ID: guild_id, attr.DISSOLVE_REASON: reason},
             guild,
@@ -111,16 +111,11 @@ class GuildTracer(LayerTracer):
         to: PeerId | None = None,
         recipients: int = 1,
     ) -> AbstractContextManager[Span]:
-        """Cover a message to one member, until it has confirmed it, or to all others.
+        """Trace a broadcast, or a message to one member until it is confirmed.
 
-        Args:
-            guild_id: Which guild.
-            message_type: A registered type.
-            size_bytes: Size of the body before it is sealed.
-            to: The member; None: all others.
-            recipients: For how many members it is.
+        `size_bytes` is the plaintext size. `to` is None for a broadcast.
         """
-        attributes = _known(
+        attributes = _without_none(
             {
                 attr.GUILD_ID: guild_id,
                 attr.MESSAGE_TYPE: message_type,
@@ -140,14 +135,10 @@ class GuildTracer(LayerTracer):
         *,
         sealed: TraceCarrier | None = None,
     ) -> Iterator[Span]:
-        """Cover acting on a member's message.
+        """Trace the handling of a member's message.
 
-        Args:
-            guild_id: Which guild.
-            message_type: Its type.
-            author: The member.
-            sealed: Tracestate and baggage that were sealed with the body: they are the
-                current ones inside, in the place of what came in the clear.
+        `sealed` carries the decrypted tracestate and baggage, which replace the
+        plaintext headers inside the block.
         """
         context = None if sealed is None else _with_sealed(sealed)
         token = None if context is None else attach(context)
@@ -172,18 +163,12 @@ class GuildTracer(LayerTracer):
         creator: PeerId | None = None,
         guild: TraceCarrier | None = None,
     ) -> AbstractContextManager[Span]:
-        """Cover one heartbeat, a root of its own linked to the guild's trace.
-
-        Args:
-            guild_id: Which guild.
-            creator: To whom the heartbeat goes.
-            guild: The context in which this member joined.
-        """
+        """Trace one heartbeat as a new root, linked to `guild`, the context of the join."""
         return self.span(
             spans.GUILD_HEARTBEAT,
-            _known({attr.GUILD_ID: guild_id, attr.PEER_ID: creator}),
+            _without_none({attr.GUILD_ID: guild_id, attr.PEER_ID: creator}),
             context=Context(),
-            links=_own(guild),
+            links=_links_to(guild),
         )
 
     def trace_key_exchange(
@@ -195,17 +180,16 @@ class GuildTracer(LayerTracer):
         recipients: int | None = None,
         forming: ParentContext | None = None,
     ) -> AbstractContextManager[Span]:
-        """Cover making a new key of the guild and wrapping it to each member.
+        """Trace the generation of a new guild key and its wrapping to each member.
 
         Args:
-            guild_id: Which guild.
-            peer: The member that has joined and gave its public key; None: the key is
-                new because one is no longer a member.
-            epoch: The new key's.
-            recipients: To how many members it is wrapped.
-            forming: The context of ``guild.create``, if the guild forms as yet: the
-                exchange is a part of that, wherever the request came from. None: of
-                what goes on.
+            guild_id: The guild.
+            peer: The member that joined, or None if a departure caused the rotation.
+            epoch: Epoch of the new key.
+            recipients: Number of members to which the key is wrapped.
+            forming: Context of ``guild.create`` if the guild is still forming; it is
+                the parent regardless of the request's trace. Defaults to the current
+                context.
         """
         attributes = {
             attr.GUILD_ID: guild_id,
@@ -213,13 +197,15 @@ class GuildTracer(LayerTracer):
             attr.GUILD_EPOCH: epoch,
             attr.GUILD_KEY_RECIPIENTS: recipients,
         }
-        return self.span(spans.GUILD_KEY_EXCHANGE, _known(attributes), context=forming)
+        return self.span(
+            spans.GUILD_KEY_EXCHANGE, _without_none(attributes), context=forming
+        )
 
     def here(self) -> ParentContext:
         """Return the current context, for `trace_key_exchange`."""
         return get_current()
 
-    def _ending(
+    def _end_span(
         self,
         spec: spans.SpanSpec,
         attributes: Mapping[str, AttributeValue | None],
@@ -227,29 +213,29 @@ class GuildTracer(LayerTracer):
     ) -> AbstractContextManager[Span]:
         return self.span(
             spec,
-            _known(attributes),
+            _without_none(attributes),
             context=None if guild is None else Context(),
-            links=_own(guild),
+            links=_links_to(guild),
             adopts=True,
         )
 
 
-def _own(guild: TraceCarrier | None) -> tuple[Link, ...]:
+def _links_to(guild: TraceCarrier | None) -> tuple[Link, ...]:
     return () if guild is None else guild.link({attr.LINK_TRUST: "own"})
 
 
-def _known(
+def _without_none(
     attributes: Mapping[str, AttributeValue | None],
 ) -> dict[str, AttributeValue]:
     return {key: value for key, value in attributes.items() if value is not None}
 
 
 def _with_sealed(sealed: TraceCarrier) -> Context | None:
-    """Return the current span with what was sealed; None if the trace is another one.
+    """Return the current context with the decrypted tracestate and baggage applied.
 
-    Then the author's trace was not continued, and nothing of it belongs into ours. A
-    span's tracestate cannot change; so what opens next gets as its parent the same span
-    under the sealed tracestate.
+    Returns None if the author's trace was not continued, because its state must not
+    leak into another trace. A span's tracestate is immutable, so the context holds a
+    copy of the current span context with the decrypted tracestate.
     """
     current = trace.get_current_span().get_span_context()
     received = sealed.span_context()

@@ -1,10 +1,9 @@
-"""Transitions: the entries of a guild's log, as their creator signs them.
+"""Encoding and signing of transitions, the entries of a guild log.
 
     (nothing) --create--> open --join | leave | evict--> open --dissolve--> dissolved
 
-What may follow what is `zerostate.guild.log`'s to say; here are the bytes. Hashes are of
-the signed payload as received: the envelope around it could be given another form by
-anybody, the payload only by its signer.
+`zerostate.guild.log` enforces the ordering rules. Hashes cover the signed payload as
+received, because the envelope is malleable and the payload is not.
 """
 
 from dataclasses import dataclass, replace
@@ -32,76 +31,74 @@ from zerostate.ids import GuildId, PeerId, parse_guild_id
 Kind = Literal["create", "join", "leave", "evict", "dissolve"]
 
 KINDS: Final[tuple[Kind, ...]] = get_args(Kind)
-"""Kinds of transition."""
 
 TRANSITION_TYPE: Final = b"/zerostate/guild/transition/1"
 """Payload type of a transition's envelope."""
 
 MAX_TRANSITION_BYTES: Final = 8 << 10
-"""Largest signed transition: a request of the largest size, and the rest."""
+"""Maximum size of a signed transition: the largest request plus overhead."""
 
 MAX_MEMBERS: Final = 256
-"""Most members that a guild may be founded for. Each change of the members costs a
-wrapped key a member."""
+"""Maximum guild size. Every membership change costs one wrapped key per member."""
 
 _SHA256_DIGITS: Final = 64
 
 
 @dataclass(frozen=True, slots=True)
 class Transition:
-    """One change of a guild."""
+    """One state change of a guild."""
 
     guild_id: GuildId
 
     version: int
-    """1, 2, 3 …"""
+    """Position in the log, starting at 1."""
 
     kind: Kind
     subject: PeerId
-    """Who was entered or struck off; the creator in the first and last."""
+    """The peer added or removed; the creator for ``create`` and ``dissolve``."""
 
     member: Member | None
-    """As entered: in ``create`` the creator, in ``join`` what the evidence says."""
+    """The member added: the creator for ``create``, derived from the evidence for ``join``."""
 
     epoch: int
-    """Of the guild's key from this transition on."""
+    """Key epoch in effect after this transition."""
 
     previous_sha256: str
-    """`SignedTransition.sha256` of the one before; empty in the first."""
+    """`SignedTransition.sha256` of the previous entry; empty for the first."""
 
     at_unix_ns: int
-    """The creator's clock; never less than in the one before."""
+    """Time by the creator's clock; never earlier than the previous entry."""
 
     evidence: bytes = b""
     """The subject's own signed request, in ``join`` and ``leave``."""
 
     max_members: int = 0
-    """In ``create``: most members, the creator included."""
+    """For ``create``: maximum guild size including the creator."""
 
     expires_unix_ns: int = 0
-    """In ``create``: nobody joins from then on."""
+    """For ``create``: time from which joins are rejected."""
 
 
 @dataclass(frozen=True, slots=True)
 class SignedTransition:
-    """A transition whose signatures were verified, the evidence's included."""
+    """A transition whose signature and evidence have been verified."""
 
     transition: Transition
 
     author: PeerId
-    """Who signed it."""
+    """The signer."""
 
     sha256: str
-    """Of the signed payload, 64 hex digits; what the next one names."""
+    """Hex digest of the signed payload, cited by the next entry."""
 
     data: bytes
-    """As received."""
+    """The serialised entry as received."""
 
     request: SignedJoin | SignedLeave | None
     """The evidence, in ``join`` and ``leave``."""
 
 
-def found(
+def create_transition(
     guild_id: GuildId,
     creator: PeerId,
     *,
@@ -109,18 +106,14 @@ def found(
     expires_unix_ns: int,
     at_unix_ns: int,
 ) -> Transition:
-    """Return the first transition of a guild, for its creator to sign.
+    """Build the ``create`` transition of a guild, for the creator to sign.
 
-    Args:
-        guild_id: A fresh id.
-        creator: Who signs every transition; a member without a key, as it draws the
-            guild's, and without an offer.
-        max_members: 1 to `MAX_MEMBERS`, the creator included.
-        expires_unix_ns: Nobody joins from then on.
-        at_unix_ns: Now, by the creator's clock.
+    The creator becomes a member with no offer and no member key, since it generates the
+    guild keys itself.
 
     Raises:
-        ValueError: `max_members` is out of bounds, or the end is not after now.
+        ValueError: `max_members` is not between 1 and `MAX_MEMBERS`, or
+            `expires_unix_ns` is not after `at_unix_ns`.
     """
     first = Transition(
         guild_id=guild_id,
@@ -139,10 +132,10 @@ def found(
 
 
 def sign_transition(identity: Identity, transition: Transition) -> bytes:
-    """Return `transition` signed by `identity`, who should be the guild's creator.
+    """Sign and serialise `transition`. `identity` should be the guild's creator.
 
-    ``member`` is not written: readers take it from the evidence, so that no member is
-    entered otherwise than it asked.
+    ``member`` is not serialised: readers derive it from the evidence, so the creator
+    cannot alter what a member requested.
     """
     payload = pb.Transition(
         guild_id=transition.guild_id,
@@ -160,9 +153,9 @@ def sign_transition(identity: Identity, transition: Transition) -> bytes:
 
 
 def open_transition(data: bytes) -> SignedTransition:
-    """Verify the signatures of a transition, and that it says what one can say.
+    """Parse a transition and verify its signatures and field values.
 
-    Whether it continues a log, and who had to sign it, is `GuildLog`'s to say.
+    `GuildLog` checks the signer and whether the transition extends the log.
 
     Raises:
         GuildLogError: ``malformed``; ``signature``; ``evidence``: missing, superfluous,
@@ -179,7 +172,7 @@ def open_transition(data: bytes) -> SignedTransition:
         message = pb.Transition.FromString(envelope.payload)
         transition = _decode(message)
     except (DecodeError, ValueError) as exc:
-        raise GuildLogError("malformed", f"not a transition: {exc}") from exc
+        raise GuildLogError("malformed", f"invalid transition: {exc}") from exc
     request = _open_evidence(transition)
     if isinstance(request, SignedJoin):
         transition = replace(transition, member=request.member)
@@ -214,22 +207,24 @@ def _decode(message: pb.Transition) -> Transition:
 
 def _check_founding(first: Transition) -> None:
     if (first.version, first.epoch, first.previous_sha256) != (1, 1, ""):
-        raise ValueError("a guild begins with version 1 and epoch 1, after nothing")
+        raise ValueError(
+            "first transition must have version 1, epoch 1 and no predecessor"
+        )
     if not 1 <= first.max_members <= MAX_MEMBERS:
         raise ValueError(
-            f"a guild for {first.max_members} members; 1 to {MAX_MEMBERS} go"
+            f"max_members must be between 1 and {MAX_MEMBERS}, got {first.max_members}"
         )
     if first.expires_unix_ns <= first.at_unix_ns:
-        raise ValueError("a guild that is over before it began")
+        raise ValueError("expiry must be after the creation time")
 
 
 def _check_later(later: Transition) -> None:
     if not 1 < later.version <= MAX_EPOCH or not 1 <= later.epoch <= MAX_EPOCH:
-        raise ValueError("version or epoch out of bounds")
+        raise ValueError("version or epoch is out of range")
     if len(later.previous_sha256) != _SHA256_DIGITS:
-        raise ValueError("previous_sha256 is no SHA-256")
+        raise ValueError("previous_sha256 is not a SHA-256 digest")
     if later.max_members or later.expires_unix_ns:
-        raise ValueError("only the first transition says what never changes")
+        raise ValueError("only the first transition may set max_members or expiry")
 
 
 def _open_evidence(transition: Transition) -> SignedJoin | SignedLeave | None:
@@ -241,11 +236,11 @@ def _open_evidence(transition: Transition) -> SignedJoin | SignedLeave | None:
         request = open_leave(transition.evidence)
         guild_id = request.guild_id
     elif transition.evidence:
-        raise GuildLogError("evidence", f"{transition.kind} carries none")
+        raise GuildLogError("evidence", f"{transition.kind} must not carry evidence")
     else:
         return None
     if request.subject != transition.subject:
         raise GuildLogError("evidence", f"signed by {request.subject}, not the subject")
     if guild_id != transition.guild_id:
-        raise GuildLogError("evidence", f"a request to {guild_id}")
+        raise GuildLogError("evidence", f"request is for {guild_id}")
     return request

@@ -1,6 +1,6 @@
 """Traced peer-to-peer communication: signed messages, directly and over gossip.
 
-Importing this does not load libp2p; `open_peer_node` does.
+libp2p is loaded lazily, by `open_peer_node`.
 """
 
 from zerostate.p2p.app import open_peer_node as open_peer_node

@@ -1,8 +1,7 @@
-"""Peer addresses as text: ``/ip4/127.0.0.1/tcp/4001/p2p/12D3Koo…``.
+"""Parsing and formatting of peer addresses such as ``/ip4/127.0.0.1/tcp/4001/p2p/12D3Koo…``.
 
-The part of libp2p's multiaddr format (https://multiformats.io/multiaddr/) that this
-network uses: TCP over IPv4 or IPv6, and a relay in between,
-``…/p2p/<relay>/p2p-circuit/p2p/<peer>``. Anything else is refused with a reason.
+Only a subset of multiaddr (https://multiformats.io/multiaddr/) is supported: TCP over
+IPv4 or IPv6, optionally through a relay (``…/p2p/<relay>/p2p-circuit/p2p/<peer>``).
 """
 
 import ipaddress
@@ -23,7 +22,7 @@ _IP_VERSIONS: Final = {"ip4": 4, "ip6": 6}
 
 @dataclass(frozen=True, slots=True)
 class PeerAddress:
-    """Where a peer listens, and the peer id that it must prove."""
+    """A TCP endpoint and the peer id expected behind it."""
 
     ip: str
     """IPv4 or IPv6 address, canonical."""
@@ -32,14 +31,13 @@ class PeerAddress:
     """TCP port, 0 to 65535."""
 
     peer_id: PeerId
-    """The peer that must answer."""
+    """The id that the remote peer must prove."""
 
     relay: PeerId | None = None
     """The relay that listens at `ip` and `port`; None if the peer itself does."""
 
     @override
     def __str__(self) -> str:
-        """Return the address as text."""
         version = "ip6" if ":" in self.ip else "ip4"
         endpoint = f"/{version}/{self.ip}/tcp/{self.port}"
         if self.relay is None:
@@ -55,12 +53,12 @@ class PeerAddress:
         )
 
     def circuit_to(self, peer_id: PeerId) -> "PeerAddress":
-        """Return the address of `peer_id` through the peer that listens here."""
+        """Return the address of `peer_id` relayed through the peer at this address."""
         return replace(self, peer_id=peer_id, relay=self.peer_id)
 
 
 def parse_peer_address(text: str) -> PeerAddress:
-    """Return the parts of the full address `text`.
+    """Parse a full peer address.
 
     Raises:
         ValueError: `text` is not ``/ip4/<ip>/tcp/<port>/p2p/<peer id>`` (or ``ip6``),
@@ -72,15 +70,15 @@ def parse_peer_address(text: str) -> PeerAddress:
     if not (is_full and (len(parts) == _FULL_PARTS or is_circuit)):
         raise ValueError(
             f"not a peer address: {text[:_MAX_CHARS]!r}; "
-            "expected /ip4/<ip>/tcp/<port>/p2p/<peer id>, for a peer behind a relay "
-            "the relay's and /p2p-circuit/p2p/<peer id>"
+            "expected /ip4/<ip>/tcp/<port>/p2p/<peer id>, or a relay's address followed by "
+            "/p2p-circuit/p2p/<peer id>"
         )
     ip, port = _endpoint(parts, text)
     first, last = parse_peer_id(parts[5]), parse_peer_id(parts[-1])
     if not is_circuit:
         return PeerAddress(ip, port, first)
     if first == last:
-        raise ValueError(f"a peer is not its own relay: {text!r}")
+        raise ValueError(f"a peer cannot be its own relay: {text!r}")
     return PeerAddress(ip, port, last, relay=first)
 
 
@@ -94,7 +92,7 @@ def check_listen_address(text: str) -> None:
     if len(parts) != _LISTEN_PARTS:
         raise ValueError(
             f"not a listen address: {text[:_MAX_CHARS]!r}; "
-            "expected /ip4/<ip>/tcp/<port>, port 0 for any free one"
+            "expected /ip4/<ip>/tcp/<port>, with port 0 for a free port"
         )
     _endpoint(parts, text)
 

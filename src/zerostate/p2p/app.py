@@ -1,4 +1,4 @@
-"""Starts and stops a peer."""
+"""Startup and shutdown of a peer node."""
 
 import gc
 from collections import Counter
@@ -9,7 +9,7 @@ from zerostate.clock import Clock
 from zerostate.evidence.identity import Identity
 from zerostate.p2p.background import open_background
 from zerostate.p2p.config import P2PConfig
-from zerostate.p2p.context import Parts
+from zerostate.p2p.context import PeerContext
 from zerostate.p2p.host import HostOpener
 from zerostate.p2p.node import PeerNode
 from zerostate.p2p.presence import HostEvents, Presence
@@ -26,22 +26,22 @@ async def open_peer_node(
     clock: Clock,
     opener: HostOpener | None = None,
 ) -> AsyncIterator[PeerNode]:
-    """Run a peer: it listens inside the block, and everything is closed after it.
+    """Run a peer node for the duration of the block.
 
-    Message handlers that are still running at the end of the block are cancelled.
+    On exit, all connections are closed and running message handlers are cancelled.
 
     Args:
-        config: Its settings.
-        identity: Our key, which determines the peer id.
-        tracer: Opens the layer's spans.
-        clock: Stamps our messages, and checks the times of others.
-        opener: The transport; None for libp2p.
+        config: Network settings.
+        identity: The peer's key, which determines its id.
+        tracer: Creates the layer's spans.
+        clock: Timestamps outbound messages and validates inbound ones.
+        opener: Transport factory; defaults to libp2p.
 
     Yields:
-        The peer, ready to connect and to accept connections.
+        The node, ready to dial and accept connections.
 
     Raises:
-        PortInUseError: An address to listen on is taken.
+        PortInUseError: A listen address is in use.
     """
     async with open_background() as nursery:
         presence = Presence()
@@ -50,7 +50,7 @@ async def open_peer_node(
         events = HostEvents(presence, access)
         open_host = opener if opener is not None else _libp2p(config, identity)
         async with open_host(events) as host:
-            parts = Parts(
+            context = PeerContext(
                 config=config,
                 identity=identity,
                 host=host,
@@ -62,7 +62,7 @@ async def open_peer_node(
                 nursery=nursery,
                 counts=counts,
             )
-            node = PeerNode(parts, events)
+            node = PeerNode(context, events)
             try:
                 yield node
             finally:
@@ -70,8 +70,8 @@ async def open_peer_node(
 
 
 def _libp2p(config: P2PConfig, identity: Identity) -> HostOpener:
-    # Importing libp2p takes most of a second, so only a process that opens a peer does.
-    # A seventh of that was spent on collecting garbage that an import does not create.
+    # Importing libp2p takes almost a second, so it is deferred. Disabling the garbage
+    # collector, which has nothing to collect here, saves a seventh of that.
     collecting = gc.isenabled()
     gc.disable()
     try:

@@ -1,4 +1,4 @@
-"""Background tasks: with their own trace context, plain exceptions, and begun anew after errors."""
+"""Background task helpers: context isolation, exception unwrapping and restart on error."""
 
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
@@ -8,8 +8,8 @@ from typing import Final, TypeVar, TypeVarTuple, final
 
 import trio
 
-PAUSE_S: Final = 5.0
-"""Before work that has failed is begun anew, in seconds."""
+RESTART_DELAY_S: Final = 5.0
+"""Delay before a failed background task is restarted."""
 
 _logger: Final = logging.getLogger("zerostate.background")
 
@@ -44,7 +44,7 @@ async def run_clean(
         nonlocal failure
         try:
             results.append(await run(*args))
-        except Exception as exc:  # noqa: BLE001  # raised again below, bare
+        except Exception as exc:  # noqa: BLE001  # re-raised unwrapped below
             failure = exc
 
     async with trio.open_nursery() as nursery:
@@ -56,18 +56,18 @@ async def run_clean(
 
 @asynccontextmanager
 async def open_background() -> AsyncIterator[trio.Nursery]:
-    """Open a nursery for tasks that serve the block and are cancelled at its end.
+    """Open a nursery whose tasks are cancelled when the block exits.
 
-    An exception in the block is raised as it is, not in an `ExceptionGroup`: users of a
-    context manager need not know that it contains a nursery. If a single task fails,
-    the block is cancelled, and that task's exception is raised as it is.
+    An exception from the block is raised unwrapped, not in an `ExceptionGroup`, so
+    callers need not know about the nursery. If a single task fails, the block is
+    cancelled and that exception is also raised unwrapped.
     """
     failure: Exception | None = None
     try:
         async with trio.open_nursery() as nursery:
             try:
                 yield nursery
-            except Exception as exc:  # noqa: BLE001  # raised again below, bare
+            except Exception as exc:  # noqa: BLE001  # re-raised unwrapped below
                 failure = exc
             nursery.cancel_scope.cancel()
     except ExceptionGroup as group:
@@ -80,30 +80,28 @@ async def open_background() -> AsyncIterator[trio.Nursery]:
 
 @final
 class Upkeep:
-    """Keeps such work going: an error in it ends neither the node nor the work."""
+    """Supervisor that restarts background tasks after errors."""
 
     def __init__(self) -> None:
         self._failed = 0
 
     def stats(self) -> Mapping[str, int]:
-        """Return how often work had to be begun anew."""
+        """Return the restart counter."""
         return {"upkeep.failed": self._failed}
 
-    async def run(self, what: str, work: Callable[[], Awaitable[object]]) -> None:
-        """Do `work` until it is done or cancelled, and anew after each error.
+    async def run(self, name: str, work: Callable[[], Awaitable[object]]) -> None:
+        """Run `work` until it returns or is cancelled, restarting it after each error.
 
-        Args:
-            what: What it is called in the log.
-            work: Must go on where it was when it is called again.
+        `work` must be able to resume when called again. `name` identifies it in the log.
         """
         while True:
             try:
                 await work()
-            except Exception:  # the top of a background task: the node stays up
+            except Exception:  # a background failure must not stop the node
                 self._failed += 1
                 _logger.exception(
-                    "%s: begun anew in %g s, after an error", what, PAUSE_S
+                    "%s failed; restarting in %g s", name, RESTART_DELAY_S
                 )
-                await trio.sleep(PAUSE_S)
+                await trio.sleep(RESTART_DELAY_S)
             else:
                 return

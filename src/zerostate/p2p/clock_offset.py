@@ -1,18 +1,16 @@
-"""How far another peer's clock is from ours: the protocol ``/zerostate/clock/1``.
+"""Clock offset measurement between peers: the ``/zerostate/clock/1`` protocol.
 
-On a separate stream, the client sends 8 arbitrary bytes. The server answers with those
-8 bytes, the time at which it received them and the time at which it sends the answer:
-both nanoseconds since the Unix epoch, 8 bytes unsigned, big-endian. This may be
-repeated up to `MAX_EXCHANGES` times; then the client closes the stream.
+On a dedicated stream, the client sends 8 arbitrary bytes. The server echoes them,
+followed by its receive and send times as unsigned 64-bit big-endian Unix nanoseconds.
+The client may repeat this up to `MAX_EXCHANGES` times and then closes the stream.
 
 The offset is calculated as in NTP (RFC 5905, section 8). With T1 and T4 by our clock,
 T2 and T3 by theirs::
 
     offset = ((T2 - T1) + (T3 - T4)) / 2        theirs minus ours
-    delay  = (T4 - T1) - (T3 - T2)              time on the way, both directions
+    delay  = (T4 - T1) - (T3 - T2)              round-trip network time
 
-The two directions need not take equally long. In any case, the error of the offset is
-at most half the delay.
+Even with asymmetric paths, the error of the offset is at most half the delay.
 """
 
 import logging
@@ -33,40 +31,37 @@ from zerostate.p2p.limits import PeerSlots
 from zerostate.units import NS_PER_S
 
 CLOCK_PROTOCOL: Final = "/zerostate/clock/1"
-"""Our protocol for clock offsets."""
 
 CLOCK_RESOLUTION_NS: Final = 1_000
-"""Added to the error bound, in nanoseconds: the coarsest step of either clock (1 µs).
-It also covers rounding."""
+"""Coarsest resolution of either clock, added to the error bound; also covers rounding."""
 
 MAX_OFFSET_NS: Final = 100 * 366 * 24 * 3600 * NS_PER_S
-"""Largest offset that is accepted, in nanoseconds: a hundred years. This includes a
-machine whose clock starts at 1970, and fits the 64 bits of a span attribute."""
+"""Maximum accepted offset: 100 years.
+
+This covers a clock that starts at 1970 and fits in a 64-bit span attribute.
+"""
 
 MAX_DELAY_NS: Final = 3600 * NS_PER_S
-"""Largest delay that is accepted, in nanoseconds: an hour. No exchange may take so
-long, so a larger one means that a monotonic clock is broken."""
+"""Maximum accepted delay. A larger one can only come from a broken monotonic clock."""
 
 EXCHANGES: Final = 8
 """Exchanges of one measurement: as many as NTP's clock filter uses (RFC 5905, section
 10)."""
 
 MAX_EXCHANGES: Final = 16
-"""Exchanges answered on one stream; one more ends it."""
+"""Maximum exchanges served per stream."""
 
 MAX_STREAMS_PER_PEER: Final = 2
-"""Streams of this protocol that one peer may hold open here."""
+"""Maximum concurrent inbound clock streams per peer."""
 
-ANSWER_TIMEOUT_S: Final = 5.0
-"""Longest wait for the next request, and for the client to read an answer, in
-seconds."""
+RESPONSE_TIMEOUT_S: Final = 5.0
+"""Server timeout for reading the next request and writing its response."""
 
 MEASURE_TIMEOUT_S: Final = 2.0
-"""Longest duration of one measurement, in seconds; exchanges completed by then
-count."""
+"""Timeout of one measurement; exchanges completed by then are still used."""
 
 _REQUEST_BYTES: Final = 8
-_ANSWER: Final = struct.Struct(">8sQQ")
+_RESPONSE: Final = struct.Struct(">8sQQ")
 _MAX_NS: Final = (1 << 64) - 1
 
 _logger: Final = logging.getLogger("zerostate.p2p")
@@ -74,16 +69,16 @@ _logger: Final = logging.getLogger("zerostate.p2p")
 
 @dataclass(frozen=True, slots=True)
 class Exchange:
-    """The four timestamps of one request and its answer, in ns since the epoch."""
+    """The four timestamps of one request and its response, in Unix nanoseconds."""
 
     sent_ns: int
     """T1, by our clock."""
 
     remote_received_ns: int
-    """T2, by the other peer's clock, as it claims."""
+    """T2, as reported by the remote peer."""
 
     remote_sent_ns: int
-    """T3, likewise."""
+    """T3, as reported by the remote peer."""
 
     received_ns: int
     """T4, by our clock."""
@@ -91,10 +86,10 @@ class Exchange:
 
 @dataclass(frozen=True, slots=True)
 class ClockReading:
-    """What one exchange, or the best of several, says about the other clock."""
+    """Estimated offset of a remote clock, with its error bound."""
 
     offset_ns: int
-    """Their clock minus ours."""
+    """Remote clock minus local clock."""
 
     error_ns: int
     """The true offset is within this of `offset_ns`, if the peer was honest."""
@@ -103,16 +98,16 @@ class ClockReading:
 def read_clock(exchange: Exchange) -> ClockReading | None:
     """Return the offset that follows from `exchange`; None if it is implausible.
 
-    Never raises, whatever the integers: the peer may have sent anything.
+    Never raises, even for arbitrary timestamps from an untrusted peer.
     """
-    there_ns = exchange.remote_received_ns - exchange.sent_ns
-    back_ns = exchange.remote_sent_ns - exchange.received_ns
-    held_ns = exchange.remote_sent_ns - exchange.remote_received_ns
-    delay_ns = exchange.received_ns - exchange.sent_ns - held_ns
+    outbound_ns = exchange.remote_received_ns - exchange.sent_ns
+    inbound_ns = exchange.remote_sent_ns - exchange.received_ns
+    processing_ns = exchange.remote_sent_ns - exchange.remote_received_ns
+    delay_ns = exchange.received_ns - exchange.sent_ns - processing_ns
     # A slightly negative delay is caused by the resolution of the clocks.
-    if held_ns < 0 or not -CLOCK_RESOLUTION_NS <= delay_ns <= MAX_DELAY_NS:
+    if processing_ns < 0 or not -CLOCK_RESOLUTION_NS <= delay_ns <= MAX_DELAY_NS:
         return None
-    offset_ns = (there_ns + back_ns) // 2
+    offset_ns = (outbound_ns + inbound_ns) // 2
     if abs(offset_ns) > MAX_OFFSET_NS:
         return None
     return ClockReading(offset_ns, max(delay_ns, 0) // 2 + CLOCK_RESOLUTION_NS)
@@ -120,13 +115,17 @@ def read_clock(exchange: Exchange) -> ClockReading | None:
 
 def best_reading(exchanges: Iterable[Exchange]) -> ClockReading | None:
     """Return the reading with the smallest error; None if no exchange is plausible."""
-    readings = [found for one in exchanges if (found := read_clock(one)) is not None]
+    readings = [
+        reading
+        for exchange in exchanges
+        if (reading := read_clock(exchange)) is not None
+    ]
     return min(readings, key=lambda reading: reading.error_ns, default=None)
 
 
 @final
 class ClockServer:
-    """Answers other peers' requests for our time."""
+    """Server side of the clock protocol."""
 
     def __init__(self, clock: Clock, *, counts: Counter[str]) -> None:
         self._clock = clock
@@ -134,27 +133,27 @@ class ClockServer:
         self._streams = PeerSlots(MAX_STREAMS_PER_PEER)
 
     async def serve(self, stream: Stream) -> None:
-        """Answer up to `MAX_EXCHANGES` requests on `stream`. Never raises."""
+        """Serve up to `MAX_EXCHANGES` requests on `stream`. Never raises."""
         with self._streams.take(stream.remote) as is_free:
             if not is_free:
                 self._counts["clock.refused"] += 1
                 return
             try:
                 for _ in range(MAX_EXCHANGES):
-                    with trio.move_on_after(ANSWER_TIMEOUT_S) as scope:
-                        await self._answer(stream)
+                    with trio.move_on_after(RESPONSE_TIMEOUT_S) as scope:
+                        await self._respond(stream)
                     if scope.cancelled_caught:
                         break
             except PeerLostError:
                 return
-            except Exception:  # top of a stream: the node keeps running
+            except Exception:  # a stream handler must not stop the node
                 self._counts["clock.errors"] += 1
-                _logger.exception("sending our time to %s failed", stream.remote)
+                _logger.exception("cannot serve clock request from %s", stream.remote)
 
-    async def _answer(self, stream: Stream) -> None:
+    async def _respond(self, stream: Stream) -> None:
         request = await stream.read_exactly(_REQUEST_BYTES)
         received_ns = self._now_ns()
-        await stream.write(_ANSWER.pack(request, received_ns, self._now_ns()))
+        await stream.write(_RESPONSE.pack(request, received_ns, self._now_ns()))
 
     def _now_ns(self) -> int:
         return min(max(self._clock.wall_ns(), 0), _MAX_NS)
@@ -162,7 +161,7 @@ class ClockServer:
 
 @final
 class ClockMeasurer:
-    """Measures the offsets of other peers' clocks."""
+    """Client side of the clock protocol."""
 
     def __init__(self, host: Host, clock: Clock, *, counts: Counter[str]) -> None:
         self._host = host
@@ -189,7 +188,7 @@ class ClockMeasurer:
                 return None
             except P2PError as exc:
                 self._counts[f"clock.{exc.code}"] += 1
-                _logger.debug("no time from %s: %s", peer_id, exc)
+                _logger.debug("cannot measure clock offset of %s: %s", peer_id, exc)
         if scope.cancelled_caught:
             self._counts["clock.timeout"] += 1
         reading = best_reading(exchanges)
@@ -198,14 +197,14 @@ class ClockMeasurer:
         return reading
 
     def forget(self, peer_id: PeerId) -> None:
-        """Note the end of a session: the peer may support the protocol in the next."""
+        """Reset the peer's state when its session ends; it may support the protocol later."""
         self._unsupported.discard(peer_id)
 
     async def _exchange(self, peer_id: PeerId, exchanges: list[Exchange]) -> None:
         stream = await self._host.open_stream(peer_id, CLOCK_PROTOCOL)
         try:
             for _ in range(EXCHANGES):
-                exchanges.append(await self._request(stream))  # noqa: PERF401  # those before a failure count
+                exchanges.append(await self._request(stream))  # noqa: PERF401  # keep partial results
         finally:
             await stream.aclose()
 
@@ -214,10 +213,10 @@ class ClockMeasurer:
         sent_ns = self._clock.wall_ns()
         started_ns = self._clock.monotonic_ns()
         await stream.write(request)
-        answer = await stream.read_exactly(_ANSWER.size)
-        # Not the wall clock again: it may be set in between.
+        response = await stream.read_exactly(_RESPONSE.size)
+        # Use the monotonic clock, because the wall clock may step in between.
         received_ns = sent_ns + self._clock.monotonic_ns() - started_ns
-        echo, remote_received_ns, remote_sent_ns = _ANSWER.unpack(answer)
+        echo, remote_received_ns, remote_sent_ns = _RESPONSE.unpack(response)
         if echo != request:
-            raise PeerLostError(f"{stream.remote} answered another request")
+            raise PeerLostError(f"{stream.remote} echoed the wrong request")
         return Exchange(sent_ns, remote_received_ns, remote_sent_ns, received_ns)

@@ -1,4 +1,4 @@
-"""The settings of the peer-to-peer layer."""
+"""Settings of the peer-to-peer layer."""
 
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -14,11 +14,14 @@ from zerostate.p2p.address import check_listen_address, parse_peer_address
 from zerostate.telemetry.trust import TrustPolicy
 
 MAX_TIMEOUT_S: Final = 110.0
-"""Longest that a request may wait, in seconds. Its reply must still be within the clock
-difference that receivers allow (`zerostate.p2p.messages.message.MAX_CLOCK_SKEW_S`)."""
+"""Maximum request timeout.
+
+The reply must still arrive within the tolerated clock skew
+(`zerostate.p2p.messages.message.MAX_CLOCK_SKEW_S`).
+"""
 
 MAX_GOSSIP_LIMIT_BYTES: Final = 512 << 10
-"""Upper bound of `max_gossip_bytes`: py-libp2p refuses gossip RPCs above 1 MiB."""
+"""Upper bound of `max_gossip_bytes`: py-libp2p rejects gossip RPCs above 1 MiB."""
 
 MAX_GOSSIP_BURST: Final = 10
 """Upper bound of `gossip_burst`: py-libp2p silently loses bursts above 16 messages."""
@@ -33,186 +36,196 @@ milliseconds."""
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class P2PConfig:
-    """One peer's network settings. All problems are reported together."""
+    """Network settings of a peer. All validation errors are reported together."""
 
     listen: tuple[str, ...] = ("/ip4/127.0.0.1/tcp/0",)
-    """Addresses to listen on; port 0 stands for a free one. If empty, this peer only
-    dials."""
+    """Addresses to listen on; port 0 selects a free port. If empty, this peer only dials."""
 
     known: frozenset[PeerId] = frozenset()
     """Peers whose traces this peer continues."""
 
     trust: TrustPolicy = field(default_factory=TrustPolicy)
-    """Whose trace context is used, and how much of it."""
+    """Policy that decides which peers' trace context is accepted, and which parts of it."""
 
     request_timeout_s: float = 10.0
-    """Default wait for a reply, in seconds."""
+    """Default request timeout, in seconds."""
 
     connect_timeout_s: float = 3.0
-    """Longest time to dial a peer, to secure the connection and to open a stream, in
-    seconds each."""
+    """Timeout for each of dialling, the security handshake and opening a stream, in seconds."""
 
     allow: frozenset[PeerId] = frozenset()
-    """If not empty, all other peers are refused."""
+    """If not empty, only these peers may connect."""
 
     deny: frozenset[PeerId] = frozenset()
-    """Peers that are refused."""
+    """Peers that may not connect."""
 
     bootstrap: tuple[str, ...] = ()
-    """Addresses of peers to stay connected with: dialled at the start and after each
-    loss."""
+    """Addresses of peers to stay connected to; dialled at startup and after each disconnect."""
 
     relays: tuple[str, ...] = ()
-    """Addresses of relays through which others can reach this peer; it stays connected
-    with each."""
+    """Addresses of relays through which this peer is reachable; it stays connected to each."""
 
     relay_service: bool = False
     """Whether this peer is a relay for others."""
 
     relay_max_reservations: int = 128
-    """Peers that can be reached through this one at the same time."""
+    """Maximum peers with a reservation at this relay."""
 
     relay_max_circuits: int = 64
-    """Connections that this peer relays at the same time, some 150 KiB each."""
+    """Maximum concurrent relayed connections; each uses about 150 KiB."""
 
     relay_max_circuits_per_peer: int = 16
-    """Those of them with the same peer at one end; at most `relay_max_circuits`."""
+    """Maximum concurrent relayed connections per peer; at most `relay_max_circuits`."""
 
     relay_circuit_s: float = 3600.0
-    """Longest duration of a relayed connection, in seconds; then it must be dialled
-    again."""
+    """Maximum duration of a relayed connection, in seconds; it must then be redialled."""
 
     relay_circuit_bytes: int = 256 << 20
-    """Bytes that one relayed connection may carry, both directions together (256
-    MiB)."""
+    """Maximum bytes per relayed connection, in both directions combined (256 MiB)."""
 
     relay_reservation_s: float = 3600.0
-    """How long a peer can be reached through this one before it must renew its
-    reservation, in seconds (the specification's hour)."""
+    """Lifetime of a reservation at this relay, in seconds; the specification suggests an hour."""
 
     max_connections: int = 128
-    """Total connections, dialled and accepted. One more is refused and counted."""
+    """Maximum inbound and outbound connections. Further ones are rejected and counted."""
 
     max_connections_per_peer: int = 2
-    """Connections with one peer, at least 2: two peers that dial each other at the same
-    moment have two, and so has one that is reached directly after a relay."""
+    """Maximum connections per peer.
+
+    At least 2, because a simultaneous dial or an upgrade from a relayed to a direct
+    connection needs two.
+    """
 
     redial_after_s: float = 0.5
-    """Pause before a lost peer of `bootstrap` is dialled again, in seconds. It doubles
-    with each failure, up to `redial_cap_s`, and is randomly shortened by up to a half,
-    so that many peers do not dial at the same moment."""
+    """Initial backoff before redialling a lost `bootstrap` peer, in seconds.
+
+    It doubles after each failure up to `redial_cap_s`, and jitter shortens it by up to
+    half.
+    """
 
     redial_cap_s: float = 30.0
-    """Longest pause between two dials, in seconds; not below `redial_after_s`."""
+    """Maximum redial backoff, in seconds; at least `redial_after_s`."""
 
     ping_interval_s: float = 1.0
-    """Silence after which a peer is pinged, in seconds."""
+    """Idle time after which a peer is pinged, in seconds."""
 
     ping_timeout_s: float = 1.75
-    """Silence that counts as one miss, in seconds. With the other defaults a frozen
-    peer is found after 3.5 to 4.5 s, and one that is busy for 3 s survives."""
+    """Time without a response that counts as one missed ping, in seconds.
+
+    With the other defaults, an unresponsive peer is detected after 3.5 to 4.5 s, and
+    one that is busy for 3 s stays connected.
+    """
 
     ping_misses: int = 2
-    """Misses in a row after which a peer is declared lost."""
+    """Consecutive missed pings after which a peer is considered lost."""
 
     health_interval_s: float = 30.0
-    """Between two health checks of one peer, in seconds; 0 for no regular checks."""
+    """Interval between health checks of each peer, in seconds; 0 disables periodic checks."""
 
     max_stream_message_bytes: int = 16 << 20
-    """Largest signed message on a direct stream, in bytes (16 MiB)."""
+    """Maximum size of a signed message on a direct stream, in bytes (16 MiB)."""
 
     max_gossip_bytes: int = 64 << 10
-    """Largest signed message over gossip, in bytes (64 KiB): each peer of the topic
-    gets a copy."""
+    """Maximum size of a signed gossip message, in bytes (64 KiB).
+
+    Every subscriber of the topic receives a copy.
+    """
 
     max_concurrent_handlers: int = 64
-    """Handlers that run concurrently, for direct messages and for gossip each. One peer
-    alone gets half, so that there is room for others. One more is refused and
-    counted."""
+    """Maximum concurrent handlers, counted separately for direct messages and gossip.
+
+    A single peer may use half. Further messages are rejected and counted.
+    """
 
     gossip_rate_per_s: float = 100.0
-    """Messages this peer publishes per second, at most."""
+    """Maximum messages that this peer publishes per second."""
 
     gossip_burst: int = 10
-    """Messages that may be published immediately after a pause."""
+    """Burst size of the publish rate limit."""
 
     gossip_author_rate_per_s: float = 200.0
-    """Messages of one author that are processed and forwarded per second, twice as many
-    immediately after a pause. Others are refused and counted. Not below
-    `gossip_rate_per_s`, neither this peer's nor that of peers whose messages it
-    needs."""
+    """Maximum messages per second processed and forwarded per author, with a burst of twice that.
+
+    Further ones are rejected and counted. Must be at least the `gossip_rate_per_s` of
+    this peer and of the peers that it receives from.
+    """
 
     gossip_forwarder_rate_per_s: float = 1000.0
-    """Messages that one neighbour may forward per second, twice as many immediately
-    after a pause. Others are not even verified."""
+    """Maximum messages per second accepted from one neighbour, with a burst of twice that.
+
+    Further ones are dropped before verification.
+    """
 
     max_gossip_queue: int = 256
-    """Publications that may wait for their turn. One more is refused and counted."""
+    """Maximum messages waiting to be published. Further ones are rejected and counted."""
 
     gossip_ready_timeout_s: float = 3.0
-    """How long a publication waits for the topic's first subscriber, in seconds."""
+    """Time that publishing waits for the topic's first subscriber, in seconds."""
 
     dht: bool = True
-    """Whether this peer participates in the distributed hash table: stores records for
-    others, and can be found by its capabilities."""
+    """Whether this peer joins the distributed hash table (DHT), storing records for
+    other peers and making itself discoverable by capability.
+    """
 
     dht_refresh_interval_s: float = 300.0
-    """How often this peer looks up its neighbours in the table and stores its records
-    again, in seconds; the first time is after 10 s."""
+    """Interval for refreshing the routing table and republishing this peer's records, in seconds.
+
+    The first refresh runs after 10 s.
+    """
 
     advertise_interval_s: float = 600.0
-    """How often this peer registers its capabilities in the table, in seconds. Other
-    peers may have come closer to the key, or restarted."""
+    """Interval for re-advertising this peer's capabilities in the DHT, in seconds.
+
+    The peers closest to a key may have changed or restarted.
+    """
 
     max_dht_operations: int = 8
-    """Concurrent operations on the table, each of which asks five peers at a time.
-    Others wait, for at most 10 s."""
+    """Maximum concurrent DHT operations; each queries five peers at a time.
+
+    Further ones wait for up to 10 s.
+    """
 
     def __post_init__(self) -> None:
-        """Validate.
-
-        Raises:
-            ConfigError: Carries every problem, each with its field.
-        """
+        """Validate all fields and report every problem in one `ConfigError`."""
         problems = tuple(self._problems())
         if problems:
             raise ConfigError(*problems)
 
     def _problems(self) -> Iterator[str]:
-        yield from _refused("listen", self.listen, check_listen_address)
+        yield from _invalid_values("listen", self.listen, check_listen_address)
         for name in ("known", "allow", "deny"):
-            yield from _refused(name, getattr(self, name), parse_peer_id)
-        yield from _refused("bootstrap", self.bootstrap, parse_peer_address)
-        yield from _refused("relays", self.relays, _check_relay_address)
+            yield from _invalid_values(name, getattr(self, name), parse_peer_id)
+        yield from _invalid_values("bootstrap", self.bootstrap, parse_peer_address)
+        yield from _invalid_values("relays", self.relays, _check_relay_address)
         for name, low, high in _RANGES:
             value = getattr(self, name)
             if not (math.isfinite(value) and low <= value <= high):
                 yield f"p2p.{name}: {value} is not between {low} and {high}"
-        for name, bound in _AT_MOST:
-            value, most = getattr(self, name), getattr(self, bound)
-            if value > most:
-                yield f"p2p.{name}: {value} is more than p2p.{bound}, {most}"
+        for name, limit_name in _AT_MOST:
+            value, limit = getattr(self, name), getattr(self, limit_name)
+            if value > limit:
+                yield f"p2p.{name}: {value} is more than p2p.{limit_name}, {limit}"
         if 0 < self.health_interval_s < MIN_HEALTH_INTERVAL_S:
             yield (
                 f"p2p.health_interval_s: {self.health_interval_s} is neither 0 nor at"
                 f" least {MIN_HEALTH_INTERVAL_S}"
             )
         for name in ("bootstrap", "relays"):
-            yield from _refused(name, getattr(self, name), self._check_wanted)
+            yield from _invalid_values(name, getattr(self, name), self._check_permitted)
 
-    def _check_wanted(self, address: str) -> None:
-        """Check that a peer that we are to stay connected with is not refused."""
+    def _check_permitted(self, address: str) -> None:
+        """Check that `allow` and `deny` permit a bootstrap peer or relay."""
         try:
             peer_id = parse_peer_address(address).peer_id
         except ValueError:
             return  # reported already
         if peer_id in self.deny:
-            raise ValueError(f"{peer_id} is in deny, too")
+            raise ValueError(f"{peer_id} is also listed in p2p.deny")
         if self.allow and peer_id not in self.allow:
-            raise ValueError(f"{peer_id} is not in allow")
+            raise ValueError(f"{peer_id} is not listed in p2p.allow")
 
 
-def _refused(
+def _invalid_values(
     field_name: str, values: Iterable[str], check: Callable[[str], object]
 ) -> Iterator[str]:
     for value in values:
@@ -224,7 +237,7 @@ def _refused(
 
 def _check_relay_address(address: str) -> None:
     if parse_peer_address(address).relay is not None:
-        raise ValueError(f"a relay is not reached through another: {address}")
+        raise ValueError(f"a relay address cannot itself be relayed: {address}")
 
 
 _RANGES: Final = (
@@ -265,25 +278,25 @@ _AT_MOST: Final = (
 )
 
 _NUMBERS: Final[Mapping[str, bool | int | float]] = {
-    one.name: one.default
-    for one in fields(P2PConfig)
-    if isinstance(one.default, bool | int | float)
+    setting.name: setting.default
+    for setting in fields(P2PConfig)
+    if isinstance(setting.default, bool | int | float)
 }
 """Settings that are numbers or booleans, with their defaults."""
 
 
 def p2p_problems(settings: Mapping[str, object], own: frozenset[str]) -> Iterator[str]:
-    """Yield what is wrong with `settings`, by name and type.
+    """Yield an error message for each setting with an unknown name or the wrong type.
 
-    Whether a number is within its bounds is for `P2PConfig` to say.
+    `P2PConfig` validates the ranges.
 
     Args:
-        settings: As the file has them.
-        own: Names that the file sets outside of them.
+        settings: The ``p2p`` section of the configuration file.
+        own: Names that belong outside the ``p2p`` section.
     """
     for name, value in settings.items():
         if name in own:
-            yield f"{name}: is set beside p2p, not in it"
+            yield f"{name}: must be set outside the p2p section"
         elif name not in _NUMBERS:
             yield f"{name}: {no_such_setting(name, _NUMBERS.keys() - own)}"
         elif problem := number_problem(value, _NUMBERS[name]):

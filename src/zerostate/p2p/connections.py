@@ -1,4 +1,4 @@
-"""Makes and ends connections, each with one span."""
+"""Traced opening and closing of peer connections."""
 
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
@@ -9,109 +9,108 @@ import trio
 from zerostate.errors import OverloadedError, PeerUnreachableError
 from zerostate.ids import PeerId
 from zerostate.p2p.address import PeerAddress, parse_peer_address
-from zerostate.p2p.context import Parts
+from zerostate.p2p.context import PeerContext
 from zerostate.p2p.limits import RecentDict
 from zerostate.p2p.messages.requests import RequestStreams
 from zerostate.p2p.presence import Session
 from zerostate.p2p.tracing import CloseReason
 
 MAX_DHT_SHARE: Final = 2
-"""The DHT's own connections take at most this part, a half, of ``max_connections``."""
+"""Divisor of ``max_connections`` that gives the limit for DHT-only connections."""
 
-SPARED_S: Final = 20.0
-"""A session is not ended in favour of another during this time, in seconds: longer than
-any DHT operation takes."""
+EVICTION_GRACE_S: Final = 20.0
+"""Minimum age before a DHT session can be evicted; longer than any DHT operation."""
 
 CLOSE_TIMEOUT_S: Final = 5.0
-"""Longest that ending a session may take, in seconds: more than any host needs (1 s),
-and a bound for a close that cannot be cancelled."""
+"""Timeout for the shielded close of a session; hosts need at most 1 s."""
 
-MAX_REMEMBERED: Final = 1024
-"""Peers whose last working direct address is remembered, some 300 KiB."""
+MAX_CACHED_ADDRESSES: Final = 1024
+"""Maximum peers whose last working direct address is cached (about 300 KiB)."""
 
 Connect = Callable[[str], Awaitable[PeerId]]
-"""Connects to the peer at an address."""
+"""Callback that connects to an address and returns the peer id."""
 
 
 @final
 class DhtSessions:
-    """The sessions that the distributed hash table began and that nothing else uses.
+    """Tracker of the sessions that the DHT opened and nothing else uses.
 
-    A lookup dials peers that others name. Without a limit, a few lookups would use up
-    ``max_connections``, and strangers could cause that on purpose.
+    A lookup dials peers suggested by other peers. Without a limit, a few lookups could
+    exhaust ``max_connections``, and an attacker could trigger that deliberately.
     """
 
-    def __init__(self, parts: Parts, streams: RequestStreams) -> None:
-        self._limit = max(1, parts.config.max_connections // MAX_DHT_SHARE)
-        self._parts = parts
+    def __init__(self, context: PeerContext, streams: RequestStreams) -> None:
+        self._limit = max(1, context.config.max_connections // MAX_DHT_SHARE)
+        self._context = context
         self._streams = streams
-        self._began: dict[PeerId, Session] = {}
+        self._sessions: dict[PeerId, Session] = {}
         self._dials = 0
 
     @property
     def is_full(self) -> bool:
-        """Whether there is no room for one more."""
+        """Whether the DHT has reached its connection limit."""
         return len(self._current()) + self._dials >= self._limit
 
     @contextmanager
     def dialling(self, peer_id: PeerId) -> Iterator[None]:
-        """Cover a dial for the DHT, and note the session that it begins."""
+        """Count a DHT dial as in flight, then record the session that it opened."""
         self._dials += 1
         try:
             yield
         finally:
             self._dials -= 1
-        session = self._parts.presence.session(peer_id)
-        path = self._parts.host.path(peer_id)
+        session = self._context.presence.session(peer_id)
+        path = self._context.host.path(peer_id)
         if session is not None and path is not None and path.dialled:
-            self._began[peer_id] = session
+            self._sessions[peer_id] = session
 
     def adopt(self, peer_id: PeerId) -> None:
-        """Note that the session has another use too."""
-        self._began.pop(peer_id, None)
+        """Mark the session as also used outside the DHT, which exempts it from eviction."""
+        self._sessions.pop(peer_id, None)
 
     def idle(self) -> PeerId | None:
-        """Return the peer of the oldest session that can be ended, if there is one.
+        """Return the peer of the oldest evictable session, if any.
 
-        A session that carries requests of ours, or relayed connections, is in use.
+        Sessions that carry outbound requests or relayed connections are not evictable.
         """
         relays = {
-            self._parts.relay_to(peer_id) for peer_id in self._parts.presence.peers()
+            self._context.relay_to(peer_id)
+            for peer_id in self._context.presence.peers()
         }
         for peer_id, session in self._current().items():
             is_used = self._streams.current(peer_id) is not None or peer_id in relays
-            if not is_used and session.duration_s() >= SPARED_S:
+            if not is_used and session.duration_s() >= EVICTION_GRACE_S:
                 return peer_id
         return None
 
     def _current(self) -> dict[PeerId, Session]:
-        self._began = {
+        self._sessions = {
             peer_id: session
-            for peer_id, session in self._began.items()
-            if self._parts.presence.session(peer_id) is session
+            for peer_id, session in self._sessions.items()
+            if self._context.presence.session(peer_id) is session
         }
-        return self._began
+        return self._sessions
 
 
 @final
 class Connections:
     """Dials and disconnects peers, and cleans up after each session.
 
-    Each session that ends has one ``p2p.connection.close`` span: below the caller's
-    span, or as a root if the remote peer or the network ended it.
+    Every session ends with one ``p2p.connection.close`` span: a child of the caller's
+    span, or a root if the remote peer or the network closed it.
     """
 
-    def __init__(self, parts: Parts, streams: RequestStreams) -> None:
-        self._parts = parts
-        self._max_connections = parts.config.max_connections
-        self._host = parts.host
-        self._presence = parts.presence
-        self._tracer = parts.tracer
+    def __init__(self, context: PeerContext, streams: RequestStreams) -> None:
+        self._context = context
+        self._max_connections = context.config.max_connections
+        self._host = context.host
+        self._presence = context.presence
+        self._tracer = context.tracer
         self._streams = streams
         self._closing: set[PeerId] = set()
-        self._direct: RecentDict[PeerId, PeerAddress] = RecentDict(MAX_REMEMBERED)
-        self._dht_sessions = DhtSessions(parts, streams)
-        parts.access.watch_bans(self._banned)
+        self._direct: RecentDict[PeerId, PeerAddress] = RecentDict(MAX_CACHED_ADDRESSES)
+        self._dht_sessions = DhtSessions(context, streams)
+        context.access.watch_bans(self._banned)
 
     async def connect(self, address: str) -> PeerId:
         """See `zerostate.p2p.node.PeerNode.connect`."""
@@ -120,7 +119,7 @@ class Connections:
         return peer_id
 
     async def connect_again(self, address: str) -> PeerId:
-        """Connect like `connect`, to a peer that is kept connected.
+        """Connect like `connect`, on behalf of the redial loop.
 
         The spans are marked as background work: a dead peer is dialled forever.
         """
@@ -129,13 +128,13 @@ class Connections:
         return peer_id
 
     async def connect_for_dht(self, address: str) -> PeerId:
-        """Connect like `connect`, for a request of the DHT.
+        """Connect like `connect`, on behalf of the DHT.
 
-        Such connections take only a part of ``max_connections``; for one more, the
-        oldest unused one is ended.
+        DHT connections are limited to a share of ``max_connections``. At the limit, the
+        oldest unused one is closed.
 
         Raises:
-            OverloadedError: As of `connect`; or the part is full, and all are in use.
+            OverloadedError: As for `connect`, or all of the DHT's connections are in use.
         """
         peer_id = parse_peer_address(address).peer_id
         if peer_id in self._presence:
@@ -143,9 +142,11 @@ class Connections:
         while self._dht_sessions.is_full:
             idle = self._dht_sessions.idle()
             if idle is None:
-                self._parts.counts["connections.refused.dht_limit"] += 1
-                raise OverloadedError("the DHT has its part of max_connections")
-            self._parts.counts["connections.ended.dht_idle"] += 1
+                self._context.counts["connections.refused.dht_limit"] += 1
+                raise OverloadedError(
+                    "the DHT has used up its share of max_connections"
+                )
+            self._context.counts["connections.ended.dht_idle"] += 1
             await self.close(idle)
         with self._dht_sessions.dialling(peer_id):
             return await self._connect(address, self.connect_for_dht)
@@ -155,9 +156,11 @@ class Connections:
     ) -> PeerId:
         parsed = parse_peer_address(address)
         peer_id = parsed.peer_id
-        if self._parts.me in (peer_id, parsed.relay):
-            raise ValueError(f"{address} is this peer's own address, or through it")
-        self._parts.access.check_dial(peer_id)
+        if self._context.me in (peer_id, parsed.relay):
+            raise ValueError(
+                f"{address} is this peer's own address, or is relayed through it"
+            )
+        self._context.access.check_dial(peer_id)
         if self._is_connected(parsed):
             return peer_id
         if parsed.relay is not None and await self._connect_directly(
@@ -170,7 +173,7 @@ class Connections:
     def _is_connected(self, address: PeerAddress) -> bool:
         if address.peer_id not in self._presence:
             return False
-        return address.relay is not None or not self._parts.relay_to(address.peer_id)
+        return address.relay is not None or not self._context.relay_to(address.peer_id)
 
     async def _connect_directly(self, peer_id: PeerId, *, is_background: bool) -> bool:
         address = self._direct.get(peer_id)
@@ -187,7 +190,7 @@ class Connections:
         self, address: PeerAddress, connect: Connect, *, is_background: bool
     ) -> None:
         if address.peer_id not in self._presence:
-            self._check_room()
+            self._check_capacity()
         with self._tracer.trace_connection(
             address.peer_id, "establish", address=address, is_background=is_background
         ):
@@ -200,14 +203,14 @@ class Connections:
             else:
                 await connect(str(address.of_relay()))
                 with self._tracer.trace_relay(
-                    "dial", self._parts.me, address.peer_id, relay=address.relay
+                    "dial", self._context.me, address.peer_id, relay=address.relay
                 ):
                     await self._host.connect(str(address))
 
-    def _check_room(self) -> None:
+    def _check_capacity(self) -> None:
         connected = len(self._presence.peers())
         if connected >= self._max_connections:
-            self._parts.counts["connections.refused.limit"] += 1
+            self._context.counts["connections.refused.limit"] += 1
             raise OverloadedError(
                 f"{connected} peers are connected; p2p.max_connections is "
                 f"{self._max_connections}"
@@ -216,14 +219,14 @@ class Connections:
     async def close(self, peer_id: PeerId, reason: CloseReason = "local") -> None:
         """Close all connections with `peer_id`, and end its session.
 
-        Completes even if it is cancelled; bounded. Does nothing if the peer is not
-        connected.
+        Shielded from cancellation and limited to `CLOSE_TIMEOUT_S`. Does nothing if the
+        peer is not connected.
         """
         deadline = trio.current_time() + CLOSE_TIMEOUT_S
         with trio.CancelScope(deadline=deadline, shield=True):
             session = self._presence.session(peer_id)
             if session is None or peer_id in self._closing:
-                # Another call has the span; this one waits for the same end.
+                # A concurrent call owns the span; just wait for the disconnect.
                 await self._host.disconnect(peer_id)
                 return
             self._closing.add(peer_id)
@@ -236,7 +239,7 @@ class Connections:
                 self._closing.discard(peer_id)
 
     async def close_all(self) -> None:
-        """End all sessions concurrently, because this peer stops."""
+        """Close all sessions concurrently at shutdown."""
         async with trio.open_nursery() as nursery:
             for peer_id in self._presence.peers():
                 nursery.start_soon(self.close, peer_id)
@@ -259,5 +262,5 @@ class Connections:
         self._streams.drop(peer_id)
 
     def _banned(self, peer_id: PeerId) -> None:
-        # Not with an empty context: the close span belongs below the span of the ban.
-        self._parts.nursery.start_soon(self.close, peer_id, "banned")
+        # Keep the context, so that the close span is a child of the ban's span.
+        self._context.nursery.start_soon(self.close, peer_id, "banned")

@@ -1,4 +1,4 @@
-"""What the parts of one peer share."""
+"""State shared by the components of a peer node."""
 
 from collections import Counter
 from collections.abc import Awaitable, Callable
@@ -21,8 +21,8 @@ _Args = TypeVarTuple("_Args")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Parts:
-    """The surroundings of one peer."""
+class PeerContext:
+    """Dependencies and counters shared by the components of a peer node."""
 
     config: P2PConfig
     identity: Identity
@@ -36,18 +36,18 @@ class Parts:
     """Runs background tasks until the peer stops."""
 
     counts: Counter[str]
-    """What `PeerNode.stats` reports."""
+    """Counters reported by `PeerNode.stats`."""
 
     @property
     def me(self) -> PeerId:
-        """Our own peer id."""
+        """The local peer id."""
         return self.identity.peer_id
 
     def relay_to(self, peer_id: PeerId) -> PeerId | None:
-        """Return the relay between us and `peer_id`; None if there is none."""
+        """Return the relay through which `peer_id` is connected, if any."""
         path = self.host.path(peer_id)
         return path.relay if path else None
 
     def start(self, run: Callable[[*_Args], Awaitable[object]], *args: *_Args) -> None:
-        """Start ``run(*args)`` in the background, apart from the current trace."""
+        """Start ``run(*args)`` in the background with an empty trace context."""
         start_clean(self.nursery, run, *args)

@@ -1,7 +1,7 @@
-"""What the layer needs of a distributed hash table, as plain types.
+"""Transport-independent DHT interface.
 
-Implemented by ``p2p/_libp2p`` over Kademlia, and by `zerostate.testing.memory_dht` in
-memory; ``tests/contract/test_dht_contract.py`` checks both against these descriptions.
+Implemented by ``p2p/_libp2p`` with Kademlia and by `zerostate.testing.memory_dht` in
+memory. ``tests/contract/test_dht_contract.py`` verifies both.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -11,38 +11,35 @@ from typing import Final, Protocol
 from zerostate.ids import PeerId
 
 REPLICAS: Final = 20
-"""How many of the peers closest to a key store its value (Kademlia's k; libp2p specs,
-kad-dht)."""
+"""Number of closest peers that store a value (Kademlia's k; libp2p specs, kad-dht)."""
 
 MAX_PROVIDERS: Final = 20
-"""Providers of one key that a peer remembers; one more replaces the one that has been
-silent for longest."""
+"""Maximum providers stored per key; the least recently registered is evicted."""
 
 
 @dataclass(frozen=True, slots=True)
-class Held:
-    """What is stored under a key."""
+class StoredValue:
+    """A stored value and its replica count."""
 
     value: bytes
-    """The best value there is, by the rules."""
+    """The best value according to `RecordRules.select`."""
 
     peers: int
-    """How many other peers have confirmed that they hold exactly these bytes."""
+    """Number of other peers that confirmed storing exactly this value."""
 
 
 @dataclass(frozen=True, slots=True)
 class Contact:
-    """A peer as others report it. Only a connection proves its identity."""
+    """A peer and its addresses as reported by other peers; unverified until connected."""
 
     peer_id: PeerId
-    """The peer."""
 
     addresses: tuple[str, ...]
-    """Where it can be dialled; may be empty."""
+    """Dialable addresses; may be empty."""
 
 
 class RecordRules(Protocol):
-    """What may be stored under a key. All MUST be quick and MUST NOT raise."""
+    """Record validation and selection. All methods MUST be fast and MUST NOT raise."""
 
     def valid(self, key: str, value: bytes) -> bool:
         """Whether `value` may be stored under `key` now."""
@@ -54,15 +51,15 @@ class RecordRules(Protocol):
         """
 
     def refused(self, reason: str) -> None:
-        """A request was not served: ``too_many``, or ``too_slow``."""
+        """Report a rejected inbound request; `reason` is ``too_many`` or ``too_slow``."""
 
 
 class DhtHost(Protocol):
-    """One peer's part of the table.
+    """One peer's DHT node.
 
-    Every call is bounded in time and in the number of peers asked. Peers that do not
-    answer cause no error: the calls return what the others said. They may dial peers,
-    and leave them connected. Nothing is sent to other peers except by these calls.
+    Every call is limited in duration and in the number of peers queried. Unresponsive
+    peers cause no error; results come from the remaining peers. Calls may dial peers
+    and leave them connected. No traffic is sent except by these calls.
     """
 
     def start(
@@ -72,46 +69,47 @@ class DhtHost(Protocol):
         addresses: Callable[[], tuple[str, ...]],
         connect: Callable[[str], Awaitable[object]],
     ) -> None:
-        """Join the table: store values for others, and answer their requests.
+        """Join the DHT and start serving other peers' requests.
 
         Must be called once, before the other methods.
 
         Args:
-            rules: What may be stored.
-            addresses: Returns where we can be dialled now, relayed addresses included.
-            connect: Dials the peer at an address; no peer is dialled in another way.
-                Raises `P2PError` or ValueError if that fails.
+            rules: Validates and ranks records.
+            addresses: Returns this peer's current addresses, including relayed ones.
+            connect: Used for every dial. Raises `P2PError` or `ValueError` on failure.
         """
 
-    async def put(self, key: str, value: bytes) -> Held:
+    async def put(self, key: str, value: bytes) -> StoredValue:
         """Store `value` here and at the peers closest to `key`.
 
         Args:
             key: At most 128 bytes of UTF-8.
-            value: Must be valid by the rules.
+            value: Must be valid according to the rules.
 
         Returns:
-            `value` and how many others hold it; or the value stored already, if the
+            `value` and its replica count, or the existing value if the rules prefer it,
+                in which case nothing is changed.
             rules prefer that. Nothing was changed then.
         """
 
-    async def get(self, key: str) -> Held | None:
-        """Return the best value that we and the peers closest to `key` hold.
+    async def get(self, key: str) -> StoredValue | None:
+        """Return the best value stored locally or on the peers closest to `key`.
 
-        Our own copy does not end the search, as it may be outdated. Peers that hold an
+        A local copy does not end the lookup, as it may be stale. Peers that store an
         inferior value are sent the best one.
         """
 
     async def find_peer(self, peer_id: PeerId) -> tuple[str, ...]:
-        """Return where `peer_id` can be dialled; empty if that is unknown.
+        """Return the addresses of `peer_id`, or an empty tuple if none is known.
 
-        Other peers' information may be outdated. For a connected peer, its own is used.
+        Second-hand addresses may be stale. For a connected peer, its self-reported
+        addresses are used.
         """
 
     async def provide(self, key: str) -> int:
-        """Register as a provider of `key`; return how many other peers list us.
+        """Register as a provider of `key`; return how many other peers list this peer.
 
-        Returns 0 without asking any peer while we have no address.
+        Returns 0 without sending requests if this peer has no address.
         """
 
     async def find_providers(self, key: str, limit: int) -> tuple[Contact, ...]:
@@ -121,7 +119,7 @@ class DhtHost(Protocol):
         """Send our changed addresses to the connected peers."""
 
     async def refresh(self) -> None:
-        """Look up the peers closest to us, and remove what has expired."""
+        """Look up the peers closest to this one and remove expired entries."""
 
     def table_size(self) -> int:
         """Size of the routing table."""

@@ -1,7 +1,7 @@
-"""How the connected peers are: pings, regular checks, and a watchdog.
+"""Liveness monitoring of connected peers: a ping watchdog and periodic health checks.
 
-The watchdog pings often, and disconnects a peer that no longer answers. Health checks
-measure round trip and clock offset, and change nothing.
+The watchdog pings frequently and disconnects unresponsive peers. Health checks only
+measure round-trip time and clock offset.
 """
 
 import logging
@@ -20,7 +20,7 @@ from zerostate.errors import P2PError, PeerUnreachableError, RequestTimeoutError
 from zerostate.ids import PeerId
 from zerostate.p2p.clock_offset import ClockMeasurer
 from zerostate.p2p.connections import Connections
-from zerostate.p2p.context import Parts
+from zerostate.p2p.context import PeerContext
 from zerostate.p2p.host import Host
 from zerostate.p2p.limits import RecentDict
 from zerostate.p2p.presence import Session
@@ -29,36 +29,44 @@ if TYPE_CHECKING:
     from collections.abc import MutableMapping
 
 SLICES_PER_MISS: Final = 8
-"""Silence is counted in slices of ``ping_timeout_s / 8``. If this process did not run
-itself (busy, suspended), the whole pause counts as one slice, so that it does not blame
-its peers."""
+"""Number of slices into which ``ping_timeout_s`` is divided.
+
+A local stall (busy or suspended process) counts as at most one slice, so that it is not
+attributed to the remote peer.
+"""
 
 LATE_SHARE: Final = 1 / 16
-"""A slice that ends later than planned by this part of its length counts as late: this
-process had too little processor time, and an answer may be waiting unread."""
+"""Fraction of its length by which a slice must overrun to count as late.
+
+The process was starved of CPU, so a response may be waiting unread.
+"""
 
 LATE_SLICES_PER_SLICE: Final = 8
-"""So many late slices count as one, so that even a process that is always late finds a
-lost peer: after half a minute, with the default settings."""
+"""Number of late slices that count as one.
+
+A permanently starved process still detects a lost peer, after about 30 s by default.
+"""
 
 WAITING_SHARE: Final = 1 / 10
-"""Of two peers, the one with the greater id waits longer for the other's ping, by this
-part of the interval. Otherwise both would always ping at the same time."""
+"""Extra fraction of the ping interval that the peer with the greater id waits.
+
+Otherwise both peers would always ping simultaneously.
+"""
 
 PING_TIMEOUT_S: Final = 5.0
-"""Longest wait for the ping of a health check, in seconds: by then the watchdog has
-disconnected a silent peer (with the default settings)."""
+"""Timeout of a health check's ping; with default settings the watchdog fires earlier."""
 
 FIRST_CHECK_S: Final = 1.0
-"""Shortest time from a peer's connection to its first check, in seconds: the work that
-it connected for comes first."""
+"""Minimum delay before a new peer's first check, so that its actual work goes first."""
 
 FIRST_SPREAD_S: Final = 4.0
-"""The first checks of peers that connected together are spread over this time, in
-seconds: short enough that clocks are compared before a person looks at the traces."""
+"""Window over which the first checks are staggered.
+
+It is short enough that clock offsets are known before a user opens the traces.
+"""
 
 MAX_REPORTS: Final = 1024
-"""Peers whose last report is kept."""
+"""Maximum peers whose last report is retained."""
 
 ROUND_TRIP_BOUNDS_S: Final = (
     0.0001,
@@ -77,53 +85,55 @@ ROUND_TRIP_BOUNDS_S: Final = (
     2.5,
     5.0,
 )
-"""Upper bounds of the histogram's buckets, in seconds; one more bucket has none."""
+"""Upper bounds of the histogram buckets, followed by an implicit overflow bucket."""
 
 _logger: Final = logging.getLogger("zerostate.p2p")
 
 
 @final
 class Pings:
-    """Lets the watchdog and the health checks take turns with `Host.ping`."""
+    """Per-peer serialisation of `Host.ping` between the watchdog and health checks."""
 
     def __init__(self, host: Host) -> None:
         self._host = host
         # Weak: a lock exists while a task holds it or waits for it.
-        self._turns: Final[MutableMapping[PeerId, trio.Lock]] = WeakValueDictionary()
+        self._locks: Final[MutableMapping[PeerId, trio.Lock]] = WeakValueDictionary()
 
     async def ping(self, peer_id: PeerId) -> float:
-        """Return the round trip in seconds, without the wait for our turn.
+        """Return the round-trip time in seconds, excluding the wait for the lock.
 
         The caller sets the deadline.
 
         Raises:
             P2PError: As `Host.ping`.
         """
-        turn = self._turns.setdefault(peer_id, trio.Lock())
-        async with turn:
+        lock = self._locks.setdefault(peer_id, trio.Lock())
+        async with lock:
             return await self._host.ping(peer_id)
 
 
 @final
 class Watchdog:
-    """Pings each connected peer that is silent, and disconnects it if it stays silent.
+    """Keepalive that pings idle peers and disconnects unresponsive ones.
 
-    TCP never notices a frozen process, and Yamux in py-libp2p sends no keepalives. Any
-    data from a peer proves that it is alive, so of two idle peers only one pings the
-    other, and neither does while they exchange messages.
+    TCP does not detect a frozen process, and py-libp2p's Yamux sends no keepalives. Any
+    data from a peer proves liveness, so only one of two idle peers pings, and neither
+    does while they exchange messages.
 
-    A miss is ``ping_timeout_s`` of silence; the ping stays open meanwhile, so a late
-    answer still counts. After ``ping_misses`` misses the peer is disconnected. Time in
-    which this process did not run does not count; ``ping.late_ms`` adds it up.
+    Each ``ping_timeout_s`` without a response is one miss. The ping stays open, so a
+    late response still counts. After ``ping_misses`` misses the peer is disconnected.
+    Local stalls are excluded and accumulated in ``ping.late_ms``.
     """
 
-    def __init__(self, parts: Parts, connections: Connections, pings: Pings) -> None:
-        self._parts = parts
+    def __init__(
+        self, context: PeerContext, connections: Connections, pings: Pings
+    ) -> None:
+        self._context = context
         self._connections = connections
         self._pings = pings
-        self._interval_s = parts.config.ping_interval_s
-        self._slice_s = parts.config.ping_timeout_s / SLICES_PER_MISS
-        self._max_slices = parts.config.ping_misses * SLICES_PER_MISS
+        self._interval_s = context.config.ping_interval_s
+        self._slice_s = context.config.ping_timeout_s / SLICES_PER_MISS
+        self._max_slices = context.config.ping_misses * SLICES_PER_MISS
 
     async def guard(self, peer_id: PeerId) -> None:
         """Watch `peer_id` until its current session ends."""
@@ -131,57 +141,59 @@ class Watchdog:
         async with trio.open_nursery() as nursery:
 
             async def stop_when_lost() -> None:
-                await self._parts.presence.wait_lost(peer_id)
+                await self._context.presence.wait_lost(peer_id)
                 nursery.cancel_scope.cancel()
 
             nursery.start_soon(stop_when_lost)
-            while await self._answers(peer_id):
+            while await self._is_responsive(peer_id):
                 await self._wait_for_silence(peer_id)
             is_silent = True
             nursery.cancel_scope.cancel()
         # The session may have ended at the same moment.
-        if is_silent and (session := self._parts.presence.session(peer_id)):
+        if is_silent and (session := self._context.presence.session(peer_id)):
             session.silent.set()
-            self._parts.counts["peers.lost"] += 1
-            _logger.warning("peer %s does not answer: disconnected", peer_id)
+            self._context.counts["peers.lost"] += 1
+            _logger.warning("peer %s is unresponsive; disconnecting", peer_id)
             await self._connections.close(peer_id, "watchdog")
 
     async def _wait_for_silence(self, peer_id: PeerId) -> None:
-        """Return when nothing has come from `peer_id` for one ping interval."""
-        is_second = self._parts.me > peer_id
+        """Wait until `peer_id` has been idle for one ping interval."""
+        is_second = self._context.me > peer_id
         interval_s = self._interval_s * (1 + WAITING_SHARE * is_second)
         due_s = trio.current_time() + interval_s
         while trio.current_time() < due_s:
             await trio.sleep_until(due_s)
-            due_s = self._parts.host.heard_s(peer_id) + interval_s
+            due_s = self._context.host.last_received_s(peer_id) + interval_s
 
-    async def _answers(self, peer_id: PeerId) -> bool:
-        answered = trio.Event()
+    async def _is_responsive(self, peer_id: PeerId) -> bool:
+        responded = trio.Event()
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._ping_until_answered, peer_id, answered)
+            nursery.start_soon(self._ping_until_response, peer_id, responded)
             silent_slices = 0.0
-            while not answered.is_set() and silent_slices < self._max_slices:
+            while not responded.is_set() and silent_slices < self._max_slices:
                 due_s = trio.current_time() + self._slice_s
                 with trio.move_on_at(due_s):
-                    await answered.wait()
+                    await responded.wait()
                 late_s = trio.current_time() - due_s
                 is_late = late_s > self._slice_s * LATE_SHARE
                 silent_slices += 1 / LATE_SLICES_PER_SLICE if is_late else 1
                 if is_late:
                     lost_s = late_s + self._slice_s * (1 - 1 / LATE_SLICES_PER_SLICE)
-                    self._parts.counts["ping.late_ms"] += math.ceil(lost_s * 1000)
+                    self._context.counts["ping.late_ms"] += math.ceil(lost_s * 1000)
             nursery.cancel_scope.cancel()
-        return answered.is_set()
+        return responded.is_set()
 
-    async def _ping_until_answered(self, peer_id: PeerId, answered: trio.Event) -> None:
+    async def _ping_until_response(
+        self, peer_id: PeerId, responded: trio.Event
+    ) -> None:
         while True:
             try:
                 await self._pings.ping(peer_id)
             except P2PError:
-                self._parts.counts["ping.failed"] += 1
+                self._context.counts["ping.failed"] += 1
                 await trio.sleep(self._slice_s)
             else:
-                answered.set()
+                responded.set()
                 return
 
 
@@ -196,16 +208,16 @@ class HealthReport:
     """When the check ended, in nanoseconds since the Unix epoch."""
 
     round_trip_s: float | None = None
-    """Of one ping, in seconds; None if it failed."""
+    """Round-trip time of one ping, in seconds; None if it failed."""
 
     clock_offset_ns: int | None = None
-    """Their clock minus ours; None if it could not be measured."""
+    """Remote clock minus local clock; None if it could not be measured."""
 
     clock_error_ns: int | None = None
     """The true offset is within this of `clock_offset_ns`, if the peer was honest."""
 
     failure: str | None = None
-    """The error's code; None if the peer answered."""
+    """Error code of the failure; None if the peer responded."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -221,17 +233,17 @@ class RoundTrips:
 
 @final
 class Health:
-    """Checks each connected peer regularly, and any peer on request."""
+    """Periodic and on-demand health checks of connected peers."""
 
-    def __init__(self, parts: Parts, pings: Pings) -> None:
-        self._parts = parts
+    def __init__(self, context: PeerContext, pings: Pings) -> None:
+        self._context = context
         self._pings = pings
-        self._clocks = ClockMeasurer(parts.host, parts.clock, counts=parts.counts)
-        self._interval_s = parts.config.health_interval_s
+        self._clocks = ClockMeasurer(context.host, context.clock, counts=context.counts)
+        self._interval_s = context.config.health_interval_s
         self._reports: RecentDict[PeerId, HealthReport] = RecentDict(MAX_REPORTS)
         self._buckets = [0] * (len(ROUND_TRIP_BOUNDS_S) + 1)
         self._sum_s = 0.0
-        self._one_at_a_time = trio.Lock()
+        self._check_lock = trio.Lock()
 
     async def check(self, peer_id: PeerId) -> HealthReport:
         """Check a connected peer now.
@@ -241,7 +253,7 @@ class Health:
 
         Raises:
             PeerUnreachableError: Not connected.
-            RequestTimeoutError: It did not answer the ping in time.
+            RequestTimeoutError: The ping timed out.
             PeerLostError: The connection was lost.
         """
         return await self._check(peer_id, is_background=False)
@@ -257,97 +269,96 @@ class Health:
     async def watch(self, peer_id: PeerId) -> None:
         """Check `peer_id` regularly until its current session ends.
 
-        The first check is traced like a requested one, so that each session records
-        once how far apart the clocks are. Later checks are marked as background work.
-        Only one peer is checked at a time.
+        The first check is traced like an on-demand one, so that every session records
+        the clock offset once. Later checks are marked as background work. Only one peer
+        is checked at a time.
         """
         if not self._interval_s:
             return
-        session = self._parts.presence.session(peer_id)
+        session = self._context.presence.session(peer_id)
         if session is None:
             return
-        # Each pair of peers has its own moment. Otherwise peers that connected together
-        # would always be checked together, and keep each other so busy that watchdogs
-        # consider them lost.
-        share = crc32(f"{self._parts.me} {peer_id}".encode()) / (1 << 32)
-        for check, pause_s in enumerate(self._pauses_s(share)):
-            with trio.move_on_after(pause_s) as scope:
+        # Give each pair of peers its own phase. Otherwise peers that connected together
+        # would always be checked together, and the load would trigger their watchdogs.
+        phase = crc32(f"{self._context.me} {peer_id}".encode()) / (1 << 32)
+        for check, delay_s in enumerate(self._delays_s(phase)):
+            with trio.move_on_after(delay_s) as scope:
                 await session.ended.wait()
             if not scope.cancelled_caught:
                 break
-            await self._check_in_turn(peer_id, session, is_background=check > 0)
+            await self._run_scheduled_check(peer_id, session, is_background=check > 0)
         self._clocks.forget(peer_id)
 
-    def _pauses_s(self, share: float) -> Iterator[float]:
-        yield min(FIRST_CHECK_S, self._interval_s) + share * min(
+    def _delays_s(self, phase: float) -> Iterator[float]:
+        yield min(FIRST_CHECK_S, self._interval_s) + phase * min(
             FIRST_SPREAD_S, self._interval_s
         )
-        # The second pause spreads them over half of the interval, permanently.
-        yield self._interval_s * (1 + share) / 2
+        # The second delay permanently staggers the checks over half of the interval.
+        yield self._interval_s * (1 + phase) / 2
         yield from repeat(self._interval_s)
 
-    async def _check_in_turn(
+    async def _run_scheduled_check(
         self, peer_id: PeerId, session: Session, *, is_background: bool
     ) -> None:
         try:
-            async with self._one_at_a_time:
+            async with self._check_lock:
                 await self._check(peer_id, is_background=is_background)
         except P2PError as exc:
             if not await _has_left(session):
                 _logger.warning("health check of %s failed: %s", peer_id, exc)
-        except Exception:  # top of a background task: the node keeps running
-            self._parts.counts["health.errors"] += 1
+        except Exception:  # a background failure must not stop the node
+            self._context.counts["health.errors"] += 1
             _logger.exception("health check of %s failed", peer_id)
 
     async def _check(self, peer_id: PeerId, *, is_background: bool) -> HealthReport:
-        session = self._parts.presence.session(peer_id)
-        with self._parts.tracer.trace_health_check(
+        session = self._context.presence.session(peer_id)
+        with self._context.tracer.trace_health_check(
             peer_id,
             is_background=is_background,
             stood_s=session.duration_s() if session else None,
-            relay=self._parts.relay_to(peer_id),
+            relay=self._context.relay_to(peer_id),
         ) as span:
             try:
                 round_trip_s = await self._ping(peer_id)
             except P2PError as exc:
-                self._parts.counts[f"health.failed.{exc.code}"] += 1
+                self._context.counts[f"health.failed.{exc.code}"] += 1
                 self._reports[peer_id] = HealthReport(
                     peer_id=peer_id,
-                    at_unix_ns=self._parts.clock.wall_ns(),
+                    at_unix_ns=self._context.clock.wall_ns(),
                     failure=exc.code,
                 )
                 raise
             reading = await self._clocks.measure(peer_id)
             report = self._reports[peer_id] = HealthReport(
                 peer_id=peer_id,
-                at_unix_ns=self._parts.clock.wall_ns(),
+                at_unix_ns=self._context.clock.wall_ns(),
                 round_trip_s=round_trip_s,
                 clock_offset_ns=reading.offset_ns if reading else None,
                 clock_error_ns=reading.error_ns if reading else None,
             )
-            self._parts.tracer.record_health(
+            self._context.tracer.record_health(
                 span,
                 round_trip_s,
                 clock_offset_ns=report.clock_offset_ns,
                 clock_error_ns=report.clock_error_ns,
             )
-            self._parts.counts["health.checked"] += 1
+            self._context.counts["health.checked"] += 1
             self._buckets[bisect_left(ROUND_TRIP_BOUNDS_S, round_trip_s)] += 1
             self._sum_s += round_trip_s
             return report
 
     async def _ping(self, peer_id: PeerId) -> float:
-        if peer_id not in self._parts.presence:
+        if peer_id not in self._context.presence:
             raise PeerUnreachableError(f"{peer_id} is not connected")
         with trio.move_on_after(PING_TIMEOUT_S):
             return await self._pings.ping(peer_id)
         raise RequestTimeoutError(
-            f"{peer_id} did not answer a ping within {PING_TIMEOUT_S:g} s"
+            f"{peer_id} did not respond to a ping within {PING_TIMEOUT_S:g} s"
         )
 
 
 async def _has_left(session: Session) -> bool:
-    """Return whether a check failed because the peer went: its streams end first."""
+    """Return whether a check failed because the peer disconnected; streams close first."""
     with trio.move_on_after(PING_TIMEOUT_S):
         await session.ended.wait()
     return session.ended.is_set() and not session.silent.is_set()

@@ -1,8 +1,7 @@
-"""What the layer needs of a peer-to-peer transport, as plain types.
+"""Transport interface of the peer-to-peer layer.
 
 Implemented by ``p2p/_libp2p`` over TCP, Noise and Yamux, and by
-`zerostate.testing.network` in memory. The tests in ``tests/contract`` check both
-implementations against these descriptions.
+`zerostate.testing.network` in memory. The tests in ``tests/contract`` verify both.
 """
 
 from collections.abc import Mapping
@@ -14,7 +13,7 @@ from zerostate.ids import PeerId
 from zerostate.p2p.dht_host import DhtHost
 
 MESSAGE_PROTOCOL: Final = "/zerostate/message/1"
-"""Our protocol for signed messages on direct streams."""
+"""Protocol id for signed messages on direct streams."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,26 +27,25 @@ class PendingConnection:
     """Whether the remote peer dialled."""
 
     others: int
-    """Other connections of this host, pending ones included."""
+    """Number of this host's other connections, including pending ones."""
 
     others_of_peer: int
-    """Those of them with the same peer; 0 while the peer is unknown."""
+    """Number of other connections to the same peer; 0 while the peer is unknown."""
 
 
 @dataclass(frozen=True, slots=True)
 class ConnectionPath:
-    """How a peer is connected."""
+    """Route of a connection to a peer."""
 
     relay: PeerId | None
-    """The peer that relays the connection; it sees nothing but its size. None for a
-    direct connection."""
+    """The relaying peer, which sees only ciphertext; None for a direct connection."""
 
     address: str
     """The remote address, ``/ip4/…/tcp/…``; ``/p2p/<relay>/p2p-circuit`` if relayed.
     For an incoming connection, its port is not one that the peer listens on."""
 
     dialled: bool
-    """Whether we dialled."""
+    """Whether the local peer dialled."""
 
 
 class Stream(Protocol):
@@ -59,20 +57,20 @@ class Stream(Protocol):
 
     @property
     def ahead_bytes(self) -> int:
-        """How many of the next bytes `read_exactly` returns without waiting."""
+        """Number of buffered bytes that `read_exactly` can return without waiting."""
 
     async def read_exactly(self, size_bytes: int) -> bytes:
         """Return the next `size_bytes` bytes.
 
-        MUST wait for them without a limit; the caller sets the deadline. Only one task
-        may read at a time. After a cancelled read the stream must not be used any more.
+        MUST wait indefinitely; the caller sets the deadline. Only one task may read at
+        a time. A cancelled read leaves the stream unusable.
 
         Raises:
-            PeerLostError: The stream ended first, in order or not.
+            PeerLostError: The stream was closed or reset first.
         """
 
     def write_now(self, data: bytes) -> bool:
-        """Pass all of `data` to the transport immediately, or nothing; return which.
+        """Write all of `data` without blocking, or nothing; return whether it was written.
 
         False only means that `write` may have to wait, or will fail. Must not be called
         while a task is in `write`.
@@ -81,29 +79,28 @@ class Stream(Protocol):
     async def write(self, data: bytes) -> None:
         """Pass `data` to the transport; may wait until the remote peer reads.
 
-        Only one task may write at a time. After a cancelled write the stream must not
-        be used any more.
+        Only one task may write at a time. A cancelled write leaves the stream unusable.
 
         Raises:
             PeerLostError: The stream has ended.
         """
 
     async def aclose(self) -> None:
-        """Reset the stream in both directions. Never raises; bounded; may be repeated.
+        """Reset the stream in both directions. Idempotent and time-limited; never raises.
 
         Blocked reads and writes of both peers MUST end with `PeerLostError`.
         """
 
 
 class HostListener(Protocol):
-    """What a host reports to its owner.
+    """Callbacks through which a host notifies its owner.
 
     All but `stream_opened` are called synchronously: they MUST return immediately and
     MUST NOT raise. No unrelated span is current during these calls.
     """
 
     def protocols(self) -> frozenset[str]:
-        """Protocols for which peers may open streams; always the same."""
+        """Return the protocols accepted for inbound streams; the result must be constant."""
 
     def admits(self, pending: PendingConnection) -> bool:
         """Whether a connection may be used; if not, the host closes it silently.
@@ -113,33 +110,22 @@ class HostListener(Protocol):
         """
 
     def connected(self, peer_id: PeerId) -> None:
-        """The first connection with `peer_id` was made: its session begins."""
+        """Handle the first connection to `peer_id`, which starts its session."""
 
     def disconnected(self, peer_id: PeerId) -> None:
-        """The last connection with `peer_id` was lost: its session ends.
+        """Handle the loss of the last connection to `peer_id`, which ends its session.
 
         Also called if the peer was killed and reconnected before the loss was noticed;
         `connected` follows immediately then.
         """
 
     async def stream_opened(self, stream: Stream, protocol: str) -> None:
-        """A peer has opened `stream`; it is closed when this returns.
-
-        Args:
-            stream: Ready to be read.
-            protocol: One of `protocols`.
-        """
+        """Serve an inbound stream for one of `protocols`; it is closed on return."""
 
     def gossip_arrived(self, topic: str, forwarder: PeerId, data: bytes) -> bool:
-        """Receive a message from the mesh; never one of our own.
+        """Handle another peer's gossip message and return whether to forward it.
 
-        Args:
-            topic: Where it was published.
-            forwarder: The neighbour that sent it to us; not necessarily its author.
-            data: What was published.
-
-        Returns:
-            Whether to forward it to other peers.
+        `forwarder` is the neighbour that sent it, which is not necessarily the author.
         """
 
 
@@ -148,30 +134,30 @@ class RelayLimits:
     """The limits of a relay, in total and for each circuit."""
 
     max_reservations: int
-    """Peers that can be reached through it at the same time."""
+    """Maximum peers with a reservation."""
 
     max_circuits: int
-    """Connections that it relays at the same time."""
+    """Maximum concurrent circuits."""
 
     max_circuits_per_peer: int
-    """Those of them with the same peer at one end."""
+    """Maximum concurrent circuits per peer."""
 
     circuit_s: float
-    """Longest duration of a circuit, in seconds."""
+    """Maximum duration of a circuit, in seconds."""
 
     circuit_bytes: int
-    """Bytes that one circuit may carry, both directions together."""
+    """Maximum bytes per circuit, in both directions combined."""
 
     reservation_s: float
     """How long a reservation is valid unless it is renewed, in seconds."""
 
 
 class RelayListener(Protocol):
-    """What a host asks and reports about relaying.
+    """Callbacks for relay policy and relay events.
 
-    All are called synchronously, MUST return immediately and MUST NOT raise. The blocks
-    are entered without an unrelated current span, and left with the exception that
-    ended what they cover, if any.
+    All are called synchronously, MUST return immediately and MUST NOT raise. The
+    context managers are entered with no unrelated current span, and exit with the
+    operation's exception, if any.
     """
 
     def relays_for(self, peer_id: PeerId) -> bool:
@@ -183,42 +169,40 @@ class RelayListener(Protocol):
     def forwarding(
         self, source: PeerId, destination: PeerId
     ) -> AbstractContextManager[object]:
-        """Cover the connection from this relay to `destination`, on behalf of `source`.
+        """Wrap the relay's connection attempt to `destination` on behalf of `source`.
 
-        Not used for requests that were refused before.
+        Not called for requests that were already rejected.
         """
 
     def refused(self, peer_id: PeerId, reason: str) -> None:
-        """A request for a reservation or a circuit was refused.
+        """Report a rejected reservation or circuit request from `peer_id`.
 
-        Args:
-            peer_id: The peer that sent the request.
-            reason: The protocol's name for it, from a closed list.
+        `reason` is the protocol's status name, from a fixed set.
         """
 
     def circuit_ended(self, passed_bytes: int, reason: str) -> None:
         """A circuit that this peer relayed has ended.
 
         Args:
-            passed_bytes: What it carried, both directions together.
+            passed_bytes: Bytes forwarded in both directions combined.
             reason: ``closed`` by a peer or the network, ``time_up`` or ``bytes_up``.
         """
 
     def accepting(
         self, relay: PeerId, source: PeerId
     ) -> AbstractContextManager[object]:
-        """Cover the handshake of a peer that connects to us through `relay`."""
+        """Wrap the handshake of an inbound connection through `relay`."""
 
 
 class RelayHost(Protocol):
-    """The relaying part of a `Host`. Every wait is bounded.
+    """Relay operations of a `Host`. Every operation has a timeout.
 
     Relaying follows version 2 of libp2p's circuit relay
     (https://github.com/libp2p/specs, relay).
     """
 
     def start(self, listener: RelayListener, limits: RelayLimits | None) -> None:
-        """Begin to accept relayed connections, and with `limits` to relay for others.
+        """Start accepting relayed connections and, if `limits` is set, relaying.
 
         Must be called once, before the other methods. Connections are accepted only
         through relays where `reserve` has succeeded. The remote peer is authenticated
@@ -226,22 +210,22 @@ class RelayHost(Protocol):
         """
 
     async def reserve(self, relay: PeerId) -> float:
-        """Ask a connected relay to make us reachable, or to renew that.
+        """Make or renew a reservation at a connected relay.
 
         The reservation ends with the connection to the relay.
 
         Returns:
-            How long it is valid, in seconds; above 0.
+            The lifetime of the reservation in seconds, which is positive.
 
         Raises:
-            RelayRefusedError: The relay is full, or does not accept us.
+            RelayRefusedError: The relay is full or denies this peer.
             ProtocolNotSpokenError: The peer is not a relay.
-            PeerUnreachableError: Not connected, or no answer in time.
+            PeerUnreachableError: The relay is not connected, or the request timed out.
         """
 
 
 class Host(Protocol):
-    """One peer's access to the network. Every wait is bounded."""
+    """One peer's network transport. Every operation has a timeout."""
 
     @property
     def addresses(self) -> tuple[str, ...]:
@@ -249,7 +233,7 @@ class Host(Protocol):
 
     @property
     def dht(self) -> DhtHost:
-        """This peer's part of the distributed hash table; not started."""
+        """This peer's DHT node, initially not started."""
 
     async def connect(self, address: str) -> None:
         """Dial the peer at `address` and authenticate it.
@@ -260,22 +244,22 @@ class Host(Protocol):
         `address` must be connected.
 
         Raises:
-            RelayRefusedError: The relay is full, or does not reach the peer.
-            PeerUnreachableError: No answer in time, or from another peer.
+            RelayRefusedError: The relay is full or cannot reach the peer.
+            PeerUnreachableError: The dial timed out, or a different peer responded.
         """
 
     @property
     def relays(self) -> RelayHost:
-        """Relaying, for us and for others; not started."""
+        """Relay client and server, initially not started."""
 
     def path(self, peer_id: PeerId) -> ConnectionPath | None:
-        """How `peer_id` is connected; None if it is not.
+        """Return the route to `peer_id`, or None if it is not connected.
 
-        Of several connections, the one that new streams use: a direct one if possible.
+        With several connections, this is the one that new streams use, preferably direct.
         """
 
     async def disconnect(self, peer_id: PeerId) -> None:
-        """Close all connections with `peer_id`, even if it does not answer.
+        """Close all connections with `peer_id`, even if it is unresponsive.
 
         The listener is notified before this returns. Does nothing if not connected.
         """
@@ -288,26 +272,22 @@ class Host(Protocol):
     ) -> Stream:
         """Open a stream to a connected peer. Never dials.
 
-        Args:
-            peer_id: The remote peer.
-            protocol: The protocol of the stream.
-
         Raises:
             ProtocolNotSpokenError: The peer does not support `protocol`.
-            PeerUnreachableError: Not connected, or no answer in time.
+            PeerUnreachableError: The peer is not connected, or the request timed out.
         """
 
     async def ping(self, peer_id: PeerId) -> float:
-        """Return the round trip in seconds, however long it takes.
+        """Return the round-trip time in seconds, waiting indefinitely.
 
         The caller sets the deadline; only one ping to a peer may run at a time.
 
         Raises:
-            PeerLostError: The connection was lost, or the answer was wrong.
+            PeerLostError: The connection was lost, or the response was invalid.
         """
 
-    def heard_s(self, peer_id: PeerId) -> float:
-        """When the last bytes of any kind came from a peer, in trio's time.
+    def last_received_s(self, peer_id: PeerId) -> float:
+        """Return the trio time at which bytes of any kind last arrived from a peer.
 
         Minus infinity if that is unknown: not connected, or only through a relay.
         """
@@ -316,7 +296,7 @@ class Host(Protocol):
         """Receive the messages of `topic` and forward them.
 
         Raises:
-            P2PError: It took too long; we are not subscribed.
+            P2PError: Subscribing timed out and was rolled back.
         """
 
     async def unsubscribe(self, topic: str) -> None:
@@ -329,14 +309,14 @@ class Host(Protocol):
         """Publish `data` to the mesh of `topic`; delivery is best effort.
 
         Returns:
-            For how many neighbours it was queued. Whether they receive it is unknown.
+            The number of neighbours for which it was queued; receipt is not confirmed.
 
         Raises:
             P2PError: The transport did not accept it.
         """
 
     def topic_peers(self, topic: str) -> frozenset[PeerId]:
-        """Neighbours that a message published on `topic` is sent to now."""
+        """Return the neighbours that would currently receive a message on `topic`."""
 
     def stats(self) -> Mapping[str, int]:
         """Return the transport's own counters, named ``transport.<what>``.
@@ -353,8 +333,8 @@ class HostOpener(Protocol):
     """Creates a running `Host`."""
 
     def __call__(self, listener: HostListener, /) -> AbstractAsyncContextManager[Host]:
-        """Return a context manager: the host listens inside, and is closed after.
+        """Return a context manager that runs a listening host and closes it on exit.
 
         Raises:
-            PortInUseError: On entry: an address to listen on is taken.
+            PortInUseError: On entry, if a listen address is in use.
         """

@@ -1,4 +1,4 @@
-"""How much each peer may take: shares of room, rates, and tables that stay small."""
+"""Per-peer resource limits: fair shares, slots, rate limiters and a bounded dictionary."""
 
 from collections import Counter, OrderedDict
 from collections.abc import Iterator
@@ -15,19 +15,20 @@ from zerostate.p2p.config import P2PConfig
 from zerostate.telemetry.token_bucket import BucketTable
 
 MAX_RATED_PEERS: Final = 4096
-"""Forwarders, and authors, whose rate is tracked; the least recent is forgotten first.
-Identities cost nothing, but a peer that invents authors is charged as a forwarder."""
+"""Maximum forwarders, and maximum authors, with a token bucket; evicted in LRU order.
+
+Identities are free, but a peer that invents authors is still limited as a forwarder.
+"""
 
 BURST_S: Final = 2.0
-"""Size of a burst after a pause: as much as the rate allows in this time, in
-seconds."""
+"""Burst size, expressed as seconds of the sustained rate."""
 
 _Key = TypeVar("_Key")
 _Value = TypeVar("_Value")
 
 
 class RecentDict(OrderedDict[_Key, _Value]):
-    """A dictionary that forgets the entry set least recently when it is full."""
+    """Bounded dictionary that evicts the least recently set entry."""
 
     def __init__(self, limit: int) -> None:
         super().__init__()
@@ -43,14 +44,11 @@ class RecentDict(OrderedDict[_Key, _Value]):
 
 @final
 class FairShares:
-    """Slots or bytes of which no peer may hold more than is still free.
+    """Pool of slots or bytes in which no peer may hold more than remains free.
 
-    One peer alone gets half, the next one half of the rest, and a peer that holds
-    nothing finds room as long as there is any (Choudhury and Hahne, "Dynamic Queue
+    A single peer gets half, the next one half of the rest, and a peer that holds
+    nothing can acquire as long as capacity remains (Choudhury and Hahne, "Dynamic Queue
     Length Thresholds for Shared-Memory Packet Switches", 1998, with factor 1).
-
-    Args:
-        capacity: Total size.
     """
 
     def __init__(self, capacity: int) -> None:
@@ -60,15 +58,14 @@ class FairShares:
 
     @property
     def free(self) -> int:
-        """What is not held by any peer."""
+        """Capacity that no peer holds."""
         return self._free
 
     def held_by(self, peer_id: PeerId) -> int:
-        """Return what `peer_id` holds."""
         return self._held[peer_id]
 
     def take(self, peer_id: PeerId, amount: int = 1) -> bool:
-        """Take `amount` for `peer_id`, if its fair share allows; return whether."""
+        """Acquire `amount` for `peer_id` if its fair share allows; return whether it did."""
         if self._held[peer_id] + amount > self._free:
             return False
         self._free -= amount
@@ -79,7 +76,7 @@ class FairShares:
         """Take a slot to handle a message of `author`.
 
         Raises:
-            OverloadedError: All slots are taken, or `author` has its share.
+            OverloadedError: All slots are in use, or `author` has reached its share.
         """
         if not self.take(author):
             raise OverloadedError(
@@ -95,8 +92,8 @@ class FairShares:
         while not self.take(peer_id, amount):
             await self._returned.park()
 
-    def give_back(self, peer_id: PeerId, amount: int = 1) -> None:
-        """Return what was taken."""
+    def release(self, peer_id: PeerId, amount: int = 1) -> None:
+        """Release `amount` and wake all waiters."""
         self._free += amount
         self._held[peer_id] -= amount
         if not self._held[peer_id]:
@@ -136,12 +133,12 @@ class PeerSlots:
 
 @final
 class Pacer:
-    """A token bucket that lets callers wait, first come, first served.
+    """Token bucket on which callers wait in FIFO order.
 
     Args:
-        rate_per_s: Turns per second in the long run.
-        burst: Turns that may be taken immediately after a pause.
-        max_waiting: Callers that may wait; one more is refused.
+        rate_per_s: Sustained rate.
+        burst: Bucket size.
+        max_waiting: Maximum waiting callers; further ones are rejected.
     """
 
     def __init__(self, *, rate_per_s: float, burst: int, max_waiting: int) -> None:
@@ -153,13 +150,15 @@ class Pacer:
         self._queue = trio.Lock()
 
     async def turn(self) -> None:
-        """Wait for a turn.
+        """Wait for a token.
 
         Raises:
             OverloadedError: `max_waiting` callers are waiting already.
         """
         if self._queue.statistics().tasks_waiting >= self._max_waiting:
-            raise OverloadedError(f"{self._max_waiting} publications wait already")
+            raise OverloadedError(
+                f"publish queue is full ({self._max_waiting} messages)"
+            )
         async with self._queue:
             self._refill()
             if self._tokens < 1:
@@ -175,7 +174,7 @@ class Pacer:
 
 
 @final
-class FloodGate:
+class GossipRateLimiter:
     """Limits the rate of gossip from each forwarder and from each author."""
 
     def __init__(self, config: P2PConfig, clock: Clock) -> None:
@@ -184,11 +183,11 @@ class FloodGate:
         self._authors = _table(config.gossip_author_rate_per_s)
 
     def may_forward(self, forwarder: PeerId) -> bool:
-        """Charge the forwarder of a message that was not read yet."""
+        """Charge the forwarder of an unparsed message; return whether it is within its limit."""
         return self._forwarders.take(forwarder, self._clock.monotonic_ns())
 
     def may_write(self, author: PeerId) -> bool:
-        """Charge the author of a message that is new here."""
+        """Charge the author of a new message; return whether it is within its limit."""
         return self._authors.take(author, self._clock.monotonic_ns())
 
 

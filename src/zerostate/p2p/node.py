@@ -1,4 +1,4 @@
-"""`PeerNode`: one peer on the network, for the layers above."""
+"""`PeerNode`, the public interface of the peer-to-peer layer."""
 
 from collections.abc import Callable, Mapping
 from typing import Final, final
@@ -6,7 +6,7 @@ from typing import Final, final
 from zerostate.ids import PeerId
 from zerostate.p2p.clock_offset import CLOCK_PROTOCOL, ClockServer
 from zerostate.p2p.connections import Connections
-from zerostate.p2p.context import Parts
+from zerostate.p2p.context import PeerContext
 from zerostate.p2p.dht.discovery import Discovery
 from zerostate.p2p.dht.table import Dht
 from zerostate.p2p.gossip.delivery import Gossip, GossipHandler
@@ -25,21 +25,21 @@ from zerostate.p2p.types import Published
 
 @final
 class PeerNode:
-    """One peer on the network. Made by `open_peer_node`.
+    """A peer on the network. Create it with `open_peer_node`.
 
     Attributes:
-        peer_id: Our own peer id.
-        access: Who may connect; bans.
-        relay: Reachability through other peers, and relaying for them.
-        health: The state of the connected peers.
-        dht: The distributed hash table: records, and where peers are.
-        discovery: Finds peers by capability.
+        peer_id: The local peer id.
+        access: Allow, deny and ban lists.
+        relay: Relay client and server.
+        health: Health checks of connected peers.
+        dht: Distributed hash table of records and peer addresses.
+        discovery: Peer discovery by capability.
     """
 
-    def __init__(self, parts: Parts, events: HostEvents) -> None:
-        """Put the peer together, and start its background tasks."""
+    def __init__(self, parts: PeerContext, events: HostEvents) -> None:
+        """Assemble the components and start their background tasks."""
         parts.trust.relations.is_banned = parts.access.is_banned
-        self._parts = parts
+        self._context = parts
         self._codec = MessageCodec(parts.config, parts.identity, parts.clock)
         streams = RequestStreams(parts, self._codec)
         self._requests = Requests(parts, self._codec, streams)
@@ -85,12 +85,12 @@ class PeerNode:
 
     @property
     def addresses(self) -> tuple[str, ...]:
-        """Where others can dial us: ``/ip4/…/tcp/…/p2p/<our id>``, then by relay.
+        """This peer's dialable addresses: ``/ip4/…/tcp/…/p2p/<our id>``, then relayed ones.
 
         Relayed addresses, ``/ip4/…/tcp/…/p2p/<relay>/p2p-circuit/p2p/<our id>``, are
         included while we have a reservation there.
         """
-        return self._parts.host.addresses + self.relay.addresses
+        return self._context.host.addresses + self.relay.addresses
 
     async def connect(self, address: str) -> PeerId:
         """Connect to the peer at `address`; returns immediately if it is connected.
@@ -101,41 +101,41 @@ class PeerNode:
         requests in progress on the relayed one may fail.
 
         Args:
-            address: ``/ip4/<ip>/tcp/<port>/p2p/<peer id>`` (or ``ip6``); for a peer
-                behind a relay, the relay's and ``/p2p-circuit/p2p/<peer id>``. The
-                relay is connected too, if it is not.
+            address: ``/ip4/<ip>/tcp/<port>/p2p/<peer id>`` (or ``ip6``), or a relay's
+                address followed by ``/p2p-circuit/p2p/<peer id>``. The relay is dialled
+                if necessary.
 
         Returns:
             The peer's id, authenticated by the handshake.
 
         Raises:
             ValueError: `address` is malformed, or our own.
-            PeerDeniedError: Our allow, deny or ban list refuses the peer.
+            PeerDeniedError: The local allow, deny or ban list excludes the peer.
             OverloadedError: ``max_connections`` peers are connected already.
-            RelayRefusedError: The relay is full, or does not reach the peer.
-            PeerUnreachableError: No answer in time, or from another peer; or the peer
-                refuses us.
+            RelayRefusedError: The relay is full or cannot reach the peer.
+            PeerUnreachableError: The dial timed out, a different peer responded, or the
+                peer rejected the connection.
         """
         return await self._connections.connect(address)
 
     def keep_connected(self, address: str) -> None:
         """Dial the peer at `address` now, and again after each loss.
 
-        Returns immediately. Pauses between dials double, from ``redial_after_s`` up to
-        ``redial_cap_s``; failures are counted (``redial.failed``).
+        Returns immediately. Redials use exponential backoff from ``redial_after_s`` up
+        to ``redial_cap_s``; failures are counted (``redial.failed``).
 
         Args:
             address: As for `connect`. Our own is never dialled.
 
         Raises:
             ValueError: `address` is malformed.
-            OverloadedError: There are too many such peers already.
+            OverloadedError: Too many peers are already kept connected.
         """
         self._redial.keep(address)
 
     def path(self, peer_id: PeerId) -> ConnectionPath | None:
-        """Return how `peer_id` is connected, directly or by a relay; None if not."""
-        return self._parts.host.path(peer_id)
+        """Return the direct or relayed route to `peer_id`, or None if it is not connected."""
+        return self._context.host.path(peer_id)
 
     async def request(
         self,
@@ -148,33 +148,33 @@ class PeerNode:
     ) -> bytes:
         """Send a request to a connected peer and return the body of its reply.
 
-        With one attempt, the request is processed at most once: if it fails with
+        With one attempt, the request is processed at most once: after
         `RequestTimeoutError` or `PeerLostError`, the peer may or may not have acted on
-        it. With more, it is sent at least once and processed once. The same message is
-        sent again if there is no reply within its share of `timeout_s`, and, after a
-        pause, if the peer was overloaded or has reconnected. The peer stores its reply
-        and sends it again.
+        it. With more attempts, it is retried and deduplicated. The same message is
+        resent if no reply arrives within its share of `timeout_s` and, after a backoff,
+        if the peer was overloaded or has reconnected. The peer caches its reply and
+        resends it.
 
-        Requests to one peer share a stream and may overlap. When `timeout_s` is over or
-        the caller is cancelled, the peer is notified and cancels its handler.
+        Requests to one peer share a stream and may overlap. On timeout or cancellation,
+        the peer is notified and cancels its handler.
 
         Args:
             peer_id: The recipient; it is not dialled.
             message_type: A registered type.
-            body: At most ``max_stream_message_bytes``, less some 4 KiB.
-            timeout_s: Longest wait for the reply, for all attempts together; None for
-                the configured one.
+            body: At most ``max_stream_message_bytes``, less about 4 KiB.
+            timeout_s: Total timeout across all attempts; defaults to
+                ``request_timeout_s``.
             attempts: 1 to `zerostate.p2p.messages.requests.MAX_ATTEMPTS`.
 
         Raises:
             UnknownMessageTypeError: Nothing was sent.
             MessageTooLargeError: Nothing was sent.
             PeerUnreachableError: Not connected, or no stream; nothing was sent.
-            OverloadedError: Too many requests to this peer are waiting; nothing was
+            OverloadedError: Too many requests to this peer are in flight; nothing was
                 sent.
             RequestTimeoutError: No reply in time.
             PeerLostError: The connection was lost before the reply.
-            RemoteError: The peer refused, or its handler failed.
+            RemoteError: The peer rejected the request, or its handler failed.
 
         Cancellation: The peer may or may not act; its reply is dropped.
         """
@@ -187,22 +187,23 @@ class PeerNode:
     ) -> bool:
         """Send a published message again, on a direct stream to one peer.
 
-        The receiver processes it once, however often and by whichever way it arrives,
-        and confirms it before its handler ends.
+        The receiver deduplicates it across all routes, and acknowledges it without
+        waiting for the handler to finish.
 
         Args:
-            published: What `publish` returned.
-            peer_id: The addressee, or any peer if it has none.
-            timeout_s: Longest wait for the confirmation; None for the configured one.
+            published: The result of `publish`.
+            peer_id: The message's recipient, or any peer if it is a broadcast.
+            timeout_s: Timeout for the acknowledgement; defaults to
+                ``request_timeout_s``.
 
         Returns:
-            Whether the receiver had it already.
+            Whether the receiver had already received the message.
 
         Raises:
             PeerUnreachableError: Nothing was sent.
             RequestTimeoutError: It was not confirmed.
             PeerLostError: The connection was lost before the confirmation.
-            RemoteError: The peer refused it, for example because it has expired.
+            RemoteError: The peer rejected it, for example because it has expired.
         """
         return await self._requests.deliver_direct(
             published, peer_id, timeout_s=timeout_s
@@ -219,21 +220,21 @@ class PeerNode:
     ) -> Published:
         """Publish a message on a topic; delivery is best effort.
 
-        Waits for its turn (``gossip_rate_per_s``), then up to
+        Waits for the rate limiter (``gossip_rate_per_s``), then up to
         ``gossip_ready_timeout_s`` for the topic's first subscriber.
 
         Args:
             topic: 1 to 128 characters.
             message_type: A registered type.
-            body: Sent to every peer on the topic; at most ``max_gossip_bytes``, less
-                some hundred bytes for signature and headers.
-            to: Addressee; others only forward the message.
+            body: Sent to every peer on the topic; at most ``max_gossip_bytes``, less a
+                few hundred bytes for the signature and headers.
+            to: The recipient; other peers only forward the message.
             ttl_s: Time until it expires, in seconds.
 
         Raises:
             UnknownMessageTypeError: Nothing was sent.
             MessageTooLargeError: Nothing was sent.
-            OverloadedError: Too many publications are waiting; nothing was sent.
+            OverloadedError: The publish queue is full; nothing was sent.
             P2PError: The transport did not accept it.
         """
         return await self._publisher.publish(
@@ -247,18 +248,18 @@ class PeerNode:
         *,
         continues: Continues = lambda _message: True,
     ) -> None:
-        """Answer requests of a type with `handler`, which replaces an earlier one.
+        """Register `handler` for requests of a type, replacing any previous handler.
 
-        It runs in its own task inside the ``p2p.message.<type>`` SERVER span, which
-        continues the author's trace if the author is trusted. If it raises a
-        `ZeroStateError`, the peer receives its code and text; of any other exception,
-        only ``internal``.
+        The handler runs in its own task inside the ``p2p.message.<type>`` SERVER span,
+        which continues the author's trace if the author is trusted. If it raises a
+        `ZeroStateError`, the requester receives its code and message; any other
+        exception is reported only as ``internal``.
 
         Args:
             message_type: A registered type.
-            handler: Is cancelled when the peer no longer waits for the reply.
-            continues: Returns whether the message concerns us, so that a trusted
-                author's trace is continued; as for `on_gossip`.
+            handler: Returns the reply body; cancelled if the requester stops waiting.
+            continues: Decides whether a trusted author's trace is continued; see
+                `on_gossip`.
 
         Raises:
             UnknownMessageTypeError: `message_type` is not registered.
@@ -272,18 +273,18 @@ class PeerNode:
         *,
         continues: Continues = lambda _message: True,
     ) -> None:
-        """Process gossip of a type with `handler`, which replaces an earlier one.
+        """Register `handler` for gossip of a type, replacing any previous handler.
 
-        It is called once for each message that is addressed to everyone or to us, in
-        its own task. It may run for minutes, and takes one of
-        ``max_concurrent_handlers`` meanwhile.
+        The handler is called in its own task, once for each message that is broadcast
+        or addressed to this peer. It may run for minutes, and occupies one of the
+        ``max_concurrent_handlers`` slots while it does.
 
         Args:
             message_type: A registered type.
             handler: Runs inside ``p2p.gossip.deliver``.
-            continues: Returns whether the message concerns us, so that a trusted
-                author's trace is continued. Otherwise our spans form a separate trace
-                with a link. Called before the handler; must be quick.
+            continues: Decides whether a trusted author's trace is continued. Otherwise
+                the spans form a new, linked trace. Called before the handler; must be
+                fast.
 
         Raises:
             UnknownMessageTypeError: `message_type` is not registered.
@@ -294,27 +295,27 @@ class PeerNode:
         """Subscribe to `topic`: process its messages and forward them.
 
         Raises:
-            P2PError: It took too long; we are not subscribed.
+            P2PError: Subscribing timed out and was rolled back.
         """
-        await self._parts.host.subscribe(topic)
+        await self._context.host.subscribe(topic)
 
     async def unsubscribe(self, topic: str) -> None:
         """Leave `topic`; does nothing if not subscribed."""
-        await self._parts.host.unsubscribe(topic)
+        await self._context.host.unsubscribe(topic)
 
     def trust(self, peer_id: PeerId) -> None:
         """Continue this peer's traces from now on."""
-        self._parts.trust.add(peer_id)
+        self._context.trust.add(peer_id)
 
     @property
     def relations(self) -> Relations:
-        """What the layers above know about peers; they set it."""
-        return self._parts.trust.relations
+        """Peer relationship predicates, which the higher layers install."""
+        return self._context.trust.relations
 
     @property
     def trusted(self) -> Callable[[PeerId], bool]:
-        """Whether we continue a peer's traces, by `relations` and the known peers."""
-        return self._parts.trust.is_trusted
+        """Predicate for whether a peer's traces are continued, based on its relation."""
+        return self._context.trust.is_trusted
 
     async def disconnect(self, peer_id: PeerId) -> None:
         """Close the connections with a peer; does nothing if there are none.
@@ -325,38 +326,38 @@ class PeerNode:
         await self._connections.close(peer_id)
 
     async def disconnect_all(self) -> None:
-        """Close all connections, because this peer stops."""
+        """Close all connections at shutdown."""
         await self._connections.close_all()
 
     async def wait_lost(self, peer_id: PeerId) -> None:
-        """Return when the peer is no longer connected; immediately if it is not.
+        """Wait until the peer is disconnected.
 
         A killed process is noticed within a second, a frozen one within 5 s (with the
         default settings).
         """
-        await self._parts.presence.wait_lost(peer_id)
+        await self._context.presence.wait_lost(peer_id)
 
     async def wait_here(self, peer_id: PeerId) -> None:
-        """Return when the peer is connected; immediately if it is."""
-        await self._parts.presence.wait_here(peer_id)
+        """Wait until the peer is connected."""
+        await self._context.presence.wait_here(peer_id)
 
     def tell_arrivals(self, hook: Callable[[PeerId], None]) -> None:
         """Call `hook` for each connected peer, and for each that connects later.
 
-        It replaces an earlier one. It must be quick and must not raise.
+        This replaces any previous hook. The hook must be fast and must not raise.
         """
-        self._parts.presence.on_arrival = hook
-        for peer_id in self._parts.presence.peers():
+        self._context.presence.on_arrival = hook
+        for peer_id in self._context.presence.peers():
             hook(peer_id)
 
     def connected(self) -> frozenset[PeerId]:
         """Return the connected peers."""
-        return self._parts.presence.peers()
+        return self._context.presence.peers()
 
     def stats(self) -> Mapping[str, int]:
         """Return all counters; those that are still 0 may be absent."""
-        refused = {f"refused.{why}": n for why, n in self._codec.refused.items()}
-        trust = {f"trust.{what}": n for what, n in self._parts.trust.stats().items()}
+        refused = {f"refused.{reason}": n for reason, n in self._codec.refused.items()}
+        trust = {f"trust.{name}": n for name, n in self._context.trust.stats().items()}
         measured = dict(self._codec.counts) | dict(self._gossip.stats())
-        transport = dict(self._parts.host.stats())
-        return transport | dict(self._parts.counts) | refused | trust | measured
+        transport = dict(self._context.host.stats())
+        return transport | dict(self._context.counts) | refused | trust | measured

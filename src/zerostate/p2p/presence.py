@@ -1,4 +1,4 @@
-"""Who is connected, by the host's events, and waiting for a peer to connect or to leave."""
+"""Session tracking for connected peers, driven by host events."""
 
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
@@ -22,17 +22,16 @@ StreamServer = Callable[[Stream], Awaitable[None]]
 class Session:
     """The time from a peer's first connection to the end of its last one."""
 
-    began_at_s: float = field(default_factory=trio.current_time)
-    """By trio's clock."""
+    started_at_s: float = field(default_factory=trio.current_time)
+    """Start time on trio's clock."""
 
     ended: trio.Event = field(default_factory=trio.Event)
 
     silent: trio.Event = field(default_factory=trio.Event)
-    """Set before the end of a session with a peer that no longer answers."""
+    """Set before `ended` if the session is closed because the peer is unresponsive."""
 
     def duration_s(self) -> float:
-        """Return how long it has lasted so far, in seconds."""
-        return trio.current_time() - self.began_at_s
+        return trio.current_time() - self.started_at_s
 
 
 def _ignore(_peer_id: PeerId) -> None:
@@ -54,7 +53,7 @@ class Presence:
         self.on_arrival: Callable[[PeerId], None] = _ignore
 
     def arrived(self, peer_id: PeerId) -> bool:
-        """Begin a session with `peer_id`; return False if there is one already."""
+        """Start a session with `peer_id`; return False if one already exists."""
         if peer_id in self._sessions:
             return False
         self._sessions[peer_id] = Session()
@@ -82,7 +81,7 @@ class Presence:
         return frozenset(self._sessions)
 
     async def wait_here(self, peer_id: PeerId) -> None:
-        """Return when `peer_id` is connected, immediately if it is."""
+        """Wait until `peer_id` is connected."""
         if peer_id in self._sessions:
             return
         awaited = self._awaited.setdefault(peer_id, trio.Event())
@@ -94,7 +93,7 @@ class Presence:
                 del self._awaited[peer_id]
 
     async def wait_lost(self, peer_id: PeerId) -> None:
-        """Return when the current session with `peer_id` ends, immediately if none.
+        """Wait until the current session with `peer_id`, if any, ends.
 
         It returns even if the peer has reconnected in the meantime.
         """
@@ -105,9 +104,9 @@ class Presence:
 
 @final
 class HostEvents:
-    """A host's listener; the host reports events before its peer is complete.
+    """`HostListener` that can receive events before the peer node is assembled.
 
-    Until `attach` is called, connections are only noted, streams wait, and gossip is
+    Until `attach` is called, connections are only recorded, streams wait and gossip is
     dropped.
     """
 
@@ -128,7 +127,7 @@ class HostEvents:
         on_gossip: Callable[[str, PeerId, bytes], bool],
         servers: Mapping[str, StreamServer],
     ) -> None:
-        """Begin to pass events on; `on_arrival` is called for the connected peers."""
+        """Start forwarding events, calling `on_arrival` for already connected peers."""
         self._on_arrival = on_arrival
         self._on_loss = on_loss
         self._on_gossip = on_gossip
@@ -142,12 +141,10 @@ class HostEvents:
         return self._access.admits(pending)
 
     def connected(self, peer_id: PeerId) -> None:
-        """Begin a session."""
         if self._presence.arrived(peer_id):
             self._on_arrival(peer_id)
 
     def disconnected(self, peer_id: PeerId) -> None:
-        """End a session."""
         self._on_loss(peer_id)
 
     def protocols(self) -> frozenset[str]:
@@ -155,7 +152,6 @@ class HostEvents:
         return SERVED_PROTOCOLS
 
     async def stream_opened(self, stream: Stream, protocol: str) -> None:
-        """Serve a stream."""
         await self._attached.wait()
         if self._access.admits_stream(stream.remote):
             await self._servers[protocol](stream)

@@ -1,4 +1,4 @@
-"""The spans of the peer-to-peer layer."""
+"""Typed span helpers for the peer-to-peer layer."""
 
 from contextlib import AbstractContextManager
 from typing import Final, Literal, TypeVar, final, get_args
@@ -23,22 +23,20 @@ MESSAGING_SYSTEM: Final = "libp2p"
 """Value of ``messaging.system``; a custom one, as the convention allows."""
 
 ConnectionOperation = Literal["establish", "close"]
-"""What happens to a connection."""
 
 CloseReason = Literal["local", "watchdog", "remote", "banned"]
-"""Why a session ends: this peer closed it; the peer no longer answered; the remote peer
-or the network ended it; the peer was banned."""
+"""Reason a session ended: local close, unresponsive peer, remote or network close, or ban."""
 
 DhtOperation = Literal["put", "get", "find_peer"]
 """Operations of the distributed hash table."""
 
 DhtRecord = Literal["value", "provider"]
-"""What is stored under a key of it."""
+"""Kind of DHT record."""
 
 RelayDirection = Literal["reserve", "dial", "accept", "forward"]
-"""A peer's part in a relayed connection; see `P2PTracer.trace_relay`."""
+"""A peer's role in a relayed connection; see `P2PTracer.trace_relay`."""
 
-_OF_CONNECTION: Final[dict[ConnectionOperation, SpanSpec]] = {
+_CONNECTION_SPANS: Final[dict[ConnectionOperation, SpanSpec]] = {
     "establish": spans.P2P_CONNECTION_ESTABLISH,
     "close": spans.P2P_CONNECTION_CLOSE,
 }
@@ -64,22 +62,22 @@ class P2PTracer(LayerTracer):
         stood_s: float | None = None,
         is_background: bool = False,
     ) -> AbstractContextManager[Span]:
-        """Cover a dial, or the end of a session with its clean-up (INTERNAL).
+        """Trace a dial, or the end of a session and its cleanup (INTERNAL).
 
-        If the caller of `PeerNode.connect` or `disconnect` opens it around that call,
-        the call adds no second one.
+        If opened around `PeerNode.connect` or `disconnect`, that call adopts this span
+        instead of starting another.
 
         Args:
             peer_id: The remote peer.
             operation: ``establish``, until the connection is secured, or ``close``.
             address: The address that is dialled.
-            reason: Why it ends; ``remote`` begins a separate trace.
+            reason: Reason for closing; ``remote`` starts a new trace.
             stood_s: Duration of the session, in seconds.
-            is_background: Whether this peer repeats the dial on its own.
+            is_background: Whether this is an automatic redial.
         """
         return self.span(
-            _OF_CONNECTION[operation],
-            _given(
+            _CONNECTION_SPANS[operation],
+            _without_none(
                 {
                     attr.PEER_ID: peer_id,
                     attr.BACKGROUND: is_background or None,
@@ -102,9 +100,9 @@ class P2PTracer(LayerTracer):
         relay: PeerId | None = None,
         is_background: bool = False,
     ) -> AbstractContextManager[Span]:
-        """Cover an action through a relay, or of one (INTERNAL).
+        """Trace a relay operation, as a client or as the relay (INTERNAL).
 
-        What another peer causes is a separate trace: it sends no trace context.
+        Remotely initiated operations start a new trace, as they carry no trace context.
 
         Args:
             direction: ``reserve`` at a relay, ``dial`` through one, ``accept`` a
@@ -112,12 +110,12 @@ class P2PTracer(LayerTracer):
             source: The peer that sends the request.
             destination: The peer that receives it, or is to be reached.
             relay: The relay.
-            is_background: Whether this peer repeats the reservation on its own.
+            is_background: Whether this is an automatic renewal or retry.
         """
-        is_ours = direction in {"reserve", "dial"}
+        is_local = direction in {"reserve", "dial"}
         return self.span(
             spans.P2P_RELAY,
-            _given(
+            _without_none(
                 {
                     attr.RELAY_DIRECTION: direction,
                     attr.RELAY_SOURCE: source,
@@ -126,7 +124,7 @@ class P2PTracer(LayerTracer):
                     attr.BACKGROUND: is_background or None,
                 }
             ),
-            context=None if is_ours else Context(),
+            context=None if is_local else Context(),
             adopts=True,
         )
 
@@ -139,16 +137,11 @@ class P2PTracer(LayerTracer):
         body_size: int,
         relay: PeerId | None = None,
     ) -> AbstractContextManager[Span]:
-        """Cover a message on a direct stream, from encoding to its reply (CLIENT).
+        """Trace a request on a direct stream, from encoding until its reply (CLIENT).
 
-        Args:
-            peer_id: The recipient.
-            message_type: Its type.
-            message_id: Its id.
-            body_size: Its size in bytes.
-            relay: The relay, if the peers are not connected directly.
+        `body_size` is in bytes. `relay` is set if the connection is relayed.
         """
-        attributes = _message(message_type, message_id, body_size)
+        attributes = _message_attributes(message_type, message_id, body_size)
         attributes |= {
             attr.PEER_ID: peer_id,
             attr.MESSAGING_OPERATION_NAME: "request",
@@ -161,27 +154,25 @@ class P2PTracer(LayerTracer):
     def trace_handling(
         self, message: Message, *, admission: Admission
     ) -> AbstractContextManager[Span]:
-        """Cover the handler of a message from a direct stream (SERVER).
+        """Trace the handler of a message from a direct stream (SERVER).
 
-        Args:
-            message: The message.
-            admission: The decision about its trace context.
+        `admission` is the trust decision about the message's trace context.
         """
-        attributes = _incoming(message)
+        attributes = _inbound_attributes(message)
         attributes[attr.MESSAGING_OPERATION_NAME] = "handle"
         attributes[attr.MESSAGING_OPERATION_TYPE] = "process"
-        return self._span_of_author(
+        return self._remote_child_span(
             spans.P2P_MESSAGE_SERVER, attributes, admission, type=message.type
         )
 
-    def _span_of_author(
+    def _remote_child_span(
         self,
         spec: SpanSpec,
         attributes: _Attributes,
         admission: Admission,
         **fields: str,
     ) -> AbstractContextManager[Span]:
-        # The whole context, so that the handler gets the author's baggage too.
+        # Attach the entire context, so that the handler also gets the author's baggage.
         return SpanBlock(
             self._tracer,
             spec.name.format(**fields),
@@ -199,12 +190,12 @@ class P2PTracer(LayerTracer):
         *,
         message_id: MessageId | None = None,
     ) -> AbstractContextManager[Span]:
-        """Cover a gossip message, from its publication or in its handler (INTERNAL)."""
-        attributes = _message(message_type, message_id, body_size)
+        """Trace the publishing or handling of a gossip message (INTERNAL)."""
+        attributes = _message_attributes(message_type, message_id, body_size)
         return self.span(spans.P2P_MESSAGE, attributes, type=message_type)
 
     def trace_gossip(self, action: str, topic: str) -> AbstractContextManager[Span]:
-        """Cover gossip that does not pass through `PeerNode`.
+        """Trace gossip that does not pass through `PeerNode`.
 
         `PeerNode` opens `trace_gossip_publish` and `trace_gossip_deliver` itself.
 
@@ -213,14 +204,14 @@ class P2PTracer(LayerTracer):
             topic: The topic.
 
         Raises:
-            ValueError: `action` is another one.
+            ValueError: `action` is not one of these.
         """
         actions = {
             "publish": (spans.P2P_GOSSIP_PUBLISH, "send"),
             "deliver": (spans.P2P_GOSSIP_DELIVER, "process"),
         }
         if action not in actions:
-            raise ValueError(f"action is {action[:40]!r}; it is publish or deliver")
+            raise ValueError(f"action must be publish or deliver, got {action[:40]!r}")
         spec, operation_type = actions[action]
         return self.span(
             spec,
@@ -242,8 +233,8 @@ class P2PTracer(LayerTracer):
         body_size: int,
         sequence: int,
     ) -> AbstractContextManager[Span]:
-        """Cover sealing and publishing a message (PRODUCER)."""
-        attributes = _message(message_type, message_id, body_size)
+        """Trace sealing and publishing a message (PRODUCER)."""
+        attributes = _message_attributes(message_type, message_id, body_size)
         attributes |= {
             attr.MESSAGING_DESTINATION_NAME: topic,
             attr.MESSAGING_OPERATION_NAME: "publish",
@@ -262,15 +253,15 @@ class P2PTracer(LayerTracer):
         admission: Admission,
         latency_ns: int,
     ) -> AbstractContextManager[Span]:
-        """Cover a message's arrival from the mesh, and its handler (CONSUMER).
+        """Trace a message's arrival from the mesh, and its handler (CONSUMER).
 
         Args:
             message: The message.
             forwarder: The neighbour that sent it to us.
             admission: The decision about its trace context.
-            latency_ns: Our clock now minus the author's when it was sealed.
+            latency_ns: Local time minus the author's send time, including clock skew.
         """
-        attributes = _incoming(message)
+        attributes = _inbound_attributes(message)
         attributes |= {
             attr.GOSSIP_SKEWED_LATENCY_NS: latency_ns,
             attr.MESSAGING_DESTINATION_NAME: message.topic or "",
@@ -279,7 +270,7 @@ class P2PTracer(LayerTracer):
             attr.GOSSIP_SEQUENCE: message.sequence,
             attr.GOSSIP_FORWARDER: forwarder,
         }
-        return self._span_of_author(spans.P2P_GOSSIP_DELIVER, attributes, admission)
+        return self._remote_child_span(spans.P2P_GOSSIP_DELIVER, attributes, admission)
 
     def trace_dht_operation(
         self,
@@ -289,27 +280,28 @@ class P2PTracer(LayerTracer):
         record: DhtRecord | None = None,
         is_background: bool = False,
     ) -> AbstractContextManager[Span]:
-        """Cover a lookup in the distributed hash table, or storing there (INTERNAL).
+        """Trace a DHT lookup or store (INTERNAL).
 
-        If the caller of a method of `zerostate.p2p.dht.Dht` opens it around that call
-        for the same key (see its `key`), the call adds no second one.
+        If opened around a `zerostate.p2p.dht.Dht` call for the same key (see
+        `Dht.key`), that call adopts this span instead of starting another.
 
         Args:
             operation: Part of the span's name.
             key: A complete key, or a peer id.
-            record: What is stored under the key.
-            is_background: Whether it is regular upkeep, which is a separate trace.
+            record: Kind of record under the key.
+            is_background: Whether this is periodic maintenance, which starts a new
+                trace.
 
         Raises:
-            ValueError: `operation` is another one.
+            ValueError: `operation` is unknown.
         """
         if operation not in get_args(DhtOperation):
             raise ValueError(
-                f"{operation!r} is no DHT operation: {get_args(DhtOperation)}"
+                f"operation must be one of {get_args(DhtOperation)}, got {operation!r}"
             )
         return self.span(
             spans.P2P_DHT,
-            _given(
+            _without_none(
                 {
                     attr.DHT_OPERATION: operation,
                     attr.DHT_KEY: key,
@@ -328,11 +320,13 @@ class P2PTracer(LayerTracer):
         """Record the result of a DHT operation.
 
         Args:
-            span: The operation's.
+            span: The operation's span.
             peers: How many other peers hold the value, list us, or provide the key.
             found: Whether anything was found.
         """
-        span.set_attributes(_given({attr.DHT_PEERS: peers, attr.DHT_FOUND: found}))
+        span.set_attributes(
+            _without_none({attr.DHT_PEERS: peers, attr.DHT_FOUND: found})
+        )
 
     def trace_health_check(
         self,
@@ -342,7 +336,7 @@ class P2PTracer(LayerTracer):
         stood_s: float | None = None,
         relay: PeerId | None = None,
     ) -> AbstractContextManager[Span]:
-        """Cover a ping and the comparison of clocks (INTERNAL).
+        """Trace a ping and clock offset measurement (INTERNAL).
 
         Args:
             peer_id: The peer that is checked.
@@ -352,7 +346,7 @@ class P2PTracer(LayerTracer):
         """
         return self.span(
             spans.P2P_HEALTH_CHECK,
-            _given(
+            _without_none(
                 {
                     attr.PEER_ID: peer_id,
                     attr.CONNECTION_STOOD_S: stood_s,
@@ -383,11 +377,10 @@ class P2PTracer(LayerTracer):
         return TraceCarrier.inject()
 
     def record_repeat(self, attempt: int, reason: P2PError) -> None:
-        """Record on the current span that its request is sent again.
+        """Record a retry on the current span.
 
-        Args:
-            attempt: Number of the new attempt, from 2.
-            reason: Why the previous one failed.
+        `attempt` is the number of the new attempt, starting at 2, and `reason` is the
+        error of the previous one.
         """
         get_current_span().add_event(
             attr.EVENT_MESSAGE_SENT_AGAIN,
@@ -399,12 +392,11 @@ class P2PTracer(LayerTracer):
         span.set_attribute(attr.GOSSIP_PEERS, peers)
 
 
-def _given(attributes: dict[str, _Value | None]) -> dict[str, _Value]:
-    """Return `attributes` without those that are None."""
+def _without_none(attributes: dict[str, _Value | None]) -> dict[str, _Value]:
     return {name: value for name, value in attributes.items() if value is not None}
 
 
-def _message(
+def _message_attributes(
     message_type: str, message_id: MessageId | None, body_size: int
 ) -> _Attributes:
     attributes: _Attributes = {
@@ -417,7 +409,7 @@ def _message(
     return attributes
 
 
-def _incoming(message: Message) -> _Attributes:
-    attributes = _message(message.type, message.id, len(message.body))
+def _inbound_attributes(message: Message) -> _Attributes:
+    attributes = _message_attributes(message.type, message.id, len(message.body))
     attributes[attr.PEER_ID] = message.author
     return attributes

@@ -1,4 +1,4 @@
-"""Whom this peer lets in, whose traces it continues, and what other peers see of ours."""
+"""Peer access control, and trust decisions about inbound and outbound trace context."""
 
 import logging
 import math
@@ -19,19 +19,21 @@ from zerostate.telemetry import TraceCarrier
 from zerostate.telemetry.trust import Admission, Relation, TrustGate, TrustPolicy
 
 MAX_BANS: Final = 4096
-"""Peers that can be banned at the same time, some 600 KiB. Identities cost nothing, so
-one more replaces the ban that ends first."""
+"""Maximum concurrent bans (about 600 KiB).
+
+Identities are free, so at the limit the ban that expires first is evicted.
+"""
 
 
 TRUSTED: Final = frozenset({Relation.COUNTERPART, Relation.MEMBER, Relation.KNOWN})
-"""Relations whose traces may be continued, as far as policy and budget allow."""
+"""Relations whose traces may be continued, subject to policy and budget."""
 
 _logger: Final = logging.getLogger("zerostate.p2p")
 
 
 @final
 class AccessList:
-    """Decides about connections, streams and gossip, and counts each refusal.
+    """Access control for connections, streams and gossip, with rejection counters.
 
     The reasons are ``banned``, ``denied`` and ``not_allowed``; for connections also
     ``limit`` and ``peer_limit``.
@@ -52,25 +54,25 @@ class AccessList:
         self._on_ban = on_ban
 
     def ban(self, peer_id: PeerId, for_s: float, reason: str) -> None:
-        """Disconnect `peer_id` immediately and refuse it for a while.
+        """Disconnect `peer_id` immediately and deny it access for `for_s` seconds.
 
-        Bans end with this process, unless the caller stores `bans`. Of two bans of one
-        peer, the one that ends later applies.
+        Bans last only as long as this process, unless the caller persists `bans`. If a
+        peer is banned twice, the later expiry applies.
 
         Args:
             peer_id: The peer; not this one.
             for_s: Duration in seconds; may be infinite.
-            reason: For the log.
+            reason: Text for the log message.
 
         Raises:
-            ValueError: It is this peer's own id, or `for_s` is not above 0.
+            ValueError: It is this peer's own id, or `for_s` is not positive.
         """
         if peer_id == self._me:
             raise ValueError("a peer cannot ban itself")
         if math.isnan(for_s) or for_s <= 0:
-            raise ValueError(f"for_s is {for_s}; it is above 0")
+            raise ValueError(f"for_s must be > 0, got {for_s}")
         now = trio.current_time()
-        self._remove_ended(now)
+        self._remove_expired(now)
         if peer_id not in self._banned_until and len(self._banned_until) >= MAX_BANS:
             soonest = min(self._banned_until, key=self._banned_until.__getitem__)
             del self._banned_until[soonest]
@@ -88,9 +90,9 @@ class AccessList:
         return was_banned
 
     def bans(self) -> Mapping[PeerId, float]:
-        """Return the banned peers, each with the rest of its ban in seconds."""
+        """Return the remaining ban time in seconds for each banned peer."""
         now = trio.current_time()
-        self._remove_ended(now)
+        self._remove_expired(now)
         return {peer_id: end - now for peer_id, end in self._banned_until.items()}
 
     def is_banned(self, peer_id: PeerId) -> bool:
@@ -99,7 +101,7 @@ class AccessList:
         return until is not None and trio.current_time() < until
 
     def refusal(self, peer_id: PeerId) -> str | None:
-        """Return why `peer_id` is refused; None if it is not."""
+        """Return the reason `peer_id` is denied, or None if it is allowed."""
         if self.is_banned(peer_id):
             return "banned"
         if peer_id in self._deny:
@@ -109,11 +111,7 @@ class AccessList:
         return None
 
     def check_dial(self, peer_id: PeerId) -> None:
-        """Check that `peer_id` may be dialled.
-
-        Raises:
-            PeerDeniedError: It may not.
-        """
+        """Raise `PeerDeniedError` if `peer_id` must not be dialled."""
         reason = self.refusal(peer_id)
         if reason is not None:
             self._counts[f"connections.refused.{reason}"] += 1
@@ -128,7 +126,7 @@ class AccessList:
             reason = "peer_limit"
         if reason is not None:
             self._counts[f"connections.refused.{reason}"] += 1
-            _logger.info("refused a connection with %s: %s", pending.peer_id, reason)
+            _logger.info("rejected a connection with %s: %s", pending.peer_id, reason)
         return reason is None
 
     def admits_stream(self, peer_id: PeerId) -> bool:
@@ -146,31 +144,31 @@ class AccessList:
         """
         reason = self.refusal(peer_id)
         if reason is not None:
-            raise MessageRefusedError(reason, f"gossip of {peer_id}")
+            raise MessageRefusedError(reason, f"gossip from {peer_id}")
 
-    def _remove_ended(self, now: float) -> None:
+    def _remove_expired(self, now: float) -> None:
         for peer_id in [p for p, end in self._banned_until.items() if end <= now]:
             del self._banned_until[peer_id]
 
 
-def _is_none(_peer_id: PeerId) -> bool:
+def _never(_peer_id: PeerId) -> bool:
     return False
 
 
 @dataclass(slots=True)
 class Relations:
-    """What other layers know about peers. Each may be replaced at any time.
+    """Peer relationship predicates that other layers may replace at any time.
 
-    They are called for each message: they must be quick and must not raise.
+    They are called for every message, so they must be fast and must not raise.
     """
 
-    is_banned: Callable[[PeerId], bool] = _is_none
+    is_banned: Callable[[PeerId], bool] = _never
     """Whether the peer is banned."""
 
-    is_counterpart: Callable[[PeerId], bool] = _is_none
+    is_counterpart: Callable[[PeerId], bool] = _never
     """Whether the peer is the counterparty of one of our payment channels."""
 
-    is_member: Callable[[PeerId], bool] = _is_none
+    is_member: Callable[[PeerId], bool] = _never
     """Whether the peer is in a guild with us."""
 
 
@@ -179,7 +177,7 @@ class Trust:
     """Applies the trust policy to each author, by its relation to this peer.
 
     Attributes:
-        relations: Distinguishes counterparties and members from strangers.
+        relations: Predicates that identify counterparties and guild members.
     """
 
     def __init__(
@@ -213,21 +211,21 @@ class Trust:
         message: Message,
         *,
         forwarder: PeerId | None = None,
-        concerns_us: bool = True,
+        may_continue: bool = True,
     ) -> Admission:
-        """Decide about the trace context of a message, and charge its author.
+        """Decide whether to accept a message's trace context, and charge its author.
 
         Args:
-            message: Authenticated.
+            message: An authenticated message.
             forwarder: For gossip, the neighbour that sent it to us.
-            concerns_us: Whether the author's trace may be continued.
+            may_continue: Whether the author's trace may be continued.
         """
         return self._gate.admit(
             message.carrier,
             author=message.author,
             relation=self.relation(message.author),
             forwarder=forwarder,
-            may_continue=concerns_us,
+            may_continue=may_continue,
         )
 
     def outgoing(self, carrier: TraceCarrier, to: PeerId | None) -> TraceCarrier:
@@ -235,7 +233,7 @@ class Trust:
 
         Args:
             carrier: Our context.
-            to: The recipient; None for gossip, which strangers forward and read.
+            to: The recipient; None for gossip, which untrusted peers forward and read.
         """
         relation = Relation.STRANGER if to is None else self.relation(to)
         return self._gate.visible(carrier, relation)

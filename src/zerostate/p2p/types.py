@@ -1,8 +1,7 @@
-"""Messages, and the closed list of their types.
+"""Message dataclasses and the registry of message types.
 
-A type becomes part of a span name (``p2p.message.<type>``), so other peers must not be
-able to invent one: a sender refuses an unregistered type, a receiver refuses and counts
-it.
+A type becomes part of a span name (``p2p.message.<type>``), so peers must not be able
+to invent one. Senders reject unregistered types, and receivers reject and count them.
 """
 
 from dataclasses import dataclass
@@ -73,43 +72,43 @@ class Message:
     """The peer that signed it; on a direct stream also the one that sent it."""
 
     to: PeerId | None
-    """Addressee; None: everyone on the topic."""
+    """The recipient; None for a broadcast on the topic."""
 
     topic: str | None
     """Gossip topic; None for messages made for a direct stream."""
 
     sent_unix_ns: int
-    """When it was sealed, by the author's clock."""
+    """Send time by the author's clock."""
 
     expires_unix_ns: int
-    """When it expires; it must not be processed after this."""
+    """Time after which the message must not be processed."""
 
     carrier: TraceCarrier
-    """The author's trace context, from inside the signature."""
+    """The author's trace context, covered by the signature."""
 
     body: bytes
     """The payload of the layer above."""
 
     sequence: int
-    """Number of the author's gossip on the topic, from 1; 0 for direct messages."""
+    """Sequence number per author and topic, starting at 1; 0 for direct messages."""
 
     in_reply_to: MessageId | None = None
-    """For a reply, the request that it answers; otherwise None."""
+    """For a reply, the id of its request; otherwise None."""
 
     error_code: str = ""
     """For a reply: why the request failed, one of `ERROR_CODES`; empty on success."""
 
     error_message: str = ""
-    """For a reply with an error code: a description for people."""
+    """For a reply with an error code: a human-readable description."""
 
     keep_reply: bool = False
-    """For a request: it may be repeated, and then gets the same reply."""
+    """For a request: whether the receiver caches the reply, because it may be retried."""
 
     cancels: MessageId | None = None
     """For a cancellation, the author's earlier request; otherwise None."""
 
     dropped_headers: int = 0
-    """Malformed trace headers, which are missing in the carrier."""
+    """Number of malformed trace headers that were omitted from `carrier`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,8 +120,10 @@ class Published:
     """The signed bytes, the same for all peers."""
 
     peers: int
-    """Neighbours for which it was queued; 0 if none has subscribed yet, or all queues
-    are full. Whether they receive it is unknown."""
+    """Number of neighbours for which it was queued; receipt is not confirmed.
+
+    It is 0 if none has subscribed yet or all queues are full.
+    """
 
     message_type: str
     body_size: int
@@ -137,5 +138,7 @@ def require_registered(message_type: str) -> str:
     """
     if message_type not in REGISTERED_TYPES:
         known = ", ".join(sorted(REGISTERED_TYPES))
-        raise UnknownMessageTypeError(f"{message_type[:40]!r}; registered are {known}")
+        raise UnknownMessageTypeError(
+            f"{message_type[:40]!r}; registered types: {known}"
+        )
     return message_type

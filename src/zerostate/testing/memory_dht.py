@@ -1,8 +1,8 @@
-"""A distributed hash table in memory: the DHT of `zerostate.testing.network`.
+"""In-memory DHT for `zerostate.testing.network`.
 
-Implements `zerostate.p2p.dht_host.DhtHost` (checked by ``tests/contract``) without
-requests and routing tables: a peer reaches all participating peers to which a path of
-connections between participating peers exists.
+Implements `zerostate.p2p.dht_host.DhtHost` (verified by ``tests/contract``) without
+requests or routing tables: a peer reaches every participant that is connected to it
+through a chain of participants.
 """
 
 import hashlib
@@ -16,8 +16,8 @@ from zerostate.p2p.dht_host import (
     MAX_PROVIDERS,
     REPLICAS,
     Contact,
-    Held,
     RecordRules,
+    StoredValue,
 )
 
 PEER_TIMEOUT_S: Final = 2.0
@@ -25,7 +25,7 @@ PEER_TIMEOUT_S: Final = 2.0
 
 
 class Peer(Protocol):
-    """The part of a host in memory that the table uses."""
+    """The in-memory host interface that the DHT uses."""
 
     @property
     def peer_id(self) -> PeerId:
@@ -33,7 +33,7 @@ class Peer(Protocol):
 
     @property
     def addresses(self) -> tuple[str, ...]:
-        """Where it can be dialled directly."""
+        """The host's direct addresses."""
 
     @property
     def neighbours(self) -> Mapping[PeerId, "Peer"]:
@@ -41,15 +41,15 @@ class Peer(Protocol):
 
     @property
     def dht(self) -> "MemoryDht":
-        """Its part of the table."""
+        """The host's DHT node."""
 
     async def awake(self) -> None:
-        """Return when it is not frozen."""
+        """Wait until the host is not frozen."""
 
 
 @final
 class MemoryDht:
-    """One host's part of the table."""
+    """In-memory DHT node of one host."""
 
     def __init__(self, host: Peer) -> None:
         self._host = host
@@ -72,16 +72,12 @@ class MemoryDht:
 
     @property
     def addresses(self) -> tuple[str, ...]:
-        """Where the host can be dialled, as it reports to others."""
+        """The addresses that the host advertises."""
         return self._addresses()
 
     @property
     def rules(self) -> RecordRules:
-        """What may be stored here.
-
-        Raises:
-            RuntimeError: It was not started.
-        """
+        """The record rules; raises `RuntimeError` before `start` is called."""
         if self._rules is None:
             raise RuntimeError("start the DHT first")
         return self._rules
@@ -90,24 +86,24 @@ class MemoryDht:
         """Return the number of reachable participants."""
         return len(self._reachable())
 
-    async def put(self, key: str, value: bytes) -> Held:
+    async def put(self, key: str, value: bytes) -> StoredValue:
         """Store `value` at the closest peers, unless they hold a better one."""
         closest = await self._closest(key)
-        held = self._seen(key, closest)
-        best = self._best(key, [*held.values(), value])
+        stored = self._seen(key, closest)
+        best = self._best(key, [*stored.values(), value])
         if best is not None and best != value:
-            return self._held(best, held)
+            return self._held(best, stored)
         self._values[key] = value
-        return Held(value, sum(peer.take(key, value) for peer in closest))
+        return StoredValue(value, sum(peer.take(key, value) for peer in closest))
 
-    async def get(self, key: str) -> Held | None:
-        """Return the best value that we and the closest peers hold."""
+    async def get(self, key: str) -> StoredValue | None:
+        """Return the best value stored locally or on the closest peers."""
         closest = await self._closest(key)
         best = self._best(key, list(self._seen(key, closest).values()))
         if best is None:
             return None
         for peer in closest:
-            if key in peer._values:  # noqa: SLF001  # another of this class
+            if key in peer._values:  # noqa: SLF001  # same class
                 peer.take(key, best)
         return self._held(best, self._seen(key, closest))
 
@@ -115,7 +111,7 @@ class MemoryDht:
         """Return where `peer_id` can be dialled."""
         others = [self, *await self._closest(peer_id)]
         for other in others:
-            host = other._host  # noqa: SLF001  # another of this class
+            host = other._host  # noqa: SLF001  # same class
             for known in (host, *host.neighbours.values()):
                 if known.peer_id == peer_id:
                     return known.dht.addresses
@@ -133,18 +129,18 @@ class MemoryDht:
 
     async def find_providers(self, key: str, limit: int) -> tuple[Contact, ...]:
         """Return other providers of `key`."""
-        found: dict[PeerId, Contact] = {}
+        providers: dict[PeerId, Contact] = {}
         for peer in (self, *await self._closest(key)):
-            found |= peer._providers.get(key, {})  # noqa: SLF001  # another of this class
-        found.pop(self._host.peer_id, None)
-        return tuple(found.values())[:limit]
+            providers |= peer._providers.get(key, {})  # noqa: SLF001  # same class
+        providers.pop(self._host.peer_id, None)
+        return tuple(providers.values())[:limit]
 
     async def announce(self) -> None:
         """Do nothing: lookups always return the current addresses."""
         await trio.lowlevel.checkpoint()
 
     async def refresh(self) -> None:
-        """Remove what has expired."""
+        """Remove expired values."""
         await trio.lowlevel.checkpoint()
         for key, value in list(self._values.items()):
             if self._best(key, [value]) is None:
@@ -170,33 +166,33 @@ class MemoryDht:
 
     def _seen(self, key: str, peers: Sequence["MemoryDht"]) -> dict[PeerId, bytes]:
         return {
-            peer._host.peer_id: peer._values[key]  # noqa: SLF001  # of this class
+            peer._host.peer_id: peer._values[key]  # noqa: SLF001  # same class
             for peer in (self, *peers)
-            if key in peer._values and self.rules.valid(key, peer._values[key])  # noqa: SLF001  # of this class
+            if key in peer._values and self.rules.valid(key, peer._values[key])  # noqa: SLF001  # same class
         }
 
-    def _held(self, best: bytes, seen: dict[PeerId, bytes]) -> Held:
+    def _held(self, best: bytes, seen: dict[PeerId, bytes]) -> StoredValue:
         me = self._host.peer_id
         holders = [peer for peer, value in seen.items() if value == best]
-        return Held(best, len([peer for peer in holders if peer != me]))
+        return StoredValue(best, len([peer for peer in holders if peer != me]))
 
     def _best(self, key: str, values: list[bytes]) -> bytes | None:
         index = self.rules.select(key, values)
         return None if index is None else values[index]
 
     def _reachable(self) -> dict[PeerId, Peer]:
-        found: dict[PeerId, Peer] = {self._host.peer_id: self._host}
-        ahead = [self._host]
-        while ahead:
-            for peer_id, other in ahead.pop().neighbours.items():
-                if peer_id not in found and other.dht._rules is not None:  # noqa: SLF001  # another of this class
-                    found[peer_id] = other
-                    ahead.append(other)
-        del found[self._host.peer_id]
-        return found
+        visited: dict[PeerId, Peer] = {self._host.peer_id: self._host}
+        frontier = [self._host]
+        while frontier:
+            for peer_id, other in frontier.pop().neighbours.items():
+                if peer_id not in visited and other.dht._rules is not None:  # noqa: SLF001  # same class
+                    visited[peer_id] = other
+                    frontier.append(other)
+        del visited[self._host.peer_id]
+        return visited
 
     async def _closest(self, key: str) -> list["MemoryDht"]:
-        self.rules  # noqa: B018  # it says so if this was not started
+        self.rules  # noqa: B018  # raises if not started
         awake: list[Peer] = []
 
         async def reach(host: Peer) -> None:

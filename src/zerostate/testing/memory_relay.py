@@ -1,4 +1,4 @@
-"""Connections of the network in memory, direct and through relays."""
+"""Direct and relayed connections of the in-memory network."""
 
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -15,14 +15,14 @@ from zerostate.errors import (
 from zerostate.ids import PeerId
 from zerostate.p2p.host import ConnectionPath, RelayLimits, RelayListener
 
-ANSWER_TIMEOUT_S: Final = 3.0
-"""Longest wait for a frozen relay, in seconds."""
+RESPONSE_TIMEOUT_S: Final = 3.0
+"""Timeout for a request to a frozen relay."""
 
 _Args = TypeVarTuple("_Args")
 
 
 class LinkEnd(Protocol):
-    """The part of a host in memory that its connections use."""
+    """The in-memory host interface that connections use."""
 
     @property
     def peer_id(self) -> PeerId:
@@ -38,13 +38,13 @@ class LinkEnd(Protocol):
 
     @property
     def relays(self) -> "MemoryRelays":
-        """Its part in relaying."""
+        """The host's relay client and server."""
 
     async def awake(self) -> None:
-        """Return when it is not frozen."""
+        """Wait until the host is not frozen."""
 
     def start(self, run: Callable[[*_Args], Awaitable[object]], *args: *_Args) -> None:
-        """Run something until the host stops."""
+        """Start a background task that is cancelled when the host stops."""
 
     def admits(self, peer_id: PeerId | None, *, inbound: bool) -> bool:
         """Whether its owner admits a connection."""
@@ -52,7 +52,7 @@ class LinkEnd(Protocol):
     def hold(self, peer_id: PeerId, link: "MemoryLink") -> None:
         """Add a new connection."""
 
-    async def let_go(self, peer_id: PeerId, link: "MemoryLink") -> None:
+    async def remove_link(self, peer_id: PeerId, link: "MemoryLink") -> None:
         """Remove a lost connection."""
 
     def direct_link(self, peer_id: PeerId) -> "MemoryLink | None":
@@ -90,26 +90,25 @@ class MemoryLink:
 
     async def cut(self) -> None:
         """Close the connection, and those relayed over it."""
-        await self.dialler.let_go(self.accepter.peer_id, self)
-        await self.accepter.let_go(self.dialler.peer_id, self)
+        await self.dialler.remove_link(self.accepter.peer_id, self)
+        await self.accepter.remove_link(self.dialler.peer_id, self)
         if self.relay is not None:
             self.relay.relays.ended(self)
             return
         for host in (self.dialler, self.accepter):
-            held = [link for links in host.links.values() for link in links]
-            for circuit in held:
+            open_links = [link for links in host.links.values() for link in links]
+            for circuit in open_links:
                 if circuit.relay is self.other(host):
                     await circuit.cut()
 
-    async def passes(self, *, asked_by: LinkEnd | None = None) -> None:
-        """Return when both hosts, and the relay between them, are awake.
+    async def passes(self, *, exempt: LinkEnd | None = None) -> None:
+        """Wait until both hosts and their relay, if any, are not frozen.
 
-        Args:
-            asked_by: Is not waited for: unlike a frozen process, a frozen host in
-                memory continues to run, and must not consider others silent.
+        `exempt` is exempt: unlike a frozen process, a frozen in-memory host keeps
+        running and must not consider its peers unresponsive.
         """
         for host in (self.dialler, self.accepter, self.relay):
-            if host is not None and host is not asked_by:
+            if host is not None and host is not exempt:
                 await host.awake()
 
 
@@ -126,7 +125,9 @@ def join(
         and dialler.admits(accepter.peer_id, inbound=False)
         and accepter.admits(dialler.peer_id, inbound=True)
     ):
-        raise PeerUnreachableError(f"the connection with {accepter.peer_id} is refused")
+        raise PeerUnreachableError(
+            f"connection with {accepter.peer_id} was not admitted"
+        )
     link = MemoryLink(dialler, accepter, relay)
     accepter.hold(dialler.peer_id, link)
     dialler.hold(accepter.peer_id, link)
@@ -141,7 +142,7 @@ class _Reservation:
 
 @final
 class MemoryRelays:
-    """The relaying part of a host in memory; it does not count bytes."""
+    """Relay support of an in-memory host; it does not count bytes."""
 
     def __init__(self, host: LinkEnd) -> None:
         self._host = host
@@ -152,7 +153,7 @@ class MemoryRelays:
         self._circuits: set[MemoryLink] = set()
 
     def start(self, listener: RelayListener, limits: RelayLimits | None) -> None:
-        """Begin to accept circuits, and with `limits` to relay for others."""
+        """Start accepting circuits and, if `limits` is set, relaying for other peers."""
         self._listener = listener
         self._limits = limits
 
@@ -161,23 +162,23 @@ class MemoryRelays:
         link = self._host.direct_link(relay)
         if link is None:
             raise PeerUnreachableError(f"relay {relay} is not connected")
-        with trio.move_on_after(ANSWER_TIMEOUT_S):
+        with trio.move_on_after(RESPONSE_TIMEOUT_S):
             await link.passes()
             duration_s = link.other(self._host).relays.grant(self._host.peer_id, link)
             self._reserved_until[relay] = trio.current_time() + duration_s
             return duration_s
-        raise PeerUnreachableError(f"relay {relay} gave no answer in time")
+        raise PeerUnreachableError(f"relay {relay} did not respond in time")
 
     def grant(self, source: PeerId, link: MemoryLink) -> float:
         """Grant `source` a reservation; return its duration in seconds."""
         listener, limits = self._serving()
         if not listener.relays_for(source):
-            raise self._refused(listener, source, "permission_denied")
+            raise self._rejection(listener, source, "permission_denied")
         for peer_id in [p for p in self._reservations if not self._has_reserved(p)]:
             del self._reservations[peer_id]
-        has_room = len(self._reservations) < limits.max_reservations
-        if source not in self._reservations and not has_room:
-            raise self._refused(listener, source, "reservation_refused")
+        has_capacity = len(self._reservations) < limits.max_reservations
+        if source not in self._reservations and not has_capacity:
+            raise self._rejection(listener, source, "reservation_refused")
         until = trio.current_time() + limits.reservation_s
         self._reservations[source] = _Reservation(until, link)
         listener.granted(source)
@@ -188,24 +189,24 @@ class MemoryRelays:
         listener, limits = self._serving()
         ends = (source.peer_id, destination.peer_id)
         if not all(map(listener.relays_for, ends)):
-            raise self._refused(listener, source.peer_id, "permission_denied")
+            raise self._rejection(listener, source.peer_id, "permission_denied")
         if not self._has_reserved(destination.peer_id):
-            raise self._refused(listener, source.peer_id, "no_reservation")
+            raise self._rejection(listener, source.peer_id, "no_reservation")
         of_peer = Counter(end for link in self._circuits for end in link.ends)
         if (
             len(self._circuits) >= limits.max_circuits
             or max(of_peer[end] for end in ends) >= limits.max_circuits_per_peer
         ):
-            raise self._refused(listener, source.peer_id, "resource_limit_exceeded")
+            raise self._rejection(listener, source.peer_id, "resource_limit_exceeded")
         with listener.forwarding(*ends):
             link = destination.relays.take(source, self._host)
         self._circuits.add(link)
-        self._host.start(self._end_in_time, link, limits.circuit_s)
+        self._host.start(self._expire_circuit, link, limits.circuit_s)
 
     def take(self, source: LinkEnd, relay: LinkEnd) -> MemoryLink:
         """Accept a connection from `source` through `relay`."""
         if self._listener is None or not self._has_reservation_at(relay.peer_id):
-            raise RelayRefusedError("we have no reservation at that relay")
+            raise RelayRefusedError("this peer has no reservation at the relay")
         with self._listener.accepting(relay.peer_id, source.peer_id):
             return join(source, self._host, relay)
 
@@ -216,7 +217,7 @@ class MemoryRelays:
             if self._listener is not None:
                 self._listener.circuit_ended(0, "closed")
 
-    async def _end_in_time(self, link: MemoryLink, circuit_s: float) -> None:
+    async def _expire_circuit(self, link: MemoryLink, circuit_s: float) -> None:
         await trio.sleep(circuit_s)
         if link in self._circuits and self._listener is not None:
             self._circuits.discard(link)
@@ -225,7 +226,7 @@ class MemoryRelays:
 
     def _serving(self) -> tuple[RelayListener, RelayLimits]:
         if self._listener is None or self._limits is None:
-            raise ProtocolNotSpokenError(f"{self._host.peer_id} is no relay")
+            raise ProtocolNotSpokenError(f"{self._host.peer_id} is not a relay")
         return self._listener, self._limits
 
     def _has_reserved(self, peer_id: PeerId) -> bool:
@@ -240,8 +241,8 @@ class MemoryRelays:
         until = self._reserved_until.get(relay, 0.0)
         return trio.current_time() < until and relay in self._host.links
 
-    def _refused(
+    def _rejection(
         self, listener: RelayListener, peer_id: PeerId, reason: str
     ) -> RelayRefusedError:
         listener.refused(peer_id, reason)
-        return RelayRefusedError(f"the answer is {reason}")
+        return RelayRefusedError(f"relay request failed with status {reason}")

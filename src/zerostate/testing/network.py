@@ -1,4 +1,4 @@
-"""A peer-to-peer network in memory, for tests that control time and faults.
+"""In-memory peer-to-peer network for tests that control time and inject faults.
 
 Implements `zerostate.p2p.host.Host` (checked by ``tests/contract``) without sockets and
 real time, so it works under trio's virtual clocks.
@@ -38,7 +38,7 @@ from zerostate.testing.memory_relay import MemoryLink, MemoryRelays, join
 _Args = TypeVarTuple("_Args")
 
 CONNECT_TIMEOUT_S: Final = 3.0
-"""Longest wait for a frozen peer when dialling or opening a stream, in seconds."""
+"""Timeout for dialling or opening a stream to a frozen peer."""
 
 
 _logger: Final = logging.getLogger("zerostate.testing")
@@ -127,9 +127,9 @@ class MemoryHost:
         self._thawed.set()
         self._seen: set[bytes] = set()
         self._failed_streams = 0
-        self._heard_s: dict[PeerId, float] = {}
+        self._last_received_s: dict[PeerId, float] = {}
         self.pings = 0
-        """How many it has sent."""
+        """Number of pings sent."""
 
     @property
     def addresses(self) -> tuple[str, ...]:
@@ -150,13 +150,13 @@ class MemoryHost:
         other = self._network.find(parsed.peer_id)
         relay = None if parsed.relay is None else self._relay(parsed.relay)
         if relay is None and not other.listens:
-            raise PeerUnreachableError(f"nobody listens at {address}")
+            raise PeerUnreachableError(f"no peer is listening at {address}")
         with trio.move_on_after(CONNECT_TIMEOUT_S):
             for host in (relay, other):
                 if host is not None:
                     await host.awake()
-            # Another dial of ours may have been faster; one of the peer's does not
-            # matter.
+            # A concurrent local dial may have finished first; inbound dials do not
+            # count.
             links = self.links.get(other.peer_id, [])
             if any(link.dialler is self and link.relay is relay for link in links):
                 return
@@ -166,11 +166,11 @@ class MemoryHost:
                 else:
                     relay.relays.forward(self, other)
             except PeerUnreachableError:
-                # Refused as one connection too many: the peer has made one.
+                # The remote peer's own connection may have used up the limit.
                 if not self._is_connected(parsed):
                     raise
             return
-        raise PeerUnreachableError(f"no answer from {address}")
+        raise PeerUnreachableError(f"no response from {address}")
 
     def _is_connected(self, address: PeerAddress) -> bool:
         link = self._best_link(address.peer_id)
@@ -195,12 +195,12 @@ class MemoryHost:
 
     def hold(self, peer_id: PeerId, link: MemoryLink) -> None:
         """Add a connection, and report the first one."""
-        is_news = peer_id not in self.links
+        is_first = peer_id not in self.links
         self.links.setdefault(peer_id, []).append(link)
-        if is_news:
+        if is_first:
             self.listener.connected(peer_id)
 
-    async def let_go(self, peer_id: PeerId, link: MemoryLink) -> None:
+    async def remove_link(self, peer_id: PeerId, link: MemoryLink) -> None:
         """Remove a connection, and report the loss of the last one."""
         links = self.links.get(peer_id, [])
         if link not in links:
@@ -214,7 +214,6 @@ class MemoryHost:
             self.listener.disconnected(peer_id)
 
     def path(self, peer_id: PeerId) -> ConnectionPath | None:
-        """How `peer_id` is connected."""
         link = self._best_link(peer_id)
         return None if link is None else link.path(self)
 
@@ -233,7 +232,7 @@ class MemoryHost:
         return None if link is None or link.relay is not None else link
 
     def start(self, run: Callable[[*_Args], Awaitable[object]], *args: *_Args) -> None:
-        """Run something until this host stops."""
+        """Start a background task that is cancelled when this host stops."""
         start_clean(self.nursery, run, *args)
 
     def connected(self) -> frozenset[PeerId]:
@@ -251,7 +250,7 @@ class MemoryHost:
         with trio.move_on_after(CONNECT_TIMEOUT_S):
             await link.passes()
             if protocol not in other.listener.protocols():
-                raise ProtocolNotSpokenError(f"{peer_id} does not speak {protocol}")
+                raise ProtocolNotSpokenError(f"{peer_id} does not support {protocol}")
             near_pipe, far_pipe = trio.testing.memory_stream_pair()
             near = MemoryStream(near_pipe, self, other, link)
             far = MemoryStream(far_pipe, other, self, link)
@@ -259,7 +258,7 @@ class MemoryHost:
             other.streams.add(far)
             start_clean(other.nursery, other.serve, far, protocol)
             return near
-        raise PeerUnreachableError(f"{peer_id} opened no stream")
+        raise PeerUnreachableError(f"cannot open a stream to {peer_id}")
 
     async def serve(self, stream: MemoryStream, protocol: str) -> None:
         """Pass an incoming stream to the listener, and close it after."""
@@ -282,20 +281,20 @@ class MemoryHost:
             raise PeerLostError(f"{peer_id} is not connected")
         started = trio.current_time()
         self.pings += 1
-        await link.passes(asked_by=self)
+        await link.passes(exempt=self)
         now = trio.current_time()
-        self.hear(peer_id, now)
+        self.record_received(peer_id, now)
         if self._thawed.is_set():
-            self._network.find(peer_id).hear(self.peer_id, now)
+            self._network.find(peer_id).record_received(self.peer_id, now)
         return now - started
 
-    def hear(self, peer_id: PeerId, at_s: float) -> None:
-        """Note when the last data came from a peer."""
-        self._heard_s[peer_id] = at_s
+    def record_received(self, peer_id: PeerId, at_s: float) -> None:
+        """Record when data last arrived from a peer."""
+        self._last_received_s[peer_id] = at_s
 
-    def heard_s(self, peer_id: PeerId) -> float:
-        """When a ping or its answer last came from a peer."""
-        return self._heard_s.get(peer_id, -inf)
+    def last_received_s(self, peer_id: PeerId) -> float:
+        """Return when a ping or ping response last arrived from a peer."""
+        return self._last_received_s.get(peer_id, -inf)
 
     async def subscribe(self, topic: str) -> None:
         """Subscribe to `topic`."""
@@ -311,14 +310,14 @@ class MemoryHost:
         """Send `data` to every neighbour on `topic`."""
         await trio.lowlevel.checkpoint()
         self._seen.add(hashlib.sha256(data).digest())
-        taken = len(self.topic_peers(topic))
+        queued = len(self.topic_peers(topic))
         self._forward(topic, data)
-        return taken
+        return queued
 
     def topic_peers(self, topic: str) -> frozenset[PeerId]:
         """Neighbours on `topic`."""
-        there = self.neighbours.values()
-        return frozenset(peer.peer_id for peer in there if topic in peer.topics)
+        neighbours = self.neighbours.values()
+        return frozenset(peer.peer_id for peer in neighbours if topic in peer.topics)
 
     def stats(self) -> Mapping[str, int]:
         """Return the transport's counters."""
@@ -346,11 +345,11 @@ class MemoryHost:
         self._thawed = trio.Event()
 
     def thaw(self) -> None:
-        """Continue."""
+        """Resume after `freeze`."""
         self._thawed.set()
 
     async def awake(self) -> None:
-        """Return when this host is not frozen."""
+        """Wait until this host is not frozen."""
         await self._thawed.wait()
 
     async def vanish(self) -> None:
@@ -361,10 +360,11 @@ class MemoryHost:
 
 @final
 class MemoryNetwork:
-    """Peers that can reach each other; and what can go wrong between them.
+    """A set of mutually reachable in-memory hosts, with fault injection.
 
     Attributes:
-        loses: Called for each gossip hop ``(topic, from, to)``; True loses the message.
+        loses: Called with ``(topic, from, to)`` for each gossip hop; True drops the
+            message.
     """
 
     def __init__(self) -> None:
@@ -408,5 +408,5 @@ class MemoryNetwork:
         """
         host = self._hosts.get(peer_id)
         if host is None:
-            raise PeerUnreachableError(f"nobody listens as {peer_id}")
+            raise PeerUnreachableError(f"no running host has peer id {peer_id}")
         return host

@@ -1,4 +1,4 @@
-"""Opens complete peers on a network in memory, connected and traced."""
+"""Test helper that runs connected, traced peer nodes on an in-memory network."""
 
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -44,15 +44,15 @@ async def open_memory_peers(
     recorder: SpanRecorder | None = None,
     chain: bool = False,
 ) -> AsyncIterator[list[MemoryPeer]]:
-    """Run `count` peers that know each other, all connected with each other.
+    """Run `count` mutually trusted peers, by default connected in a full mesh.
 
     Args:
-        count: How many.
-        config: Settings of each; the peers are added to its known peers. None takes
-            the defaults, without regular health checks.
-        clock: Stamps and checks messages; None takes the machine's.
+        count: Number of peers.
+        config: Settings for each peer; all peers are added to ``known``. Defaults to
+            the standard settings without periodic health checks.
+        clock: Timestamps and validates messages; defaults to the system clock.
         recorder: Records the spans of all peers; None for a separate one each.
-        chain: Connect each with the next only.
+        chain: Connect each peer only to the next.
 
     Yields:
         The peers.

@@ -1,7 +1,7 @@
-"""One real peer in a process of its own, told about on standard output.
+"""A real peer in a subprocess that reports on standard output.
 
-Prints a JSON line when it listens, and one for each announcement that it acts on.
-Takes addresses to connect to, and the ids of known peers, as arguments.
+Prints one JSON line once it is listening, and one for each announcement that it
+handles. The arguments are its seed, the ids of known peers and the addresses to dial.
 """
 
 import json
@@ -29,7 +29,7 @@ def current_span():
     }
 
 
-def say(**fields):
+def report(**fields):
     sys.stdout.write(json.dumps(fields) + "\n")
     sys.stdout.flush()
 
@@ -45,18 +45,18 @@ async def _run(seed, known, *addresses):
         clock=SystemClock(),
     ) as node:
 
-        async def answer(message):
+        async def on_request(message):
             return json.dumps(current_span()).encode()
 
-        async def hear(message):
-            say(heard=message.body.decode(), author=message.author, **current_span())
+        async def on_announce(message):
+            report(heard=message.body.decode(), author=message.author, **current_span())
 
-        node.handle("guild_join", answer)
-        node.on_gossip("guild_announce", hear)
+        node.handle("guild_join", on_request)
+        node.on_gossip("guild_announce", on_announce)
         await node.subscribe(TOPIC)
         for address in addresses:
             await node.connect(address)
-        say(peer_id=node.peer_id, address=node.addresses[0])
+        report(peer_id=node.peer_id, address=node.addresses[0])
         await trio.sleep_forever()
 
 

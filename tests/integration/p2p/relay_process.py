@@ -1,4 +1,4 @@
-"""A relay in a process of its own; prints its address when it listens."""
+"""A relay in a subprocess; prints its address once it is listening."""
 
 import sys
 

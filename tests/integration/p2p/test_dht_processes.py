@@ -1,4 +1,4 @@
-"""The distributed hash table between real processes, some of which freeze or die."""
+"""DHT operations between real processes, some of which are frozen or killed."""
 
 import json
 import signal
@@ -20,8 +20,8 @@ BOB, CAROL = (Identity(bytes([n]) * 32) for n in (22, 23))
 @asynccontextmanager
 async def peer_process(identity, *addresses):
     """Run a peer; yields the process and the peer's address."""
-    words = (identity.seed.hex(), identity.peer_id, *addresses)
-    async with telling(peer_main, *words) as (process, first):
+    args = (identity.seed.hex(), identity.peer_id, *addresses)
+    async with telling(peer_main, *args) as (process, first):
         yield process, json.loads(first)["address"]
 
 
@@ -38,20 +38,20 @@ async def me():
         yield node
 
 
-async def put_until_held(node, peers):
-    """Store a record until so many hold it: the others must have met first."""
+async def put_until_replicated(node, peers):
+    """Repeat a put until `peers` replicas exist; the other peers must connect first."""
     with trio.fail_after(10):
         while (await node.dht.put("status", b"up")).peers < peers:  # noqa: ASYNC110  # other processes have no event for it
             await trio.sleep(0.2)
 
 
-async def test_a_frozen_and_a_killed_holder_delay_no_lookup(me):
+async def test_frozen_or_killed_replica_does_not_block_lookups(me):
     async with (
         peer_process(BOB) as (bob, address),
         peer_process(CAROL, address) as (carol, _),
     ):
         await me.connect(address)
-        await put_until_held(me, 2)
+        await put_until_replicated(me, 2)
         assert CAROL.peer_id in me.connected()
 
         carol.send_signal(signal.SIGSTOP)
@@ -61,7 +61,7 @@ async def test_a_frozen_and_a_killed_holder_delay_no_lookup(me):
         assert (while_frozen.value, stored.peers) == (b"up", 1)
 
         carol.send_signal(signal.SIGCONT)
-        await put_until_held(me, 2)
+        await put_until_replicated(me, 2)
 
         bob.kill()
         await me.wait_lost(BOB.peer_id)
@@ -70,15 +70,15 @@ async def test_a_frozen_and_a_killed_holder_delay_no_lookup(me):
             assert (await me.dht.put("status", b"alone with one")).peers == 1
 
 
-async def test_a_peer_is_found_through_one_that_knows_it(me):
+async def test_find_peer_resolves_through_intermediate_peer(me):
     async with (
         peer_process(BOB) as (_, address),
         peer_process(CAROL, address) as (_, carol_address),
     ):
         await me.connect(address)
         with trio.fail_after(10):
-            while not (found := await me.dht.find_peer(CAROL.peer_id)):  # noqa: ASYNC110  # as above
+            while not (addresses := await me.dht.find_peer(CAROL.peer_id)):  # noqa: ASYNC110  # as above
                 await trio.sleep(0.2)
 
-        assert carol_address in found
+        assert carol_address in addresses
         assert CAROL.peer_id not in me.connected()

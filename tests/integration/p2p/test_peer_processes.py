@@ -24,8 +24,8 @@ KNOWN = frozenset(identity.peer_id for identity in (ME, BOB, CAROL))
 @asynccontextmanager
 async def peer_process(identity, *addresses):
     """Run a peer; yields it with its address."""
-    words = (identity.seed.hex(), ",".join(KNOWN), *addresses)
-    async with telling(peer_main, *words) as (peer, first):
+    args = (identity.seed.hex(), ",".join(KNOWN), *addresses)
+    async with telling(peer_main, *args) as (peer, first):
         yield peer, json.loads(first)["address"]
 
 
@@ -47,7 +47,7 @@ def hex_ids(span):
     return f"{span.context.trace_id:032x}", f"{span.context.span_id:016x}"
 
 
-async def test_a_request_to_another_process_joins_its_trace(me):
+async def test_cross_process_request_continues_trace(me):
     node, recorder = me
     async with peer_process(BOB) as (_, address):
         assert await node.connect(address) == BOB.peer_id
@@ -78,12 +78,12 @@ async def test_gossip_over_two_hops_and_three_processes_is_one_trace(me):
         trace_id, _ = hex_ids(recorder.named("p2p.gossip.publish"))
         with trio.fail_after(10):
             for peer in (bob, carol):
-                heard = json.loads(await peer.line())
-                assert (heard["heard"], heard["author"]) == ("come", ME.peer_id)
-                assert heard["trace_id"] == trace_id
+                received = json.loads(await peer.line())
+                assert (received["heard"], received["author"]) == ("come", ME.peer_id)
+                assert received["trace_id"] == trace_id
 
 
-async def test_a_killed_process_is_noticed_and_may_come_back(me):
+async def test_killed_peer_is_detected_and_can_reconnect(me):
     node, _ = me
     async with peer_process(BOB) as (bob, address):
         await node.connect(address)
@@ -102,7 +102,7 @@ async def test_a_killed_process_is_noticed_and_may_come_back(me):
         assert await node.request(BOB.peer_id, "guild_join", b"")
 
 
-async def test_a_frozen_process_is_noticed_within_five_seconds(me):
+async def test_frozen_peer_is_detected_within_five_seconds(me):
     node, _ = me
     async with peer_process(BOB) as (bob, address):
         await node.connect(address)
@@ -121,7 +121,7 @@ async def test_a_frozen_process_is_noticed_within_five_seconds(me):
         assert await node.request(BOB.peer_id, "guild_join", b"")
 
 
-async def test_a_large_message_passes_and_a_taken_port_is_refused(me):
+async def test_large_message_round_trips_and_busy_port_is_rejected(me):
     node, _ = me
     port = node.addresses[0].split("/")[4]
     with pytest.raises(PortInUseError, match=f"tcp/{port}"):

@@ -1,4 +1,4 @@
-"""A relay in a process of its own, between two peers that nobody can dial."""
+"""A relay subprocess between two non-listening peers."""
 
 import signal
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -20,7 +20,7 @@ ALICE, BOB, RELAY = (Identity(bytes([n]) * 32) for n in (21, 22, 23))
 
 @asynccontextmanager
 async def open_silent_peers(relay_address):
-    """Run Alice and Bob; they listen nowhere, and Bob has a place at the relay."""
+    """Run non-listening peers Alice and Bob; Bob has a reservation at the relay."""
     quiet_libp2p_logs()
     async with AsyncExitStack() as stack:
         nodes = []
@@ -40,7 +40,7 @@ async def open_silent_peers(relay_address):
             )
             nodes.append((node, recorder))
         with trio.fail_after(10):
-            while not nodes[1][0].addresses:  # noqa: ASYNC110  # what is looked at has no event
+            while not nodes[1][0].addresses:  # noqa: ASYNC110  # no event to wait on
                 await trio.sleep(0.01)
         yield nodes
 
@@ -72,11 +72,11 @@ async def test_two_unreachable_peers_communicate_until_the_relay_is_killed():
 
         async with trio.open_nursery() as nursery:
 
-            async def ask():
+            async def send_request():
                 with pytest.raises(PeerLostError):
                     await alice.request(BOB.peer_id, "task_accept", b"")
 
-            nursery.start_soon(ask)
+            nursery.start_soon(send_request)
             await trio.sleep(0.1)
             process.send_signal(signal.SIGKILL)
             with trio.fail_after(5):

@@ -14,7 +14,12 @@ from zerostate.guild.keys import (
 )
 from zerostate.guild.log import GuildLog
 from zerostate.guild.membership import JoinRequest, Membership, sign_join, sign_leave
-from zerostate.guild.transitions import Kind, Transition, found, sign_transition
+from zerostate.guild.transitions import (
+    Kind,
+    Transition,
+    create_transition,
+    sign_transition,
+)
 from zerostate.ids import GuildId
 from zerostate.units import NS_PER_S
 
@@ -34,17 +39,17 @@ CREATOR = peer(1)
 
 def join_request(identity: Identity, **fields) -> bytes:
     """Return a signed request to join, with a fresh key unless one is given."""
-    given = {
+    defaults = {
         "guild_id": GUILD,
         "creator": CREATOR.peer_id,
         "public_key": fields.get("public_key") or new_member_key().public,
         "at_unix_ns": NOW_NS,
     }
-    return sign_join(identity, JoinRequest(**(given | fields)))
+    return sign_join(identity, JoinRequest(**(defaults | fields)))
 
 
 def founding(*, max_members: int = 10, at_unix_ns: int = NOW_NS) -> Transition:
-    return found(
+    return create_transition(
         GUILD,
         CREATOR.peer_id,
         max_members=max_members,
@@ -92,7 +97,7 @@ class Founder:
 
 @dataclass
 class KeyHolder:
-    """A member's own side of the keys: what it was given, and nothing else."""
+    """A member's key state, containing only the keys that it received."""
 
     identity: Identity
     member_key: MemberKey = field(default_factory=new_member_key)

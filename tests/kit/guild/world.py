@@ -1,4 +1,4 @@
-"""Peers with guilds on a network in memory, on a clock that follows trio's."""
+"""Test harness: peers with guild services on an in-memory network and trio's clock."""
 
 from contextlib import AsyncExitStack, asynccontextmanager
 
@@ -19,13 +19,13 @@ OFFERS = {
     "b": {"capabilities": ("wasm",), "price_base": 5, "price_per_gigafuel": 7},
     "c": {"capabilities": ("witness",)},
 }
-"""Who is there unless a test says otherwise: a requester, an executor, a witness."""
+"""Default peers: a requester, an executor and a witness."""
 
 WANTED = ("wasm", "witness")
 
 
 BEAT_S = 30.0
-"""Between two heartbeats, unless a test says otherwise."""
+"""Default heartbeat interval."""
 
 
 def identity_of(name):
@@ -37,9 +37,9 @@ def id_of(name):
 
 
 class TrioClock:
-    """Goes as trio's clock does, which may be virtual; can be set forward.
+    """Clock that follows trio's (possibly virtual) clock and can be advanced.
 
-    Made inside trio, read from any thread.
+    It must be created inside trio, but can be read from any thread.
     """
 
     def __init__(self, wall_ns=1_800_000_000 * NS_PER_S):
@@ -58,7 +58,7 @@ class TrioClock:
 
 
 class GuildWorld:
-    """Peers by their names, and what they recorded together."""
+    """Named peers that share one network and one span recorder."""
 
     def __init__(self, offers=OFFERS, *, p2p=None, **settings):
         self.offers = offers
@@ -94,10 +94,10 @@ class GuildWorld:
             self.peers[name], self.guilds[name] = peers, guilds
             inbox = self.received[name] = []
 
-            async def keep(_guild_id, message):
+            async def record(_guild_id, message):
                 inbox.append(message)
 
-            guilds.on_message("task_request", keep)
+            guilds.on_message("task_request", record)
             yield
 
     def host(self, name):
@@ -109,7 +109,7 @@ class GuildWorld:
                 await self.peers[name].connect(self.peers[other].addresses[0])
 
     async def form(self, members=None, **options):
-        """Return a guild that "a" has created, when all know all."""
+        """Create a guild on peer "a" and wait until all members have the full membership."""
         workers = [o for o in self.offers.values() if o.get("capabilities")]
         options.setdefault("wanted", WANTED)
         formed = await self.guilds["a"].create(
@@ -119,16 +119,16 @@ class GuildWorld:
         return formed.guild_id
 
     async def let_in(self, name, guild_id):
-        """Connect a peer that stood apart with all others; it joins a's guild."""
+        """Connect an isolated peer to all others and let it join the guild of "a"."""
         others = [other for other in self.offers if other != name]
         await self.connect(*others, name)
         await self.announce_again(guild_id)
         await trio.testing.wait_all_tasks_blocked()
 
     async def announce_again(self, guild_id):
-        """Announce a guild of "a" once more, as its creator does."""
+        """Repeat the announcement of a guild that "a" created."""
         founder = self.guilds["a"]._founder
-        await founder._former.announce(founder._parts.book.find(guild_id))
+        await founder._formation.announce(founder._context.registry.find(guild_id))
 
     def view(self, name, guild_id):
         return self.guilds[name].show(guild_id)
@@ -141,7 +141,7 @@ class GuildWorld:
         }
 
     def lose_gossip(self, *receivers):
-        """Lose what goes to `receivers`, or all of it, on guilds' own topics."""
+        """Drop guild topic gossip to `receivers`, or to all peers if none is given."""
         ids = {id_of(name) for name in receivers}
         self.network.loses = lambda topic, _sender, receiver: (
             topic.startswith(topic_of("")) and (not ids or receiver in ids)
@@ -161,7 +161,7 @@ class GuildWorld:
 
 @asynccontextmanager
 async def open_guild_world(offers=OFFERS, *, apart=(), p2p=None, **settings):
-    """Run the peers of `offers`, each connected with each, but for those `apart`."""
+    """Run the peers of `offers` in a full mesh, leaving those in `apart` unconnected."""
     world = GuildWorld(offers, p2p=p2p, **settings)
     async with AsyncExitStack() as stack:
         for name in offers:
@@ -172,18 +172,18 @@ async def open_guild_world(offers=OFFERS, *, apart=(), p2p=None, **settings):
 
 
 def reasons(world, guild_id, names="abc"):
-    """Why the guild has ended for each; None: it has not."""
+    """Return each peer's end reason for the guild, or None where it is still open."""
     return {name: world.view(name, guild_id).end_reason for name in names}
 
 
 def keys_held(world, name):
-    """The epochs of the keys that a peer has, of all its guilds."""
-    book = world.guilds[name]._parts.book
-    return [guild.ring for guild in book.guilds()]
+    """Return the key rings of a peer's open guilds."""
+    registry = world.guilds[name]._context.registry
+    return [guild.ring for guild in registry.guilds()]
 
 
 async def send(world, guild_id, *, confirm_after_s=None, to="b"):
-    """Send from "a"; return the bodies that `to` acted on."""
+    """Send a message from "a"; return the bodies that `to` handled."""
     bodies = []
     confirmed = trio.Event()
 
@@ -201,11 +201,11 @@ async def send(world, guild_id, *, confirm_after_s=None, to="b"):
 
 
 def guild_at(world, name, guild_id):
-    return world.guilds[name]._parts.book.find(guild_id)
+    return world.guilds[name]._context.registry.find(guild_id)
 
 
 def sealed_by(world, name, guild_id, key=None):
-    """What a member would have said under `key`, or under its newest."""
+    """Return a member's message sealed with `key`, by default its current key."""
     return seal_body(
         key or guild_at(world, name, guild_id).ring.current,
         guild_id=guild_id,
@@ -218,7 +218,7 @@ def sealed_by(world, name, guild_id, key=None):
 
 def refused(world, name):
     return {
-        what.removeprefix("guild.refused."): n
-        for what, n in world.guilds[name].stats().items()
-        if what.startswith("guild.refused.")
+        counter.removeprefix("guild.refused."): n
+        for counter, n in world.guilds[name].stats().items()
+        if counter.startswith("guild.refused.")
     }

@@ -1,4 +1,4 @@
-"""guild.messaging while members come and go: which key opens what, and who has it."""
+"""Guild messaging during key rotation, as members join and leave."""
 
 import pytest
 import trio
@@ -19,7 +19,7 @@ from zerostate.guild.messaging import open_body
 from zerostate.p2p.messages.message import open_message
 
 
-async def test_a_message_under_the_last_key_is_read_for_a_moment_then_refused(
+async def test_previous_key_is_accepted_only_during_grace_period(
     autojump_clock,
 ):
     async with open_guild_world() as world:
@@ -39,10 +39,11 @@ async def test_a_message_under_the_last_key_is_read_for_a_moment_then_refused(
         assert len(failed) == 1
 
 
-async def test_a_message_that_overtakes_its_key_waits_for_it(autojump_clock):
+async def test_message_ahead_of_its_key_triggers_catch_up(autojump_clock):
     async with open_guild_world(apart=("c",)) as world:
         guild_id = await world.form(members=1, max_members=3)
-        # The update of the next change is lost to "b", the message after it is not.
+        # "b" misses the next membership update but receives the message that follows
+        # it.
         world.lose_gossip("b")
         await world.let_in("c", guild_id)
         world.lose_nothing()
@@ -55,7 +56,7 @@ async def test_a_message_that_overtakes_its_key_waits_for_it(autojump_clock):
         assert beat.parent is None
 
 
-async def test_a_lost_join_is_filled_by_the_next_heartbeat(autojump_clock):
+async def test_missed_join_is_recovered_by_next_heartbeat(autojump_clock):
     async with open_guild_world(apart=("c",)) as world:
         guild_id = await world.form(members=1, max_members=3)
         world.lose_gossip()
@@ -80,13 +81,11 @@ async def evict(world, guild_id):
 
 
 @pytest.mark.parametrize("go", [leave, evict])
-async def test_who_has_gone_reads_nothing_though_gossip_lost_the_news(
-    go, autojump_clock
-):
+async def test_removed_member_cannot_decrypt_despite_lost_update(go, autojump_clock):
     async with open_guild_world() as world:
         guild_id = await world.form()
         guild = guild_at(world, "c", guild_id)
-        kept = EpochKey(guild.epoch, bytearray(guild.ring.current._secret))
+        old_key = EpochKey(guild.epoch, bytearray(guild.ring.current._secret))
         world.lose_gossip()
         await go(world, guild_id)
         await trio.sleep(1)
@@ -94,7 +93,7 @@ async def test_who_has_gone_reads_nothing_though_gossip_lost_the_news(
         sent = await world.guilds["b"].broadcast(guild_id, "task_request", b"secret")
 
         ring = KeyRing()
-        ring.add(kept, now_ns=0)
+        ring.add(old_key, now_ns=0)
         message = open_message(sent.envelope)
         with pytest.raises(UnknownEpochError):
             open_body(
@@ -109,13 +108,13 @@ async def test_who_has_gone_reads_nothing_though_gossip_lost_the_news(
         assert "guild.updates.unconfirmed" not in world.guilds["a"].stats()
 
 
-async def test_a_confirmation_that_fails_is_asked_for_again(autojump_clock):
+async def test_failed_update_confirmation_is_retried(autojump_clock):
     async with open_guild_world() as world:
         guild_id = await world.form()
         world.lose_gossip()
         world.host("b").freeze()
         await world.guilds["c"].leave(guild_id)
-        # Too short to be missed, too long for a stream to open.
+        # Too short for the watchdog, but long enough for opening a stream to time out.
         await trio.sleep(3.2)
         world.host("b").thaw()
         await trio.sleep(1.5)
@@ -127,7 +126,7 @@ async def test_a_confirmation_that_fails_is_asked_for_again(autojump_clock):
         assert "guild.updates.unconfirmed" not in world.guilds["a"].stats()
 
 
-async def test_who_cannot_be_told_of_a_leave_is_counted(autojump_clock):
+async def test_unconfirmed_update_is_counted(autojump_clock):
     async with open_guild_world() as world:
         guild_id = await world.form()
         await world.host("b").disconnect(id_of("a"))
@@ -138,7 +137,7 @@ async def test_who_cannot_be_told_of_a_leave_is_counted(autojump_clock):
         assert world.guilds["a"].stats()["guild.updates.unconfirmed"] == 1
 
 
-async def test_who_left_cannot_read_on_and_who_comes_cannot_read_back(autojump_clock):
+async def test_rotation_gives_forward_and_backward_secrecy(autojump_clock):
     async with open_guild_world(apart=("c",)) as world:
         guild_id = await world.form(members=1, max_members=3)
         earlier = sealed_by(world, "a", guild_id)
@@ -157,7 +156,7 @@ async def test_who_left_cannot_read_on_and_who_comes_cannot_read_back(autojump_c
         assert repr(ring_of_b) == "KeyRing(epoch=None, retired=[])"
 
 
-async def test_nothing_is_lost_while_members_come_and_go_and_gossip_is_lost(
+async def test_no_message_is_lost_under_churn_and_gossip_loss(
     autojump_clock,
 ):
     offers = OFFERS | {f"w{n}": {"capabilities": ("witness",)} for n in range(4)}
@@ -198,7 +197,9 @@ async def test_nothing_is_lost_while_members_come_and_go_and_gossip_is_lost(
 
 
 @pytest.mark.parametrize("to", ["b", None])
-async def test_a_new_member_is_heard_by_who_missed_its_joining(to, autojump_clock):
+async def test_new_members_message_reaches_peer_that_missed_its_join(
+    to, autojump_clock
+):
     async with open_guild_world(apart=("c",)) as world:
         guild_id = await world.form(members=1, max_members=3)
         world.lose_gossip("b")
@@ -209,9 +210,9 @@ async def test_a_new_member_is_heard_by_who_missed_its_joining(to, autojump_cloc
             "c": (3, 3, "open"),
         }
         world.lose_nothing()
-        said = sealed_by(world, "c", guild_id)
+        sealed = sealed_by(world, "c", guild_id)
         await world.peers["c"].publish(
-            topic_of(guild_id), "task_request", said, to=to and id_of(to)
+            topic_of(guild_id), "task_request", sealed, to=to and id_of(to)
         )
         await trio.sleep(1)
 

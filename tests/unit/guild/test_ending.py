@@ -1,4 +1,4 @@
-"""How members go, and how a guild ends: on purpose, in time, or because one is lost."""
+"""Leaving, eviction, dissolution and expiry of guilds."""
 
 import pytest
 import trio
@@ -13,7 +13,7 @@ from zerostate.errors import (
 from zerostate.guild.context import topic_of
 
 
-async def test_who_leaves_is_struck_off_for_all_and_they_get_a_new_key(autojump_clock):
+async def test_leave_removes_member_and_rotates_key(autojump_clock):
     async with open_guild_world() as world:
         guild_id = await world.form()
         ring = keys_held(world, "b")[0]
@@ -36,7 +36,7 @@ async def test_who_leaves_is_struck_off_for_all_and_they_get_a_new_key(autojump_
         assert exchange.attributes["guild.key.recipients"] == 1
 
 
-async def test_who_cannot_tell_the_creator_has_left_all_the_same(autojump_clock):
+async def test_leave_ends_guild_locally_when_creator_is_unreachable(autojump_clock):
     async with open_guild_world() as world:
         guild_id = await world.form()
         await world.host("b").disconnect(id_of("a"))
@@ -46,7 +46,7 @@ async def test_who_cannot_tell_the_creator_has_left_all_the_same(autojump_clock)
         assert world.view("b", guild_id).state == "ended"
 
 
-async def test_nobody_leaves_a_guild_of_its_own_or_dissolves_another_s(autojump_clock):
+async def test_creator_cannot_leave_and_member_cannot_dissolve(autojump_clock):
     async with open_guild_world() as world:
         guild_id = await world.form()
 
@@ -59,7 +59,7 @@ async def test_nobody_leaves_a_guild_of_its_own_or_dissolves_another_s(autojump_
         assert reasons(world, guild_id) == dict.fromkeys("abc")
 
 
-async def test_a_dissolved_guild_is_over_for_all_and_its_topic_left(autojump_clock):
+async def test_dissolve_ends_guild_for_all_and_unsubscribes(autojump_clock):
     async with open_guild_world() as world:
         guild_id = await world.form()
         await world.guilds["a"].dissolve(guild_id)
@@ -74,7 +74,7 @@ async def test_a_dissolved_guild_is_over_for_all_and_its_topic_left(autojump_clo
             assert guilds.stats()["guild.ended.dissolved"] == 1
 
 
-async def test_what_ends_in_the_background_is_a_root_linked_to_the_guild(
+async def test_background_dissolve_is_root_span_linked_to_guild(
     autojump_clock,
 ):
     async with open_guild_world() as world:
@@ -91,7 +91,7 @@ async def test_what_ends_in_the_background_is_a_root_linked_to_the_guild(
         assert link.context.trace_id == create.context.trace_id
 
 
-async def test_a_member_that_missed_the_end_learns_it_by_its_heartbeat(autojump_clock):
+async def test_missed_dissolve_is_detected_by_heartbeat(autojump_clock):
     async with open_guild_world() as world:
         guild_id = await world.form()
         world.lose_gossip()
@@ -101,7 +101,7 @@ async def test_a_member_that_missed_the_end_learns_it_by_its_heartbeat(autojump_
         assert reasons(world, guild_id) == dict.fromkeys("abc", "dissolved")
 
 
-async def test_a_member_that_missed_a_change_asks_when_the_end_comes(autojump_clock):
+async def test_dissolve_after_missed_update_triggers_catch_up(autojump_clock):
     async with open_guild_world(apart=("c",)) as world:
         guild_id = await world.form(members=1, max_members=3)
         world.lose_gossip("b")
@@ -114,7 +114,7 @@ async def test_a_member_that_missed_a_change_asks_when_the_end_comes(autojump_cl
         assert world.view("b", guild_id).end_reason == "dissolved"
 
 
-async def test_a_guild_ends_for_each_when_its_time_is_over(autojump_clock):
+async def test_guild_expires_on_every_member(autojump_clock):
     async with open_guild_world() as world:
         guild_id = await world.form(ttl_s=20)
         world.recorder.clear()
@@ -132,7 +132,7 @@ async def test_a_guild_ends_for_each_when_its_time_is_over(autojump_clock):
         assert all(span.parent is None and span.links for span in leaves)
 
 
-async def test_what_has_expired_is_unknown_before_it_is_swept(autojump_clock):
+async def test_expired_guild_is_unknown_before_sweep(autojump_clock):
     async with open_guild_world() as world:
         guild_id = await world.form()
         world.clock.advance(3601)
@@ -144,7 +144,7 @@ async def test_what_has_expired_is_unknown_before_it_is_swept(autojump_clock):
         assert world.view("b", guild_id).end_reason == "expired"
 
 
-async def test_hearts_beat_as_roots_linked_to_the_guild_and_keep_members(
+async def test_heartbeats_are_linked_root_spans_and_prevent_eviction(
     autojump_clock,
 ):
     async with open_guild_world() as world:
@@ -166,7 +166,7 @@ async def test_hearts_beat_as_roots_linked_to_the_guild_and_keep_members(
         assert max(ages[1:]) < BEAT_S
 
 
-async def test_who_misses_two_heartbeats_is_evicted_and_cannot_read_on(autojump_clock):
+async def test_member_is_evicted_after_two_missed_heartbeats(autojump_clock):
     async with open_guild_world() as world:
         guild_id = await world.form()
         world.recorder.clear()
@@ -185,11 +185,11 @@ async def test_who_misses_two_heartbeats_is_evicted_and_cannot_read_on(autojump_
         assert exchange.parent.span_id == leave.context.span_id
 
 
-async def test_a_member_that_was_evicted_while_it_slept_learns_it(autojump_clock):
+async def test_evicted_member_detects_eviction_despite_lost_gossip(autojump_clock):
     async with open_guild_world() as world:
         guild_id = await world.form()
         founder = world.guilds["a"]._founder
-        guild = founder._parts.book.find(guild_id)
+        guild = founder._context.registry.find(guild_id)
         world.lose_gossip()
         founder._evict(guild, id_of("b"))
         await trio.sleep(BEAT_S + 1)
@@ -198,7 +198,7 @@ async def test_a_member_that_was_evicted_while_it_slept_learns_it(autojump_clock
         assert world.view("c", guild_id).epoch == 4
 
 
-async def test_many_guilds_one_after_the_other_leave_nothing_behind(autojump_clock):
+async def test_dissolved_guilds_leak_no_topics_or_records(autojump_clock):
     async with open_guild_world() as world:
         for _ in range(70):
             guild_id = await world.form()
@@ -210,7 +210,7 @@ async def test_many_guilds_one_after_the_other_leave_nothing_behind(autojump_clo
             assert len(guilds.list()) == 64
 
 
-async def test_a_change_can_be_waited_for_and_none_is_missed(autojump_clock):
+async def test_wait_changed_misses_no_change(autojump_clock):
     async with open_guild_world() as world:
         guild_id = await world.form()
         seen = []

@@ -1,4 +1,4 @@
-"""guild.founder and guild.joiner: how a guild comes to be."""
+"""Guild formation: `guild.founder` and `guild.joiner`."""
 
 import pytest
 import trio
@@ -16,7 +16,7 @@ from zerostate.testing import assert_trace
 OBSERVED = OFFERS | {"o": {"observes": True}}
 
 
-async def test_a_guild_forms_of_those_who_offer_what_is_wanted(autojump_clock):
+async def test_guild_forms_from_peers_with_wanted_capabilities(autojump_clock):
     async with open_guild_world() as world:
         membership = await world.guilds["a"].create(wanted=WANTED, members=2)
 
@@ -30,7 +30,7 @@ async def test_a_guild_forms_of_those_who_offer_what_is_wanted(autojump_clock):
         assert (executor.price_base, executor.price_per_gigafuel) == (5, 7)
 
 
-async def test_every_member_knows_all_members_and_has_the_same_key_at_once(
+async def test_all_members_share_membership_and_key_after_forming(
     autojump_clock,
 ):
     async with open_guild_world() as world:
@@ -39,7 +39,7 @@ async def test_every_member_knows_all_members_and_has_the_same_key_at_once(
         assert set(world.views(guild_id).values()) == {(3, 3, "open")}
 
 
-async def test_forming_is_one_trace_with_one_key_exchange_a_member(autojump_clock):
+async def test_formation_is_one_trace_with_key_exchange_per_member(autojump_clock):
     async with open_guild_world({"a": {}, "b": OFFERS["b"]}) as world:
         await world.form()
 
@@ -59,7 +59,7 @@ async def test_forming_is_one_trace_with_one_key_exchange_a_member(autojump_cloc
         )
 
 
-async def test_who_joined_before_gets_the_new_key_in_the_same_trace(autojump_clock):
+async def test_key_update_to_existing_members_stays_in_formation_trace(autojump_clock):
     async with open_guild_world() as world:
         await world.form()
 
@@ -80,7 +80,7 @@ async def test_who_joined_before_gets_the_new_key_in_the_same_trace(autojump_clo
         }
 
 
-async def test_the_span_opened_by_hand_as_in_the_guide_is_the_only_one(autojump_clock):
+async def test_create_adopts_manually_opened_span(autojump_clock):
     async with open_guild_world() as world:
         tracer = GuildTracer(world.recorder.provider)
         with tracer.trace_create_guild():
@@ -92,7 +92,7 @@ async def test_the_span_opened_by_hand_as_in_the_guide_is_the_only_one(autojump_
             assert exchange.parent.span_id == span.context.span_id
 
 
-async def test_too_few_members_is_an_error_and_the_guild_is_dissolved(autojump_clock):
+async def test_too_few_members_raises_and_dissolves_guild(autojump_clock):
     async with open_guild_world() as world:
         with pytest.raises(
             GuildNotFormedError,
@@ -110,7 +110,7 @@ async def test_too_few_members_is_an_error_and_the_guild_is_dissolved(autojump_c
         assert end.attributes["dissolve.reason"] == "not_formed"
 
 
-async def test_the_last_place_is_kept_for_who_has_what_is_needed(autojump_clock):
+async def test_last_slot_is_reserved_for_required_capabilities(autojump_clock):
     async with open_guild_world() as world:
         world.network.loses = lambda _topic, _sender, receiver: (
             receiver == id_of("b") and trio.current_time() < 1
@@ -123,7 +123,7 @@ async def test_the_last_place_is_kept_for_who_has_what_is_needed(autojump_clock)
         assert [m.peer_id for m in formed.members] == [id_of("a"), id_of("b")]
 
 
-async def test_a_guild_that_nobody_can_serve_says_what_is_missing(autojump_clock):
+async def test_formation_error_names_missing_capabilities(autojump_clock):
     async with open_guild_world() as world:
         with pytest.raises(
             GuildNotFormedError, match=r"1 of 2 .*none offers wasm, gpu"
@@ -131,7 +131,7 @@ async def test_a_guild_that_nobody_can_serve_says_what_is_missing(autojump_clock
             await world.form(members=2, needs=("wasm", "gpu"))
 
 
-async def test_a_cancelled_forming_leaves_nothing_behind(autojump_clock):
+async def test_cancelled_create_dissolves_guild(autojump_clock):
     async with open_guild_world() as world:
         with trio.move_on_after(1):
             await world.form(members=3)
@@ -143,7 +143,7 @@ async def test_a_cancelled_forming_leaves_nothing_behind(autojump_clock):
             assert world.host(name).topics == {"zerostate/guilds/1"}
 
 
-async def test_a_guild_dissolved_while_it_forms_is_not_waited_for(autojump_clock):
+async def test_dissolve_during_formation_fails_create_immediately(autojump_clock):
     async with open_guild_world() as world, trio.open_nursery() as nursery:
 
         async def dissolve():
@@ -157,13 +157,13 @@ async def test_a_guild_dissolved_while_it_forms_is_not_waited_for(autojump_clock
         assert trio.current_time() < 2
 
 
-async def test_nobody_joins_who_offers_nothing_wanted(autojump_clock):
+async def test_peer_without_wanted_capability_does_not_join(autojump_clock):
     async with open_guild_world() as world:
         with pytest.raises(GuildNotFormedError, match="0 of 1"):
             await world.form(wanted=("gpu",), members=1)
 
 
-async def test_a_lost_announcement_is_made_once_more(autojump_clock):
+async def test_lost_announcement_is_repeated(autojump_clock):
     async with open_guild_world() as world:
         lost = []
 
@@ -178,7 +178,7 @@ async def test_a_lost_announcement_is_made_once_more(autojump_clock):
         assert trio.current_time() > 2
 
 
-async def test_a_full_guild_refuses_and_who_is_refused_knows_no_guild(autojump_clock):
+async def test_full_guild_rejects_join_and_joiner_keeps_no_state(autojump_clock):
     async with open_guild_world() as world:
         guild_id = await world.form(members=1)
 
@@ -193,7 +193,7 @@ async def test_a_full_guild_refuses_and_who_is_refused_knows_no_guild(autojump_c
         assert topics == {"zerostate/guilds/1"}
 
 
-async def test_joins_go_on_after_forming_where_there_is_room(autojump_clock):
+async def test_late_join_is_accepted_when_slots_remain(autojump_clock):
     async with open_guild_world(apart=("c",)) as world:
         guild_id = await world.form(members=1, max_members=3)
         body = world.recorder.named("guild.create")
@@ -211,7 +211,7 @@ async def test_joins_go_on_after_forming_where_there_is_room(autojump_clock):
         assert body.context.span_id != exchange.parent.span_id
 
 
-async def test_an_observer_takes_no_place_of_those_who_are_waited_for(autojump_clock):
+async def test_observer_cannot_take_worker_slot(autojump_clock):
     async with open_guild_world(OBSERVED) as world:
         guild_id = await world.form()
 
@@ -220,7 +220,7 @@ async def test_an_observer_takes_no_place_of_those_who_are_waited_for(autojump_c
         assert world.guilds["a"].stats()["guild.refused.guild_full"] == 1
 
 
-async def test_an_observer_joins_where_there_is_room_and_is_not_counted(autojump_clock):
+async def test_observer_joins_spare_slot_without_counting_as_worker(autojump_clock):
     async with open_guild_world(OBSERVED) as world:
         guild_id = await world.form(max_members=4)
 
@@ -229,7 +229,7 @@ async def test_an_observer_joins_where_there_is_room_and_is_not_counted(autojump
         assert set(world.views(guild_id).values()) == {(4, 4, "open")}
 
 
-async def test_a_creator_that_is_not_connected_is_dialled_where_it_says(autojump_clock):
+async def test_joiner_dials_creator_at_announced_address(autojump_clock):
     async with open_guild_world(apart=("c",)) as world:
         await world.connect("b", "c")
         guild_id = await world.form()
@@ -238,7 +238,7 @@ async def test_a_creator_that_is_not_connected_is_dialled_where_it_says(autojump
         assert id_of("a") in world.peers["c"].connected()
 
 
-async def test_nobody_takes_part_in_more_guilds_than_configured(autojump_clock):
+async def test_create_fails_at_max_guilds(autojump_clock):
     async with open_guild_world(max_guilds=2) as world:
         for _ in range(2):
             await world.guilds["a"].create(wanted=("witness",), members=1)
@@ -247,7 +247,7 @@ async def test_nobody_takes_part_in_more_guilds_than_configured(autojump_clock):
             await world.form()
 
 
-async def test_one_creator_has_at_most_half_of_our_guilds(autojump_clock):
+async def test_one_creator_gets_at_most_half_of_guild_slots(autojump_clock):
     offers = OFFERS | {"c": OFFERS["c"] | {"max_guilds": 4}}
     async with open_guild_world(offers) as world:
         for _ in range(2):
@@ -262,19 +262,19 @@ async def test_one_creator_has_at_most_half_of_our_guilds(autojump_clock):
     "options",
     [{"members": 2, "max_members": 2}, {"members": 2, "ttl_s": 0}, {"members": 256}],
 )
-async def test_bounds_are_checked_before_anything_is_said(options, autojump_clock):
+async def test_create_validates_arguments_before_announcing(options, autojump_clock):
     async with open_guild_world() as world:
-        with pytest.raises(ValueError, match=r"members is|ttl_s"):
+        with pytest.raises(ValueError, match=r"members must|ttl_s"):
             await world.guilds["a"].create(wanted=WANTED, **options)
         assert not world.recorder.spans
 
 
-async def test_who_has_lost_its_key_joins_anew_and_all_get_a_new_one(autojump_clock):
+async def test_rejoin_with_new_key_rotates_guild_key(autojump_clock):
     async with open_guild_world() as world:
         guild_id = await world.form()
         joiner = world.guilds["b"]._joiner
-        guild = joiner._parts.book.find(guild_id)
-        joiner._parts.end(guild, "creator_lost")
+        guild = joiner._context.registry.find(guild_id)
+        joiner._context.end(guild, "creator_lost")
         await world.announce_again(guild_id)
         await trio.testing.wait_all_tasks_blocked()
 
@@ -283,13 +283,13 @@ async def test_who_has_lost_its_key_joins_anew_and_all_get_a_new_one(autojump_cl
         assert (again.version, again.epoch) == (5, 5)
 
 
-async def test_many_members_share_one_key_in_bounded_messages(autojump_clock):
+async def test_update_size_is_bounded_with_many_members(autojump_clock):
     offers = {"a": {}} | {f"m{n}": {"capabilities": ("wasm",)} for n in range(24)}
     async with open_guild_world(offers, apart=tuple(offers)) as world:
         for name in list(offers)[1:]:
             await world.connect("a", name)
         guild_id = await world.form()
-        # Updates leave at gossip's pace.
+        # Updates are subject to the gossip rate limit.
         await trio.sleep(1)
 
         assert set(world.views(guild_id).values()) == {(25, 25, "open")}

@@ -1,7 +1,7 @@
-"""docs/protocol.md, section "Guild": its vectors, made anew without our own code.
+"""Independent verification of the "Guild" test vectors in docs/protocol.md.
 
-`computed` knows protobuf's wire format, RFC 0002 and the primitives of `cryptography`
-only. What it makes must stand in the document, and our code must make or open it.
+`computed` uses only the protobuf wire format, RFC 0002 and `cryptography` primitives.
+Its output must match the document, and ZeroState must produce or decode the same bytes.
 """
 
 import hashlib
@@ -25,7 +25,7 @@ from zerostate.guild.keys import EpochKey, KeyRing, MemberKey, unwrap_key
 from zerostate.guild.log import GuildLog
 from zerostate.guild.membership import JoinRequest, sign_join, sign_leave
 from zerostate.guild.messaging import Opened, open_body
-from zerostate.guild.transitions import found, sign_transition
+from zerostate.guild.transitions import create_transition, sign_transition
 
 DOCUMENT = Path(__file__).parents[3] / "docs" / "protocol.md"
 GUILD = "guild-" + "0f" * 16
@@ -48,7 +48,7 @@ def varint(number: int) -> bytes:
 
 
 def protobuf(*fields: tuple[int, int | str | bytes]) -> bytes:
-    """Return the fields in the order given; those with a default value are left out."""
+    """Encode the fields in order, omitting those with a default value."""
     encoded = b""
     for number, value in fields:
         if isinstance(value, int):
@@ -195,15 +195,15 @@ def computed():
 
 def documented():
     parsed = [json.loads(b.text) for b in blocks(DOCUMENT) if b.language == "json"]
-    (found_block,) = [block for block in parsed if "guild_vectors" in block]
-    return found_block
+    (vectors_block,) = [block for block in parsed if "guild_vectors" in block]
+    return vectors_block
 
 
-def test_the_document_shows_what_the_primitives_give():
+def test_documented_vectors_match_independent_computation():
     assert documented()["guild_vectors"] == computed()
 
 
-def test_the_document_shows_the_limits():
+def test_documented_limits_match_code():
     assert documented()["guild_limits"] == {
         "join_request_bytes": membership.MAX_REQUEST_BYTES,
         "join_request_age_s": membership.MAX_REQUEST_AGE_S,
@@ -216,7 +216,7 @@ def test_the_document_shows_the_limits():
     }
 
 
-def test_our_log_is_the_documents_byte_for_byte():
+def test_log_bytes_match_documented_vector():
     shown = documented()["guild_vectors"]["log"]
     creator, member = Identity(CREATOR_SEED), Identity(MEMBER_SEED)
     request = JoinRequest(
@@ -230,7 +230,7 @@ def test_our_log_is_the_documents_byte_for_byte():
     )
     join = sign_join(member, request)
     ours = GuildLog(GUILD, creator.peer_id)
-    first = found(
+    first = create_transition(
         GUILD,
         creator.peer_id,
         max_members=10,
@@ -253,27 +253,27 @@ def test_our_log_is_the_documents_byte_for_byte():
     assert ours.head_sha256 == shown["entries"][-1]["sha256"]
 
 
-def test_the_documented_log_can_be_read():
+def test_documented_log_is_readable():
     shown = documented()["guild_vectors"]["log"]
     entries = [bytes.fromhex(entry["envelope"]) for entry in shown["entries"]]
 
     joined = GuildLog.read(GUILD, CREATOR, entries[:2]).membership.find(MEMBER)
-    whole = GuildLog.read(GUILD, CREATOR, entries)
+    complete = GuildLog.read(GUILD, CREATOR, entries)
 
     assert (joined.role, joined.price_base, joined.price_per_gigafuel) == (
         "executor",
         100,
         20,
     )
-    assert whole.dissolved
-    assert whole.membership.find(MEMBER) is None
+    assert complete.dissolved
+    assert complete.membership.find(MEMBER) is None
 
 
 def member_key() -> MemberKey:
     return MemberKey(X25519PrivateKey.from_private_bytes(MEMBER_PRIVATE))
 
 
-def test_the_documented_key_is_unwrapped():
+def test_documented_key_unwraps():
     shown = documented()["guild_vectors"]["wrapped_key"]
 
     key = unwrap_key(
@@ -286,7 +286,7 @@ def test_the_documented_key_is_unwrapped():
     assert key == EpochKey(EPOCH, bytearray(SECRET))
 
 
-def test_the_documented_message_is_opened():
+def test_documented_message_decrypts():
     shown = documented()["guild_vectors"]["sealed_message"]
     ring = KeyRing()
     ring.add(EpochKey(EPOCH, bytearray(SECRET)), now_ns=0)
@@ -303,7 +303,7 @@ def test_the_documented_message_is_opened():
     assert opened == Opened(BODY, TRACESTATE, BAGGAGE, EPOCH)
 
 
-def test_what_we_wrap_opens_by_the_primitives_alone():
+def test_wrapped_key_decrypts_with_bare_primitives():
     key = EpochKey(EPOCH, bytearray(SECRET))
     wrapped = keys.wrap_key(key, guild_id=GUILD, to=MEMBER, member_public=MEMBER_PUBLIC)
 

@@ -1,4 +1,4 @@
-"""guild.membership: what a member asks for and signs itself."""
+"""Signed join and leave requests: `guild.membership`."""
 
 from dataclasses import replace
 
@@ -45,7 +45,7 @@ OFFERS = st.builds(
 
 
 @given(OFFERS)
-def test_a_request_to_join_survives_the_wire(offer):
+def test_join_request_round_trips(offer):
     base, per_gigafuel = offer["price"] or (None, None)
     request = replace(
         REQUEST,
@@ -60,7 +60,7 @@ def test_a_request_to_join_survives_the_wire(offer):
     assert (signed.subject, signed.request) == (ALICE.peer_id, request)
 
 
-def test_the_largest_request_fits():
+def test_largest_join_request_fits_size_limit():
     request = replace(
         REQUEST,
         capabilities=("𝄞" * MAX_CAPABILITY_CHARS,) * MAX_CAPABILITIES,
@@ -80,13 +80,13 @@ def test_the_largest_request_fits():
         ({"observer": True}, "observer"),
     ],
 )
-def test_the_role_follows_from_what_is_asked_and_offered(fields, role):
+def test_role_is_derived_from_request(fields, role):
     signed = open_join(sign_join(ALICE, replace(REQUEST, **fields)))
 
     assert signed.member.role == role
 
 
-def test_the_member_is_what_it_asked_to_be():
+def test_member_matches_join_request():
     request = replace(
         REQUEST, capabilities=("wasm",), price_base=5, price_per_gigafuel=0
     )
@@ -105,20 +105,20 @@ def test_the_member_is_what_it_asked_to_be():
         ({"capabilities": ("x",) * (MAX_CAPABILITIES + 1)}, "more than 16"),
         ({"capabilities": ("",)}, "1 to 64 characters"),
         ({"capabilities": ("x" * 65,)}, "1 to 64 characters"),
-        ({"price_base": 1}, "without the other"),
-        ({"price_per_gigafuel": 1}, "without the other"),
-        ({"price_base": -1, "price_per_gigafuel": 1}, "a price is not within"),
-        ({"price_base": 0, "price_per_gigafuel": 2**63}, "a price is not within"),
-        ({"at_unix_ns": -1}, "a time is not within"),
-        ({"at_unix_ns": 2**63}, "a time is not within"),
-        ({"observer": True, "capabilities": ("wasm",)}, "an observer offers no"),
+        ({"price_base": 1}, "both prices or neither"),
+        ({"price_per_gigafuel": 1}, "both prices or neither"),
+        ({"price_base": -1, "price_per_gigafuel": 1}, "prices must be between"),
+        ({"price_base": 0, "price_per_gigafuel": 2**63}, "prices must be between"),
+        ({"at_unix_ns": -1}, "timestamp must be between"),
+        ({"at_unix_ns": 2**63}, "timestamp must be between"),
+        ({"observer": True, "capabilities": ("wasm",)}, "an observer cannot offer"),
         (
             {"observer": True, "price_base": 1, "price_per_gigafuel": 1},
-            "an observer offers no",
+            "an observer cannot offer",
         ),
     ],
 )
-def test_a_request_is_bounded(fields, problem):
+def test_join_request_validates_fields(fields, problem):
     with pytest.raises(ValueError, match=problem):
         replace(REQUEST, **fields)
 
@@ -149,11 +149,11 @@ def sealed(message, payload_type: bytes = JOIN_TYPE, domain: str = DOMAIN) -> by
     ],
     ids=["empty", "noise", "large", "bare", "creator", "time", "leave", "domain"],
 )
-def test_what_is_no_request_to_join_is_refused(data):
-    with pytest.raises(GuildLogError) as refused:
+def test_open_join_rejects_invalid_data(data):
+    with pytest.raises(GuildLogError) as caught:
         open_join(data)
 
-    assert refused.value.reason == "evidence"
+    assert caught.value.reason == "evidence"
 
 
 @pytest.mark.parametrize(
@@ -167,14 +167,14 @@ def test_what_is_no_request_to_join_is_refused(data):
     ],
     ids=["empty", "large", "guild", "hash", "join"],
 )
-def test_what_is_no_request_to_leave_is_refused(data):
-    with pytest.raises(GuildLogError) as refused:
+def test_open_leave_rejects_invalid_data(data):
+    with pytest.raises(GuildLogError) as caught:
         open_leave(data)
 
-    assert refused.value.reason == "evidence"
+    assert caught.value.reason == "evidence"
 
 
-def test_a_request_to_leave_survives_the_wire():
+def test_leave_request_round_trips():
     leave = open_leave(sign_leave(ALICE, guild_id=GUILD, join_sha256="ab" * 32))
 
     assert (leave.subject, leave.guild_id, leave.join_sha256) == (
@@ -184,7 +184,7 @@ def test_a_request_to_leave_survives_the_wire():
     )
 
 
-def test_a_request_has_one_hash_whatever_envelope_it_comes_in():
+def test_request_hash_is_independent_of_envelope():
     data = join_request(ALICE)
     with_unknown_field = data + b"\x7a\x00"
 

@@ -1,4 +1,4 @@
-"""The clock of the guilds' tests, which stores on worker threads read too."""
+"""The guild test harness's `TrioClock`, which stores also read from worker threads."""
 
 import trio
 
@@ -6,7 +6,7 @@ from kit.guild.world import TrioClock
 from zerostate.units import NS_PER_S
 
 
-async def test_the_clock_can_be_read_from_a_worker_thread():
+async def test_clock_is_readable_from_worker_thread():
     clock = TrioClock()
     clock.advance(3600)
     before_ns = clock.monotonic_ns()
@@ -18,7 +18,7 @@ async def test_the_clock_can_be_read_from_a_worker_thread():
     assert wall_ns - 1_800_000_000 * NS_PER_S >= read_ns
 
 
-async def test_the_clock_goes_as_trios_does(autojump_clock):
+async def test_clock_follows_trio_clock(autojump_clock):
     clock = TrioClock()
     before_ns = clock.wall_ns()
     await trio.sleep(40)

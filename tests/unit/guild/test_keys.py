@@ -1,4 +1,4 @@
-"""guild.keys: wrapping to one member, the ring of epochs, and keeping secrets."""
+"""`guild.keys`: key wrapping, the key ring and secret handling."""
 
 import copy
 import logging
@@ -47,7 +47,7 @@ def alice() -> KeyHolder:
     return KeyHolder(peer(2))
 
 
-def test_a_member_opens_the_key_that_was_wrapped_to_it(alice):
+def test_wrapped_key_round_trips(alice):
     key = new_epoch_key(7)
 
     alice.receive(alice.wrapped(key))
@@ -56,7 +56,7 @@ def test_a_member_opens_the_key_that_was_wrapped_to_it(alice):
     assert alice.ring.current.epoch == 7
 
 
-def test_each_wrapping_of_a_key_is_different(alice):
+def test_wrapping_is_randomised(alice):
     key = new_epoch_key(7)
 
     wrappings = {alice.wrapped(key) for _ in range(8)}
@@ -74,7 +74,7 @@ def test_each_wrapping_of_a_key_is_different(alice):
     ],
     ids=lambda wrong: next(iter(wrong)),
 )
-def test_a_wrapped_key_is_of_no_use_for_anything_else(alice, wrong):
+def test_wrapped_key_is_bound_to_guild_peer_and_member_key(alice, wrong):
     right = {
         "guild_id": GUILD,
         "me": alice.identity.peer_id,
@@ -82,13 +82,13 @@ def test_a_wrapped_key_is_of_no_use_for_anything_else(alice, wrong):
     }
     wrapped = alice.wrapped(new_epoch_key(7))
 
-    with pytest.raises(GuildKeyError) as refused:
+    with pytest.raises(GuildKeyError) as caught:
         unwrap_key(wrapped, **(right | wrong))
 
-    assert refused.value.reason == "authentication"
+    assert caught.value.reason == "authentication"
 
 
-def test_no_changed_byte_of_a_wrapped_key_opens(alice):
+def test_any_modified_byte_fails_unwrapping(alice):
     wrapped = alice.wrapped(new_epoch_key(7))
 
     for position in range(len(wrapped)):
@@ -113,15 +113,15 @@ def test_no_changed_byte_of_a_wrapped_key_opens(alice):
     ],
     ids=["empty", "version", "epoch 0", "epoch too large", "short", "long"],
 )
-def test_what_is_no_wrapped_key_is_malformed(alice, data):
-    with pytest.raises(GuildKeyError) as refused:
+def test_invalid_wrapped_key_is_malformed(alice, data):
+    with pytest.raises(GuildKeyError) as caught:
         alice.receive(data)
 
-    assert refused.value.reason == "malformed"
+    assert caught.value.reason == "malformed"
 
 
 @pytest.mark.parametrize("public", LOW_ORDER)
-def test_a_public_key_of_low_order_is_refused_on_both_sides(alice, public):
+def test_low_order_public_key_is_rejected_on_both_sides(alice, public):
     wrapped = alice.wrapped(new_epoch_key(7))
     forced = wrapped[:9] + bytes.fromhex(public) + wrapped[41:]
 
@@ -138,7 +138,7 @@ def test_a_public_key_of_low_order_is_refused_on_both_sides(alice, public):
     assert sending.value.reason == receiving.value.reason == "public_key"
 
 
-def test_a_key_is_wrapped_to_32_bytes_only():
+def test_wrap_key_requires_32_byte_public_key():
     with pytest.raises(GuildKeyError, match="public_key"):
         wrap_key(
             new_epoch_key(1), guild_id=GUILD, to=peer(2).peer_id, member_public=b"x"
@@ -151,12 +151,12 @@ def test_context_is_unambiguous():
 
 
 @pytest.mark.parametrize("epoch", [0, -1, MAX_EPOCH + 1])
-def test_an_epoch_is_bounded(epoch):
+def test_epoch_out_of_range_is_rejected(epoch):
     with pytest.raises(ValueError, match="epoch"):
         new_epoch_key(epoch)
 
 
-def test_a_key_has_32_bytes():
+def test_epoch_key_requires_32_bytes():
     with pytest.raises(ValueError, match="32 bytes"):
         EpochKey(1, bytearray(31))
 
@@ -164,19 +164,19 @@ def test_a_key_has_32_bytes():
 # The ring
 
 
-def test_the_key_before_opens_during_its_grace_only():
+def test_retired_key_is_usable_only_during_grace_period():
     ring = ring_of(1)
     first = ring.current
     ring.add(new_epoch_key(2), now_ns=100)
 
     assert ring.find(1, now_ns=100 + GRACE_NS - 1) is first
-    with pytest.raises(OldEpochError) as refused:
+    with pytest.raises(OldEpochError) as caught:
         ring.find(1, now_ns=100 + GRACE_NS)
-    assert refused.value.epoch == 1
+    assert caught.value.epoch == 1
     assert ring.find(2, now_ns=100 + GRACE_NS).epoch == 2
 
 
-def test_a_key_whose_grace_is_over_is_overwritten():
+def test_expired_key_is_zeroed():
     ring = KeyRing()
     secret = bytearray(SECRET)
     ring.add(EpochKey(1, secret), now_ns=0)
@@ -188,30 +188,30 @@ def test_a_key_whose_grace_is_over_is_overwritten():
     assert secret == bytes(KEY_BYTES)
 
 
-def test_a_newer_epoch_is_unknown_until_its_key_comes():
+def test_newer_epoch_is_unknown_until_key_is_added():
     ring = ring_of(1)
 
-    with pytest.raises(UnknownEpochError) as refused:
+    with pytest.raises(UnknownEpochError) as caught:
         ring.find(2, now_ns=0)
-    assert (refused.value.epoch, refused.value.retryable) == (2, True)
+    assert (caught.value.epoch, caught.value.retryable) == (2, True)
 
     ring.add(new_epoch_key(2), now_ns=0)
     assert ring.find(2, now_ns=0).epoch == 2
 
 
-def test_an_epoch_from_before_joining_is_old():
+def test_epoch_before_join_is_old():
     with pytest.raises(OldEpochError):
         ring_of(5).find(4, now_ns=0)
 
 
-def test_an_empty_ring_knows_no_epoch():
+def test_empty_ring_has_no_keys():
     with pytest.raises(UnknownEpochError):
         KeyRing().find(1, now_ns=0)
     with pytest.raises(GuildKeyError, match="no key"):
         _ = KeyRing().current
 
 
-def test_a_key_of_an_epoch_that_was_passed_is_not_taken():
+def test_ring_rejects_older_epoch():
     ring = ring_of(3)
 
     with pytest.raises(OldEpochError):
@@ -220,18 +220,18 @@ def test_a_key_of_an_epoch_that_was_passed_is_not_taken():
     assert ring.current.epoch == 3
 
 
-def test_a_second_key_of_the_same_epoch_is_a_conflict():
+def test_different_key_for_same_epoch_is_conflict():
     ring = ring_of(3)
-    held = ring.current
+    current = ring.current
 
-    with pytest.raises(GuildKeyError) as refused:
+    with pytest.raises(GuildKeyError) as caught:
         ring.add(new_epoch_key(3), now_ns=0)
 
-    assert refused.value.reason == "conflict"
-    assert ring.current is held
+    assert caught.value.reason == "conflict"
+    assert ring.current is current
 
 
-def test_the_same_key_may_come_twice():
+def test_adding_same_key_is_idempotent():
     ring = KeyRing()
     ring.add(EpochKey(3, bytearray(SECRET)), now_ns=0)
     copied = bytearray(SECRET)
@@ -243,7 +243,7 @@ def test_the_same_key_may_come_twice():
     assert ring.current == EpochKey(3, bytearray(SECRET))
 
 
-def test_many_rotations_at_once_keep_a_bounded_number_of_keys():
+def test_retired_keys_are_bounded():
     newest = MAX_RETIRED_KEYS + 10
     ring = ring_of(*range(1, newest + 1))
 
@@ -252,7 +252,7 @@ def test_many_rotations_at_once_keep_a_bounded_number_of_keys():
     assert ring.find(newest - MAX_RETIRED_KEYS, now_ns=1)
 
 
-def test_a_cleared_ring_holds_nothing_and_can_be_used_anew():
+def test_cleared_ring_is_empty_and_reusable():
     ring = KeyRing()
     secrets = [bytearray(SECRET), bytearray(SECRET)]
     for epoch, secret in enumerate(secrets, start=1):
@@ -270,7 +270,7 @@ def test_a_cleared_ring_holds_nothing_and_can_be_used_anew():
 # Secrets
 
 
-def test_a_cleared_key_neither_seals_nor_opens_nor_is_wrapped(alice):
+def test_cleared_key_cannot_encrypt_decrypt_or_be_wrapped(alice):
     key = new_epoch_key(1)
     sealed = key.encrypt(bytes(12), b"x", b"")
     key.clear()
@@ -285,7 +285,7 @@ def test_a_cleared_key_neither_seals_nor_opens_nor_is_wrapped(alice):
             use()
 
 
-def test_a_cleared_member_key_opens_nothing(alice):
+def test_cleared_member_key_cannot_unwrap(alice):
     wrapped = alice.wrapped(new_epoch_key(1))
     alice.member_key.clear()
     alice.member_key.clear()
@@ -302,7 +302,7 @@ def secret_holders():
 
 
 @pytest.mark.parametrize("holder", secret_holders(), ids=lambda h: type(h).__name__)
-def test_secrets_are_not_shown(holder, caplog):
+def test_secrets_do_not_appear_in_repr_or_logs(holder, caplog):
     caplog.set_level(logging.INFO)
     logging.getLogger("test").info("%s %r %s", holder, holder, [holder])
     shown = caplog.text + f"{holder!s}{holder!r}{holder}"
@@ -315,7 +315,7 @@ def test_secrets_are_not_shown(holder, caplog):
 @pytest.mark.parametrize("holder", secret_holders(), ids=lambda h: type(h).__name__)
 @pytest.mark.parametrize("take", [pickle.dumps, copy.copy, copy.deepcopy])
 def test_secrets_are_neither_pickled_nor_copied(holder, take):
-    with pytest.raises(TypeError, match="neither pickled nor copied"):
+    with pytest.raises(TypeError, match="cannot be pickled or copied"):
         take(holder)
 
 
@@ -347,6 +347,6 @@ def test_keys_are_equal_by_epoch_and_secret():
     assert key != SECRET
 
 
-def test_each_new_key_is_another():
+def test_generated_keys_are_distinct():
     assert len({new_member_key().public for _ in range(8)}) == 8
     assert new_epoch_key(1) != new_epoch_key(1)

@@ -1,4 +1,4 @@
-"""guild.log: what may follow what."""
+"""`guild.log`: validation and ordering of log entries."""
 
 from dataclasses import replace
 
@@ -24,7 +24,11 @@ from zerostate.errors import (
 from zerostate.guild.keys import new_member_key
 from zerostate.guild.log import MAX_JOINS, GuildLog
 from zerostate.guild.membership import MAX_REQUEST_AGE_S, open_join, sign_leave
-from zerostate.guild.transitions import found, open_transition, sign_transition
+from zerostate.guild.transitions import (
+    create_transition,
+    open_transition,
+    sign_transition,
+)
 from zerostate.units import NS_PER_S
 
 ALICE, BOB, CAROL = peer(2), peer(3), peer(4)
@@ -36,20 +40,20 @@ def founder() -> Founder:
     return Founder()
 
 
-def refusal(log: GuildLog, data: bytes) -> str:
-    """Return the reason for which `data` is refused; the log must not change."""
+def rejection_reason(log: GuildLog, data: bytes) -> str:
+    """Return the reason `data` is rejected, asserting that the log is unchanged."""
     before = (log.version, log.epoch, log.head_sha256, log.membership.members)
-    with pytest.raises(GuildLogError) as refused:
+    with pytest.raises(GuildLogError) as caught:
         log.append(data)
     assert (log.version, log.epoch, log.head_sha256, log.membership.members) == before
-    return refused.value.reason
+    return caught.value.reason
 
 
 def names(log: GuildLog) -> list[tuple[str, str]]:
     return [(m.peer_id, m.role) for m in log.membership.members]
 
 
-def test_a_guild_begins_with_its_creator(founder):
+def test_new_log_contains_only_creator(founder):
     log = founder.log
 
     assert (log.version, log.epoch, log.dissolved) == (1, 1, False)
@@ -58,7 +62,7 @@ def test_a_guild_begins_with_its_creator(founder):
     assert log.membership.guild_id == GUILD
 
 
-def test_a_guilds_whole_life(founder):
+def test_full_guild_lifecycle(founder):
     founder.join(ALICE, capabilities=("wasm",), price_base=3, price_per_gigafuel=4)
     founder.join(BOB, observer=True)
     founder.join(CAROL)
@@ -80,7 +84,7 @@ def test_a_guilds_whole_life(founder):
     assert founder.log.dissolved
 
 
-def test_whoever_reads_the_log_comes_to_the_same_membership(founder):
+def test_replaying_log_gives_same_membership(founder):
     founder.join(ALICE)
     founder.join(BOB, observer=True)
     founder.leave(ALICE)
@@ -91,20 +95,22 @@ def test_whoever_reads_the_log_comes_to_the_same_membership(founder):
     assert read.head_sha256 == founder.log.head_sha256
 
 
-def test_nothing_is_known_before_the_first_entry():
+def test_empty_log_has_no_membership():
     log = GuildLog(GUILD, CREATOR.peer_id)
 
     assert (log.version, log.epoch, log.head_sha256, log.since(0)) == (0, 0, "", ())
     assert (log.max_members, log.expires_unix_ns, log.dissolved) == (0, 0, False)
-    for look in (lambda: log.membership, lambda: log.draft("dissolve", at_unix_ns=0)):
+    for access in (lambda: log.membership, lambda: log.draft("dissolve", at_unix_ns=0)):
         with pytest.raises(GuildLogError, match="empty"):
-            look()
+            access()
 
 
-def test_the_first_entry_is_the_creators_creation(founder):
+def test_first_entry_must_be_create_by_creator(founder):
     log = GuildLog(GUILD, CREATOR.peer_id)
     join = founder.signed("join", evidence=join_request(ALICE))
-    for_bob = found(GUILD, BOB.peer_id, max_members=2, expires_unix_ns=9, at_unix_ns=1)
+    for_bob = create_transition(
+        GUILD, BOB.peer_id, max_members=2, expires_unix_ns=9, at_unix_ns=1
+    )
 
     for data, reason in (
         (join, "gap"),
@@ -115,48 +121,50 @@ def test_the_first_entry_is_the_creators_creation(founder):
             "guild",
         ),
     ):
-        with pytest.raises(GuildLogError) as refused:
+        with pytest.raises(GuildLogError) as caught:
             log.append(data)
-        assert refused.value.reason == reason
+        assert caught.value.reason == reason
     assert log.version == 0
 
 
-def test_only_the_creator_signs(founder):
+def test_entry_signed_by_non_creator_is_rejected(founder):
     founder.join(ALICE)
     evidence = join_request(BOB)
 
-    assert refusal(founder.log, founder.signed("dissolve", by=ALICE)) == "signer"
+    assert (
+        rejection_reason(founder.log, founder.signed("dissolve", by=ALICE)) == "signer"
+    )
     data = founder.signed("join", by=BOB, evidence=evidence)
-    assert refusal(founder.log, data) == "signer"
+    assert rejection_reason(founder.log, data) == "signer"
 
 
-def test_an_entry_that_is_held_is_known(founder):
+def test_duplicate_entry_is_rejected_as_known(founder):
     founder.join(ALICE)
     first, second = founder.log.since(0)
 
-    assert refusal(founder.log, first) == "known"
-    assert refusal(founder.log, second + b"\x7a\x00") == "known"
+    assert rejection_reason(founder.log, first) == "known"
+    assert rejection_reason(founder.log, second + b"\x7a\x00") == "known"
 
 
-def test_two_stories_by_one_creator_are_a_fork(founder):
+def test_conflicting_entries_are_rejected_as_fork(founder):
     other = GuildLog.read(GUILD, CREATOR.peer_id, founder.log.since(0))
     founder.join(ALICE)
-    said_to_others = sign_transition(
+    conflicting = sign_transition(
         CREATOR, other.draft("join", at_unix_ns=NOW_NS, evidence=join_request(BOB))
     )
-    other.append(said_to_others)
+    other.append(conflicting)
     after = sign_transition(CREATOR, other.draft("dissolve", at_unix_ns=NOW_NS))
 
-    assert refusal(founder.log, said_to_others) == "fork"
-    assert refusal(founder.log, after) == "chain"
+    assert rejection_reason(founder.log, conflicting) == "fork"
+    assert rejection_reason(founder.log, after) == "chain"
 
 
-def test_a_missing_entry_is_a_gap(founder):
+def test_missing_entry_is_reported_as_gap(founder):
     reader = GuildLog.read(GUILD, CREATOR.peer_id, founder.log.since(0))
     founder.join(ALICE)
     founder.join(BOB)
 
-    assert refusal(reader, founder.log.since(2)[0]) == "gap"
+    assert rejection_reason(reader, founder.log.since(2)[0]) == "gap"
     for entry in founder.log.since(reader.version):
         reader.append(entry)
     assert reader.membership == founder.log.membership
@@ -173,25 +181,25 @@ def test_a_missing_entry_is_a_gap(founder):
     ],
     ids=str,
 )
-def test_a_wrong_place_is_refused(founder, changes, reason):
+def test_out_of_sequence_entry_is_rejected(founder, changes, reason):
     data = founder.signed("join", evidence=join_request(ALICE), changes=changes)
 
-    assert refusal(founder.log, data) == reason
+    assert rejection_reason(founder.log, data) == reason
 
 
-def test_the_end_rotates_no_key(founder):
-    assert refusal(founder.log, founder.signed("dissolve", changes={"epoch": 2})) == (
-        "epoch"
-    )
+def test_dissolve_must_not_change_epoch(founder):
+    assert rejection_reason(
+        founder.log, founder.signed("dissolve", changes={"epoch": 2})
+    ) == ("epoch")
 
 
-def test_a_creators_clock_that_went_back_is_held(founder):
+def test_draft_clamps_time_when_clock_goes_back(founder):
     draft = founder.log.draft("dissolve", at_unix_ns=NOW_NS - 5)
 
     assert draft.at_unix_ns == NOW_NS
 
 
-def test_nothing_follows_the_end(founder):
+def test_entry_after_dissolve_is_rejected(founder):
     founder.join(ALICE)
     founder.dissolve()
 
@@ -200,28 +208,28 @@ def test_nothing_follows_the_end(founder):
         founder.signed("evict", subject=ALICE.peer_id),
         founder.signed("dissolve"),
     ):
-        assert refusal(founder.log, data) == "dissolved"
+        assert rejection_reason(founder.log, data) == "dissolved"
 
 
-def test_only_the_creator_is_dissolved(founder):
+def test_dissolve_subject_must_be_creator(founder):
     founder.join(ALICE)
     data = founder.signed("dissolve", subject=ALICE.peer_id)
 
-    assert refusal(founder.log, data) == "subject"
+    assert rejection_reason(founder.log, data) == "subject"
 
 
-def test_nobody_joins_twice(founder):
+def test_join_of_existing_member_is_rejected(founder):
     founder.join(ALICE)
 
     again = founder.signed("join", evidence=join_request(ALICE))
     creator = founder.signed("join", evidence=join_request(CREATOR))
 
-    assert refusal(founder.log, again) == "subject"
-    assert refusal(founder.log, creator) == "subject"
+    assert rejection_reason(founder.log, again) == "subject"
+    assert rejection_reason(founder.log, creator) == "subject"
 
 
 @pytest.mark.parametrize("kind", ["leave", "evict"])
-def test_only_a_member_goes_and_never_the_creator(founder, kind):
+def test_only_non_creator_members_can_be_removed(founder, kind):
     founder.join(ALICE)
     joined = founder.log.join_sha256(ALICE.peer_id)
 
@@ -232,14 +240,14 @@ def test_only_a_member_goes_and_never_the_creator(founder, kind):
             subject=identity.peer_id,
             evidence=leave if kind == "leave" else b"",
         )
-        assert refusal(founder.log, data) == "subject"
+        assert rejection_reason(founder.log, data) == "subject"
 
 
-def test_a_full_guild_takes_nobody_until_somebody_goes():
+def test_full_guild_rejects_join_until_slot_is_freed():
     founder = Founder(max_members=2)
     founder.join(ALICE)
 
-    with pytest.raises(GuildFullError, match="its 2 members"):
+    with pytest.raises(GuildFullError, match=r"is full \(2 members\)"):
         founder.join(BOB)
     assert founder.log.membership.find(BOB.peer_id) is None
 
@@ -248,25 +256,25 @@ def test_a_full_guild_takes_nobody_until_somebody_goes():
     assert founder.log.membership.find(BOB.peer_id) is not None
 
 
-def test_a_log_takes_a_bounded_number_of_joins(founder):
+def test_joins_per_log_are_limited(founder):
     for _ in range(MAX_JOINS):
         founder.join(ALICE)
         founder.evict(ALICE)
 
-    with pytest.raises(GuildFullError, match="taken its 1024 joins"):
+    with pytest.raises(GuildFullError, match="limit of 1024 joins"):
         founder.join(ALICE)
     founder.dissolve()
     assert founder.log.version == 2 + 2 * MAX_JOINS
 
 
-def test_nobody_joins_when_the_time_is_over_but_all_may_go(founder):
+def test_expired_guild_rejects_joins_but_allows_departures(founder):
     founder.join(ALICE)
     founder.join(BOB)
-    over_ns = NOW_NS + TTL_NS
+    expiry_ns = NOW_NS + TTL_NS
 
-    late = join_request(CAROL, at_unix_ns=over_ns)
+    late = join_request(CAROL, at_unix_ns=expiry_ns)
     with pytest.raises(GuildExpiredError):
-        founder.log.append(founder.signed("join", evidence=late, at_unix_ns=over_ns))
+        founder.log.append(founder.signed("join", evidence=late, at_unix_ns=expiry_ns))
 
     leave = founder.leave_request(ALICE)
     for kind, fields in (
@@ -274,7 +282,7 @@ def test_nobody_joins_when_the_time_is_over_but_all_may_go(founder):
         ("evict", {"subject": BOB.peer_id}),
         ("dissolve", {}),
     ):
-        founder.log.append(founder.signed(kind, at_unix_ns=over_ns, **fields))
+        founder.log.append(founder.signed(kind, at_unix_ns=expiry_ns, **fields))
     assert founder.log.dissolved
 
 
@@ -282,44 +290,44 @@ def check(log, evidence, *, at_unix_ns=NOW_NS):
     log.check_join(open_join(evidence), at_unix_ns=at_unix_ns)
 
 
-def test_a_join_is_checked_as_if_its_subject_had_been_evicted():
+def test_check_join_assumes_subject_is_evicted_first():
     founder = Founder(max_members=2)
     founder.join(ALICE)
     version = founder.log.version
 
     check(founder.log, join_request(ALICE))
-    with pytest.raises(GuildFullError, match="its 2 members"):
+    with pytest.raises(GuildFullError, match=r"is full \(2 members\)"):
         check(founder.log, join_request(BOB))
     assert founder.log.version == version
 
 
-def test_a_join_that_would_be_refused_is_told_before(founder):
+def test_check_join_reports_rejections_in_advance(founder):
     used = join_request(ALICE)
     founder.log.append(founder.signed("join", evidence=used))
     log = founder.log
 
     for evidence, reason in (
-        (used, "its key has joined before"),
+        (used, "key was already used"),
         (join_request(ALICE, at_unix_ns=NOW_NS - WINDOW_NS - 1), "from its entry"),
         (join_request(ALICE, creator=BOB.peer_id), "to another creator"),
-        (join_request(ALICE, guild_id=OTHER_GUILD), f"of {OTHER_GUILD}"),
+        (join_request(ALICE, guild_id=OTHER_GUILD), f"is for {OTHER_GUILD}"),
     ):
         with pytest.raises(GuildLogError, match=reason):
             check(log, evidence)
-    over_ns = NOW_NS + TTL_NS
+    expiry_ns = NOW_NS + TTL_NS
     with pytest.raises(GuildExpiredError):
-        check(log, join_request(BOB, at_unix_ns=over_ns), at_unix_ns=over_ns)
-    with pytest.raises(GuildLogError, match="nothing is known"):
+        check(log, join_request(BOB, at_unix_ns=expiry_ns), at_unix_ns=expiry_ns)
+    with pytest.raises(GuildLogError, match="has no entries"):
         check(GuildLog(GUILD, CREATOR.peer_id), used)
     founder.dissolve()
     with pytest.raises(GuildLogError, match="has ended"):
         check(log, join_request(BOB))
 
 
-# Old requests
+# Replayed requests
 
 
-def test_a_join_cannot_be_entered_again_after_a_leave(founder):
+def test_join_request_cannot_be_replayed_after_leave(founder):
     evidence = join_request(ALICE)
     founder.log.append(founder.signed("join", evidence=evidence))
     founder.leave(ALICE)
@@ -327,21 +335,21 @@ def test_a_join_cannot_be_entered_again_after_a_leave(founder):
     same = founder.signed("join", evidence=evidence)
     in_another_envelope = founder.signed("join", evidence=evidence + b"\x7a\x00")
 
-    assert refusal(founder.log, same) == "evidence"
-    assert refusal(founder.log, in_another_envelope) == "evidence"
+    assert rejection_reason(founder.log, same) == "evidence"
+    assert rejection_reason(founder.log, in_another_envelope) == "evidence"
 
 
 @pytest.mark.parametrize("off_ns", [WINDOW_NS + 1, -WINDOW_NS - 1])
-def test_a_join_that_was_never_used_cannot_be_entered_later(founder, off_ns):
+def test_stale_unused_join_request_is_rejected(founder, off_ns):
     evidence = join_request(ALICE, at_unix_ns=NOW_NS + WINDOW_NS + off_ns)
 
     data = founder.signed("join", evidence=evidence, at_unix_ns=NOW_NS + WINDOW_NS)
 
-    assert refusal(founder.log, data) == "evidence"
+    assert rejection_reason(founder.log, data) == "evidence"
 
 
 @pytest.mark.parametrize("off_ns", [WINDOW_NS, -WINDOW_NS])
-def test_clocks_may_differ_by_two_minutes(founder, off_ns):
+def test_join_tolerates_two_minutes_of_clock_skew(founder, off_ns):
     evidence = join_request(ALICE, at_unix_ns=NOW_NS + WINDOW_NS + off_ns)
 
     founder.log.append(
@@ -351,43 +359,49 @@ def test_clocks_may_differ_by_two_minutes(founder, off_ns):
     assert founder.log.membership.find(ALICE.peer_id) is not None
 
 
-def test_who_comes_back_brings_another_key(founder):
+def test_rejoin_requires_fresh_member_key(founder):
     key = new_member_key().public
     founder.join(ALICE, public_key=key)
     founder.leave(ALICE)
 
-    with pytest.raises(GuildLogError, match="key has joined"):
+    with pytest.raises(GuildLogError, match="key was already used"):
         founder.join(ALICE, public_key=key, at_unix_ns=NOW_NS + 1)
     founder.join(ALICE)
 
 
-def test_nobody_joins_with_a_members_key(founder):
+def test_join_with_existing_members_key_is_rejected(founder):
     key = new_member_key().public
     founder.join(ALICE, public_key=key)
 
-    with pytest.raises(GuildLogError, match="key has joined"):
+    with pytest.raises(GuildLogError, match="key was already used"):
         founder.join(BOB, public_key=key)
 
 
-def test_a_join_to_another_creator_is_of_no_use(founder):
+def test_join_addressed_to_other_creator_is_rejected(founder):
     evidence = join_request(ALICE, creator=BOB.peer_id)
 
-    assert refusal(founder.log, founder.signed("join", evidence=evidence)) == "evidence"
+    assert (
+        rejection_reason(founder.log, founder.signed("join", evidence=evidence))
+        == "evidence"
+    )
 
 
-def test_a_leave_ends_the_join_that_it_names_and_no_later_one(founder):
+def test_leave_request_is_invalid_after_rejoin(founder):
     founder.join(ALICE)
     old = founder.leave_request(ALICE)
     founder.evict(ALICE)
     founder.join(ALICE)
 
-    assert refusal(founder.log, founder.signed("leave", evidence=old)) == "evidence"
+    assert (
+        rejection_reason(founder.log, founder.signed("leave", evidence=old))
+        == "evidence"
+    )
 
     founder.leave(ALICE)
     assert founder.log.membership.find(ALICE.peer_id) is None
 
 
-def test_the_log_names_the_join_of_a_member(founder):
+def test_join_sha256_tracks_current_members(founder):
     evidence = join_request(ALICE)
     founder.log.append(founder.signed("join", evidence=evidence))
 
@@ -397,44 +411,44 @@ def test_the_log_names_the_join_of_a_member(founder):
     assert founder.log.join_sha256(ALICE.peer_id) is None
 
 
-# Giving it out
+# Pagination
 
 
-def test_entries_are_given_out_in_bounded_parts(founder):
+def test_since_paginates_by_size(founder):
     for number in range(2, 9):
         founder.join(peer(number))
-    whole = founder.log.since(0, limit_bytes=1 << 20)
-    limit_bytes = 3 * max(map(len, whole))
+    entries = founder.log.since(0, limit_bytes=1 << 20)
+    limit_bytes = 3 * max(map(len, entries))
 
-    got: list[bytes] = []
-    while part := founder.log.since(len(got), limit_bytes=limit_bytes):
+    fetched: list[bytes] = []
+    while part := founder.log.since(len(fetched), limit_bytes=limit_bytes):
         assert sum(map(len, part)) <= limit_bytes
-        got += part
+        fetched += part
 
-    assert tuple(got) == whole
-    assert len(whole) == founder.log.version == 8
+    assert tuple(fetched) == entries
+    assert len(entries) == founder.log.version == 8
 
 
-def test_an_entry_above_the_limit_is_given_out_alone(founder):
+def test_since_returns_oversized_entry_alone(founder):
     founder.join(ALICE)
 
     assert len(founder.log.since(0, limit_bytes=1)) == 1
     assert founder.log.since(0, limit_bytes=1)[0] == founder.log.since(0)[0]
 
 
-def test_there_is_nothing_after_the_newest(founder):
+def test_since_handles_out_of_range_versions(founder):
     assert founder.log.since(founder.log.version) == ()
     assert founder.log.since(99) == ()
     assert founder.log.since(-5) == founder.log.since(0)
 
 
-def test_a_draft_needs_the_evidence_it_speaks_of(founder):
+def test_draft_requires_evidence_for_join_and_leave(founder):
     for kind in ("join", "leave"):
         with pytest.raises(GuildLogError, match="evidence"):
             founder.log.draft(kind, at_unix_ns=NOW_NS)
 
 
-def test_every_refusal_is_a_guild_error(founder):
+def test_every_rejection_is_guild_error(founder):
     for data in (b"", b"x" * 9000, founder.log.since(0)[0]):
         with pytest.raises(GuildError):
             founder.log.append(data)

@@ -1,4 +1,4 @@
-"""guild.membership: who belongs to a guild, and as what."""
+"""`guild.membership`: member lookup and roles."""
 
 from zerostate.guild import membership as module
 from zerostate.guild.membership import Member, Membership
@@ -10,19 +10,19 @@ EXECUTOR = Member("b", "executor", ("wasm", "witness"))
 MEMBERSHIP = Membership(new_guild_id(), 3, (CREATOR, WITNESS, EXECUTOR))
 
 
-def test_a_guild_knows_its_creator():
+def test_creator_returns_creator_member():
     assert MEMBERSHIP.creator is CREATOR
 
 
-def test_members_are_found_by_their_id():
+def test_find_looks_up_member_by_id():
     assert MEMBERSHIP.find("b") is EXECUTOR
     assert MEMBERSHIP.find("nobody") is None
 
 
-def test_members_are_found_by_what_they_offer_in_the_order_of_joining():
+def test_offering_filters_by_capability_in_join_order():
     assert MEMBERSHIP.offering("witness") == (WITNESS, EXECUTOR)
     assert MEMBERSHIP.offering("gpu") == ()
 
 
-def test_every_role_is_known():
+def test_roles_lists_every_role():
     assert set(module.ROLES) == {"creator", "member", "executor", "observer"}

@@ -1,4 +1,4 @@
-"""guild.messaging: sealed messages to one and to all, also while keys change."""
+"""`guild.messaging`: encrypted unicast and broadcast messages."""
 
 import pytest
 import trio
@@ -22,7 +22,7 @@ from zerostate.testing import assert_trace
 OBSERVED = OFFERS | {"o": {"observes": True}}
 
 
-async def test_a_message_is_received_once_and_confirmed(autojump_clock):
+async def test_message_is_received_once_and_confirmed(autojump_clock):
     async with open_guild_world() as world:
         guild_id = await world.form()
         world.recorder.clear()
@@ -77,7 +77,7 @@ async def test_only_members_can_read_body_and_baggage(autojump_clock):
         assert message.carrier.traceparent
 
 
-async def test_the_handler_works_under_the_sealed_tracestate(autojump_clock):
+async def test_handler_runs_with_sealed_tracestate(autojump_clock):
     async with open_guild_world() as world:
         guild_id = await world.form()
         carriers = []
@@ -104,7 +104,7 @@ async def test_the_handler_works_under_the_sealed_tracestate(autojump_clock):
         }
 
 
-async def test_a_message_that_gossip_lost_is_sent_direct(autojump_clock):
+async def test_lost_gossip_is_resent_directly(autojump_clock):
     async with open_guild_world() as world:
         guild_id = await world.form()
         world.lose_gossip()
@@ -112,7 +112,7 @@ async def test_a_message_that_gossip_lost_is_sent_direct(autojump_clock):
         assert await send(world, guild_id, confirm_after_s=0.1) == [b"work"]
 
 
-async def test_a_late_confirmation_does_not_make_the_receiver_act_twice(
+async def test_late_confirmation_does_not_cause_duplicate_handling(
     autojump_clock,
 ):
     async with open_guild_world() as world:
@@ -121,7 +121,7 @@ async def test_a_late_confirmation_does_not_make_the_receiver_act_twice(
         assert await send(world, guild_id, confirm_after_s=3) == [b"work"]
 
 
-async def test_a_message_that_is_never_confirmed_fails(autojump_clock):
+async def test_unconfirmed_message_times_out(autojump_clock):
     async with open_guild_world() as world:
         guild_id = await world.form()
 
@@ -129,7 +129,7 @@ async def test_a_message_that_is_never_confirmed_fails(autojump_clock):
             await send(world, guild_id)
 
 
-async def test_a_member_that_goes_away_is_noticed_at_once(autojump_clock):
+async def test_send_fails_immediately_when_member_disconnects(autojump_clock):
     async with open_guild_world() as world:
         guild_id = await world.form()
         started = trio.current_time()
@@ -146,7 +146,7 @@ async def test_a_member_that_goes_away_is_noticed_at_once(autojump_clock):
         assert trio.current_time() - started < 1
 
 
-async def test_a_broadcast_reaches_all_other_members(autojump_clock):
+async def test_broadcast_reaches_all_other_members(autojump_clock):
     async with open_guild_world(OBSERVED) as world:
         guild_id = await world.form(max_members=4)
         published = await world.guilds["b"].broadcast(guild_id, "task_request", b"all")
@@ -161,14 +161,14 @@ async def test_a_broadcast_reaches_all_other_members(autojump_clock):
         assert "peer.id" not in span.attributes
 
 
-async def test_roles_are_kept_by_who_sends(autojump_clock):
+async def test_sender_enforces_roles(autojump_clock):
     async with open_guild_world(OBSERVED) as world:
         guild_id = await world.form(max_members=4)
         world.recorder.clear()
 
-        with pytest.raises(GuildRoleError, match="no task for it"):
+        with pytest.raises(GuildRoleError, match="cannot receive tasks"):
             await send(world, guild_id, to="o")
-        with pytest.raises(GuildRoleError, match="says nothing"):
+        with pytest.raises(GuildRoleError, match="cannot send messages"):
             await world.guilds["o"].broadcast(guild_id, "task_request", b"")
         with pytest.raises(NotAMemberError):
             await world.guilds["a"].send_message(
@@ -181,14 +181,16 @@ async def test_roles_are_kept_by_who_sends(autojump_clock):
         assert not world.recorder.spans
 
 
-async def test_roles_are_kept_by_who_receives(autojump_clock):
+async def test_receiver_enforces_roles(autojump_clock):
     async with open_guild_world(OBSERVED) as world:
         guild_id = await world.form(max_members=4)
         topic = topic_of(guild_id)
-        said = sealed_by(world, "o", guild_id)
-        await world.peers["o"].publish(topic, "task_request", said)
-        asked = sealed_by(world, "a", guild_id)
-        await world.peers["a"].publish(topic, "task_request", asked, to=id_of("o"))
+        from_observer = sealed_by(world, "o", guild_id)
+        await world.peers["o"].publish(topic, "task_request", from_observer)
+        to_observer = sealed_by(world, "a", guild_id)
+        await world.peers["a"].publish(
+            topic, "task_request", to_observer, to=id_of("o")
+        )
         await trio.testing.wait_all_tasks_blocked()
 
         assert [world.received[name] for name in "abco"] == [[], [], [], []]
@@ -196,7 +198,7 @@ async def test_roles_are_kept_by_who_receives(autojump_clock):
         assert refused(world, "o") == {"guild_role": 1}
 
 
-async def test_nothing_is_broadcast_to_nobody_or_from_outside(autojump_clock):
+async def test_broadcast_requires_membership_and_recipients(autojump_clock):
     async with open_guild_world(OFFERS | {"s": {}}) as world:
         guild_id = await world.form()
 

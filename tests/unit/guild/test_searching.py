@@ -1,4 +1,4 @@
-"""guild.announcements: who offers what is wanted is looked up in the DHT if nobody comes."""
+"""`guild.announcements`: DHT search for providers when too few peers join."""
 
 import pytest
 import trio
@@ -9,13 +9,13 @@ from zerostate.guild.announcements import REANNOUNCE_S, SEARCH_AFTER_S, SEARCH_T
 from zerostate.p2p.dht.discovery import ADVERTISE_AFTER_S
 
 HUB = {"h": {}}
-"""Knows everybody; offers nothing."""
+"""A peer that is connected to all others and offers nothing."""
 
 
-async def strangers(world, *, capability="wasm"):
-    """Connect "a" and "b" with the hub only; "b" hears announcements from "a" alone.
+async def connect_via_hub(world, *, capability="wasm"):
+    """Connect "a" and "b" only to the hub, with "b" receiving gossip only from "a".
 
-    So it is with a creator that nobody can dial.
+    This models a creator that cannot be dialled.
     """
     await world.connect("h", "a")
     await world.connect("h", "b")
@@ -31,24 +31,26 @@ def searches(world):
     return world.guilds["a"].stats().get("guild.searches", 0)
 
 
-async def test_who_is_listed_for_what_is_wanted_is_dialled_and_joins(autojump_clock):
+async def test_dht_provider_is_dialled_and_joins(autojump_clock):
     offers = {"a": {}, "b": OFFERS["b"]} | HUB
     async with open_guild_world(offers, apart=offers) as world:
-        await strangers(world)
-        begun_s = trio.current_time()
+        await connect_via_hub(world)
+        started_s = trio.current_time()
         formed = await world.guilds["a"].create(wanted=("wasm",), members=1)
 
         assert formed.find(id_of("b")).role == "executor"
-        assert trio.current_time() - begun_s < 2 * REANNOUNCE_S + 1
+        assert trio.current_time() - started_s < 2 * REANNOUNCE_S + 1
         create = world.recorder.named("guild.create")
-        (looked,) = world.spans("p2p.dht.get")
+        (lookup,) = world.spans("p2p.dht.get")
         (dialled,) = world.spans("p2p.connection.establish")
-        for span in (looked, dialled):
+        for span in (lookup, dialled):
             assert span.parent.span_id == create.context.span_id
         assert searches(world) == 1
 
 
-async def test_what_is_needed_is_looked_up_first_and_nothing_twice(autojump_clock):
+async def test_required_capabilities_are_searched_first_without_duplicates(
+    autojump_clock,
+):
     async with open_guild_world({"a": {}, "b": OFFERS["b"]}) as world:
         with pytest.raises(GuildNotFormedError):
             await world.guilds["a"].create(
@@ -63,9 +65,7 @@ async def test_what_is_needed_is_looked_up_first_and_nothing_twice(autojump_cloc
 
 
 @pytest.mark.parametrize("deaf_s", [0, REANNOUNCE_S - 0.1])
-async def test_who_hears_one_of_two_announcements_is_not_looked_up(
-    deaf_s, autojump_clock
-):
+async def test_no_search_if_second_announcement_succeeds(deaf_s, autojump_clock):
     async with open_guild_world() as world:
         deaf_until_s = trio.current_time() + deaf_s
         world.network.loses = lambda *_: trio.current_time() < deaf_until_s
@@ -75,7 +75,7 @@ async def test_who_hears_one_of_two_announcements_is_not_looked_up(
         assert world.spans("p2p.dht.get") == []
 
 
-async def test_without_the_dht_nobody_is_looked_up(autojump_clock):
+async def test_no_search_when_dht_is_disabled(autojump_clock):
     async with open_guild_world(p2p={"dht": False}) as world:
         with pytest.raises(GuildNotFormedError):
             await world.form(members=3)
@@ -83,7 +83,7 @@ async def test_without_the_dht_nobody_is_looked_up(autojump_clock):
         assert searches(world) == 0
 
 
-async def test_a_search_that_fails_does_not_keep_the_guild_from_forming(
+async def test_failed_search_does_not_prevent_formation(
     autojump_clock,
 ):
     async with open_guild_world(apart=("c",)) as world:
@@ -102,13 +102,13 @@ async def test_a_search_that_fails_does_not_keep_the_guild_from_forming(
         assert world.guilds["a"].stats()["guild.searches.failed"] == 1
 
 
-async def test_a_search_among_the_frozen_ends(autojump_clock):
+async def test_search_among_frozen_peers_times_out(autojump_clock):
     offers = {"a": {}} | {f"m{n}": {"capabilities": ("wasm",)} for n in range(3)}
     async with open_guild_world(offers) as world:
         for name in list(offers)[1:]:
             world.host(name).freeze()
-        began_s = trio.current_time()
+        started_s = trio.current_time()
         with pytest.raises(GuildNotFormedError, match="0 of 1"):
             await world.guilds["a"].create(wanted=WANTED, members=1, timeout_s=8)
 
-        assert trio.current_time() - began_s < 8 + SEARCH_TIMEOUT_S
+        assert trio.current_time() - started_s < 8 + SEARCH_TIMEOUT_S

@@ -1,4 +1,4 @@
-"""guild.transitions: what the creator signs, byte for byte."""
+"""`guild.transitions`: encoding, signing and validation of log entries."""
 
 from dataclasses import replace
 
@@ -25,7 +25,7 @@ from zerostate.guild.transitions import (
     MAX_TRANSITION_BYTES,
     TRANSITION_TYPE,
     Transition,
-    found,
+    create_transition,
     open_transition,
     sign_transition,
 )
@@ -36,7 +36,7 @@ LEAVE = sign_leave(ALICE, guild_id=GUILD, join_sha256="cd" * 32)
 
 
 def later(kind: str, **fields) -> Transition:
-    given = {
+    defaults = {
         "guild_id": GUILD,
         "version": 2,
         "kind": kind,
@@ -46,14 +46,14 @@ def later(kind: str, **fields) -> Transition:
         "previous_sha256": "ab" * 32,
         "at_unix_ns": NOW_NS,
     }
-    return Transition(**(given | fields))
+    return Transition(**(defaults | fields))
 
 
 def opened(transition: Transition):
     return open_transition(sign_transition(CREATOR, transition))
 
 
-def test_the_first_transition_survives_the_wire():
+def test_create_transition_round_trips():
     signed = opened(founding())
 
     assert signed.transition == founding()
@@ -68,7 +68,7 @@ def test_the_first_transition_survives_the_wire():
     st.integers(0, MAX_TIME_NS),
     st.binary(min_size=32, max_size=32).map(bytes.hex),
 )
-def test_a_later_transition_survives_the_wire(kind, version, epoch, at_unix_ns, sha256):
+def test_later_transition_round_trips(kind, version, epoch, at_unix_ns, sha256):
     transition = later(
         kind,
         version=version,
@@ -81,7 +81,7 @@ def test_a_later_transition_survives_the_wire(kind, version, epoch, at_unix_ns, 
     assert opened(transition).transition == transition
 
 
-def test_the_member_of_a_join_is_what_the_evidence_says():
+def test_joined_member_is_derived_from_evidence():
     invented = Member(ALICE.peer_id, "creator", ("everything",))
 
     signed = opened(later("join", evidence=JOIN, member=invented))
@@ -90,21 +90,23 @@ def test_the_member_of_a_join_is_what_the_evidence_says():
     assert signed.transition.member.role == "executor"
 
 
-def test_the_hash_is_of_what_was_signed_not_of_the_envelope():
+def test_hash_covers_payload_not_envelope():
     data = sign_transition(CREATOR, founding())
 
     assert open_transition(data + b"\x7a\x00").sha256 == open_transition(data).sha256
 
 
 @pytest.mark.parametrize("max_members", [0, -1, MAX_MEMBERS + 1])
-def test_a_guild_is_for_a_bounded_number_of_members(max_members):
-    with pytest.raises(ValueError, match="members; 1 to"):
+def test_max_members_out_of_range_is_rejected(max_members):
+    with pytest.raises(ValueError, match="max_members must be between 1 and"):
         founding(max_members=max_members)
 
 
-def test_a_guild_ends_after_it_began():
-    with pytest.raises(ValueError, match="over before"):
-        found(GUILD, CREATOR.peer_id, max_members=1, expires_unix_ns=5, at_unix_ns=5)
+def test_expiry_must_follow_creation():
+    with pytest.raises(ValueError, match="expiry must be after"):
+        create_transition(
+            GUILD, CREATOR.peer_id, max_members=1, expires_unix_ns=5, at_unix_ns=5
+        )
 
 
 def payload(**fields) -> bytes:
@@ -126,7 +128,7 @@ def signed_payload(data: bytes, *, domain: str = DOMAIN) -> bytes:
     return seal(CREATOR, domain=domain, payload_type=TRANSITION_TYPE, payload=data)
 
 
-def test_the_payload_below_is_a_good_one():
+def test_baseline_payload_is_valid():
     assert open_transition(signed_payload(payload())).transition.kind == "evict"
 
 
@@ -152,11 +154,11 @@ def test_the_payload_below_is_a_good_one():
     ],
     ids=str,
 )
-def test_what_no_transition_can_say_is_malformed(fields):
-    with pytest.raises(GuildLogError) as refused:
+def test_invalid_fields_are_malformed(fields):
+    with pytest.raises(GuildLogError) as caught:
         open_transition(signed_payload(payload(**fields)))
 
-    assert refused.value.reason == "malformed"
+    assert caught.value.reason == "malformed"
 
 
 @pytest.mark.parametrize(
@@ -171,11 +173,11 @@ def test_what_no_transition_can_say_is_malformed(fields):
     ],
     ids=["empty", "noise", "large", "garbage", "domain", "request"],
 )
-def test_what_is_no_signed_transition_is_refused(data, reason):
-    with pytest.raises(GuildLogError) as refused:
+def test_invalid_envelope_is_rejected(data, reason):
+    with pytest.raises(GuildLogError) as caught:
         open_transition(data)
 
-    assert refused.value.reason == reason
+    assert caught.value.reason == reason
 
 
 @pytest.mark.parametrize(
@@ -212,14 +214,14 @@ def test_what_is_no_signed_transition_is_refused(data, reason):
         "create",
     ],
 )
-def test_evidence_must_be_the_subjects_own_for_this_guild(transition):
-    with pytest.raises(GuildLogError) as refused:
+def test_evidence_must_match_subject_and_guild(transition):
+    with pytest.raises(GuildLogError) as caught:
         opened(transition)
 
-    assert refused.value.reason == "evidence"
+    assert caught.value.reason == "evidence"
 
 
-def test_no_changed_byte_gives_another_transition():
+def test_modified_byte_cannot_change_transition():
     founder = Founder()
     data = founder.signed("join", evidence=JOIN)
     right = open_transition(data)
@@ -236,6 +238,6 @@ def test_no_changed_byte_gives_another_transition():
 
 
 @given(st.binary(max_size=200))
-def test_noise_is_refused_with_a_reason(noise):
+def test_random_bytes_fail_signature_check(noise):
     with pytest.raises(GuildLogError, match="signature"):
         open_transition(noise)

@@ -1,4 +1,4 @@
-"""zerostate.p2p.clock_offset: offsets from peers that are honest, lame or hostile."""
+"""Clock offset measurement against honest, slow and hostile peers."""
 
 import struct
 from collections import Counter
@@ -29,7 +29,7 @@ NS = 1_000_000_000
 
 
 class TrioClock:
-    """Runs with trio's clock, which the tests own; `ahead_s` from the others."""
+    """Clock that follows trio's virtual clock with an offset of `ahead_s`."""
 
     def __init__(self, ahead_s=0):
         self.ahead_ns = int(ahead_s * NS)
@@ -42,11 +42,11 @@ class TrioClock:
 
 
 class PipeStream:
-    """A stream with one end of a pipe in memory; `way_s` from end to end."""
+    """Stream over an in-memory pipe with a one-way delay of `delay_s`."""
 
-    def __init__(self, pipe, way_s=0.0):
+    def __init__(self, pipe, delay_s=0.0):
         self.pipe = pipe
-        self.way_s = way_s
+        self.delay_s = delay_s
         self.remote = BOB
 
     async def read_exactly(self, size_bytes):
@@ -62,7 +62,7 @@ class PipeStream:
         return gathered
 
     async def write(self, data):
-        await trio.sleep(self.way_s)
+        await trio.sleep(self.delay_s)
         try:
             await self.pipe.send_all(data)
         except (trio.ClosedResourceError, trio.BrokenResourceError) as exc:
@@ -72,46 +72,46 @@ class PipeStream:
         await self.pipe.aclose()
 
 
-def stream_pair(*ways_s):
+def stream_pair(*delays_s):
     near, far = trio.testing.memory_stream_pair()
-    there_s, back_s = ways_s or (0, 0)
+    there_s, back_s = delays_s or (0, 0)
     return PipeStream(near, there_s), PipeStream(far, back_s)
 
 
 class OneProtocolHost:
     """Opens streams whose other end is served by `serve`."""
 
-    def __init__(self, nursery, serve, ways_s):
+    def __init__(self, nursery, serve, delays_s):
         self.nursery = nursery
         self.serve = serve
-        self.ways_s = ways_s
+        self.delays_s = delays_s
         self.opened = []
 
     async def open_stream(self, peer_id, protocol):
         self.opened.append(protocol)
         if isinstance(self.serve, Exception):
             raise self.serve
-        near, far = stream_pair(*self.ways_s)
+        near, far = stream_pair(*self.delays_s)
         self.nursery.start_soon(self.serve, far)
         return near
 
 
 @asynccontextmanager
-async def measurer(serve, *ways_s):
+async def measurer(serve, *delays_s):
     counts = Counter()
     async with trio.open_nursery() as nursery:
-        host = OneProtocolHost(nursery, serve, ways_s)
+        host = OneProtocolHost(nursery, serve, delays_s)
         yield ClockMeasurer(host, TrioClock(), counts=counts), host, counts
         nursery.cancel_scope.cancel()
 
 
-def answering(answer):
-    """Return what serves a stream with ``answer(question)``."""
+def responding(respond):
+    """Return a stream handler that replies with ``respond(request)``."""
 
     async def serve(stream):
         try:
             while True:
-                await stream.write(answer(await stream.read_exactly(8)))
+                await stream.write(respond(await stream.read_exactly(8)))
         except PeerLostError:
             return
 
@@ -119,7 +119,7 @@ def answering(answer):
 
 
 @pytest.mark.parametrize("ahead_s", [0, 12.5, -90_000.25])
-async def test_the_offset_of_a_peer_is_measured(autojump_clock, ahead_s):
+async def test_measure_returns_peer_offset(autojump_clock, ahead_s):
     server = ClockServer(TrioClock(ahead_s), counts=Counter())
     async with measurer(server.serve, 0.001, 0.001) as (clocks, host, _):
         reading = await clocks.measure(BOB)
@@ -129,7 +129,7 @@ async def test_the_offset_of_a_peer_is_measured(autojump_clock, ahead_s):
     assert host.opened == [CLOCK_PROTOCOL]
 
 
-async def test_asymmetric_delays_stay_within_the_error(autojump_clock):
+async def test_asymmetric_delays_stay_within_error_bound(autojump_clock):
     server = ClockServer(TrioClock(3), counts=Counter())
     async with measurer(server.serve, 0.02, 0.0) as (clocks, _, _):
         reading = await clocks.measure(BOB)
@@ -138,7 +138,7 @@ async def test_asymmetric_delays_stay_within_the_error(autojump_clock):
     assert abs(reading.offset_ns - 3 * NS) > 0.009 * NS
 
 
-async def test_a_peer_without_the_protocol_is_asked_once_per_session(autojump_clock):
+async def test_unsupported_protocol_is_tried_once_per_session(autojump_clock):
     async with measurer(ProtocolNotSpokenError("no")) as (clocks, host, counts):
         assert await clocks.measure(BOB) is None
         assert await clocks.measure(BOB) is None
@@ -155,25 +155,25 @@ async def test_a_peer_without_the_protocol_is_asked_once_per_session(autojump_cl
     [
         (PeerUnreachableError("gone"), "clock.peer_unreachable"),
         (
-            answering(lambda _: struct.pack(">8sQQ", b"another!", 1, 2)),
+            responding(lambda _: struct.pack(">8sQQ", b"another!", 1, 2)),
             "clock.peer_lost",
         ),
         (
-            answering(lambda q: struct.pack(">8sQQ", q, 2**64 - 1, 0)),
+            responding(lambda q: struct.pack(">8sQQ", q, 2**64 - 1, 0)),
             "clock.implausible",
         ),
         (
-            answering(lambda q: struct.pack(">8sQQ", q, 0, 2**64 - 1)),
+            responding(lambda q: struct.pack(">8sQQ", q, 0, 2**64 - 1)),
             "clock.implausible",
         ),
         (
-            answering(lambda q: struct.pack(">8sQQ", q, 2**64 - 1, 2**64 - 1)),
+            responding(lambda q: struct.pack(">8sQQ", q, 2**64 - 1, 2**64 - 1)),
             "clock.implausible",
         ),
         (trio.testing.wait_all_tasks_blocked, "clock.timeout"),
     ],
 )
-async def test_a_slow_or_hostile_peer_is_counted_and_takes_two_seconds_at_most(
+async def test_slow_or_hostile_peer_is_counted_and_times_out(
     autojump_clock, serve, why
 ):
     if serve is trio.testing.wait_all_tasks_blocked:
@@ -189,14 +189,14 @@ async def test_a_slow_or_hostile_peer_is_counted_and_takes_two_seconds_at_most(
     assert trio.current_time() - started <= MEASURE_TIMEOUT_S
 
 
-async def test_exchanges_before_a_peer_fell_silent_count(autojump_clock):
-    answers = iter(range(EXCHANGES // 2))
+async def test_partial_exchanges_are_used_after_timeout(autojump_clock):
+    rounds = iter(range(EXCHANGES // 2))
 
     async def serve(stream):
-        for _ in answers:
-            question = await stream.read_exactly(8)
+        for _ in rounds:
+            request = await stream.read_exactly(8)
             now_ns = TrioClock(1).wall_ns()
-            await stream.write(struct.pack(">8sQQ", question, now_ns, now_ns))
+            await stream.write(struct.pack(">8sQQ", request, now_ns, now_ns))
         await trio.sleep_forever()
 
     async with measurer(serve) as (clocks, _, counts):
@@ -206,7 +206,7 @@ async def test_exchanges_before_a_peer_fell_silent_count(autojump_clock):
     assert counts == {"clock.timeout": 1}
 
 
-async def test_answers_and_streams_of_one_peer_are_limited(autojump_clock):
+async def test_server_limits_exchanges_and_streams_per_peer(autojump_clock):
     counts = Counter()
     server = ClockServer(TrioClock(), counts=counts)
     near, far = stream_pair()

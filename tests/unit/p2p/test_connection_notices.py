@@ -1,4 +1,4 @@
-"""When the ends of connections are the end of a peer's stay."""
+"""`ConnectionTracker`: mapping connection events to peer sessions."""
 
 from dataclasses import dataclass, field
 from types import SimpleNamespace
@@ -9,15 +9,15 @@ from libp2p.connection_types import ConnectionType
 from libp2p.peer.id import ID
 
 from kit.node.hosts import ALICE, BOB, Recorder
-from zerostate.p2p._libp2p.notices import ConnectionNotices
+from zerostate.p2p._libp2p.tracker import ConnectionTracker
 
 DIAL_S = 3.0
-CAME, LEFT = ("connected", BOB.peer_id), ("disconnected", BOB.peer_id)
+CONNECTED, DISCONNECTED = ("connected", BOB.peer_id), ("disconnected", BOB.peer_id)
 
 
 @dataclass(eq=False)
 class Connection:
-    """As much of libp2p's as is looked at."""
+    """Minimal stub of a libp2p connection."""
 
     kind: ConnectionType = ConnectionType.DIRECT
     is_closed: bool = False
@@ -30,72 +30,72 @@ class Connection:
 
 
 @pytest.fixture
-def told():
+def listener():
     return Recorder(ALICE)
 
 
 @pytest.fixture
-def notices(told):
-    return ConnectionNotices(told, dial_s=DIAL_S)
+def tracker(listener):
+    return ConnectionTracker(listener, dial_s=DIAL_S)
 
 
-def end(notices, conn):
+def end(tracker, conn):
     conn.is_closed = True
-    notices.removed(conn)
+    tracker.removed(conn)
 
 
-async def test_a_restarted_peer_begins_a_new_session(autojump_clock, notices, told):
+async def test_restarted_peer_starts_new_session(autojump_clock, tracker, listener):
     old, new = Connection(), Connection()
-    notices.added(old)
+    tracker.added(old)
     await trio.sleep(DIAL_S + 1)
-    notices.added(new)
-    assert told.presence == [CAME]
+    tracker.added(new)
+    assert listener.presence == [CONNECTED]
 
-    end(notices, old)
+    end(tracker, old)
 
-    assert told.presence == [CAME, LEFT, CAME]
-    assert notices.conns(BOB.peer_id) == {new}
-    end(notices, new)
-    assert told.presence == [CAME, LEFT, CAME, LEFT]
+    assert listener.presence == [CONNECTED, DISCONNECTED, CONNECTED]
+    assert tracker.conns(BOB.peer_id) == {new}
+    end(tracker, new)
+    assert listener.presence == [CONNECTED, DISCONNECTED, CONNECTED, DISCONNECTED]
 
 
 @pytest.mark.parametrize("ends_first", [0, 1])
-async def test_two_crossed_dials_are_one_session(
-    autojump_clock, notices, told, ends_first
+async def test_simultaneous_dials_form_one_session(
+    autojump_clock, tracker, listener, ends_first
 ):
     conns = [Connection(), Connection()]
-    notices.added(conns[0])
+    tracker.added(conns[0])
     await trio.sleep(DIAL_S - 1)
-    notices.added(conns[1])
+    tracker.added(conns[1])
     await trio.sleep(60)
-    end(notices, conns.pop(ends_first))
-    assert told.presence == [CAME]
-    end(notices, *conns)
-    assert told.presence == [CAME, LEFT]
+    end(tracker, conns.pop(ends_first))
+    assert listener.presence == [CONNECTED]
+    end(tracker, *conns)
+    assert listener.presence == [CONNECTED, DISCONNECTED]
 
 
 @pytest.mark.parametrize("relayed", [0, 1])
-async def test_a_direct_connection_beside_a_relayed_one_is_the_same_session(
-    autojump_clock, notices, told, relayed
+async def test_direct_and_relayed_connections_share_session(
+    autojump_clock, tracker, listener, relayed
 ):
     conns = [Connection(), Connection()]
     conns[relayed].kind = ConnectionType.RELAYED
     for conn in conns:
-        notices.added(conn)
+        tracker.added(conn)
         await trio.sleep(60)
-    end(notices, conns[0])
-    assert told.presence == [CAME]
+    end(tracker, conns[0])
+    assert listener.presence == [CONNECTED]
 
 
-async def test_a_peer_that_ends_all_its_connections_leaves_once(
-    autojump_clock, notices, told
+async def test_closing_all_connections_reports_one_disconnect(
+    autojump_clock, tracker, listener
 ):
     conns = [Connection(), Connection()]
     for conn in conns:
-        notices.added(conn)
+        tracker.added(conn)
         await trio.sleep(60)
     for conn in conns:
         conn.is_closed = True
     for conn in conns:
-        notices.removed(conn)
-    assert told.presence == [CAME, LEFT]
+        tracker.removed(conn)
+    assert listener.presence == [CONNECTED, DISCONNECTED]

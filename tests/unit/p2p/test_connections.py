@@ -1,4 +1,4 @@
-"""Stays, their ends and their spans, over the network in memory."""
+"""Sessions, bans, connection limits and their spans, on the in-memory network."""
 
 from contextlib import suppress
 from dataclasses import replace
@@ -29,11 +29,11 @@ def closes(peer):
     return [span for span in peer.recorder.spans if span.name == CLOSE]
 
 
-def told(span):
+def close_attributes(span):
     return {key: span.attributes[key] for key in ("peer.id", "connection.close_reason")}
 
 
-async def test_a_requested_disconnection_is_a_child_of_the_callers_span(autojump_clock):
+async def test_local_disconnect_span_is_child_of_caller(autojump_clock):
     async with open_memory_peers(2) as (alice, bob):
         await trio.sleep(7)
         tracer = alice.recorder.provider.get_tracer("test")
@@ -42,13 +42,13 @@ async def test_a_requested_disconnection_is_a_child_of_the_callers_span(autojump
         await alice.node.disconnect(bob.peer_id)
 
         (mine,), (theirs,) = closes(alice), closes(bob)
-        assert told(mine) == {
+        assert close_attributes(mine) == {
             "peer.id": bob.peer_id,
             "connection.close_reason": "local",
         }
         assert mine.attributes["connection.stood_s"] == pytest.approx(7)
         assert_trace(alice.recorder.spans, f"asker\n  {CLOSE}")
-        assert told(theirs) == {
+        assert close_attributes(theirs) == {
             "peer.id": alice.peer_id,
             "connection.close_reason": "remote",
         }
@@ -56,7 +56,7 @@ async def test_a_requested_disconnection_is_a_child_of_the_callers_span(autojump
         assert theirs.context.trace_id != mine.context.trace_id
 
 
-async def test_a_session_has_one_close_span_for_several_disconnects(autojump_clock):
+async def test_concurrent_disconnects_record_one_close_span(autojump_clock):
     async with open_memory_peers(2) as (alice, bob):
         async with trio.open_nursery() as nursery:
             for _ in range(3):
@@ -69,7 +69,7 @@ async def test_a_session_has_one_close_span_for_several_disconnects(autojump_clo
         assert len(closes(alice)) == 2
 
 
-async def test_a_span_opened_by_the_caller_is_the_only_one(autojump_clock):
+async def test_connect_and_disconnect_adopt_callers_span(autojump_clock):
     async with open_memory_peers(2) as (alice, bob):
         tracer = alice.node._connections._tracer
         with tracer.trace_connection(bob.peer_id, "close"):
@@ -83,20 +83,20 @@ async def test_a_span_opened_by_the_caller_is_the_only_one(autojump_clock):
         assert establish.attributes["network.peer.address"] == "127.0.0.1"
 
 
-async def test_a_frozen_peer_is_disconnected_by_the_watchdog(autojump_clock):
+async def test_watchdog_disconnects_frozen_peer(autojump_clock):
     async with open_memory_peers(2) as (alice, bob):
         bob.host.freeze()
         await alice.node.wait_lost(bob.peer_id)
 
-        # In memory the frozen peer still watches, and misses alice as much.
+        # A frozen in-memory peer keeps running its watchdog, so either side may close.
         ends = closes(alice) + closes(bob)
         reasons = [span.attributes["connection.close_reason"] for span in ends]
         assert sorted(reasons) == ["remote", "watchdog"]
         assert [span.parent for span in ends] == [None, None]
 
 
-async def test_a_session_has_ended_when_its_close_span_ends(autojump_clock):
-    """Whoever waits for the peer is woken inside the span, not some time later."""
+async def test_disconnect_fails_pending_requests_immediately(autojump_clock):
+    """Waiters are woken before the close span ends."""
     async with open_memory_peers(2) as (alice, bob):
 
         async def never(message):
@@ -105,33 +105,33 @@ async def test_a_session_has_ended_when_its_close_span_ends(autojump_clock):
         bob.node.handle("guild_join", never)
         async with trio.open_nursery() as nursery:
 
-            async def ask():
+            async def send_request():
                 with pytest.raises(PeerLostError):
                     await alice.node.request(bob.peer_id, "guild_join", b"")
 
-            nursery.start_soon(ask)
+            nursery.start_soon(send_request)
             await trio.sleep(1)
             await alice.node.disconnect(bob.peer_id)
-            asked_at = trio.current_time()
+            closed_at = trio.current_time()
 
-        assert trio.current_time() == asked_at
+        assert trio.current_time() == closed_at
         assert alice.node.connected() == frozenset()
 
 
-async def test_all_sessions_have_ended_when_the_peer_has_stopped(autojump_clock):
+async def test_shutdown_closes_all_sessions(autojump_clock):
     recorders = []
     async with open_memory_peers(3) as peers:
         for peer in peers:
-            # What the peers do when the block ends is what this is about.
+            # Keep recording, since this test is about shutdown.
             peer.recorder.stop = lambda: None
             recorders.append(peer)
 
-    ends = [told(span) for peer in recorders for span in closes(peer)]
+    ends = [close_attributes(span) for peer in recorders for span in closes(peer)]
     assert len(ends) == 6
     assert {end["connection.close_reason"] for end in ends} == {"local", "remote"}
 
 
-async def test_a_ban_disconnects_immediately_and_expires_in_time(autojump_clock):
+async def test_ban_disconnects_immediately_and_expires(autojump_clock):
     async with open_memory_peers(2) as (alice, bob):
         tracer = alice.recorder.provider.get_tracer("test")
         with tracer.start_as_current_span("judge"):
@@ -153,26 +153,26 @@ async def test_a_ban_disconnects_immediately_and_expires_in_time(autojump_clock)
         assert alice.node.connected() == {bob.peer_id}
 
 
-async def test_a_banned_authors_gossip_is_refused_from_any_neighbour(autojump_clock):
+async def test_banned_authors_gossip_is_rejected_from_any_forwarder(autojump_clock):
     async with open_memory_peers(3, chain=True) as (alice, bob, carol):
-        heard = []
+        received = []
 
-        async def hear(message):
-            heard.append(message.body)
+        async def record_received(message):
+            received.append(message.body)
 
         for peer in (alice, bob, carol):
-            peer.node.on_gossip("guild_announce", hear)
+            peer.node.on_gossip("guild_announce", record_received)
             await peer.node.subscribe("topic")
         carol.node.access.ban(alice.peer_id, 60, "a test")
         await alice.node.publish("topic", "guild_announce", b"of alice")
         await bob.node.publish("topic", "guild_announce", b"of bob")
         await trio.sleep(1)
 
-        assert sorted(heard) == [b"of alice", b"of bob", b"of bob"]
+        assert sorted(received) == [b"of alice", b"of bob", b"of bob"]
         assert carol.node.stats()["refused.banned"] == 1
 
 
-async def test_a_peer_that_is_denied_or_not_allowed_is_refused_in_both_directions(
+async def test_allow_and_deny_lists_reject_peers(
     autojump_clock,
 ):
     alice_id, bob_id, carol_id = (Identity(bytes([n]) * 32).peer_id for n in (1, 2, 3))
@@ -186,11 +186,11 @@ async def test_a_peer_that_is_denied_or_not_allowed_is_refused_in_both_direction
         assert alice.node.access.refusal(bob_id) is None
 
 
-async def test_one_connection_too_many_is_refused_and_counted(autojump_clock):
+async def test_connection_above_limit_is_rejected_and_counted(autojump_clock):
     config = replace(QUIET, max_connections=2)
     with suppress(PeerUnreachableError, OverloadedError):
         async with open_memory_peers(4, config=config):
-            pytest.fail("the fourth peer found room at three full ones")
+            pytest.fail("the fourth peer connected to three full peers")
     async with open_memory_peers(4, config=config, chain=True) as peers:
         first, second, third, fourth = peers
         with pytest.raises(OverloadedError):
@@ -204,9 +204,9 @@ async def test_one_connection_too_many_is_refused_and_counted(autojump_clock):
         await fourth.node.connect(second.node.addresses[0])
 
 
-async def test_a_third_connection_with_one_peer_is_refused(autojump_clock):
+async def test_third_connection_to_one_peer_is_rejected(autojump_clock):
     async with open_memory_peers(2) as (alice, bob):
-        # One stands; a second is what a dial by both at once would have given.
+        # Add the second connection that a simultaneous dial would create.
         join(bob.host, alice.host)
         with pytest.raises(PeerUnreachableError):
             join(bob.host, alice.host)
@@ -220,7 +220,7 @@ async def test_bans_are_limited_and_validated(autojump_clock):
         with pytest.raises(ValueError, match="itself"):
             alice.node.access.ban(alice.peer_id, 60, "a test")
         for for_s in (0, -1, float("nan")):
-            with pytest.raises(ValueError, match="above 0"):
+            with pytest.raises(ValueError, match="must be > 0"):
                 alice.node.access.ban("somebody", for_s, "a test")
         alice.node.access.ban("soonest", 1, "a test")
         for n in range(MAX_BANS):
@@ -233,7 +233,7 @@ async def test_bans_are_limited_and_validated(autojump_clock):
         assert not alice.node.access.is_banned("peer 0")
 
 
-async def test_cancelled_waits_for_a_peer_are_forgotten(autojump_clock):
+async def test_cancelled_wait_here_leaks_no_state(autojump_clock):
     presence = Presence()
     with trio.move_on_after(1):
         async with trio.open_nursery() as nursery:
@@ -250,7 +250,7 @@ async def test_cancelled_waits_for_a_peer_are_forgotten(autojump_clock):
     assert presence._awaited == {}
 
 
-async def test_each_session_is_reported_once_including_current_ones(autojump_clock):
+async def test_arrival_hook_fires_once_per_session(autojump_clock):
     async with open_memory_peers(2) as (alice, bob):
         arrived = []
         alice.node.tell_arrivals(arrived.append)
@@ -262,7 +262,7 @@ async def test_each_session_is_reported_once_including_current_ones(autojump_clo
         assert arrived == [bob.peer_id] * 2
 
 
-async def test_a_stream_to_a_peer_that_left_meanwhile_is_not_used(autojump_clock):
+async def test_stream_opened_across_disconnect_is_discarded(autojump_clock):
     async with open_memory_peers(2) as (alice, bob):
         bob.host.freeze()
         streams = alice.node._connections._streams

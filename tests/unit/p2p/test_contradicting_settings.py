@@ -1,4 +1,4 @@
-"""P2PConfig: each setting alone is right, together they are not."""
+"""`P2PConfig` validation of settings that are valid alone but conflict with each other."""
 
 import pytest
 
@@ -7,7 +7,7 @@ from zerostate.evidence.identity import Identity
 from zerostate.p2p import P2PConfig
 
 ALICE, BOB = (Identity(bytes([n]) * 32).peer_id for n in (1, 2))
-BOB_S_ADDRESS = f"/ip4/127.0.0.1/tcp/4001/p2p/{BOB}"
+BOB_ADDRESS = f"/ip4/127.0.0.1/tcp/4001/p2p/{BOB}"
 
 
 @pytest.mark.parametrize(
@@ -26,12 +26,12 @@ BOB_S_ADDRESS = f"/ip4/127.0.0.1/tcp/4001/p2p/{BOB}"
             "p2p.relay_max_circuits_per_peer: 16 is more than p2p.relay_max_circuits, 8",
         ),
         (
-            {"bootstrap": (BOB_S_ADDRESS,), "allow": frozenset({ALICE})},
-            f"p2p.bootstrap: {BOB} is not in allow",
+            {"bootstrap": (BOB_ADDRESS,), "allow": frozenset({ALICE})},
+            f"p2p.bootstrap: {BOB} is not listed in p2p.allow",
         ),
         (
-            {"relays": (BOB_S_ADDRESS,), "deny": frozenset({BOB})},
-            f"p2p.relays: {BOB} is in deny, too",
+            {"relays": (BOB_ADDRESS,), "deny": frozenset({BOB})},
+            f"p2p.relays: {BOB} is also listed in p2p.deny",
         ),
         (
             {"health_interval_s": 0.001},
@@ -39,21 +39,21 @@ BOB_S_ADDRESS = f"/ip4/127.0.0.1/tcp/4001/p2p/{BOB}"
         ),
     ],
 )
-def test_settings_that_contradict_each_other_are_refused(settings, problem):
+def test_conflicting_settings_are_rejected(settings, problem):
     with pytest.raises(ConfigError) as caught:
         P2PConfig(**settings)
 
     assert caught.value.problems == (problem,)
 
 
-def test_settings_may_be_equal_to_their_bounds():
+def test_settings_may_equal_their_limits():
     config = P2PConfig(
         redial_after_s=1,
         redial_cap_s=1,
         gossip_author_rate_per_s=100,
         relay_max_circuits=16,
         health_interval_s=0.05,
-        bootstrap=(BOB_S_ADDRESS,),
+        bootstrap=(BOB_ADDRESS,),
         allow=frozenset({ALICE, BOB}),
         deny=frozenset({ALICE}),
     )

@@ -1,4 +1,4 @@
-"""The distributed hash table as a peer uses it, over the network in memory."""
+"""The `Dht` client on the in-memory network."""
 
 import pytest
 import trio
@@ -23,34 +23,34 @@ def attributes(recorder, name):
     return dict(recorder.named(name).attributes)
 
 
-async def test_a_record_is_read_by_others_under_its_authors_id():
+async def test_record_is_readable_under_authors_id():
     async with open_memory_peers(3) as (alice, bob, carol):
         stored = await alice.node.dht.put("status", b"up", ttl_s=60)
 
-        found = await carol.node.dht.get(alice.peer_id, "status")
+        record = await carol.node.dht.get(alice.peer_id, "status")
         assert stored.peers == 2
-        assert (found.author, found.name, found.value) == (
+        assert (record.author, record.name, record.value) == (
             alice.peer_id,
             "status",
             b"up",
         )
-        assert found.sequence == stored.sequence
-        assert found.expires_unix_ns == stored.expires_unix_ns
+        assert record.sequence == stored.sequence
+        assert record.expires_unix_ns == stored.expires_unix_ns
         assert await carol.node.dht.get(bob.peer_id, "status") is None
 
 
-async def test_the_newest_record_is_valid_even_if_the_clock_stands_still():
+async def test_sequence_increases_when_clock_stands_still():
     clock = FakeClock()
     async with open_memory_peers(3, clock=clock) as (alice, _, carol):
         first = await alice.node.dht.put("status", b"up")
         second = await alice.node.dht.put("status", b"down")
 
         assert second.sequence == first.sequence + 1
-        found = await carol.node.dht.get(alice.peer_id, "status")
-        assert found.value == b"down"
+        record = await carol.node.dht.get(alice.peer_id, "status")
+        assert record.value == b"down"
 
 
-async def test_a_restarted_peer_continues_the_sequence_that_others_hold():
+async def test_put_after_restart_continues_stored_sequence():
     clock = FakeClock()
     async with open_memory_peers(2, clock=clock) as (alice, bob):
         earlier_sequence = clock.wall_ns() + 5
@@ -66,11 +66,11 @@ async def test_a_restarted_peer_continues_the_sequence_that_others_hold():
         stored = await alice.node.dht.put("status", b"after it")
 
         assert (stored.sequence, stored.peers) == (earlier_sequence + 1, 1)
-        found = await bob.node.dht.get(alice.peer_id, "status")
-        assert found.value == b"after it"
+        record = await bob.node.dht.get(alice.peer_id, "status")
+        assert record.value == b"after it"
 
 
-async def test_a_record_that_cannot_be_replaced_is_an_error():
+async def test_put_fails_when_record_cannot_be_superseded():
     clock = FakeClock()
     async with open_memory_peers(2, clock=clock) as (alice, bob):
         data = encode_record(
@@ -82,11 +82,11 @@ async def test_a_record_that_cannot_be_replaced_is_an_error():
         )
         await bob.host.dht.put(alice.node.dht.key("status"), data)
 
-        with pytest.raises(P2PError, match="written elsewhere with our key"):
+        with pytest.raises(P2PError, match="written by another process"):
             await alice.node.dht.put("status", b"")
 
 
-async def test_an_expired_record_is_not_found_and_its_refusal_is_counted():
+async def test_expired_record_is_not_returned_and_is_counted():
     clock = FakeClock()
     async with open_memory_peers(2, clock=clock) as (alice, bob):
         await alice.node.dht.put("status", b"up", ttl_s=60)
@@ -96,10 +96,10 @@ async def test_an_expired_record_is_not_found_and_its_refusal_is_counted():
         assert bob.node.stats()["refused.record_expired"] >= 1
 
 
-async def test_refusals_are_counted_with_their_reason():
+async def test_record_rejections_are_counted_by_reason():
     async with open_memory_peers(2) as (alice, bob):
         now_ns = FakeClock().wall_ns()
-        counts = bob.node._parts.counts
+        counts = bob.node._context.counts
         rules = SignedRecords(FakeClock(), counts)
         key = alice.node.dht.key("status")
 
@@ -133,7 +133,7 @@ async def test_refusals_are_counted_with_their_reason():
         }
 
 
-async def test_invalid_names_and_values_are_refused():
+async def test_invalid_arguments_are_rejected():
     async with open_memory_peers(2) as (alice, bob):
         dht = alice.node.dht
         with pytest.raises(ValueError, match="expected 1 to 48 characters"):
@@ -148,7 +148,7 @@ async def test_invalid_names_and_values_are_refused():
         with pytest.raises(ValueError, match="peer id"):
             await dht.find_peer("nobody")
         for capability in ("", "x" * 65, "a\nb"):
-            with pytest.raises(ValueError, match="not a capability"):
+            with pytest.raises(ValueError, match="invalid capability"):
                 await dht.provide(capability)
         assert await bob.node.dht.get(alice.peer_id, "status") is None
 
@@ -166,7 +166,7 @@ async def test_own_records_are_limited_until_one_expires():
         await alice.node.dht.put("one-more", b"")
 
 
-async def test_spans_contain_the_operation_and_its_result():
+async def test_spans_record_operation_and_result():
     async with open_memory_peers(3, chain=True) as (alice, bob, carol):
         await alice.node.dht.put("status", b"secret")
         await bob.node.dht.get(alice.peer_id, "other")
@@ -193,13 +193,16 @@ async def test_spans_contain_the_operation_and_its_result():
     }
 
 
-async def test_spans_of_providers_are_marked():
+async def test_provider_spans_record_kind_and_result():
     async with open_memory_peers(3) as (alice, bob, carol):
         assert await alice.node.dht.provide("wasm") == 2
-        (found,) = await carol.node.dht.find_providers("wasm")
+        (provider,) = await carol.node.dht.find_providers("wasm")
         assert await carol.node.dht.find_providers("gpu") == ()
 
-    assert (found.peer_id, found.addresses) == (alice.peer_id, alice.node.addresses)
+    assert (provider.peer_id, provider.addresses) == (
+        alice.peer_id,
+        alice.node.addresses,
+    )
     assert attributes(alice.recorder, "p2p.dht.put") == {
         "dht.operation": "put",
         "dht.key": "/zerostate/capability/wasm",
@@ -216,9 +219,9 @@ async def test_spans_of_providers_are_marked():
     assert list(bob.recorder.spans) == []
 
 
-async def test_a_span_opened_by_the_caller_of_an_operation_is_the_only_one():
+async def test_operation_adopts_callers_span():
     async with open_memory_peers(2) as (alice, bob):
-        tracer = alice.node._parts.tracer
+        tracer = alice.node._context.tracer
         dht = alice.node.dht
         with tracer.trace_dht_operation("put", dht.key("status")):
             await dht.put("status", b"up")
@@ -236,13 +239,13 @@ async def test_a_span_opened_by_the_caller_of_an_operation_is_the_only_one():
     assert attributes(alice.recorder, "p2p.dht.put")["dht.peers"] == 1
 
 
-async def test_unknown_operations_get_no_span():
+async def test_trace_dht_operation_rejects_unknown_operation():
     async with open_memory_peers(1) as [alice]:
-        with pytest.raises(ValueError, match="is no DHT operation"):
-            alice.node._parts.tracer.trace_dht_operation("delete", "key")
+        with pytest.raises(ValueError, match="operation must be one of"):
+            alice.node._context.tracer.trace_dht_operation("delete", "key")
 
 
-async def test_a_peer_without_the_table_reports_it_and_is_not_asked():
+async def test_operation_fails_when_dht_is_disabled():
     off = P2PConfig(dht=False)
     async with open_memory_peers(2, config=off) as (alice, _):
         with pytest.raises(P2PError, match=r"set p2p\.dht to true"):
@@ -253,7 +256,7 @@ async def test_a_peer_without_the_table_reports_it_and_is_not_asked():
     assert span.status.status_code is StatusCode.ERROR
 
 
-async def test_too_many_concurrent_operations_are_refused_after_a_while(autojump_clock):
+async def test_queued_operation_times_out_as_overloaded(autojump_clock):
     config = P2PConfig(max_dht_operations=1, ping_misses=100)
     async with open_memory_peers(2, config=config) as (alice, bob):
         alice.host.freeze()
@@ -267,7 +270,7 @@ async def test_too_many_concurrent_operations_are_refused_after_a_while(autojump
         assert alice.node.stats()["dht.overloaded"] == 1
 
 
-async def test_records_are_stored_again_at_peers_that_connect_later(autojump_clock):
+async def test_records_are_republished_to_later_peers(autojump_clock):
     recorder = SpanRecorder()
     async with open_memory_peers(2, recorder=recorder) as (alice, bob):
         await alice.host.disconnect(bob.peer_id)
@@ -279,17 +282,17 @@ async def test_records_are_stored_again_at_peers_that_connect_later(autojump_clo
         await trio.sleep(FIRST_REFRESH_S + 0.5)
 
         assert bob.host.dht._values == alice.host.dht._values != {}
-    upkeep = [s for s in recorder.spans if s.name.startswith("p2p.dht")]
-    assert sorted(span.name for span in upkeep) == [
+    maintenance = [s for s in recorder.spans if s.name.startswith("p2p.dht")]
+    assert sorted(span.name for span in maintenance) == [
         "p2p.dht.find_peer",
         "p2p.dht.find_peer",
         "p2p.dht.put",
     ]
-    assert all(span.parent is None for span in upkeep)
-    assert all(span.attributes["zerostate.background"] for span in upkeep)
+    assert all(span.parent is None for span in maintenance)
+    assert all(span.attributes["zerostate.background"] for span in maintenance)
 
 
-async def test_a_record_replaced_by_another_process_with_our_key_is_dropped(
+async def test_superseded_record_is_no_longer_republished(
     autojump_clock,
 ):
     clock = FakeClock()
@@ -311,17 +314,17 @@ async def test_a_record_replaced_by_another_process_with_our_key_is_dropped(
         assert (await bob.node.dht.get(alice.peer_id, "status")).value == b"new"
 
 
-async def test_concurrent_puts_do_not_exceed_the_limit(autojump_clock):
+async def test_concurrent_puts_respect_record_limit(autojump_clock):
     async with open_memory_peers(2) as (alice, _):
         for number in range(MAX_OWN_RECORDS - 1):
             await alice.node.dht.put(f"n{number}", b"")
-        refused = []
+        rejected = []
 
         async def put(name):
             try:
                 await alice.node.dht.put(name, b"")
             except OverloadedError:
-                refused.append(name)
+                rejected.append(name)
 
         alice.host.freeze()
         async with trio.open_nursery() as nursery:
@@ -330,13 +333,13 @@ async def test_concurrent_puts_do_not_exceed_the_limit(autojump_clock):
             await trio.testing.wait_all_tasks_blocked()
             alice.host.thaw()
 
-        assert len(refused) == 2
-        assert "n0" not in refused
+        assert len(rejected) == 2
+        assert "n0" not in rejected
         assert len(alice.node.dht._own) == MAX_OWN_RECORDS
 
 
-class OneFails:
-    """A table that fails for one key, and for finding its neighbours."""
+class FailingDhtHost:
+    """DHT host whose refresh fails, and whose put fails for one key."""
 
     def __init__(self, inner, key):
         self._inner = inner
@@ -353,14 +356,12 @@ class OneFails:
         return await self._inner.put(key, value)
 
 
-async def test_a_failing_record_does_not_prevent_the_refresh_of_others(
-    autojump_clock, caplog
-):
+async def test_failing_record_does_not_block_other_refreshes(autojump_clock, caplog):
     async with open_memory_peers(2) as (alice, _):
         dht = alice.node.dht
         for name in ("a", "b", "c"):
             await dht.put(name, b"", ttl_s=3600)
-        dht._host = table = OneFails(alice.host.dht, dht.key("a"))
+        dht._host = table = FailingDhtHost(alice.host.dht, dht.key("a"))
 
         await trio.sleep(FIRST_REFRESH_S + 1)
 

@@ -1,4 +1,4 @@
-"""No peer keeps the others from the DHT: the streams served are bounded."""
+"""`KadServer` stream limits, which keep one peer from blocking the DHT server."""
 
 from types import SimpleNamespace
 
@@ -8,14 +8,14 @@ from libp2p.network.stream.exceptions import StreamReset
 
 from zerostate.p2p._libp2p.dht_server import (
     MAX_STREAMS,
-    MAX_STREAMS_OF_PEER,
+    MAX_STREAMS_PER_PEER,
     SERVE_TIMEOUT_S,
     KadServer,
 )
 
 
 class Stream:
-    """As much of a stream as the server uses."""
+    """Minimal stub of a libp2p stream."""
 
     def __init__(self, peer, *, fails=False):
         self.muxed_conn = SimpleNamespace(peer_id=peer)
@@ -29,7 +29,7 @@ class Stream:
             raise StreamReset
 
 
-async def serve_for_ever(stream):
+async def serve_forever(stream):
     stream.served = True
     await trio.sleep_forever()
 
@@ -38,26 +38,26 @@ async def serve_quickly(stream):
     stream.served = True
 
 
-async def test_a_peer_with_many_streams_leaves_room_for_others(autojump_clock):
-    refused = []
-    server = KadServer(serve_for_ever, refused.append)
-    greedy = [Stream("greedy", fails=True) for _ in range(MAX_STREAMS_OF_PEER + 3)]
+async def test_streams_are_limited_per_peer(autojump_clock):
+    rejections = []
+    server = KadServer(serve_forever, rejections.append)
+    greedy = [Stream("greedy", fails=True) for _ in range(MAX_STREAMS_PER_PEER + 3)]
     modest = Stream("modest")
     async with trio.open_nursery() as nursery:
         for stream in [*greedy, modest]:
             nursery.start_soon(server.handle, stream)
         await trio.testing.wait_all_tasks_blocked()
 
-        assert sum(stream.served for stream in greedy) == MAX_STREAMS_OF_PEER
+        assert sum(stream.served for stream in greedy) == MAX_STREAMS_PER_PEER
         assert modest.served
-        assert refused == ["too_many"] * 3
+        assert rejections == ["too_many"] * 3
         assert sum(stream.resets for stream in greedy) == 3
         nursery.cancel_scope.cancel()
 
 
-async def test_the_total_number_of_streams_is_limited_too(autojump_clock):
-    refused = []
-    server = KadServer(serve_for_ever, refused.append)
+async def test_streams_are_limited_in_total(autojump_clock):
+    rejections = []
+    server = KadServer(serve_forever, rejections.append)
     streams = [Stream(f"peer {number}") for number in range(MAX_STREAMS + 1)]
     async with trio.open_nursery() as nursery:
         for stream in streams:
@@ -65,26 +65,26 @@ async def test_the_total_number_of_streams_is_limited_too(autojump_clock):
         await trio.testing.wait_all_tasks_blocked()
         assert sum(stream.served for stream in streams) == MAX_STREAMS
         nursery.cancel_scope.cancel()
-    assert refused == ["too_many"]
+    assert rejections == ["too_many"]
 
 
-async def test_an_idle_stream_is_reset_and_its_slot_is_free_again(autojump_clock):
-    refused = []
-    server = KadServer(serve_for_ever, refused.append)
+async def test_idle_stream_is_reset_and_frees_slot(autojump_clock):
+    rejections = []
+    server = KadServer(serve_forever, rejections.append)
     idle = Stream("idle")
     started = trio.current_time()
     await server.handle(idle)
 
     assert trio.current_time() - started == SERVE_TIMEOUT_S
-    assert (idle.resets, refused) == (1, ["too_slow"])
+    assert (idle.resets, rejections) == (1, ["too_slow"])
     assert not server._streams._held
 
 
-async def test_a_stream_that_ends_normally_is_not_reset(autojump_clock):
-    refused = []
-    server = KadServer(serve_quickly, refused.append)
-    for _ in range(MAX_STREAMS_OF_PEER + 1):
+async def test_completed_stream_is_not_reset(autojump_clock):
+    rejections = []
+    server = KadServer(serve_quickly, rejections.append)
+    for _ in range(MAX_STREAMS_PER_PEER + 1):
         stream = Stream("peer")
         await server.handle(stream)
         assert (stream.served, stream.resets) == (True, 0)
-    assert refused == []
+    assert rejections == []

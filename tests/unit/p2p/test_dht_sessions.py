@@ -1,4 +1,4 @@
-"""Connections that the DHT makes: traced, refused and counted as all others, and few."""
+"""Tracing, access control and limits of the connections that the DHT opens."""
 
 from dataclasses import replace
 
@@ -9,16 +9,16 @@ from zerostate.clock import SystemClock
 from zerostate.errors import OverloadedError, PeerDeniedError
 from zerostate.evidence.identity import Identity
 from zerostate.p2p import P2PConfig, P2PTracer, open_peer_node
-from zerostate.p2p.connections import SPARED_S
+from zerostate.p2p.connections import EVICTION_GRACE_S
 from zerostate.testing import SpanRecorder, assert_trace
 from zerostate.testing.peers import open_memory_peers
 
-# Two of these may be the DHT's own.
+# The DHT may use two of the four connections.
 CONFIG = P2PConfig(health_interval_s=0, max_connections=4, dht=False)
 
 
-async def apart(peers):
-    """End all connections, so that the first peer can make its own."""
+async def disconnect_all(peers):
+    """Close all connections, so that the first peer can dial from scratch."""
     for peer in peers:
         await peer.host.vanish()
     for peer in peers:
@@ -29,47 +29,47 @@ def addresses(*peers):
     return [peer.node.addresses[0] for peer in peers]
 
 
-async def test_the_dht_has_only_a_part_of_the_connections(autojump_clock):
+async def test_dht_connections_are_limited_to_their_share(autojump_clock):
     async with open_memory_peers(5, config=CONFIG) as peers:
-        await apart(peers)
+        await disconnect_all(peers)
         alice, *others = peers
         to = addresses(*others)
         connections = alice.node._connections
         for address in to[:2]:
             await connections.connect_for_dht(address)
 
-        with pytest.raises(OverloadedError, match="part of max_connections"):
+        with pytest.raises(OverloadedError, match="share of max_connections"):
             await connections.connect_for_dht(to[2])
         assert alice.node.stats()["connections.refused.dht_limit"] == 1
-        # Others still find room.
+        # Other callers can still connect.
         await alice.node.connect(to[2])
         await alice.node.connect(to[3])
         assert len(alice.node.connected()) == 4
 
 
-async def test_the_oldest_unused_connection_is_replaced(autojump_clock):
+async def test_oldest_idle_dht_connection_is_evicted(autojump_clock):
     async with open_memory_peers(5, config=CONFIG) as peers:
-        await apart(peers)
+        await disconnect_all(peers)
         alice, bob, carol, dave, erin = peers
         connections = alice.node._connections
         to = addresses(bob, carol, dave, erin)
         await connections.connect_for_dht(to[0])
         await connections.connect_for_dht(to[1])
-        await trio.sleep(SPARED_S)
+        await trio.sleep(EVICTION_GRACE_S)
 
         await connections.connect_for_dht(to[2])
 
         assert alice.node.connected() == {carol.peer_id, dave.peer_id}
         assert alice.node.stats()["connections.ended.dht_idle"] == 1
-        # Wanted by somebody else, it counts no more, and stays.
+        # Once another caller uses it, it no longer counts towards the DHT's limit.
         await alice.node.connect(to[1])
         await connections.connect_for_dht(to[3])
         assert len(alice.node.connected()) == 3
 
 
-async def test_a_connection_with_a_pending_request_is_kept(autojump_clock):
+async def test_dht_connection_with_request_stream_is_not_evicted(autojump_clock):
     async with open_memory_peers(4, config=CONFIG) as peers:
-        await apart(peers)
+        await disconnect_all(peers)
         alice, bob, carol, dave = peers
 
         async def answer(message):
@@ -80,15 +80,15 @@ async def test_a_connection_with_a_pending_request_is_kept(autojump_clock):
         for address in addresses(bob, carol):
             await connections.connect_for_dht(address)
         await alice.node.request(bob.peer_id, "guild_join", b"")
-        await trio.sleep(SPARED_S)
+        await trio.sleep(EVICTION_GRACE_S)
 
         await connections.connect_for_dht(*addresses(dave))
 
         assert alice.node.connected() == {bob.peer_id, dave.peer_id}
 
 
-async def test_a_lookup_over_libp2p_dials_as_the_peer_does():
-    """Its dials have spans inside its own, and a denied peer is not dialled."""
+async def test_libp2p_lookup_dials_are_traced_and_access_controlled():
+    """The lookup's dials are child spans, and a denied peer is not dialled."""
     clear = SpanRecorder()
     alice_id, bob_id, carol_id, dave_id = (Identity(bytes([n]) * 32) for n in range(4))
 

@@ -1,4 +1,4 @@
-"""What a peer keeps for the DHT's others is bounded, and the newest stays."""
+"""DHT value and provider stores: size limits and eviction order."""
 
 import pytest
 from libp2p.crypto.ed25519 import create_new_key_pair
@@ -11,10 +11,10 @@ from zerostate.evidence.identity import Identity
 from zerostate.p2p._libp2p.dht_server import (
     MAX_PROVIDER_KEYS,
     MAX_VALUES,
-    MAX_VALUES_OF_AUTHOR,
+    MAX_VALUES_PER_AUTHOR,
     LimitedProviders,
     LimitedValues,
-    RuledValidator,
+    RecordValidator,
 )
 from zerostate.p2p.dht.table import MAX_OWN_RECORDS
 from zerostate.p2p.dht_host import MAX_PROVIDERS
@@ -22,7 +22,7 @@ from zerostate.testing.memory_dht import MemoryDht
 
 
 class KeyOnlyHost:
-    """As much of a host as the stores use."""
+    """Minimal stub of a libp2p host."""
 
     def __init__(self):
         self.key_pair = create_new_key_pair(b"k" * 32)
@@ -35,7 +35,7 @@ class KeyOnlyHost:
 
 
 class EvenLengths:
-    """Values of even length may stand, the longest is the best."""
+    """Rules under which even-length values are valid and the longest wins."""
 
     def valid(self, key, value):
         return len(value) % 2 == 0
@@ -53,21 +53,25 @@ def peer(number):
     return PeerInfo(ID.from_string(Identity(seed).peer_id), [])
 
 
-def test_the_most_recent_providers_of_a_key_are_kept():
+def test_provider_store_evicts_oldest_provider():
     store = LimitedProviders(KeyOnlyHost())
-    everybody = [peer(number) for number in range(MAX_PROVIDERS + 2)]
-    for provider in everybody[:MAX_PROVIDERS]:
+    providers_added = [peer(number) for number in range(MAX_PROVIDERS + 2)]
+    for provider in providers_added[:MAX_PROVIDERS]:
         store.add_provider(b"key", provider)
-    store.add_provider(b"key", everybody[0])
-    for provider in everybody[MAX_PROVIDERS:]:
+    store.add_provider(b"key", providers_added[0])
+    for provider in providers_added[MAX_PROVIDERS:]:
         store.add_provider(b"key", provider)
 
-    kept = [provider.peer_id for provider in store.get_providers(b"key")]
-    expected = [*everybody[3:MAX_PROVIDERS], everybody[0], *everybody[MAX_PROVIDERS:]]
-    assert kept == [provider.peer_id for provider in expected]
+    retained = [provider.peer_id for provider in store.get_providers(b"key")]
+    expected = [
+        *providers_added[3:MAX_PROVIDERS],
+        providers_added[0],
+        *providers_added[MAX_PROVIDERS:],
+    ]
+    assert retained == [provider.peer_id for provider in expected]
 
 
-def test_the_most_recent_provided_keys_are_kept():
+def test_provider_store_evicts_oldest_key():
     store = LimitedProviders(KeyOnlyHost())
     keys = [number.to_bytes(4, "big") for number in range(MAX_PROVIDER_KEYS + 1)]
     for key in keys:
@@ -76,7 +80,7 @@ def test_the_most_recent_provided_keys_are_kept():
     assert list(store.providers) == keys[1:]
 
 
-def test_the_most_recent_values_are_kept():
+def test_value_store_evicts_oldest_value():
     store = LimitedValues(KeyOnlyHost(), peer(1).peer_id)
     keys = [number.to_bytes(4, "big") for number in range(MAX_VALUES)]
     for key in keys:
@@ -88,21 +92,21 @@ def test_the_most_recent_values_are_kept():
     assert store.get(keys[0]).value == b"v2"
 
 
-def test_the_oldest_of_too_many_values_of_one_author_is_removed():
+def test_value_store_limits_values_per_author():
     store = LimitedValues(KeyOnlyHost(), peer(1).peer_id)
     other = b"/zerostate/peer/other/x"
-    keys = [b"/zerostate/peer/one/%d" % n for n in range(MAX_VALUES_OF_AUTHOR)]
+    keys = [b"/zerostate/peer/one/%d" % n for n in range(MAX_VALUES_PER_AUTHOR)]
     for key in (other, *keys, keys[0]):
         store.put_record(key, Record(key=key, value=b"v1"))
     assert list(store.store) == [other, *keys[1:], keys[0]]
 
     store.put(b"/zerostate/peer/one/more", b"v1")
     assert list(store.store)[:2] == [other, keys[2]]
-    assert len(store.store) == 1 + MAX_VALUES_OF_AUTHOR
-    assert MAX_VALUES_OF_AUTHOR >= MAX_OWN_RECORDS
+    assert len(store.store) == 1 + MAX_VALUES_PER_AUTHOR
+    assert MAX_VALUES_PER_AUTHOR >= MAX_OWN_RECORDS
 
 
-def test_values_that_became_invalid_are_removed():
+def test_remove_invalid_drops_invalid_values():
     store = LimitedValues(KeyOnlyHost(), peer(1).peer_id)
     store.put(b"good", b"ok")
     store.put(b"bad", b"odd")
@@ -114,8 +118,8 @@ def test_values_that_became_invalid_are_removed():
 
 
 @pytest.mark.parametrize("key", ["plain", "/pk/x", "/ipns/x", "/zerostate/x", ""])
-def test_the_rules_apply_to_every_key(key):
-    validator = RuledValidator(EvenLengths())
+def test_validator_applies_rules_to_every_key(key):
+    validator = RecordValidator(EvenLengths())
 
     validator.validate(key, b"ok")
     with pytest.raises(InvalidRecordType):
@@ -125,6 +129,6 @@ def test_the_rules_apply_to_every_key(key):
         validator.select(key, [b"odd"])
 
 
-async def test_the_table_in_memory_must_be_started_too():
+async def test_memory_dht_requires_start():
     with pytest.raises(RuntimeError, match="start the DHT first"):
         await MemoryDht(None).get("/zerostate/peer/x/y")

@@ -1,4 +1,4 @@
-"""Peers found by what they offer, over the network in memory."""
+"""Peer discovery by capability, on the in-memory network."""
 
 from contextlib import AsyncExitStack, asynccontextmanager
 
@@ -8,7 +8,7 @@ import trio
 from zerostate.clock import SystemClock
 from zerostate.evidence.identity import Identity
 from zerostate.p2p import P2PConfig, P2PTracer, open_peer_node
-from zerostate.p2p.dht.discovery import ADVERTISE_AFTER_S, ADVERTISE_PAUSE_S
+from zerostate.p2p.dht.discovery import ADVERTISE_AFTER_S, ADVERTISE_SPACING_S
 from zerostate.testing import SpanRecorder
 from zerostate.testing.network import MemoryNetwork
 from zerostate.testing.peers import open_memory_peers
@@ -16,13 +16,13 @@ from zerostate.testing.peers import open_memory_peers
 SOON_S = ADVERTISE_AFTER_S + 0.5
 
 
-async def test_capabilities_are_advertised_soon_and_found_over_a_hop(autojump_clock):
+async def test_advertised_capability_is_found_over_one_hop(autojump_clock):
     async with open_memory_peers(3, chain=True) as (alice, bob, carol):
         carol.node.discovery.advertise(["wasm", "witness", "wasm"])
         assert await alice.node.discovery.find("wasm") == ()
         await trio.sleep(SOON_S)
         assert await alice.node.discovery.find("witness") == ()
-        await trio.sleep(ADVERTISE_PAUSE_S)
+        await trio.sleep(ADVERTISE_SPACING_S)
 
         assert carol.peer_id not in alice.node.connected()
         assert await alice.node.discovery.find("wasm") == (carol.peer_id,)
@@ -32,7 +32,7 @@ async def test_capabilities_are_advertised_soon_and_found_over_a_hop(autojump_cl
         assert bob.peer_id in alice.node.connected()
 
 
-async def test_advertising_is_a_separate_trace_of_background_work(autojump_clock):
+async def test_advertising_is_traced_as_background_root(autojump_clock):
     async with open_memory_peers(2) as (alice, _):
         alice.node.discovery.advertise(["wasm"])
         await trio.sleep(SOON_S)
@@ -48,7 +48,7 @@ async def test_advertising_is_a_separate_trace_of_background_work(autojump_clock
         }
 
 
-async def test_capabilities_are_advertised_again_before_they_expire(autojump_clock):
+async def test_capabilities_are_readvertised_periodically(autojump_clock):
     config = P2PConfig(advertise_interval_s=100, dht_refresh_interval_s=10_000)
     async with open_memory_peers(2, config=config) as (alice, bob):
         alice.node.discovery.advertise(["wasm"])
@@ -64,10 +64,10 @@ async def test_capabilities_are_advertised_again_before_they_expire(autojump_clo
         assert await bob.node.discovery.find("wasm") == (alice.peer_id,)
 
 
-async def test_changed_capabilities_replace_the_old_ones_immediately(autojump_clock):
+async def test_advertise_replaces_previous_capabilities(autojump_clock):
     async with open_memory_peers(2) as (alice, bob):
         alice.node.discovery.advertise(["wasm"])
-        await trio.sleep(SOON_S + ADVERTISE_PAUSE_S)
+        await trio.sleep(SOON_S + ADVERTISE_SPACING_S)
         bob.host.dht._providers.clear()
         alice.node.discovery.advertise(["gpu"])
         await trio.sleep(SOON_S)
@@ -80,7 +80,7 @@ async def test_changed_capabilities_replace_the_old_ones_immediately(autojump_cl
         assert bob.host.dht._providers == {}
 
 
-async def test_capabilities_are_advertised_as_soon_as_a_peer_connects(autojump_clock):
+async def test_advertising_starts_when_first_peer_connects(autojump_clock):
     async with open_memory_peers(2) as (alice, bob):
         await alice.node.disconnect(bob.peer_id)
         alice.node.discovery.advertise(["wasm"])
@@ -93,7 +93,7 @@ async def test_capabilities_are_advertised_as_soon_as_a_peer_connects(autojump_c
         assert await bob.node.discovery.find("wasm") == (alice.peer_id,)
 
 
-async def test_connected_peers_come_first_and_no_more_are_dialled_than_needed(
+async def test_find_prefers_connected_peers_and_limits_dials(
     autojump_clock,
 ):
     async with star(MemoryNetwork(), 6) as (center, *leaves):
@@ -103,9 +103,9 @@ async def test_connected_peers_come_first_and_no_more_are_dialled_than_needed(
         seeker = leaves[0]
         assert seeker.connected() == {center.peer_id}
 
-        found = await seeker.discovery.find("wasm", limit=2)
-        assert len(found) == 2
-        assert seeker.connected() >= set(found)
+        providers = await seeker.discovery.find("wasm", limit=2)
+        assert len(providers) == 2
+        assert seeker.connected() >= set(providers)
 
         again = await seeker.discovery.find("wasm", limit=2)
         assert set(again) <= seeker.connected()
@@ -113,7 +113,7 @@ async def test_connected_peers_come_first_and_no_more_are_dialled_than_needed(
         assert set(more) == {leaf.peer_id for leaf in leaves[1:]}
 
 
-async def test_unreachable_peers_are_left_out(autojump_clock):
+async def test_find_omits_unreachable_peers(autojump_clock):
     network = MemoryNetwork()
     async with star(network, 3) as (_, seeker, helper):
         async with star_leaf(network, 9, helper.addresses[0]) as gone:
@@ -127,15 +127,15 @@ async def test_unreachable_peers_are_left_out(autojump_clock):
         assert seeker.stats()["discovery.unreachable"] == 1
 
 
-async def test_invalid_capabilities_are_refused():
+async def test_invalid_arguments_are_rejected():
     async with open_memory_peers(1) as [alice]:
         discovery = alice.node.discovery
         with pytest.raises(ValueError, match="the limit is 64"):
             discovery.advertise(str(number) for number in range(65))
-        with pytest.raises(ValueError, match="not a capability"):
+        with pytest.raises(ValueError, match="invalid capability"):
             discovery.advertise(["wasm", ""])
         for limit in (0, 21):
-            with pytest.raises(ValueError, match="limit is"):
+            with pytest.raises(ValueError, match="limit must be"):
                 await discovery.find("wasm", limit=limit)
         assert discovery._advertised == ()
 
@@ -157,7 +157,7 @@ async def star_leaf(network, number, center_address):
 
 @asynccontextmanager
 async def star(network, count):
-    """Run peers of which each but the first is connected with the first only."""
+    """Run peers in a star topology around the first."""
     async with AsyncExitStack() as stack:
         nodes = []
         for number in range(1, count + 1):
@@ -168,16 +168,16 @@ async def star(network, count):
         yield nodes
 
 
-async def test_a_failed_advertisement_is_counted_and_repeated(autojump_clock):
+async def test_failed_advertisement_is_counted_and_retried(autojump_clock):
     async with star(MemoryNetwork(), 2) as (center, leaf):
-        # Nobody is left that could list it, though somebody is connected.
-        center._parts.host.dht._rules = None
+        # The connected peer no longer serves the DHT, so no peer can list the leaf.
+        center._context.host.dht._rules = None
         leaf.discovery.advertise(["wasm"])
-        await trio.sleep(2 * (SOON_S + ADVERTISE_PAUSE_S))
+        await trio.sleep(2 * (SOON_S + ADVERTISE_SPACING_S))
         assert leaf.stats()["discovery.advertise_failed"] == 2
 
 
-async def test_a_peer_behind_a_relay_is_found_while_it_has_a_reservation(
+async def test_relayed_peer_is_discoverable_while_reserved(
     autojump_clock,
 ):
     network = MemoryNetwork()
@@ -206,9 +206,9 @@ async def test_a_peer_behind_a_relay_is_found_while_it_has_a_reservation(
         assert await seeker.dht.find_peer(behind.peer_id) == behind.addresses
         assert seeker.path(behind.peer_id).relay == relay.peer_id
 
-        # Without a place it is not told; with one again, not only after ten minutes.
+        # Advertising pauses without a reservation and resumes as soon as there is one.
         await network.find(relay.peer_id).vanish()
-        relay._parts.host.dht._providers.clear()
+        relay._context.host.dht._providers.clear()
         await seeker.connect(relay.addresses[0])
         await trio.sleep(10)
         listed = await seeker.dht.find_providers("wasm")

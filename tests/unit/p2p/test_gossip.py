@@ -14,14 +14,14 @@ TOPIC = "zerostate/test/1"
 
 
 class Inbox:
-    """Gathers what a peer acts on."""
+    """Collects the messages that a peer handles."""
 
     def __init__(self, peer, message_type="task_request", **options):
         self.messages = []
         self._arrived = trio.Event()
-        peer.node.on_gossip(message_type, self._take, **options)
+        peer.node.on_gossip(message_type, self._record, **options)
 
-    async def _take(self, message):
+    async def _record(self, message):
         self.messages.append(message)
         self._arrived.set()
 
@@ -36,7 +36,7 @@ async def subscribe(peers):
         await peer.node.subscribe(TOPIC)
 
 
-async def test_an_announcement_over_two_hops_is_one_trace(autojump_clock):
+async def test_announcement_over_two_hops_is_one_trace(autojump_clock):
     recorder = SpanRecorder()
     async with open_memory_peers(3, recorder=recorder, chain=True) as peers:
         await subscribe(peers)
@@ -67,7 +67,7 @@ async def test_an_announcement_over_two_hops_is_one_trace(autojump_clock):
     assert forwarders == {peers[0].peer_id, peers[1].peer_id}
 
 
-async def test_only_the_addressee_acts_and_others_record_a_link(autojump_clock):
+async def test_only_recipient_handles_message_and_others_record_link(autojump_clock):
     async with open_memory_peers(3) as (alice, bob, carol):
         await subscribe([alice, bob, carol])
         for_bob, for_carol = Inbox(bob), Inbox(carol)
@@ -92,11 +92,13 @@ async def test_only_the_addressee_acts_and_others_record_a_link(autojump_clock):
     ("trusted", "continues", "trust"),
     [(True, True, None), (True, False, "known"), (False, True, "stranger")],
 )
-async def test_who_continues_a_trace(autojump_clock, trusted, continues, trust):
+async def test_trace_is_continued_only_if_trusted_and_relevant(
+    autojump_clock, trusted, continues, trust
+):
     async with open_memory_peers(2) as (alice, bob):
         await subscribe([alice, bob])
         if not trusted:
-            bob.node._parts.trust._known.clear()
+            bob.node._context.trust._known.clear()
         inbox = Inbox(bob, continues=lambda message: continues)
 
         await alice.node.publish(TOPIC, "task_request", b"")
@@ -110,7 +112,7 @@ async def test_who_continues_a_trace(autojump_clock, trusted, continues, trust):
     )
 
 
-async def test_trust_given_later_continues_later_traces(autojump_clock):
+async def test_trust_applies_to_later_messages(autojump_clock):
     async with open_memory_peers(2) as (alice, bob):
         await subscribe([alice, bob])
         inbox = Inbox(bob)
@@ -123,7 +125,7 @@ async def test_trust_given_later_continues_later_traces(autojump_clock):
     assert bob.recorder.named("p2p.gossip.deliver").parent is not None
 
 
-async def test_a_lost_message_delivered_directly_is_acted_on_once(autojump_clock):
+async def test_direct_redelivery_is_handled_once(autojump_clock):
     recorder = SpanRecorder()
     async with open_memory_peers(2, recorder=recorder) as (alice, bob):
         await subscribe([alice, bob])
@@ -150,7 +152,7 @@ async def test_a_lost_message_delivered_directly_is_acted_on_once(autojump_clock
     )
 
 
-async def test_a_message_that_arrived_by_gossip_is_a_duplicate_on_the_stream(
+async def test_direct_delivery_after_gossip_is_duplicate(
     autojump_clock,
 ):
     async with open_memory_peers(2) as (alice, bob):
@@ -163,7 +165,7 @@ async def test_a_message_that_arrived_by_gossip_is_a_duplicate_on_the_stream(
         assert len(inbox.messages) == 1
 
 
-async def test_a_direct_delivery_is_confirmed_before_its_handler_ends(autojump_clock):
+async def test_direct_delivery_is_acknowledged_before_handler_finishes(autojump_clock):
     async with open_memory_peers(2) as (alice, bob):
         await subscribe([alice, bob])
         alice.network.loses = lambda topic, sender, receiver: True
@@ -180,7 +182,7 @@ async def test_a_direct_delivery_is_confirmed_before_its_handler_ends(autojump_c
         assert trio.current_time() - start < 1
 
 
-async def test_an_expired_message_is_refused(autojump_clock):
+async def test_expired_message_is_rejected(autojump_clock):
     clock = FakeClock()
     async with open_memory_peers(2, clock=clock) as (alice, bob):
         await subscribe([alice, bob])
@@ -194,7 +196,7 @@ async def test_an_expired_message_is_refused(autojump_clock):
         assert bob.node.stats()["refused.expired"] == 1
 
 
-async def test_a_forged_message_is_refused_and_not_forwarded(autojump_clock):
+async def test_forged_message_is_rejected_and_not_forwarded(autojump_clock):
     async with open_memory_peers(3, chain=True) as (alice, bob, carol):
         await subscribe([alice, bob, carol])
         inbox = Inbox(carol)
@@ -207,7 +209,7 @@ async def test_a_forged_message_is_refused_and_not_forwarded(autojump_clock):
         assert carol.node.stats() == {}
 
 
-async def test_one_handler_too_many_is_counted_and_can_still_come_directly(
+async def test_message_dropped_by_overload_can_be_redelivered(
     autojump_clock,
 ):
     config = P2PConfig(max_concurrent_handlers=1)
@@ -233,7 +235,7 @@ async def test_one_handler_too_many_is_counted_and_can_still_come_directly(
         assert handled == [b"1", b"2"]
 
 
-async def test_a_publication_waits_for_the_first_subscriber(autojump_clock):
+async def test_publish_waits_for_first_subscriber(autojump_clock):
     async with open_memory_peers(2) as (alice, bob):
         inbox = Inbox(bob)
         async with trio.open_nursery() as nursery:
@@ -249,7 +251,9 @@ async def test_a_publication_waits_for_the_first_subscriber(autojump_clock):
         await inbox.first()
 
 
-async def test_a_publication_without_subscribers_is_reported(autojump_clock, caplog):
+async def test_publish_without_subscribers_is_logged_and_counted(
+    autojump_clock, caplog
+):
     async with open_memory_peers(2) as (alice, _):
         start = trio.current_time()
         published = await alice.node.publish(TOPIC, "task_request", b"")
@@ -272,7 +276,7 @@ async def test_own_messages_are_ignored_and_sequence_numbers_increase(autojump_c
         assert sorted(message.sequence for message in theirs.messages) == [1, 2, 3]
 
 
-async def test_what_cannot_be_published_is_refused(autojump_clock):
+async def test_publish_validates_type_size_and_topic(autojump_clock):
     async with open_memory_peers(1) as (alice,):
         with pytest.raises(UnknownMessageTypeError):
             await alice.node.publish(TOPIC, "coffee_request", b"")
@@ -282,7 +286,7 @@ async def test_what_cannot_be_published_is_refused(autojump_clock):
             await alice.node.publish("", "task_request", b"")
 
 
-async def test_a_failing_handler_is_logged_and_counted(autojump_clock, caplog):
+async def test_handler_exception_is_logged_and_counted(autojump_clock, caplog):
     async with open_memory_peers(2) as (alice, bob):
         await subscribe([alice, bob])
 
@@ -299,7 +303,7 @@ async def test_a_failing_handler_is_logged_and_counted(autojump_clock, caplog):
     assert deliver.attributes["error.type"] == "KeyError"
 
 
-async def test_an_envelope_may_not_be_changed_on_the_way(autojump_clock):
+async def test_tampered_envelope_is_rejected(autojump_clock):
     async with open_memory_peers(2) as (alice, bob):
         await subscribe([alice, bob])
         alice.network.loses = lambda topic, sender, receiver: True

@@ -1,4 +1,4 @@
-"""Gossip that is lost, late or too much is counted; what was handed on is told."""
+"""Gossip counters and rate limits: lost, late, excess and unqueued messages."""
 
 import pytest
 import trio
@@ -7,8 +7,8 @@ from zerostate.clock import SystemClock
 from zerostate.errors import MessageTooLargeError
 from zerostate.ids import PeerId
 from zerostate.p2p import P2PConfig
-from zerostate.p2p.gossip.delivery import MAX_MISSING, MAX_MISSING_IN_ALL, SequenceGaps
-from zerostate.p2p.limits import MAX_RATED_PEERS, FloodGate
+from zerostate.p2p.gossip.delivery import MAX_MISSING, MAX_MISSING_TOTAL, SequenceGaps
+from zerostate.p2p.limits import MAX_RATED_PEERS, GossipRateLimiter
 from zerostate.p2p.messages.codec import MessageCodec
 from zerostate.telemetry import TraceCarrier
 from zerostate.testing import FakeClock
@@ -19,7 +19,7 @@ A, B = PeerId("a"), PeerId("b")
 
 
 class Arrivals:
-    """Notes numbers of one author, each a little later than the one before."""
+    """Feeds sequence numbers with increasing send times into a `SequenceGaps`."""
 
     def __init__(self):
         self.gaps = SequenceGaps()
@@ -42,7 +42,7 @@ def test_gaps_are_missing_until_they_are_filled():
     assert arrivals.note(8) == (2, 1, 0)
 
 
-def test_messages_before_the_first_known_one_are_not_missing():
+def test_messages_before_first_seen_are_not_missing():
     assert Arrivals().note(100, 101) == (0, 0, 0)
 
 
@@ -55,7 +55,7 @@ def test_authors_and_topics_have_separate_sequences():
     assert arrivals.note(2) == (0, 0, 0)
 
 
-def test_a_restarted_author_has_lost_nothing():
+def test_author_restart_is_not_counted_as_loss():
     arrivals = Arrivals()
     arrivals.note(*range(1, 20))
 
@@ -63,7 +63,7 @@ def test_a_restarted_author_has_lost_nothing():
     assert arrivals.note(5) == (1, 0, 1)
 
 
-def test_an_old_message_that_arrives_late_is_not_a_restart():
+def test_late_old_message_is_not_restart():
     arrivals = Arrivals()
     arrivals.note(10, 11)
 
@@ -71,7 +71,7 @@ def test_an_old_message_that_arrives_late_is_not_a_restart():
     assert arrivals.note(12) == (0, 0, 0)
 
 
-def test_a_message_from_before_a_restart_causes_no_gap():
+def test_message_from_before_restart_causes_no_gap():
     arrivals = Arrivals()
     arrivals.note(*range(1, 20))
     arrivals.note(1)
@@ -80,7 +80,7 @@ def test_a_message_from_before_a_restart_causes_no_gap():
     assert arrivals.note(2) == (0, 0, 1)
 
 
-def test_a_large_gap_is_a_restart_and_not_a_loss():
+def test_large_gap_is_treated_as_restart():
     arrivals = Arrivals()
     arrivals.note(1)
 
@@ -88,7 +88,7 @@ def test_a_large_gap_is_a_restart_and_not_a_loss():
     assert arrivals.note(2**63 + 2) == (1, 0, 1)
 
 
-def test_what_was_missing_too_long_ago_stays_missing():
+def test_untracked_missing_message_stays_missing():
     arrivals = Arrivals()
     arrivals.note(1)
     arrivals.note(MAX_MISSING)
@@ -99,7 +99,7 @@ def test_what_was_missing_too_long_ago_stays_missing():
     assert arrivals.note(2 * MAX_MISSING - 1, sent=1) == (missing - 1, 1, 0)
 
 
-def test_sequences_are_limited_and_their_losses_stay_counted():
+def test_evicted_sequences_stay_counted():
     gaps = SequenceGaps(limit=2)
     for author in (A, B, PeerId("c")):
         gaps.note(author, TOPIC, 1, sent_unix_ns=1)
@@ -109,43 +109,43 @@ def test_sequences_are_limited_and_their_losses_stay_counted():
     assert gaps.missing == 3
 
 
-def test_the_gaps_of_many_authors_are_limited_together():
+def test_tracked_gaps_are_limited_across_authors():
     gaps = SequenceGaps()
-    authors = 2 * MAX_MISSING_IN_ALL // MAX_MISSING
+    authors = 2 * MAX_MISSING_TOTAL // MAX_MISSING
     for number in range(authors):
         author = PeerId(str(number))
         gaps.note(author, TOPIC, 1, sent_unix_ns=1)
         gaps.note(author, TOPIC, MAX_MISSING + 2, sent_unix_ns=2)
 
-    followed = [len(n.missing) for n in gaps._sequences.values()]
-    assert sum(followed) == MAX_MISSING_IN_ALL
+    tracked = [len(n.missing) for n in gaps._sequences.values()]
+    assert sum(tracked) == MAX_MISSING_TOTAL
     assert gaps.missing == authors * MAX_MISSING
     gaps.note(PeerId(str(authors - 1)), TOPIC, 2, sent_unix_ns=3)
     assert gaps.late == 1
 
 
-def test_messages_without_a_number_are_ignored():
+def test_unnumbered_messages_are_ignored():
     gaps = SequenceGaps()
     gaps.note(A, TOPIC, 0, sent_unix_ns=1)
 
     assert len(gaps) == 0
 
 
-def test_each_peer_has_its_own_rate():
+def test_rate_limits_are_per_peer():
     clock = FakeClock()
     config = P2PConfig(
         gossip_rate_per_s=5, gossip_author_rate_per_s=5, gossip_forwarder_rate_per_s=10
     )
-    gate = FloodGate(config, clock)
+    limiter = GossipRateLimiter(config, clock)
 
-    assert [gate.may_write(A) for _ in range(11)] == [True] * 10 + [False]
-    assert gate.may_write(B)
-    assert [gate.may_forward(A) for _ in range(21)] == [True] * 20 + [False]
+    assert [limiter.may_write(A) for _ in range(11)] == [True] * 10 + [False]
+    assert limiter.may_write(B)
+    assert [limiter.may_forward(A) for _ in range(21)] == [True] * 20 + [False]
     clock.advance(1)
-    assert [gate.may_write(A) for _ in range(6)] == [True] * 5 + [False]
+    assert [limiter.may_write(A) for _ in range(6)] == [True] * 5 + [False]
     for number in range(MAX_RATED_PEERS + 1):
-        gate.may_write(PeerId(str(number)))
-    assert len(gate._authors) == MAX_RATED_PEERS
+        limiter.may_write(PeerId(str(number)))
+    assert len(limiter._authors) == MAX_RATED_PEERS
 
 
 async def subscribe(peers):
@@ -179,14 +179,15 @@ async def test_lost_and_late_messages_are_counted(autojump_clock):
         await alice.node.deliver_direct(lost, bob.peer_id)
         await alice.node.deliver_direct(lost, bob.peer_id)
         stats = bob.node.stats()
-        # What has come late is not taken back: monitors read these as counters.
+        # ``gossip.missed`` is a monotonic counter, so a late arrival does not decrease
+        # it.
         assert (stats["gossip.missed"], stats["gossip.late"]) == (3, 1)
         assert (stats["gossip.direct"], stats["gossip.direct.duplicates"]) == (1, 1)
         assert stats["gossip.received"] == 2
         assert "gossip.missed" not in alice.node.stats()
 
 
-async def test_a_message_that_is_too_large_leaves_no_gap(autojump_clock):
+async def test_oversized_message_leaves_no_sequence_gap(autojump_clock):
     async with open_memory_peers(2) as (alice, bob):
         await subscribe([alice, bob])
         await publish(alice)
@@ -199,7 +200,7 @@ async def test_a_message_that_is_too_large_leaves_no_gap(autojump_clock):
         assert "gossip.missed" not in bob.node.stats()
 
 
-async def test_an_author_that_writes_too_much_is_refused_and_not_forwarded(
+async def test_author_over_rate_limit_is_rejected_and_not_forwarded(
     autojump_clock,
 ):
     config = P2PConfig(gossip_rate_per_s=2, gossip_author_rate_per_s=2)
@@ -216,11 +217,11 @@ async def test_an_author_that_writes_too_much_is_refused_and_not_forwarded(
         assert bob.node.stats()["gossip.refused.rate"] == 5
         assert bob.node.stats()["gossip.received"] == 4
         assert carol.node.stats()["gossip.received"] == 5
-        # They arrived: what is refused is not missing.
+        # Rate-limited messages did arrive, so they are not counted as missing.
         assert "gossip.missed" not in bob.node.stats()
 
 
-async def test_messages_of_a_flooding_neighbour_are_not_even_verified(autojump_clock):
+async def test_forwarder_over_rate_limit_is_dropped_before_verification(autojump_clock):
     config = P2PConfig(gossip_forwarder_rate_per_s=2)
     async with open_memory_peers(2, config=config, clock=FakeClock()) as (alice, bob):
         await subscribe([alice, bob])
@@ -232,7 +233,7 @@ async def test_messages_of_a_flooding_neighbour_are_not_even_verified(autojump_c
         assert bob.node.stats()["gossip.refused.rate"] == 5
 
 
-async def test_repeated_messages_do_not_use_up_their_authors_rate(autojump_clock):
+async def test_duplicates_do_not_consume_author_rate(autojump_clock):
     config = P2PConfig(gossip_rate_per_s=1, gossip_author_rate_per_s=1)
     clock = FakeClock()
     async with open_memory_peers(2, config=config, clock=clock) as (alice, bob):
@@ -248,7 +249,7 @@ async def test_repeated_messages_do_not_use_up_their_authors_rate(autojump_clock
         assert bob.node.stats()["gossip.duplicates"] == 9
 
 
-async def test_a_delivery_records_its_forwarder_and_latency(
+async def test_deliver_span_records_forwarder_and_latency(
     autojump_clock,
 ):
     async with open_memory_peers(3, chain=True) as (alice, bob, carol):
@@ -263,7 +264,7 @@ async def test_a_delivery_records_its_forwarder_and_latency(
     assert 0 <= span.attributes["gossip.skewed_latency_ns"] < 10**9
 
 
-async def test_the_latency_includes_the_difference_between_the_clocks(autojump_clock):
+async def test_latency_includes_clock_skew(autojump_clock):
     async with open_memory_peers(2) as (alice, bob):
         await subscribe([alice, bob])
         ahead = FakeClock(wall_ns=SystemClock().wall_ns() + 60 * 10**9)
@@ -280,10 +281,10 @@ async def test_the_latency_includes_the_difference_between_the_clocks(autojump_c
     assert -61 * 10**9 < latency_ns < -58 * 10**9
 
 
-async def test_messages_that_are_not_queued_are_counted(autojump_clock):
+async def test_unqueued_messages_are_counted(autojump_clock):
     async with open_memory_peers(3) as (alice, bob, carol):
         await subscribe([alice, bob, carol])
-        (whole,) = await publish(alice)
+        (complete,) = await publish(alice)
         real = alice.node._publisher._host
 
         class FullForOne:
@@ -293,33 +294,35 @@ async def test_messages_that_are_not_queued_are_counted(autojump_clock):
                 return await real.publish(topic, data) - 1
 
         alice.node._publisher._host = FullForOne()
-        (part,) = await publish(alice)
+        (partial,) = await publish(alice)
 
-    assert (whole.peers, part.peers) == (2, 1)
+    assert (complete.peers, partial.peers) == (2, 1)
     assert alice.node.stats()["gossip.not_taken"] == 1
 
 
-async def test_copies_of_refused_messages_do_not_use_up_the_rate(
+async def test_duplicates_of_rate_limited_message_do_not_consume_rate(
     autojump_clock,
 ):
     config = P2PConfig(gossip_rate_per_s=1, gossip_author_rate_per_s=1)
     clock = FakeClock()
     async with open_memory_peers(2, config=config, clock=clock) as (alice, bob):
         await subscribe([alice, bob])
-        *_, refused = await publish(alice, 3)
+        *_, rate_limited = await publish(alice, 3)
         await trio.sleep(0.1)
         assert bob.node.stats()["gossip.refused.rate"] == 1
         clock.advance(1)
 
         for _ in range(3):
-            assert not bob.node._gossip.arrived(TOPIC, alice.peer_id, refused.envelope)
+            assert not bob.node._gossip.arrived(
+                TOPIC, alice.peer_id, rate_limited.envelope
+            )
         await publish(alice)
         await trio.sleep(0.1)
 
         assert bob.node.stats()["gossip.received"] == 3
         assert bob.node.stats()["gossip.refused.rate"] == 1
         assert bob.node.stats()["gossip.duplicates"] == 3
-        # Not taken for one that was acted on: it may still come directly.
-        assert not await alice.node.deliver_direct(refused, bob.peer_id)
+        # It was not marked as seen, so direct delivery still works.
+        assert not await alice.node.deliver_direct(rate_limited, bob.peer_id)
         await trio.sleep(0.1)
         assert bob.node.stats()["gossip.direct"] == 1

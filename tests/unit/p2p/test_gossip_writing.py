@@ -1,4 +1,4 @@
-"""What is written to a neighbour's gossip stream by several tasks at once."""
+"""Concurrent writes to a neighbour's gossip stream."""
 
 from weakref import WeakKeyDictionary
 
@@ -11,15 +11,15 @@ from zerostate.p2p._libp2p.gossip import SequentialPubsub
 PIECE_BYTES = 100
 
 
-class CutStream:
-    """A stream that sends what is long in pieces, as Yamux does."""
+class ChunkingStream:
+    """Stream that splits long writes into chunks, as Yamux does."""
 
     def __init__(self):
         self.sent = bytearray()
 
     async def write(self, data):
-        for begin in range(0, len(data), PIECE_BYTES):
-            self.sent += data[begin : begin + PIECE_BYTES]
+        for start in range(0, len(data), PIECE_BYTES):
+            self.sent += data[start : start + PIECE_BYTES]
             await trio.lowlevel.checkpoint()
 
 
@@ -37,7 +37,7 @@ class Reader:
 async def test_concurrent_rpcs_are_not_interleaved(autojump_clock):
     pubsub = object.__new__(SequentialPubsub)
     pubsub._writing = WeakKeyDictionary()
-    stream = CutStream()
+    stream = ChunkingStream()
     sizes = [1000, 5, 700, 50, 2000]
     async with trio.open_nursery() as nursery:
         for size in sizes:

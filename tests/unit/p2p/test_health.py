@@ -1,4 +1,4 @@
-"""zerostate.p2p.health: what is known of the connected peers, and what it costs."""
+"""`zerostate.p2p.health`: health check results, scheduling and limits."""
 
 from dataclasses import replace
 
@@ -18,12 +18,12 @@ def checks(peer):
     return [span for span in peer.recorder.spans if span.name == "p2p.health_check"]
 
 
-async def test_a_check_measures_round_trip_and_clock(autojump_clock):
+async def test_check_measures_round_trip_and_clock_offset(autojump_clock):
     async with open_memory_peers(2) as (alice, bob):
         report = await alice.node.health.check(bob.peer_id)
 
         assert report.round_trip_s >= 0
-        # One clock for both, so that the true offset is none.
+        # Both peers share one clock, so the true offset is zero.
         assert abs(report.clock_offset_ns) <= report.clock_error_ns
         assert report.failure is None
         assert alice.node.health.reports() == {bob.peer_id: report}
@@ -37,7 +37,7 @@ async def test_a_check_measures_round_trip_and_clock(autojump_clock):
         assert not checks(bob)
 
 
-async def test_the_guides_example_yields_the_span_once(autojump_clock):
+async def test_check_adopts_manually_opened_span(autojump_clock):
     async with open_memory_peers(2) as (alice, bob):
         tracer = P2PTracer(alice.recorder.provider)
         with tracer.trace_health_check(bob.peer_id):
@@ -47,7 +47,7 @@ async def test_the_guides_example_yields_the_span_once(autojump_clock):
         assert attr.ROUND_TRIP_NS in span.attributes
 
 
-async def test_a_disconnected_peer_cannot_be_checked(autojump_clock):
+async def test_check_of_disconnected_peer_fails(autojump_clock):
     async with open_memory_peers(2) as (alice, bob):
         await alice.node.disconnect(bob.peer_id)
 
@@ -60,7 +60,7 @@ async def test_a_disconnected_peer_cannot_be_checked(autojump_clock):
         assert alice.node.stats()["health.failed.peer_unreachable"] == 1
 
 
-async def test_a_connected_peer_is_checked_soon_and_then_regularly(autojump_clock):
+async def test_connected_peer_is_checked_soon_then_periodically(autojump_clock):
     async with open_memory_peers(2, config=REGULAR) as (alice, bob):
         await trio.sleep(5.5)
         assert len(checks(alice)) == len(checks(bob)) == 1
@@ -72,7 +72,7 @@ async def test_a_connected_peer_is_checked_soon_and_then_regularly(autojump_cloc
         assert len({span.context.trace_id for span in checks(alice)}) == 4
 
 
-async def test_the_first_check_of_each_session_is_not_marked_as_background(
+async def test_first_check_of_session_is_not_background(
     autojump_clock,
 ):
     async with open_memory_peers(2, config=REGULAR) as (alice, bob):
@@ -90,7 +90,7 @@ async def test_the_first_check_of_each_session_is_not_marked_as_background(
             assert attr.CLOCK_OFFSET_NS in span.attributes
 
 
-async def test_peers_that_connect_together_are_not_checked_together(autojump_clock):
+async def test_checks_of_simultaneous_peers_do_not_overlap(autojump_clock):
     async with open_memory_peers(8, config=REGULAR) as (hub, *_):
         await trio.sleep(5.5)
         assert len(checks(hub)) == 7
@@ -102,10 +102,10 @@ async def test_peers_that_connect_together_are_not_checked_together(autojump_clo
         assert all(end <= start for end, start in zip(ends, starts[1:], strict=False))
 
 
-async def test_later_checks_are_spread_over_half_an_interval_at_least(autojump_clock):
+async def test_later_checks_are_staggered(autojump_clock):
     checked_s = {}
 
-    async def look(hub):
+    async def poll_reports(hub):
         while True:
             for peer_id, report in hub.node.health.reports().items():
                 checked_s.setdefault(peer_id, []).append(
@@ -117,7 +117,7 @@ async def test_later_checks_are_spread_over_half_an_interval_at_least(autojump_c
         open_memory_peers(8, config=REGULAR) as (hub, *_),
         trio.open_nursery() as nursery,
     ):
-        nursery.start_soon(look, hub)
+        nursery.start_soon(poll_reports, hub)
         await trio.sleep(36)
         nursery.cancel_scope.cancel()
 
@@ -134,7 +134,7 @@ def _second_s(seen):
     return sorted(reports.values())[1]
 
 
-async def test_checks_end_with_the_connection_and_begin_with_the_next(autojump_clock):
+async def test_checks_stop_on_disconnect_and_resume_on_reconnect(autojump_clock):
     async with open_memory_peers(2, config=REGULAR) as (alice, bob):
         await alice.node.disconnect(bob.peer_id)
         await trio.sleep(300)
@@ -150,7 +150,7 @@ async def test_checks_end_with_the_connection_and_begin_with_the_next(autojump_c
         assert len(checks(alice)) == 1
 
 
-async def test_without_an_interval_only_requested_checks_run(autojump_clock):
+async def test_zero_interval_disables_periodic_checks(autojump_clock):
     silent = replace(REGULAR, health_interval_s=0)
     async with open_memory_peers(2, config=silent) as (alice, _):
         await trio.sleep(3600)
@@ -158,7 +158,7 @@ async def test_without_an_interval_only_requested_checks_run(autojump_clock):
         assert not checks(alice)
 
 
-async def test_a_frozen_peer_fails_its_check_without_delaying_the_watchdog(
+async def test_frozen_peer_fails_check_without_delaying_watchdog(
     autojump_clock, caplog
 ):
     often = replace(REGULAR, health_interval_s=3.0)
@@ -175,14 +175,12 @@ async def test_a_frozen_peer_fails_its_check_without_delaying_the_watchdog(
         assert "health check of" in caplog.text
 
 
-async def test_nobody_is_warned_of_a_peer_that_leaves_during_its_check(
-    autojump_clock, caplog
-):
+async def test_disconnect_during_check_logs_no_warning(autojump_clock, caplog):
     patient = replace(REGULAR, ping_interval_s=60.0)
     async with open_memory_peers(2, config=patient) as (alice, bob):
         await trio.sleep(0.5)
         bob.host.freeze()
-        # Then the first check has begun, and is not given up yet.
+        # By then the first check has started but not yet timed out.
         await trio.sleep(5)
         await bob.host.vanish()
         await trio.sleep(10)
@@ -190,7 +188,7 @@ async def test_nobody_is_warned_of_a_peer_that_leaves_during_its_check(
         assert "health check of" not in caplog.text
 
 
-async def test_checking_a_silent_peer_takes_five_seconds(autojump_clock):
+async def test_check_of_unresponsive_peer_times_out_after_five_seconds(autojump_clock):
     patient = P2PConfig(health_interval_s=0, ping_misses=100)
     async with open_memory_peers(2, config=patient) as (alice, bob):
         bob.host.freeze()

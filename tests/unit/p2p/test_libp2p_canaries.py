@@ -1,7 +1,7 @@
 """Undocumented behaviour of py-libp2p that `p2p/_libp2p` relies on.
 
-A failure after an upgrade of libp2p means that a replaced method is no longer called, or
-is called in another way. The code that replaces it must be adapted then.
+A failure after a libp2p upgrade means that a patched method is no longer called, or is
+called differently, and the patch must be adapted.
 """
 
 import inspect
@@ -22,7 +22,7 @@ from libp2p.tools.anyio_service.trio_manager import TrioManager
 from zerostate.p2p._libp2p.yamux import UnreadLimitError
 
 CALLS = {
-    # what we replace or override: a caller in libp2p, and the call
+    # patched or overridden hook: (its caller in libp2p, the call)
     "frames are sent here": (YamuxStream.write, "self.conn._write_frame("),
     "bodies are read here": (Yamux.handle_incoming, "self._read_data_body("),
     "streams are locked here": (Yamux.handle_incoming, "with self.streams_lock:"),
@@ -58,31 +58,31 @@ SIGNATURES = {
 
 
 @pytest.mark.parametrize("what", CALLS)
-def test_libp2p_calls_what_we_replace(what):
+def test_libp2p_calls_patched_method(what):
     caller, call = CALLS[what]
 
     assert call in inspect.getsource(caller)
 
 
 @pytest.mark.parametrize("method", SIGNATURES, ids=lambda method: method.__qualname__)
-def test_it_is_called_with_the_same_arguments(method):
+def test_patched_method_signature_is_unchanged(method):
     assert " ".join(inspect.signature(method).parameters) == SIGNATURES[method]
 
 
-def test_a_connection_is_closed_on_a_timeout_in_any_frame():
+def test_yamux_closes_connection_on_too_slow_error():
     """`UnreadLimitError` relies on it."""
     assert issubclass(UnreadLimitError, trio.TooSlowError)
     assert "except trio.TooSlowError:" in inspect.getsource(Yamux.handle_incoming)
 
 
-def test_an_unsupported_protocol_is_recognised_by_its_text():
+def test_unsupported_protocol_error_text_is_unchanged():
     """`open_stream` relies on it."""
     source = inspect.getsource(multiselect_client)
 
     assert "protocols not supported: tried" in source
 
 
-def test_a_new_stream_would_dial_a_lost_peer():
+def test_new_stream_dials_disconnected_peer():
     """`open_stream` checks the connection first because of it."""
     assert "self._network.new_stream(" in inspect.getsource(BasicHost.new_stream)
     assert "await self.dial_peer(" in inspect.getsource(Swarm.new_stream)

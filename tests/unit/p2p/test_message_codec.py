@@ -1,4 +1,4 @@
-"""What a receiver refuses, and why."""
+"""Message decoding, rejection reasons and the replay cache."""
 
 from dataclasses import dataclass, replace
 
@@ -40,8 +40,8 @@ def encoded(**changes) -> bytes:
 
 
 def signed(**fields) -> bytes:
-    """A message with whatever fields, correctly signed by Alice."""
-    whole = {
+    """Return a message with arbitrary fields, validly signed by Alice."""
+    defaults = {
         "id": b"i" * 16,
         "type": "guild_join",
         "from": ALICE.peer_id,
@@ -49,7 +49,7 @@ def signed(**fields) -> bytes:
         "sent_unix_ns": NOW,
         "expires_unix_ns": NOW + NS_PER_S,
     }
-    payload = pb.Message(**(whole | fields)).SerializeToString()
+    payload = pb.Message(**(defaults | fields)).SerializeToString()
     return seal(ALICE, domain=DOMAIN, payload_type=PAYLOAD_TYPE, payload=payload)
 
 
@@ -57,7 +57,7 @@ def decoded(data: bytes, *, now: int = NOW, remote: PeerId = ALICE.peer_id) -> M
     return decode_message(data, now_unix_ns=now, me=BOB.peer_id, remote=remote)
 
 
-def test_a_message_arrives_as_it_was_sent():
+def test_message_round_trips():
     message = decoded(encoded(message_id=MessageId(b"m" * 16)))
 
     assert message == Message(
@@ -74,14 +74,14 @@ def test_a_message_arrives_as_it_was_sent():
     )
 
 
-def test_a_malformed_trace_header_is_dropped_and_the_message_survives():
+def test_malformed_trace_header_is_dropped_without_rejecting_message():
     data = signed(headers={"traceparent": "garbage", "baggage": "a=1"})
 
     assert decoded(data).carrier == TraceCarrier(baggage="a=1")
 
 
 @dataclass
-class Refusal:
+class Rejection:
     reason: str
     data: bytes
     now: int = NOW
@@ -94,59 +94,59 @@ def last_bit_flipped(data):
 
 SKEW_NS = MAX_CLOCK_SKEW_S * NS_PER_S
 
-REFUSALS = [
-    Refusal("bad_envelope", b"not an envelope"),
-    Refusal("bad_envelope", last_bit_flipped(encoded())),
-    Refusal("malformed", signed(id=b"short")),
-    Refusal("malformed", signed(in_reply_to=b"short")),
-    Refusal("malformed", signed(cancels=b"short")),
-    Refusal("malformed", signed(topic="t" * 129)),
-    Refusal("malformed", signed(error_code="c" * 65)),
-    Refusal("author_mismatch", signed(**{"from": BOB.peer_id})),
-    Refusal("unknown_type", signed(type="coffee_request")),
-    Refusal("peer_mismatch", encoded(), remote=BOB.peer_id),
-    Refusal("not_addressed", encoded(to=ALICE.peer_id)),
-    Refusal("not_addressed", encoded(to=None)),
-    Refusal("expired", encoded(expires_unix_ns=NOW)),
-    Refusal("clock_skew", encoded(), now=NOW + SKEW_NS + 1),
-    Refusal("clock_skew", encoded(), now=NOW - SKEW_NS - 1),
+REJECTIONS = [
+    Rejection("bad_envelope", b"not an envelope"),
+    Rejection("bad_envelope", last_bit_flipped(encoded())),
+    Rejection("malformed", signed(id=b"short")),
+    Rejection("malformed", signed(in_reply_to=b"short")),
+    Rejection("malformed", signed(cancels=b"short")),
+    Rejection("malformed", signed(topic="t" * 129)),
+    Rejection("malformed", signed(error_code="c" * 65)),
+    Rejection("author_mismatch", signed(**{"from": BOB.peer_id})),
+    Rejection("unknown_type", signed(type="coffee_request")),
+    Rejection("peer_mismatch", encoded(), remote=BOB.peer_id),
+    Rejection("not_addressed", encoded(to=ALICE.peer_id)),
+    Rejection("not_addressed", encoded(to=None)),
+    Rejection("expired", encoded(expires_unix_ns=NOW)),
+    Rejection("clock_skew", encoded(), now=NOW + SKEW_NS + 1),
+    Rejection("clock_skew", encoded(), now=NOW - SKEW_NS - 1),
 ]
 
 
-@pytest.mark.parametrize("case", REFUSALS, ids=lambda case: case.reason)
-def test_invalid_messages_are_refused_with_their_reason(case):
+@pytest.mark.parametrize("case", REJECTIONS, ids=lambda case: case.reason)
+def test_invalid_message_is_rejected_with_reason(case):
     with pytest.raises(MessageRefusedError) as caught:
         decoded(case.data, now=case.now, remote=case.remote)
 
     assert caught.value.reason == case.reason
 
 
-def test_a_clock_that_is_off_by_the_allowed_difference_is_accepted():
+def test_maximum_clock_skew_is_accepted():
     late = encoded(expires_unix_ns=NOW + 2 * SKEW_NS)
 
     assert decoded(late, now=NOW + SKEW_NS).body == b"body"
     assert decoded(late, now=NOW - SKEW_NS).body == b"body"
 
 
-def test_gossip_for_everyone_may_also_come_on_a_stream():
+def test_broadcast_gossip_is_accepted_on_stream():
     assert decoded(encoded(to=None, topic="t")).topic == "t"
 
 
-def test_gossip_on_another_topic_than_the_signed_one_is_refused():
+def test_gossip_on_wrong_topic_is_rejected():
     data = encoded(to=None, topic="t")
 
     with pytest.raises(MessageRefusedError, match="topic_mismatch"):
         decode_message(data, now_unix_ns=NOW, topic="u")
 
 
-def test_a_reply_over_gossip_is_refused():
+def test_reply_over_gossip_is_rejected():
     data = encoded(to=None, topic="t", in_reply_to=MessageId(b"m" * 16))
 
     with pytest.raises(MessageRefusedError, match="malformed"):
         decode_message(data, now_unix_ns=NOW, topic="t")
 
 
-def test_an_unregistered_type_is_not_even_signed():
+def test_encode_rejects_unregistered_type():
     with pytest.raises(UnknownMessageTypeError, match="coffee_request"):
         encoded(message_type="coffee_request")
 
@@ -156,7 +156,7 @@ def numbered(number: int, *, sent: int = NOW) -> Message:
     return replace(message, id=MessageId(number.to_bytes(16, "big")), sent_unix_ns=sent)
 
 
-def test_a_message_is_admitted_once():
+def test_replayed_message_is_rejected():
     seen = SeenMessages()
     seen.add(numbered(1), now_unix_ns=NOW)
 
@@ -167,7 +167,7 @@ def test_a_message_is_admitted_once():
     assert numbered(2) not in seen
 
 
-def test_an_id_is_forgotten_only_when_its_message_is_too_old_to_be_accepted():
+def test_id_is_evicted_only_after_skew_window():
     seen = SeenMessages()
     from_the_future = numbered(1, sent=NOW + SKEW_NS)
     seen.add(from_the_future, now_unix_ns=NOW)
@@ -179,7 +179,7 @@ def test_an_id_is_forgotten_only_when_its_message_is_too_old_to_be_accepted():
     assert from_the_future not in seen
 
 
-def test_a_full_memory_refuses_instead_of_forgetting():
+def test_full_replay_cache_rejects_instead_of_evicting():
     seen = SeenMessages(limit=2)
     seen.add(numbered(1), now_unix_ns=NOW)
     seen.add(numbered(2), now_unix_ns=NOW)
@@ -191,7 +191,7 @@ def test_a_full_memory_refuses_instead_of_forgetting():
     assert len(seen) == 2
 
 
-def test_one_author_cannot_fill_the_memory():
+def test_replay_cache_is_limited_per_author():
     seen = SeenMessages(author_limit=1)
     seen.add(numbered(1), now_unix_ns=NOW)
     with pytest.raises(MessageRefusedError, match="seen_full"):

@@ -32,7 +32,7 @@ def test_all_problems_are_reported_together():
     ]
 
 
-def test_the_defaults_find_a_frozen_peer_within_five_seconds():
+def test_defaults_detect_frozen_peer_within_five_seconds():
     config = P2PConfig()
 
     silence_s = config.ping_misses * config.ping_timeout_s
@@ -40,7 +40,7 @@ def test_the_defaults_find_a_frozen_peer_within_five_seconds():
     assert silence_s > 3
 
 
-def test_a_full_address_is_parsed():
+def test_full_address_is_parsed():
     address = parse_peer_address(f"/ip6/::1/tcp/4001/p2p/{PEER}")
 
     assert (address.ip, address.port, address.peer_id) == ("::1", 4001, PEER)
@@ -59,7 +59,7 @@ def test_a_full_address_is_parsed():
         ("/ip4/127.0.0.1/tcp/1/p2p/QmZ", "not the peer id"),
     ],
 )
-def test_an_invalid_address_is_reported_with_the_reason(text, complaint):
+def test_invalid_address_is_rejected_with_reason(text, complaint):
     with pytest.raises(ValueError, match=complaint):
         parse_peer_address(text)
 

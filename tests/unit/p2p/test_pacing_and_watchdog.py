@@ -9,7 +9,7 @@ from zerostate.p2p.limits import Pacer
 from zerostate.testing.peers import open_memory_peers
 
 
-async def test_a_burst_passes_immediately_and_the_rest_at_the_rate(autojump_clock):
+async def test_pacer_allows_burst_then_sustained_rate(autojump_clock):
     pacer = Pacer(rate_per_s=100, burst=10, max_waiting=100)
     turns = []
 
@@ -25,7 +25,7 @@ async def test_a_burst_passes_immediately_and_the_rest_at_the_rate(autojump_cloc
     assert turns == [0] * 10 + [0.01, 0.02, 0.03]
 
 
-async def test_a_pause_allows_no_more_than_one_burst(autojump_clock):
+async def test_pacer_accumulates_at_most_one_burst(autojump_clock):
     pacer = Pacer(rate_per_s=100, burst=2, max_waiting=100)
     await trio.sleep(60)
     start = trio.current_time()
@@ -36,7 +36,7 @@ async def test_a_pause_allows_no_more_than_one_burst(autojump_clock):
     assert trio.current_time() - start == pytest.approx(0.01)
 
 
-async def test_a_full_queue_refuses_callers(autojump_clock):
+async def test_pacer_rejects_callers_when_queue_is_full(autojump_clock):
     pacer = Pacer(rate_per_s=1, burst=1, max_waiting=2)
     outcomes = Counter()
 
@@ -53,11 +53,11 @@ async def test_a_full_queue_refuses_callers(autojump_clock):
         for _ in range(5):
             nursery.start_soon(take)
 
-    # After the burst, one is at the head of the line and two may wait behind it.
+    # After the burst, one caller holds the lock and two may queue behind it.
     assert outcomes == {"served": 4, "refused": 2}
 
 
-async def test_a_frozen_peer_is_lost_within_five_seconds(autojump_clock):
+async def test_frozen_peer_is_lost_within_five_seconds(autojump_clock):
     async with open_memory_peers(2) as (alice, bob):
         await trio.sleep(30)
         bob.host.freeze()
@@ -71,7 +71,7 @@ async def test_a_frozen_peer_is_lost_within_five_seconds(autojump_clock):
         assert "ping.late_ms" not in alice.node.stats()
 
 
-async def test_one_of_two_peers_pings_the_other(autojump_clock):
+async def test_only_one_of_two_idle_peers_pings(autojump_clock):
     async with open_memory_peers(2) as (alice, bob):
         await trio.sleep(0.5)
         before = alice.host.pings + bob.host.pings
@@ -79,7 +79,7 @@ async def test_one_of_two_peers_pings_the_other(autojump_clock):
         assert 19 <= alice.host.pings + bob.host.pings - before <= 21
 
 
-async def test_a_peer_that_is_busy_for_three_seconds_survives(autojump_clock):
+async def test_peer_busy_for_three_seconds_stays_connected(autojump_clock):
     async with open_memory_peers(2) as (alice, bob):
         for _ in range(5):
             bob.host.freeze()
@@ -91,13 +91,13 @@ async def test_a_peer_that_is_busy_for_three_seconds_survives(autojump_clock):
 
 
 async def run_late(clock):
-    """Have this process stand still most of the time."""
+    """Simulate a process that is stalled most of the time."""
     while True:
         await trio.sleep(0.05)
         clock.jump(0.3)
 
 
-async def test_a_process_that_is_always_late_does_not_blame_its_peers(autojump_clock):
+async def test_local_stalls_are_not_attributed_to_peers(autojump_clock):
     async with open_memory_peers(2) as (alice, bob), trio.open_nursery() as nursery:
         nursery.start_soon(run_late, autojump_clock)
         for _ in range(3):
@@ -110,7 +110,7 @@ async def test_a_process_that_is_always_late_does_not_blame_its_peers(autojump_c
         nursery.cancel_scope.cancel()
 
 
-async def test_a_process_that_is_always_late_finds_a_frozen_peer_too(autojump_clock):
+async def test_stalled_process_still_detects_frozen_peer(autojump_clock):
     async with open_memory_peers(2) as (alice, bob), trio.open_nursery() as nursery:
         nursery.start_soon(run_late, autojump_clock)
         bob.host.freeze()
@@ -123,7 +123,7 @@ async def test_a_process_that_is_always_late_finds_a_frozen_peer_too(autojump_cl
         nursery.cancel_scope.cancel()
 
 
-async def test_a_request_to_a_peer_that_vanishes_fails_immediately(autojump_clock):
+async def test_request_fails_immediately_when_peer_disconnects(autojump_clock):
     async with open_memory_peers(2) as (alice, bob):
 
         async def never(message):
@@ -144,7 +144,7 @@ async def test_a_request_to_a_peer_that_vanishes_fails_immediately(autojump_cloc
         assert trio.current_time() - start == pytest.approx(1)
 
 
-async def test_a_peer_that_comes_back_is_watched_again(autojump_clock):
+async def test_reconnected_peer_is_watched_again(autojump_clock):
     async with open_memory_peers(2, config=P2PConfig(ping_interval_s=0.5)) as peers:
         alice, bob = peers
         await bob.host.vanish()

@@ -1,4 +1,4 @@
-"""Noise packets straight from a socket and to it: whole, in order, without waits."""
+"""The Noise packet fast path: complete, ordered and non-blocking socket I/O."""
 
 import socket as stdlib_socket
 import struct
@@ -30,11 +30,11 @@ from zerostate.p2p._libp2p.packets import (
 
 KEY = 0x5A
 BIG_BYTES = 1 << 20
-"""More than the two ends of a socket hold."""
+"""Larger than the combined socket buffers."""
 
 
 class Noise:
-    """Encrypts so that a test can see through it, and a packet too many is garbled."""
+    """Fake cipher with a counter, so that a lost or extra packet is detected."""
 
     def __init__(self):
         self._sealed = 0
@@ -51,7 +51,7 @@ class Noise:
 
 
 class Secured:
-    """What was secured: keys, and what the handshake read too much."""
+    """Stub of a secure session, with bytes left over from the handshake."""
 
     def __init__(self, socket, left=b""):
         self.conn = Noise()
@@ -67,7 +67,7 @@ class Secured:
 
 
 class Muxed:
-    """What is multiplexed: up, and with a deadline of its own for bodies."""
+    """Stub of an established Yamux connection with its own body reader."""
 
     is_established = True
 
@@ -109,7 +109,7 @@ async def open_ends(left=b""):
         yield End(near), End(far, left)
 
 
-async def test_a_frame_is_sent_immediately():
+async def test_send_now_sends_frame_immediately():
     async with open_ends() as (near, far):
         assert near.packets.send_now(b"first")
         assert near.packets.send_now(b"second")
@@ -119,14 +119,14 @@ async def test_a_frame_is_sent_immediately():
             assert await far.packets.read() == b"cond"
 
 
-async def test_data_received_with_the_handshake_comes_first():
+async def test_leftover_handshake_data_is_read_first():
     async with open_ends(left=b"left") as (near, far):
         near.packets.send_now(b" over")
         with trio.fail_after(5):
             assert await far.packets.read(9) == b"left over"
 
 
-async def test_frames_for_a_full_socket_are_sent_completely_and_in_order():
+async def test_frames_on_full_socket_are_sent_completely_in_order():
     async with open_ends() as (near, far):
         count = near.fill()
         assert count > 1
@@ -138,13 +138,13 @@ async def test_frames_for_a_full_socket_are_sent_completely_and_in_order():
         assert near.packets.send_now(b"free again")
 
 
-async def test_nothing_is_sent_immediately_before_the_connection_is_established():
+async def test_send_now_declines_before_connection_is_established():
     async with open_ends() as (near, _):
         near.conn.is_established = False
         assert not near.packets.send_now(b"early")
 
 
-async def test_a_frame_larger_than_a_packet_arrives_completely():
+async def test_frame_larger_than_packet_arrives_completely():
     data = bytes(range(256)) * 1024
     async with open_ends() as (near, far), trio.open_nursery() as nursery:
         nursery.start_soon(near.packets.write_frame, data)
@@ -152,7 +152,7 @@ async def test_a_frame_larger_than_a_packet_arrives_completely():
             assert await far.packets.read(len(data)) == data
 
 
-async def test_only_an_incomplete_body_is_waited_for():
+async def test_read_body_waits_only_if_incomplete():
     async with open_ends() as (near, far):
         near.packets.send_now(b"header")
         near.packets.send_now(b"all of the body")
@@ -165,7 +165,7 @@ async def test_only_an_incomplete_body_is_waited_for():
         assert far.conn.waited_for == [8]
 
 
-async def test_a_cancelled_writer_completes_its_frame():
+async def test_cancelled_writer_completes_its_frame():
     async with open_ends() as (near, far):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(near.packets.write_frame, b"x" * BIG_BYTES)
@@ -179,7 +179,7 @@ async def test_a_cancelled_writer_completes_its_frame():
 
 
 @pytest.mark.parametrize("how", ["write", "send_now"])
-async def test_a_connection_that_blocks_for_too_long_is_closed(how, autojump_clock):
+async def test_write_timeout_closes_connection(how, autojump_clock):
     async with open_ends() as (near, far):
         if how == "write":
             with pytest.raises(RawConnError):
@@ -194,7 +194,7 @@ async def test_a_connection_that_blocks_for_too_long_is_closed(how, autojump_clo
         del far
 
 
-async def test_an_orderly_end_is_distinguished_from_a_broken_connection():
+async def test_clean_close_is_distinguished_from_broken_connection():
     async with open_ends() as (near, far):
         near.packets.send_now(b"last")
         near.socket.close()
@@ -206,7 +206,7 @@ async def test_an_orderly_end_is_distinguished_from_a_broken_connection():
             await far.packets.write(b"to nobody")
 
 
-async def test_closing_it_ends_blocked_reads_and_writes():
+async def test_close_aborts_blocked_reads_and_writes():
     async with open_ends() as (near, _), trio.open_nursery() as nursery:
 
         async def read():
@@ -225,7 +225,7 @@ async def test_closing_it_ends_blocked_reads_and_writes():
         near.socket.close()
 
 
-async def test_other_tasks_run_while_much_is_read():
+async def test_buffered_reads_yield_to_other_tasks():
     async with open_ends() as (near, far):
         near.packets.send_now(bytes(4 * MAX_READS_PER_TURN))
         turns = 0
@@ -246,7 +246,7 @@ async def test_other_tasks_run_while_much_is_read():
             nursery.cancel_scope.cancel()
 
 
-async def test_a_free_lock_is_taken_immediately_and_a_held_one_in_order(
+async def test_uncontended_lock_skips_checkpoint_and_is_fifo(
     autojump_clock,
 ):
     lock = UncontendedLock()
@@ -273,16 +273,16 @@ async def test_a_free_lock_is_taken_immediately_and_a_held_one_in_order(
 
 
 @pytest.mark.parametrize("error", [ConnectionClosedError("gone"), KeyError("a bug")])
-async def test_a_failure_in_the_background_only_ends_the_connection(
+async def test_background_flush_failure_closes_only_connection(
     error, caplog, monkeypatch
 ):
-    async with open_ends() as (one, other):
+    async with open_ends() as (near, other):
 
         async def fail(_data):
             raise error
 
-        monkeypatch.setattr(one.packets, "_send", fail)
-        assert one.packets.send_now(bytes(BIG_BYTES))
+        monkeypatch.setattr(near.packets, "_send", fail)
+        assert near.packets.send_now(bytes(BIG_BYTES))
         with pytest.raises(IncompleteReadError):
             while True:
                 await other.packets.read()
@@ -301,8 +301,8 @@ def garble(end):
 
 
 @pytest.mark.parametrize("break_it", [cut_off, garble])
-async def test_a_partial_body_is_never_parsed_as_frames(break_it):
-    """The real Yamux reads on after a body that did not come whole."""
+async def test_partial_body_is_never_parsed_as_frames(break_it):
+    """The real Yamux keeps reading after a truncated body."""
     near, far = stdlib_socket.socketpair()
     near.setblocking(False)
     socket = trio.socket.from_stdlib_socket(near)

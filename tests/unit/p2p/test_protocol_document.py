@@ -1,4 +1,4 @@
-"""docs/protocol.md says what the code does: its vectors, tables and limits."""
+"""The vectors, tables and limits in docs/protocol.md match the code."""
 
 import re
 import subprocess
@@ -26,8 +26,8 @@ from zerostate.p2p.messages.message import decode_message
 from zerostate.p2p.types import REGISTERED_TYPES, Message
 from zerostate.testing import FakeClock
 
-GIVEN = machine_readable()
-VECTORS = GIVEN["vectors"]
+DOCUMENTED = machine_readable()
+VECTORS = DOCUMENTED["vectors"]
 SENT_UNIX_NS = 1_800_000_000_000_000_000
 CODE = (ROOT / "src" / "zerostate" / "p2p").rglob("*.py")
 REASON = re.compile(r"(?:Message|Record)RefusedError\(\s*\"(\w+)\"")
@@ -38,7 +38,7 @@ def name(vector):
 
 
 def decoded(vector) -> Message:
-    """Return a vector's message, checked the way that it came."""
+    """Decode and verify a vector's message for its route."""
     fields = vector["fields"]
     way = {"topic": fields["topic"]} if "topic" in fields else {}
     return decode_message(
@@ -46,13 +46,13 @@ def decoded(vector) -> Message:
     )
 
 
-def test_our_code_computes_the_vectors_from_their_inputs():
+def test_documented_vectors_are_up_to_date():
     tool = ROOT / "tools" / "generate_protocol_vectors.py"
     subprocess.run([sys.executable, tool, "--check"], check=True, timeout=60)
 
 
 @pytest.mark.parametrize("vector", VECTORS, ids=name)
-def test_our_code_reads_the_vector_as_the_document_says(vector):
+def test_message_vector_decodes_as_documented(vector):
     fields = vector["fields"]
     read = decoded(vector)
 
@@ -87,7 +87,7 @@ def test_our_code_reads_the_vector_as_the_document_says(vector):
 
 
 @pytest.mark.parametrize("vector", VECTORS, ids=name)
-def test_a_frame_is_the_envelope_behind_its_length(vector):
+def test_frame_is_length_prefixed_envelope(vector):
     frame, envelope = (bytes.fromhex(vector[part]) for part in ("frame", "envelope"))
     length, rest = frame[: frames.LENGTH_BYTES], frame[frames.LENGTH_BYTES :]
 
@@ -95,8 +95,8 @@ def test_a_frame_is_the_envelope_behind_its_length(vector):
     assert bytes.fromhex(vector["message"]) in envelope
 
 
-@pytest.mark.parametrize("given", GIVEN["records"], ids=name)
-def test_our_code_reads_the_record_as_the_document_says(given):
+@pytest.mark.parametrize("given", DOCUMENTED["records"], ids=name)
+def test_record_vector_decodes_as_documented(given):
     key, fields = given["key"], given["fields"]
     expires_unix_ns = int(fields["expires_unix_ns"])
     read = validate_record(
@@ -113,31 +113,31 @@ def test_our_code_reads_the_record_as_the_document_says(given):
     )
 
 
-class OneQuestion:
-    """A stream on which one question comes, and then the end."""
+class SingleRequestStream:
+    """Stream that delivers one request and then ends."""
 
     remote = VECTORS[0]["peer_id"]
 
-    def __init__(self, question):
-        self._questions = [question]
-        self.answer = b""
+    def __init__(self, request):
+        self._requests = [request]
+        self.response = b""
 
     async def read_exactly(self, size_bytes):
-        if not self._questions:
-            raise PeerLostError("the asker closed the stream")
-        question = self._questions.pop()
-        assert len(question) == size_bytes
-        return question
+        if not self._requests:
+            raise PeerLostError("the client closed the stream")
+        request = self._requests.pop()
+        assert len(request) == size_bytes
+        return request
 
     async def write(self, data):
-        self.answer += data
+        self.response += data
 
     async def aclose(self):
-        raise AssertionError("whoever opened the stream closes it")
+        raise AssertionError("only the client closes the stream")
 
 
-class Times(FakeClock):
-    """A clock that shows the times given, one after the other."""
+class ScriptedClock(FakeClock):
+    """Clock that returns the given times in sequence."""
 
     def __init__(self, *times_ns):
         super().__init__()
@@ -147,22 +147,22 @@ class Times(FakeClock):
         return self._times_ns.pop(0)
 
 
-@pytest.mark.parametrize("given", GIVEN["clock"])
-async def test_our_clock_answers_as_the_document_says(given):
-    stream = OneQuestion(bytes.fromhex(given["question"]))
+@pytest.mark.parametrize("given", DOCUMENTED["clock"])
+async def test_clock_server_responds_as_documented(given):
+    stream = SingleRequestStream(bytes.fromhex(given["question"]))
     times = (int(given[when]) for when in ("received_unix_ns", "sent_unix_ns"))
 
-    await ClockServer(Times(*times), counts=Counter()).serve(stream)
+    await ClockServer(ScriptedClock(*times), counts=Counter()).serve(stream)
 
-    assert stream.answer.hex() == given["answer"]
+    assert stream.response.hex() == given["answer"]
 
 
-def test_every_registered_type_is_in_the_table_and_has_a_vector():
+def test_every_registered_type_is_documented_with_vector():
     assert first_column("Message types") == REGISTERED_TYPES
     assert {vector["fields"]["type"] for vector in VECTORS} == REGISTERED_TYPES
 
 
-def test_every_field_of_a_message_is_in_the_table():
+def test_every_message_field_is_documented():
     declared = (ROOT / "src/zerostate/p2p/wire.proto").read_text()
     fields = re.findall(r"^  [\w<>, ]+ (\w+) = (\d+);", declared, flags=re.MULTILINE)
     shown = re.findall(r"^\| (\d+) \| `(\w+)`", section("Message"), re.MULTILINE)
@@ -170,7 +170,7 @@ def test_every_field_of_a_message_is_in_the_table():
     assert shown == [(number, field) for field, number in fields]
 
 
-def test_every_reason_for_a_refusal_is_explained():
+def test_every_rejection_reason_is_documented():
     reasons = {reason for path in CODE for reason in REASON.findall(path.read_text())}
     text = DOCUMENT.read_text()
 
@@ -178,10 +178,10 @@ def test_every_reason_for_a_refusal_is_explained():
     assert {reason for reason in reasons if f"`{reason}`" not in text} == set()
 
 
-def test_the_limits_are_those_of_the_code():
+def test_documented_limits_match_code():
     config = P2PConfig()
 
-    assert GIVEN["limits"] == {
+    assert DOCUMENTED["limits"] == {
         "envelope_bytes_on_a_stream": config.max_stream_message_bytes,
         "envelope_bytes_over_gossip": config.max_gossip_bytes,
         "clock_skew_s": message.MAX_CLOCK_SKEW_S,

@@ -1,10 +1,10 @@
-"""libp2p's own log does not come between our JSON lines."""
+"""libp2p's logging does not interleave with the JSON log output."""
 
 import subprocess
 import sys
 
 
-def test_logs_of_libp2p_after_its_import_do_not_reach_stderr():
+def test_libp2p_logs_stay_suppressed_after_import():
     code = """
 import logging
 from zerostate.evidence.identity import Identity

@@ -1,4 +1,4 @@
-"""The bounds of a DHT record, and one that stands in bytes."""
+"""DHT record limits and a byte-exact test vector."""
 
 import pytest
 
@@ -46,34 +46,34 @@ def sealed(payload, *, domain=DOMAIN, payload_type=PAYLOAD_TYPE):
 
 
 def reason(data, key=KEY, now_ns=NOW_NS):
-    with pytest.raises(RecordRefusedError) as refused:
+    with pytest.raises(RecordRefusedError) as caught:
         validate_record(key, data, now_unix_ns=now_ns)
-    return refused.value.reason
+    return caught.value.reason
 
 
-def test_the_signed_bytes_are_these():
+def test_encoded_record_matches_vector():
     assert encode() == sealed(bytes.fromhex(VECTOR))
 
 
 @pytest.mark.parametrize("name", ["", "A", "a/b", "-a", "a" * 49, "ä", "a b"])
-def test_an_invalid_name_is_refused(name):
+def test_invalid_name_is_rejected(name):
     with pytest.raises(ValueError, match="expected 1 to 48 characters"):
         encode(name=name)
 
 
-def test_a_value_that_is_too_large_is_not_signed():
+def test_oversized_value_is_rejected():
     assert len(encode(b"x" * MAX_VALUE_BYTES)) <= MAX_RECORD_BYTES
     with pytest.raises(MessageTooLargeError, match="the limit is 4096"):
         encode(b"x" * (MAX_VALUE_BYTES + 1))
 
 
 @pytest.mark.parametrize("sequence", [0, -1, MAX_SEQUENCE + 1])
-def test_a_sequence_that_cannot_be_replaced_is_not_signed(sequence):
+def test_sequence_out_of_range_is_rejected(sequence):
     with pytest.raises(ValueError, match="sequence"):
         encode(sequence=sequence)
 
 
-def test_a_signature_for_something_else_is_not_valid_for_a_record():
+def test_signature_from_other_domain_is_rejected():
     payload = bytes.fromhex(VECTOR)
 
     assert reason(sealed(payload, domain="zerostate-message")) == "bad_envelope"
@@ -82,7 +82,7 @@ def test_a_signature_for_something_else_is_not_valid_for_a_record():
     assert reason(sealed(b"")) == "wrong_key"
 
 
-def test_a_signed_payload_out_of_bounds_is_malformed():
+def test_out_of_range_payload_is_rejected():
     assert reason(sealed(open_payload(sequence=0))) == "malformed"
     assert reason(sealed(open_payload(value=b"x" * 4097))) == "malformed"
     assert reason(sealed(open_payload(value=b"x" * 5000))) == "too_large"
@@ -97,7 +97,7 @@ def open_payload(sequence=1, value=b""):
     ).SerializeToString()
 
 
-def test_no_record_is_valid_for_longer_than_a_day():
+def test_ttl_above_one_day_is_rejected():
     assert validate_record(
         KEY, encode(ttl_s=MAX_TTL_S + MAX_CLOCK_SKEW_S), now_unix_ns=NOW_NS
     )
@@ -116,11 +116,11 @@ def test_no_record_is_valid_for_longer_than_a_day():
         f"/zerostate/peer/{ALICE.peer_id}/status\n",
     ],
 )
-def test_keys_of_others_are_refused(key):
+def test_foreign_keys_are_rejected(key):
     assert reason(encode(), key=key) == "namespace"
 
 
-def test_of_equal_bytes_the_last_is_selected_and_an_expired_one_never():
+def test_select_record_prefers_last_duplicate_and_skips_expired():
     old, new = encode(sequence=1), encode(sequence=2)
     expired = encode(sequence=3, ttl_s=0)
 

@@ -1,4 +1,4 @@
-"""Being reached through a relay, by whole peers in virtual time."""
+"""Relayed connections between full peer nodes, in virtual time."""
 
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
@@ -20,7 +20,7 @@ CONFIG = P2PConfig(health_interval_s=0, relay_reservation_s=600)
 
 
 class World:
-    """Carol relays; Bob is behind her; Alice wants to talk to him."""
+    """Carol is the relay, Bob is behind it, and Alice dials Bob."""
 
     def __init__(self):
         self.network = MemoryNetwork()
@@ -70,7 +70,7 @@ async def echo(message):
     return message.body
 
 
-async def test_a_peer_behind_a_relay_has_an_address_and_is_reached(autojump_clock):
+async def test_relayed_peer_has_circuit_address_and_is_reachable(autojump_clock):
     async with open_world() as world:
         alice, bob = world.nodes[ALICE], world.nodes[BOB]
         (address,) = bob.addresses
@@ -87,7 +87,7 @@ async def test_a_peer_behind_a_relay_has_an_address_and_is_reached(autojump_cloc
         assert world.nodes[CAROL].stats()["relay.circuits.asked"] == 1
 
 
-async def test_each_peers_spans_record_its_part_in_the_relaying(autojump_clock):
+async def test_relay_spans_record_each_peers_role(autojump_clock):
     async with open_world() as world:
         await world.nodes[ALICE].connect(world.nodes[BOB].addresses[0])
 
@@ -125,7 +125,7 @@ async def test_each_peers_spans_record_its_part_in_the_relaying(autojump_clock):
         assert world.relayed(BOB, "accept")[0].parent is None
 
 
-async def test_a_reservation_is_renewed_before_it_expires(autojump_clock):
+async def test_reservation_is_renewed_before_expiry(autojump_clock):
     async with open_world() as world:
         await trio.sleep(3600)
 
@@ -134,7 +134,7 @@ async def test_a_reservation_is_renewed_before_it_expires(autojump_clock):
         assert granted == pytest.approx(3600 / 300, abs=2)
 
 
-async def test_a_reservation_is_made_again_when_the_relay_is_back(autojump_clock):
+async def test_reservation_is_restored_after_relay_reconnects(autojump_clock):
     async with open_world() as world:
         await world.host(CAROL).vanish()
         await trio.testing.wait_all_tasks_blocked()
@@ -145,9 +145,9 @@ async def test_a_reservation_is_made_again_when_the_relay_is_back(autojump_clock
         await world.nodes[ALICE].connect(address)
 
 
-async def test_an_expired_reservation_is_no_longer_advertised(autojump_clock):
+async def test_expired_reservation_is_not_advertised(autojump_clock):
     async with open_world() as world:
-        world.nodes[CAROL].relay._parts.access._deny = frozenset({BOB.peer_id})
+        world.nodes[CAROL].relay._context.access._deny = frozenset({BOB.peer_id})
         await trio.sleep(700)
 
         assert world.nodes[BOB].addresses == ()
@@ -155,7 +155,7 @@ async def test_an_expired_reservation_is_no_longer_advertised(autojump_clock):
         assert world.nodes[CAROL].stats()["relay.refused.permission_denied"] > 1
 
 
-async def test_only_the_first_reservation_is_not_marked_as_background(
+async def test_reservation_renewals_are_marked_as_background(
     autojump_clock,
 ):
     async with open_world() as world:
@@ -168,11 +168,11 @@ async def test_only_the_first_reservation_is_not_marked_as_background(
             assert span.parent is None
 
 
-async def test_a_relay_that_refuses_is_asked_again_in_the_background(autojump_clock):
+async def test_rejected_reservation_is_retried_in_background(autojump_clock):
     async with open_world(relay_max_reservations=1) as world:
-        refused = replace(CONFIG, relays=world.nodes[CAROL].addresses)
+        config_with_relay = replace(CONFIG, relays=world.nodes[CAROL].addresses)
         dave = Identity(b"d" * 32)
-        await world.open(dave, refused)
+        await world.open(dave, config_with_relay)
         await trio.sleep(60)
 
         first, *retries = world.relayed(dave, "reserve")
@@ -184,7 +184,7 @@ async def test_a_relay_that_refuses_is_asked_again_in_the_background(autojump_cl
             assert span.attributes["zerostate.background"] is True
 
 
-async def test_a_killed_relay_ends_the_requests_of_both_peers(autojump_clock):
+async def test_relay_loss_fails_requests_and_disconnects_both_peers(autojump_clock):
     async with open_world() as world:
         alice, bob = world.nodes[ALICE], world.nodes[BOB]
 
@@ -195,11 +195,11 @@ async def test_a_killed_relay_ends_the_requests_of_both_peers(autojump_clock):
         await alice.connect(bob.addresses[0])
         async with trio.open_nursery() as nursery:
 
-            async def ask():
+            async def send_request():
                 with pytest.raises(PeerLostError):
                     await alice.request(BOB.peer_id, "guild_join", b"")
 
-            nursery.start_soon(ask)
+            nursery.start_soon(send_request)
             await trio.sleep(1)
             await world.host(CAROL).vanish()
 
@@ -207,7 +207,7 @@ async def test_a_killed_relay_ends_the_requests_of_both_peers(autojump_clock):
         assert alice.connected() == frozenset()
 
 
-async def test_a_frozen_relay_is_detected_and_its_circuits_end(autojump_clock):
+async def test_frozen_relay_is_detected_and_circuits_close(autojump_clock):
     async with open_world() as world:
         alice = world.nodes[ALICE]
         await alice.connect(world.nodes[BOB].addresses[0])
@@ -216,7 +216,7 @@ async def test_a_frozen_relay_is_detected_and_its_circuits_end(autojump_clock):
             await alice.wait_lost(BOB.peer_id)
 
 
-async def test_a_full_relay_fails_the_dial_with_its_reason(autojump_clock):
+async def test_full_relay_rejects_dial_with_reason(autojump_clock):
     async with open_world(relay_max_circuits=1, relay_max_circuits_per_peer=1) as world:
         dave = await world.open(Identity(b"d" * 32), CONFIG)
         address = world.nodes[BOB].addresses[0]
@@ -229,7 +229,7 @@ async def test_a_full_relay_fails_the_dial_with_its_reason(autojump_clock):
         assert stats["relay.refused.resource_limit_exceeded"] == 1
 
 
-async def test_the_last_working_direct_address_is_tried_before_the_relay(
+async def test_cached_direct_address_is_tried_before_relay(
     autojump_clock,
 ):
     async with open_world(bob_listens=True) as world:
@@ -247,7 +247,7 @@ async def test_the_last_working_direct_address_is_tried_before_the_relay(
         assert alice.path(BOB.peer_id).relay == CAROL.peer_id
 
 
-async def test_new_requests_use_a_direct_connection_and_none_is_lost(autojump_clock):
+async def test_upgrade_to_direct_connection_loses_no_request(autojump_clock):
     async with open_world(bob_listens=True) as world:
         alice, bob = world.nodes[ALICE], world.nodes[BOB]
         release = trio.Event()
@@ -263,10 +263,10 @@ async def test_new_requests_use_a_direct_connection_and_none_is_lost(autojump_cl
         replies = []
         async with trio.open_nursery() as nursery:
 
-            async def ask():
+            async def send_request():
                 replies.append(await alice.request(BOB.peer_id, "guild_join", b"slow"))
 
-            nursery.start_soon(ask)
+            nursery.start_soon(send_request)
             await trio.sleep(1)
             await alice.connect(direct)
             assert alice.path(BOB.peer_id).relay is None
@@ -284,10 +284,10 @@ async def test_new_requests_use_a_direct_connection_and_none_is_lost(autojump_cl
         assert names.count("p2p.connection.close") == 1
 
 
-def test_a_relay_is_reached_directly():
+def test_nested_relay_addresses_are_rejected():
     carol, bob = CAROL.peer_id, BOB.peer_id
     circuit = f"/ip4/127.0.0.1/tcp/1/p2p/{carol}/p2p-circuit/p2p/{bob}"
-    with pytest.raises(ConfigError, match="not reached through another"):
+    with pytest.raises(ConfigError, match="cannot itself be relayed"):
         P2PConfig(relays=(circuit,))
     with pytest.raises(ValueError, match="its own relay"):
         parse_peer_address(circuit.replace(bob, carol))

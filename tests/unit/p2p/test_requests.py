@@ -29,7 +29,7 @@ async def echo(message):
     return message.body
 
 
-async def test_a_reply_arrives_and_both_peers_share_one_trace():
+async def test_request_and_reply_share_one_trace():
     recorder = SpanRecorder()
     async with open_memory_peers(2, recorder=recorder) as (alice, bob):
         bob.node.handle("guild_join", echo)
@@ -73,7 +73,7 @@ async def test_spans_contain_peer_type_and_size_but_no_payload():
     }
 
 
-async def test_a_handler_runs_only_inside_its_own_span():
+async def test_handler_does_not_inherit_dial_span():
     """The dialler's span must not leak into what it handles later."""
     recorder = SpanRecorder()
     tracer = recorder.provider.get_tracer("test")
@@ -100,7 +100,7 @@ async def test_a_handler_runs_only_inside_its_own_span():
     )
 
 
-async def test_requests_overlap_and_get_their_own_replies(autojump_clock):
+async def test_concurrent_requests_get_matching_replies(autojump_clock):
     async with open_memory_peers(2) as (alice, bob):
 
         async def slow_for_low_numbers(message):
@@ -110,18 +110,18 @@ async def test_requests_overlap_and_get_their_own_replies(autojump_clock):
         bob.node.handle("guild_join", slow_for_low_numbers)
         replies = []
 
-        async def ask(number):
+        async def send_request(number):
             body = bytes([number])
             replies.append(await alice.node.request(bob.peer_id, "guild_join", body))
 
         async with trio.open_nursery() as nursery:
             for number in (1, 2, 3):
-                nursery.start_soon(ask, number)
+                nursery.start_soon(send_request, number)
 
     assert replies == [b"\x03", b"\x02", b"\x01"]
 
 
-async def test_an_error_is_returned_with_its_code_and_marks_both_spans():
+async def test_handler_error_code_is_returned_and_marks_both_spans():
     async with open_memory_peers(2) as (alice, bob):
 
         async def full(message):
@@ -138,7 +138,7 @@ async def test_an_error_is_returned_with_its_code_and_marks_both_spans():
         assert span.attributes["error.type"] == "guild_full"
 
 
-async def test_any_other_exception_is_internal_logged_and_counted(caplog):
+async def test_unexpected_handler_exception_is_reported_as_internal(caplog):
     async with open_memory_peers(2) as (alice, bob):
 
         async def broken(message):
@@ -157,7 +157,7 @@ async def test_any_other_exception_is_internal_logged_and_counted(caplog):
     )
 
 
-async def test_a_request_without_a_reply_times_out(autojump_clock):
+async def test_request_without_reply_times_out(autojump_clock):
     async with open_memory_peers(2) as (alice, bob):
 
         async def never(message):
@@ -173,7 +173,7 @@ async def test_a_request_without_a_reply_times_out(autojump_clock):
         assert span.attributes["error.type"] == "request_timeout"
 
 
-async def test_a_reply_that_comes_too_late_is_dropped_and_counted(autojump_clock):
+async def test_late_reply_is_dropped_and_counted(autojump_clock):
     async with open_memory_peers(2) as (alice, bob):
 
         async def late(message):
@@ -190,7 +190,7 @@ async def test_a_reply_that_comes_too_late_is_dropped_and_counted(autojump_clock
         assert alice.node.stats()["replies.unexpected"] == 1
 
 
-async def test_invalid_requests_are_refused_before_they_are_sent():
+async def test_invalid_requests_are_rejected():
     config = P2PConfig(max_stream_message_bytes=2048)
     async with open_memory_peers(2, config=config) as (alice, bob):
         with pytest.raises(UnknownMessageTypeError):
@@ -203,11 +203,11 @@ async def test_invalid_requests_are_refused_before_they_are_sent():
             await alice.node.request(bob.peer_id, "guild_join", b"", timeout_s=0)
         with pytest.raises(UnknownMessageTypeError):
             bob.node.handle("coffee_request", echo)
-        with pytest.raises(RemoteError, match="nothing here handles"):
+        with pytest.raises(RemoteError, match="no handler is registered"):
             await alice.node.request(bob.peer_id, "guild_join", b"")
 
 
-async def test_a_reply_that_is_too_large_becomes_an_error_reply():
+async def test_oversized_reply_becomes_error_reply():
     config = P2PConfig(max_stream_message_bytes=8192)
     async with open_memory_peers(2, config=config) as (alice, bob):
 
@@ -221,7 +221,7 @@ async def test_a_reply_that_is_too_large_becomes_an_error_reply():
         assert caught.value.remote_code == "message_too_large"
 
 
-async def test_more_handlers_than_allowed_are_refused_and_counted(autojump_clock):
+async def test_request_above_handler_limit_is_rejected_and_counted(autojump_clock):
     config = P2PConfig(max_concurrent_handlers=1)
     async with open_memory_peers(2, config=config) as (alice, bob):
 
@@ -232,7 +232,7 @@ async def test_more_handlers_than_allowed_are_refused_and_counted(autojump_clock
         bob.node.handle("guild_join", slow)
         outcomes = []
 
-        async def ask():
+        async def send_request():
             try:
                 outcomes.append(
                     await alice.node.request(bob.peer_id, "guild_join", b"")
@@ -241,46 +241,46 @@ async def test_more_handlers_than_allowed_are_refused_and_counted(autojump_clock
                 outcomes.append(exc.remote_code)
 
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(ask)
-            nursery.start_soon(ask)
+            nursery.start_soon(send_request)
+            nursery.start_soon(send_request)
 
         assert outcomes == ["overloaded", b"done"]
         assert bob.node.stats()["requests.overloaded"] == 1
         assert await alice.node.request(bob.peer_id, "guild_join", b"") == b"done"
 
 
-async def test_waiting_requests_are_limited(autojump_clock):
+async def test_in_flight_requests_are_limited(autojump_clock):
     async with open_memory_peers(2) as (alice, bob):
 
         async def never(message):
             await trio.sleep_forever()
 
         bob.node.handle("guild_join", never)
-        refused = []
+        rejected = []
 
-        async def ask():
+        async def send_request():
             try:
                 await alice.node.request(bob.peer_id, "guild_join", b"")
             except OverloadedError as exc:
-                refused.append(exc)
+                rejected.append(exc)
             except (RequestTimeoutError, RemoteError):
-                pass  # the other end has fewer places
+                pass  # the server's handler limit is lower
 
         bob.host.freeze()
         async with trio.open_nursery() as nursery:
             for _ in range(MAX_PENDING_PER_PEER + 3):
-                nursery.start_soon(ask)
+                nursery.start_soon(send_request)
             await trio.sleep(0.1)
             bob.host.thaw()
             nursery.start_soon(trio.sleep, 1)
 
-        assert len(refused) == 3
+        assert len(rejected) == 3
 
 
-async def test_a_strangers_trace_is_linked_and_not_continued():
+async def test_untrusted_trace_is_linked_not_continued():
     async with open_memory_peers(2) as (alice, bob):
         bob.node.handle("guild_join", echo)
-        bob.node._parts.trust._known.clear()
+        bob.node._context.trust._known.clear()
         await alice.node.request(bob.peer_id, "guild_join", b"")
 
     client = alice.recorder.named("p2p.message.guild_join")
@@ -293,14 +293,14 @@ async def test_a_strangers_trace_is_linked_and_not_continued():
 
 
 async def raw_exchange(alice, bob, data):
-    """Send `data` as it is on a fresh stream; return the reply's envelope."""
+    """Send raw `data` on a new stream and return the reply's envelope."""
     stream = await alice.host.open_stream(bob.peer_id)
     await write_frame(stream, data, max_bytes=1 << 20)
     with trio.fail_after(1):
         return await read_frame(stream, max_bytes=1 << 20)
 
 
-async def test_a_replayed_request_is_refused_with_the_reason():
+async def test_replayed_or_stale_request_is_rejected_with_reason():
     async with open_memory_peers(2) as (alice, bob):
         calls = []
 
@@ -315,9 +315,9 @@ async def test_a_replayed_request_is_refused_with_the_reason():
             "guild_join", b"", TraceCarrier(), ttl_s=10, to=bob.peer_id
         )
         await raw_exchange(alice, bob, data)
-        refusal = await raw_exchange(alice, bob, data)
+        rejection = await raw_exchange(alice, bob, data)
 
-        assert (await codec.open_from_stream(refusal, bob.peer_id)).error_message == (
+        assert (await codec.open_from_stream(rejection, bob.peer_id)).error_message == (
             "replayed"
         )
         assert len(calls) == 1
@@ -327,10 +327,10 @@ async def test_a_replayed_request_is_refused_with_the_reason():
         old = await stale.seal(
             "guild_join", b"", TraceCarrier(), ttl_s=10, to=bob.peer_id
         )
-        refusal = await raw_exchange(alice, bob, old)
-        reply = await codec.open_from_stream(refusal, bob.peer_id)
+        rejection = await raw_exchange(alice, bob, old)
+        reply = await codec.open_from_stream(rejection, bob.peer_id)
         assert reply.error_code == "message_refused"
-        assert "are both clocks right?" in reply.error_message
+        assert "check both clocks" in reply.error_message
 
 
 def _machine_clock():
@@ -339,7 +339,7 @@ def _machine_clock():
     return SystemClock()
 
 
-async def test_garbage_on_a_stream_ends_the_stream_and_is_counted():
+async def test_garbage_closes_stream_and_is_counted():
     async with open_memory_peers(2) as (alice, bob):
         bob.node.handle("guild_join", echo)
         stream = await alice.host.open_stream(bob.peer_id)
@@ -358,23 +358,23 @@ async def test_garbage_on_a_stream_ends_the_stream_and_is_counted():
         assert await alice.node.request(bob.peer_id, "guild_join", b"x") == b"x"
 
 
-async def test_an_unregistered_error_code_is_not_passed_on():
+async def test_unregistered_error_code_is_replaced():
     async with open_memory_peers(2) as (alice, bob):
 
         class MadeUpError(GuildFullError):
             code = "made up by a peer"
 
-        async def refuse(message):
+        async def reject(message):
             raise MadeUpError("no")
 
-        bob.node.handle("guild_join", refuse)
+        bob.node.handle("guild_join", reject)
         with pytest.raises(RemoteError) as caught:
             await alice.node.request(bob.peer_id, "guild_join", b"")
 
         assert caught.value.remote_code == "remote"
 
 
-async def test_a_cancelled_request_does_not_disturb_the_others(autojump_clock):
+async def test_cancelled_request_does_not_affect_others(autojump_clock):
     async with open_memory_peers(2) as (alice, bob):
         bob.node.handle("guild_join", echo)
         bob.node.handle("guild_heartbeat", echo)
@@ -401,20 +401,20 @@ async def test_unsent_bytes_are_limited(autojump_clock):
         bob.node.handle("guild_join", echo)
         await alice.node.request(bob.peer_id, "guild_join", b"")
         bob.host.freeze()
-        # Below the size from which signing goes to a thread, which no virtual clock
-        # waits for.
+        # Stay below the size at which signing moves to a thread, which the virtual
+        # clock would not wait for.
         body = bytes(1_000_000)
         fitting = MAX_UNSENT_BYTES // 2 // (len(body) + 1000)
         async with trio.open_nursery() as nursery:
 
-            async def ask():
+            async def send_request():
                 with pytest.raises(RequestTimeoutError):
                     await alice.node.request(
                         bob.peer_id, "guild_join", body, timeout_s=2
                     )
 
             for _ in range(fitting):
-                nursery.start_soon(ask)
+                nursery.start_soon(send_request)
             await trio.sleep(1)
-            with pytest.raises(OverloadedError, match="bytes to one peer wait"):
+            with pytest.raises(OverloadedError, match="send buffer is full"):
                 await alice.node.request(bob.peer_id, "guild_join", body)

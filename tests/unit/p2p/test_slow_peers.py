@@ -1,4 +1,4 @@
-"""A peer that does not read, or asks for too much, costs bounded memory."""
+"""Backpressure: slow or greedy peers use bounded memory."""
 
 from collections import Counter
 
@@ -22,7 +22,11 @@ from zerostate.p2p.messages.frames import (
     write_frame,
 )
 from zerostate.p2p.messages.replies import MAX_UNREAD_BYTES
-from zerostate.p2p.messages.server import MAX_INBOUND_BYTES, ROOM_TIMEOUT_S, SMALL_BYTES
+from zerostate.p2p.messages.server import (
+    BUDGET_TIMEOUT_S,
+    MAX_INBOUND_BYTES,
+    SMALL_BYTES,
+)
 from zerostate.telemetry import TraceCarrier
 from zerostate.testing.peers import open_memory_peers
 
@@ -30,7 +34,7 @@ A, B, C = PeerId("a"), PeerId("b"), PeerId("c")
 MAX_BYTES = 16 << 20
 
 
-def test_one_peer_gets_half_and_each_further_one_half_of_the_rest():
+def test_fair_shares_give_each_peer_half_of_remainder():
     shares = FairShares(64)
 
     def taken(peer_id):
@@ -43,48 +47,48 @@ def test_one_peer_gets_half_and_each_further_one_half_of_the_rest():
     assert (shares.free, shares.held_by(A)) == (8, 32)
 
 
-def test_the_only_slot_can_be_taken():
+def test_fair_shares_grant_single_slot():
     shares = FairShares(1)
 
     assert shares.take(A)
     assert not shares.take(B)
-    shares.give_back(A)
+    shares.release(A)
     assert shares.take(B)
 
 
-async def test_a_waiting_peer_gets_room_that_is_given_back(autojump_clock):
+async def test_fair_shares_wake_waiter_on_release(autojump_clock):
     shares = FairShares(10)
     assert shares.take(A, 5)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(shares.wait_and_take, B, 6)
         await trio.testing.wait_all_tasks_blocked()
         assert shares.held_by(B) == 0
-        shares.give_back(A, 5)
+        shares.release(A, 5)
 
     assert (shares.held_by(A), shares.held_by(B), shares.free) == (0, 6, 4)
 
 
 class SlowStream:
-    """Takes one write at a time, each when `takes` is called."""
+    """Stream that completes one write for each call of `allow_write`."""
 
     remote = A
     ahead_bytes = 0
 
     def __init__(self):
         self.written = []
-        self.takes_now = False
-        self._may_take = trio.Semaphore(0)
+        self.accepts_immediately = False
+        self._write_permits = trio.Semaphore(0)
 
-    def takes(self):
-        self._may_take.release()
+    def allow_write(self):
+        self._write_permits.release()
 
     def write_now(self, data):
-        if self.takes_now:
+        if self.accepts_immediately:
             self.written.append(data)
-        return self.takes_now
+        return self.accepts_immediately
 
     async def write(self, data):
-        await self._may_take.acquire()
+        await self._write_permits.acquire()
         self.written.append(data)
 
 
@@ -93,10 +97,10 @@ class Writing:
 
     def __init__(self, nursery, capacity=10_000):
         self.stream = SlowStream()
-        self.room = FairShares(capacity)
+        self.budget = FairShares(capacity)
         self.broken = 0
         self.writer = FrameWriter(
-            self.stream, max_bytes=1000, room=self.room, on_broken=self._on_broken
+            self.stream, max_bytes=1000, budget=self.budget, on_broken=self._on_broken
         )
         nursery.start_soon(self.writer.run)
 
@@ -115,42 +119,38 @@ def framed(data):
     return len(data).to_bytes(LENGTH_BYTES, "big") + data
 
 
-async def test_data_that_the_stream_accepts_immediately_does_not_wait(
-    writing, autojump_clock
-):
+async def test_writer_sends_immediately_when_stream_accepts(writing, autojump_clock):
     writer, stream = writing.writer, writing.stream
-    stream.takes_now = True
+    stream.accepts_immediately = True
     writer.put(1, b"at once")
     assert stream.written == [framed(b"at once")]
-    assert writing.room.free == 10_000
+    assert writing.budget.free == 10_000
 
-    stream.takes_now = False
+    stream.accepts_immediately = False
     writer.put(2, b"later")
-    stream.takes_now = True
+    stream.accepts_immediately = True
     writer.put(3, b"behind it")
     assert stream.written == [framed(b"at once")]
-    stream.takes()
+    stream.allow_write()
     await trio.testing.wait_all_tasks_blocked()
     assert stream.written[1:] == [framed(b"later") + framed(b"behind it")]
 
 
-async def test_waiting_messages_are_written_in_order_and_together(
-    writing, autojump_clock
-):
+async def test_writer_batches_queued_messages_in_order(writing, autojump_clock):
     writer, stream = writing.writer, writing.stream
     for text in (b"first", b"second", b"third"):
         writer.put(text, text)
         await trio.testing.wait_all_tasks_blocked()
-    assert writing.room.held_by(A) == 16 + 3 * FRAME_OVERHEAD_BYTES
-    stream.takes()
-    stream.takes()
+    assert writing.budget.held_by(A) == 16 + 3 * FRAME_OVERHEAD_BYTES
+    stream.allow_write()
+    stream.allow_write()
     await trio.testing.wait_all_tasks_blocked()
 
     assert stream.written == [framed(b"first"), framed(b"second") + framed(b"third")]
-    assert writing.room.held_by(A) == 0
+    assert writing.budget.held_by(A) == 0
 
 
-async def test_messages_written_together_are_limited_to_a_batch(autojump_clock):
+async def test_writer_limits_batch_size(autojump_clock):
     async with trio.open_nursery() as nursery:
         writing = Writing(nursery, capacity=1 << 20)
         size = MAX_BATCH_BYTES // 2
@@ -158,7 +158,7 @@ async def test_messages_written_together_are_limited_to_a_batch(autojump_clock):
         for key in range(4):
             writing.writer.put(key, bytes(size))
         for _ in range(4):
-            writing.stream.takes()
+            writing.stream.allow_write()
         await trio.testing.wait_all_tasks_blocked()
         nursery.cancel_scope.cancel()
 
@@ -167,7 +167,7 @@ async def test_messages_written_together_are_limited_to_a_batch(autojump_clock):
     ] * 2
 
 
-async def test_withdrawn_messages_are_not_written_and_take_no_room(
+async def test_withdrawn_message_is_not_written_and_frees_budget(
     writing, autojump_clock
 ):
     writing.writer.put(1, b"first")
@@ -177,63 +177,61 @@ async def test_withdrawn_messages_are_not_written_and_take_no_room(
     assert writing.writer.withdraw(2)
     assert not writing.writer.withdraw(2)
     assert not writing.writer.withdraw(1)
-    writing.stream.takes()
+    writing.stream.allow_write()
     await trio.testing.wait_all_tasks_blocked()
     assert writing.stream.written == [framed(b"first")]
-    assert writing.room.free == 10_000
+    assert writing.budget.free == 10_000
 
 
-async def test_messages_that_exceed_the_room_or_a_frame_are_refused(
+async def test_writer_rejects_oversized_message_and_full_buffer(
     writing, autojump_clock
 ):
     with pytest.raises(MessageTooLargeError):
         writing.writer.put(0, bytes(1001))
     put = 0
-    with pytest.raises(OverloadedError, match="bytes to one peer wait"):
+    with pytest.raises(OverloadedError, match="send buffer is full"):
         for put in range(100):
             writing.writer.put(put, bytes(1000))
 
-    # The fifth would leave less than is held already.
+    # A fifth message would exceed the peer's fair share.
     assert put == 4
-    assert writing.room.held_by(A) == 4 * (1000 + FRAME_OVERHEAD_BYTES)
+    assert writing.budget.held_by(A) == 4 * (1000 + FRAME_OVERHEAD_BYTES)
 
 
-async def test_a_blocked_stream_is_closed_and_its_room_returned(
-    writing, autojump_clock
-):
+async def test_blocked_stream_is_closed_and_frees_budget(writing, autojump_clock):
     writing.writer.put(1, b"first")
     writing.writer.put(2, b"second")
-    began_s = trio.current_time()
+    started_s = trio.current_time()
     with pytest.raises(PeerLostError):
         await writing.writer.wait_unsent_below(1)
 
-    assert trio.current_time() - began_s == pytest.approx(FRAME_TIMEOUT_S)
+    assert trio.current_time() - started_s == pytest.approx(FRAME_TIMEOUT_S)
     assert writing.broken == 1
-    assert writing.room.free == 10_000
+    assert writing.budget.free == 10_000
     with pytest.raises(PeerLostError):
         writing.writer.put(3, b"third")
 
 
-class Raw:
-    """Speaks the protocol by hand, and does not read unless told to."""
+class RawClient:
+    """Low-level protocol client that never reads on its own."""
 
     def __init__(self, peer, stream, to):
         self.codec = MessageCodec(P2PConfig(), peer.identity, SystemClock())
         self.stream = stream
         self.to = to
 
-    async def ask(self, body=b"", **fields):
+    async def send_request(self, body=b"", **fields):
         data = await self.codec.seal(
             "guild_join", body, TraceCarrier(), ttl_s=100, to=self.to, **fields
         )
         await write_frame(self.stream, data, max_bytes=MAX_BYTES)
 
 
-async def raw(peer, to):
-    return Raw(peer, await peer.host.open_stream(to.peer_id), to.peer_id)
+async def open_raw_client(peer, to):
+    return RawClient(peer, await peer.host.open_stream(to.peer_id), to.peer_id)
 
 
-async def test_requests_of_a_peer_that_does_not_read_replies_are_not_read(
+async def test_server_stops_reading_when_replies_are_unread(
     autojump_clock,
 ):
     async with open_memory_peers(2) as (alice, bob):
@@ -244,13 +242,13 @@ async def test_requests_of_a_peer_that_does_not_read_replies_are_not_read(
             return bytes(600_000)
 
         bob.node.handle("guild_join", verbose)
-        asker = await raw(alice, bob)
-        # In memory a write ends at once: what is not read is held by the pipe, so the
-        # stream stands still for Bob as soon as Alice is asleep.
+        client = await open_raw_client(alice, bob)
+        # In-memory writes complete immediately because the pipe buffers them, so freeze
+        # Alice to block Bob's writes.
         alice.host.freeze()
-        stream = asker.stream
+        stream = client.stream
         sealed = [
-            await asker.codec.seal(
+            await client.codec.seal(
                 "guild_join", b"", TraceCarrier(), ttl_s=100, to=bob.peer_id
             )
             for _ in range(12)
@@ -267,7 +265,7 @@ async def test_requests_of_a_peer_that_does_not_read_replies_are_not_read(
         assert bob.node._server._streams._held == Counter()
 
 
-async def test_a_reply_without_room_ends_the_stream_and_is_counted(autojump_clock):
+async def test_reply_over_budget_closes_stream_and_is_counted(autojump_clock):
     async with open_memory_peers(2) as (alice, bob):
         bob.node._server._unsent._free = 1000
 
@@ -290,9 +288,9 @@ async def test_one_peer_cannot_take_all_handlers(autojump_clock):
             return b"done"
 
         bob.node.handle("guild_join", slow)
-        greedy = await raw(alice, bob)
+        greedy = await open_raw_client(alice, bob)
         for _ in range(20):
-            await greedy.ask()
+            await greedy.send_request()
         await trio.sleep(1)
 
         assert bob.node.stats()["requests.overloaded"] == 16
@@ -300,7 +298,7 @@ async def test_one_peer_cannot_take_all_handlers(autojump_clock):
         assert reply == b"done"
 
 
-async def test_large_requests_wait_for_room_only_for_a_while(autojump_clock):
+async def test_large_request_times_out_waiting_for_budget(autojump_clock):
     async with open_memory_peers(2) as (alice, bob):
         inbound = bob.node._server._inbound
 
@@ -309,24 +307,26 @@ async def test_large_requests_wait_for_room_only_for_a_while(autojump_clock):
             return b""
 
         bob.node.handle("guild_join", slow)
-        asker = await raw(alice, bob)
+        client = await open_raw_client(alice, bob)
         body = bytes(900_000)
         assert len(body) > SMALL_BYTES
         inbound._free = 2_500_000
-        began_s = trio.current_time()
-        await asker.ask(body)
-        await asker.ask(body)
+        started_s = trio.current_time()
+        await client.send_request(body)
+        await client.send_request(body)
         with pytest.raises(PeerLostError):
-            await asker.stream.read_exactly(1)
+            await client.stream.read_exactly(1)
 
-        assert trio.current_time() - began_s == pytest.approx(ROOM_TIMEOUT_S, abs=0.1)
+        assert trio.current_time() - started_s == pytest.approx(
+            BUDGET_TIMEOUT_S, abs=0.1
+        )
         assert bob.node.stats()["streams.overloaded"] == 1
         await trio.sleep(60)
         assert inbound.free == 2_500_000
         assert MAX_INBOUND_BYTES > 4 * MAX_BYTES
 
 
-async def test_a_large_request_gets_room_when_another_has_ended(autojump_clock):
+async def test_large_request_proceeds_when_budget_is_released(autojump_clock):
     async with open_memory_peers(2) as (alice, bob):
 
         async def slow(message):
@@ -337,19 +337,19 @@ async def test_a_large_request_gets_room_when_another_has_ended(autojump_clock):
         bob.node._server._inbound._free = 1_900_000
         replies = []
 
-        async def ask():
+        async def send_request():
             body = bytes(900_000)
             replies.append(await alice.node.request(bob.peer_id, "guild_join", body))
 
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(ask)
-            nursery.start_soon(ask)
+            nursery.start_soon(send_request)
+            nursery.start_soon(send_request)
 
         assert replies == [b"900000"] * 2
         assert bob.node._server._inbound.free == 1_900_000
 
 
-async def test_an_incomplete_length_ends_the_stream(autojump_clock):
+async def test_incomplete_length_prefix_closes_stream(autojump_clock):
     async with open_memory_peers(2) as (alice, bob):
         stream = await alice.host.open_stream(bob.peer_id)
         await trio.sleep(10 * FRAME_TIMEOUT_S)
@@ -359,12 +359,12 @@ async def test_an_incomplete_length_ends_the_stream(autojump_clock):
             await stream.read_exactly(1)
 
 
-async def test_an_incomplete_frame_ends_the_stream(autojump_clock):
+async def test_incomplete_frame_closes_stream(autojump_clock):
     async with open_memory_peers(2) as (alice, bob):
         stream = await alice.host.open_stream(bob.peer_id)
-        began_s = trio.current_time()
+        started_s = trio.current_time()
         await stream.write((100).to_bytes(LENGTH_BYTES, "big") + b"half")
         with pytest.raises(PeerLostError):
             await read_frame(stream, max_bytes=100)
 
-        assert trio.current_time() - began_s == pytest.approx(FRAME_TIMEOUT_S)
+        assert trio.current_time() - started_s == pytest.approx(FRAME_TIMEOUT_S)

@@ -1,4 +1,4 @@
-"""Why no stream could be opened, in words of ours."""
+"""Error translation when opening a libp2p stream fails."""
 
 import pytest
 from libp2p.host.exceptions import StreamFailure
@@ -12,7 +12,7 @@ REMOTE = Identity(bytes([1]) * 32).peer_id
 
 
 class FailingHost:
-    """Is connected with everybody, and gets no stream from anybody."""
+    """Host that is connected to every peer but fails to open any stream."""
 
     def __init__(self, failure):
         self.failure = failure
@@ -38,10 +38,12 @@ class FailingHost:
         ),
     ],
 )
-async def test_a_failure_to_open_a_stream_names_the_peer_first(failure, error):
+async def test_open_stream_error_names_peer_and_cause(failure, error):
     with pytest.raises(PeerUnreachableError) as caught:
         await open_stream(FailingHost(failure), REMOTE, "/x")
 
     assert type(caught.value) is error
-    said = str(caught.value)
-    assert said.startswith(f"{REMOTE} opened no stream: {type(failure).__name__}")
+    message = str(caught.value)
+    assert message.startswith(
+        f"cannot open a stream to {REMOTE}: {type(failure).__name__}"
+    )

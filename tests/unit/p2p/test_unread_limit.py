@@ -1,4 +1,4 @@
-"""Bytes that wait to be read on all connections of a host share one room."""
+"""`UnreadLimit`: the receive buffer budget shared by all connections of a host."""
 
 import pytest
 import trio
@@ -6,14 +6,14 @@ from libp2p.peer.id import ID
 from libp2p.stream_muxer.yamux.yamux import Yamux, YamuxStream
 
 from zerostate.evidence.identity import Identity
-from zerostate.p2p._libp2p.yamux import ALWAYS_BYTES, CHECK_BYTES, UnreadLimit
+from zerostate.p2p._libp2p.yamux import CHECK_BYTES, GUARANTEED_BYTES, UnreadLimit
 
 LIMIT_BYTES = 8 << 20
 WINDOW_BYTES = 16 << 20
 
 
 class Endless:
-    """A secured connection whose other end never stops to send."""
+    """Secured connection whose remote end never stops sending."""
 
     remote_peer = local_peer = ID.from_string(Identity(b"e" * 32).peer_id)
 
@@ -22,7 +22,7 @@ class Endless:
 
 
 def connection(unread, *waiting_bytes):
-    """Return a connection with a stream for each of the numbers of waiting bytes."""
+    """Return a connection with one stream per entry of `waiting_bytes`, buffered to that size."""
     conn = Yamux(Endless(), Endless.remote_peer, is_initiator=False)
     for stream_id, size_bytes in enumerate(waiting_bytes, 1):
         stream = YamuxStream(stream_id, conn, is_initiator=False)
@@ -43,7 +43,7 @@ def unread(exceeded):
     return UnreadLimit(lambda: exceeded.append(1), limit_bytes=LIMIT_BYTES)
 
 
-async def test_one_connection_gets_half_of_the_room_over_all_its_streams(unread):
+async def test_single_connection_gets_half_of_budget(unread):
     quarter = LIMIT_BYTES // 4
     alone = connection(unread, quarter, quarter)
     await alone._read_data_body(CHECK_BYTES)
@@ -52,7 +52,7 @@ async def test_one_connection_gets_half_of_the_room_over_all_its_streams(unread)
         await alone._read_data_body(CHECK_BYTES)
 
 
-async def test_unread_bytes_of_other_connections_leave_less_room(unread, exceeded):
+async def test_other_connections_reduce_available_budget(unread, exceeded):
     first = connection(unread, LIMIT_BYTES // 2)
     second = connection(unread, LIMIT_BYTES // 4 + 1)
     with pytest.raises(trio.TooSlowError):
@@ -62,14 +62,14 @@ async def test_unread_bytes_of_other_connections_leave_less_room(unread, exceede
     await second._read_data_body(CHECK_BYTES)
 
 
-async def test_some_unread_bytes_are_always_allowed(unread):
+async def test_guaranteed_bytes_are_always_allowed(unread):
     full = connection(unread, LIMIT_BYTES)
-    little = connection(unread, ALWAYS_BYTES)
+    little = connection(unread, GUARANTEED_BYTES)
     assert len(await little._read_data_body(CHECK_BYTES)) == CHECK_BYTES
     assert full.stream_buffers
 
 
-async def test_a_frame_larger_than_any_window_is_not_read(unread):
+async def test_frame_larger_than_any_window_is_rejected(unread):
     conn = connection(unread, 0)
     conn.streams[1].target_recv_window = CHECK_BYTES
     with pytest.raises(trio.TooSlowError):

@@ -1,10 +1,10 @@
-"""p2p.background: what fails in the background is begun anew."""
+"""`p2p.background`: restarting failed background tasks."""
 
 import pytest
 import trio
 
 from zerostate.errors import InternalError
-from zerostate.p2p.background import PAUSE_S, Upkeep
+from zerostate.p2p.background import RESTART_DELAY_S, Upkeep
 
 
 @pytest.mark.parametrize(
@@ -12,25 +12,29 @@ from zerostate.p2p.background import PAUSE_S, Upkeep
     [InternalError("a bug"), KeyError("x"), ExceptionGroup("both", [KeyError("x")])],
     ids=lambda error: type(error).__name__,
 )
-async def test_an_error_is_logged_and_counted_and_the_work_goes_on(
+async def test_failed_task_is_logged_counted_and_restarted(
     error, autojump_clock, caplog
 ):
-    errors, begun_s = [error, error], []
+    errors, starts_s = [error, error], []
 
     async def work():
-        begun_s.append(trio.current_time())
+        starts_s.append(trio.current_time())
         if errors:
             raise errors.pop()
 
     upkeep = Upkeep()
     await upkeep.run("counting", work)
 
-    assert [at_s - begun_s[0] for at_s in begun_s] == [0, PAUSE_S, 2 * PAUSE_S]
+    assert [at_s - starts_s[0] for at_s in starts_s] == [
+        0,
+        RESTART_DELAY_S,
+        2 * RESTART_DELAY_S,
+    ]
     assert upkeep.stats() == {"upkeep.failed": 2}
-    assert caplog.text.count("counting: begun anew in 5 s") == 2
+    assert caplog.text.count("counting failed; restarting in 5 s") == 2
 
 
-async def test_it_is_cancelled_with_its_work(autojump_clock):
+async def test_cancellation_is_not_counted_as_failure(autojump_clock):
     upkeep = Upkeep()
     with trio.move_on_after(3) as scope:
         await upkeep.run("waiting", trio.sleep_forever)

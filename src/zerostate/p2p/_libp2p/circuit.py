@@ -1,4 +1,4 @@
-"""The messages of libp2p's circuit relay v2."""
+"""Message helpers for libp2p circuit relay v2."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -20,14 +20,14 @@ from multiaddr import Multiaddr  # type: ignore[import-untyped]  # has no types
 
 from zerostate.errors import PeerUnreachableError, RelayRefusedError
 from zerostate.ids import PeerId
-from zerostate.p2p._libp2p.failures import end_quietly, failing_as
+from zerostate.p2p._libp2p.failures import close_quietly, translate_errors
 from zerostate.p2p.host import RelayLimits
 
 HOP_PROTOCOL: Final = TProtocol("/libp2p/circuit/relay/0.2.0/hop")
 """Protocol between a peer and a relay."""
 
 STOP_PROTOCOL: Final = TProtocol("/libp2p/circuit/relay/0.2.0/stop")
-"""Protocol between a relay and the peer that is to be reached."""
+"""Protocol between a relay and the destination peer."""
 
 _Received = TypeVar("_Received", HopMessage, StopMessage)
 
@@ -35,18 +35,20 @@ _Received = TypeVar("_Received", HopMessage, StopMessage)
 async def exchange(
     stream: INetStream, message: Message, reply: type[_Received]
 ) -> _Received:
-    """Send a request and return the reply, if it is positive.
+    """Send a request and return the reply if its status is OK.
 
     Raises:
-        RelayRefusedError: It is negative.
+        RelayRefusedError: The status is not OK.
         PeerUnreachableError: The stream broke, or the reply is malformed.
     """
-    with failing_as(PeerUnreachableError):
+    with translate_errors(PeerUnreachableError):
         await write_delimited_msg(stream, message)
-    answer = await receive(stream, reply)
-    if answer.status != Status.OK:
-        raise RelayRefusedError(f"the answer is {status_name(answer.status)}")
-    return answer
+    response = await receive(stream, reply)
+    if response.status != Status.OK:
+        raise RelayRefusedError(
+            f"relay request failed with status {status_name(response.status)}"
+        )
+    return response
 
 
 async def receive(stream: INetStream, kind: type[_Received]) -> _Received:
@@ -56,14 +58,14 @@ async def receive(stream: INetStream, kind: type[_Received]) -> _Received:
         PeerUnreachableError: The stream broke, or the message is malformed.
     """
     try:
-        with failing_as(PeerUnreachableError):
+        with translate_errors(PeerUnreachableError):
             return await read_delimited_msg(stream, kind)
     except (DecodeError, ValueError) as exc:
-        raise PeerUnreachableError(f"not a message of circuit relay v2: {exc}") from exc
+        raise PeerUnreachableError(f"invalid circuit relay v2 message: {exc}") from exc
 
 
 def status_name(status: int) -> str:
-    """Return a status as text, even if the specification does not contain it."""
+    """Return the name of a status, or its number if it is unknown."""
     names: dict[int, str] = {value: name for name, value in Status.items()}
     return names.get(status, str(status)).lower()
 
@@ -74,7 +76,7 @@ def limit_of(limits: RelayLimits) -> Limit:
 
 
 def relayed(stream: INetStream, relay: PeerId, *, initiator: bool) -> RawConnection:
-    """Return a stream through `relay` as a connection that is not encrypted yet."""
+    """Wrap a stream through `relay` in a raw, not yet encrypted connection."""
     return RawConnection(
         stream,
         initiator=initiator,
@@ -89,5 +91,5 @@ async def reset_on_failure(stream: INetStream) -> AsyncIterator[None]:
     try:
         yield
     except BaseException:
-        await end_quietly(stream.reset)
+        await close_quietly(stream.reset)
         raise

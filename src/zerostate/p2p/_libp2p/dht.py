@@ -1,9 +1,10 @@
-"""py-libp2p's Kademlia as a `zerostate.p2p.dht_host.DhtHost`.
+"""`zerostate.p2p.dht_host.DhtHost` implementation on py-libp2p's Kademlia.
 
-Its server, routing table and stores are used, but not its lookups (see `Lookup` and
-`KadPeers`): they refuse keys above 50 bytes, ``put_value`` does not report whether any
-peer accepted the value, ``get_value`` relies on a local copy, and they wait ten seconds
-for a frozen peer. Its service is not run either, because it dials peers on its own.
+py-libp2p's server, routing table and stores are reused. Its lookups are replaced by
+`Lookup` and `KadPeers` because they reject keys over 50 bytes, ``put_value`` does not
+report whether any peer accepted the value, ``get_value`` trusts a local copy, and they
+wait 10 s for an unresponsive peer. Its service is not run, because it dials peers on
+its own.
 """
 
 import hashlib
@@ -24,8 +25,8 @@ from zerostate.p2p._libp2p.dht_peers import KadPeers
 from zerostate.p2p._libp2p.dht_query import (
     CONCURRENT_REQUESTS,
     KAD_PROTOCOL,
-    Ask,
     Lookup,
+    Query,
     addresses_of,
     contacts,
 )
@@ -34,27 +35,29 @@ from zerostate.p2p._libp2p.dht_server import (
     KadServer,
     LimitedProviders,
     LimitedValues,
-    RuledValidator,
+    RecordValidator,
 )
-from zerostate.p2p.dht_host import Contact, Held, RecordRules
+from zerostate.p2p.dht_host import Contact, RecordRules, StoredValue
 from zerostate.p2p.host import Host
 
 LOOKUP_TIMEOUT_S: Final = 6.0
-"""Longest that a lookup may take, in seconds; then the peers found so far are used.
-Sending a value to twenty peers afterwards takes up to 8 s more, if none of them answers
-(`PEER_TIMEOUT_S`, `CONCURRENT_REQUESTS`)."""
+"""Lookup timeout, after which the peers found so far are used.
+
+Storing a value on 20 peers then takes up to 8 s more if none responds
+(`PEER_TIMEOUT_S`, `CONCURRENT_REQUESTS`).
+"""
 
 _Kind = Message.MessageType
 
 
 @final
 class Libp2pDht:
-    """One host's part of the table; does nothing before `start`.
+    """DHT node of one host; inactive until `start` is called.
 
     Args:
-        host: libp2p's own.
-        network: Opens streams.
-        nursery: For tasks that run as long as the host.
+        host: The underlying libp2p host.
+        network: Used to open streams.
+        nursery: Runs tasks for the lifetime of the host.
     """
 
     def __init__(self, host: IHost, network: Host, nursery: trio.Nursery) -> None:
@@ -70,18 +73,18 @@ class Libp2pDht:
         addresses: Callable[[], tuple[str, ...]],
         connect: Callable[[str], Awaitable[object]],
     ) -> None:
-        """Join the table as a server."""
+        """Join the DHT in server mode."""
         self._addresses = addresses
         kad = KadDHT(
             self._host,
             DHTMode.SERVER,
-            validator=RuledValidator(rules),
-            # Otherwise it would also accept namespaces of its own.
+            validator=RecordValidator(rules),
+            # Otherwise py-libp2p also accepts its built-in namespaces.
             validator_changed=True,
             strict_validation=True,
         )
-        # Its own limit is for all peers together; `KadServer` applies ours before it.
-        kad._inbound_limiter = trio.CapacityLimiter(MAX_STREAMS)  # noqa: SLF001  # there is no other way
+        # py-libp2p's limit is global; `KadServer` applies per-peer limits first.
+        kad._inbound_limiter = trio.CapacityLimiter(MAX_STREAMS)  # noqa: SLF001  # no public API
         server = KadServer(kad.handle_stream, rules.refused)
         self._host.set_stream_handler(TProtocol(KAD_PROTOCOL), server.handle)
         self._rules = rules
@@ -98,54 +101,53 @@ class Libp2pDht:
         )
 
     def table_size(self) -> int:
-        """Return the size of the routing table."""
         return self._table.size()
 
-    async def put(self, key: str, value: bytes) -> Held:
+    async def put(self, key: str, value: bytes) -> StoredValue:
         """Store `value` at the closest peers, unless they hold a better one."""
         closest, seen = await self._look_up(key)
         better = self._best(key, [*seen.values(), value])
         if better is not None and better != value:
-            return Held(better, self._holders(seen, better))
+            return StoredValue(better, self._count_holders(seen, better))
         self._values.put(key.encode(), value)
-        return Held(value, len(await self._store(key, value, closest)))
+        return StoredValue(value, len(await self._store(key, value, closest)))
 
-    async def get(self, key: str) -> Held | None:
-        """Return the best value that we and the closest peers hold."""
+    async def get(self, key: str) -> StoredValue | None:
+        """Return the best value stored locally or on the closest peers."""
         closest, seen = await self._look_up(key)
         best = self._best(key, list(seen.values()))
         if best is None:
             return None
         outdated = [peer for peer in closest if seen.get(peer.peer_id, best) != best]
         corrected = await self._store(key, best, outdated)
-        return Held(best, self._holders(seen, best) + len(corrected))
+        return StoredValue(best, self._count_holders(seen, best) + len(corrected))
 
     async def find_peer(self, peer_id: PeerId) -> tuple[str, ...]:
-        """Return where `peer_id` can be dialled."""
+        """Return the dialable addresses of `peer_id`."""
         if peer_id == self._me:
             return self._addresses()
         remote = ID.from_string(peer_id)
         if peer_id in self._network.connected() and (
-            own := self._peers.own_addresses_of(remote)
+            reported := self._peers.own_addresses_of(remote)
         ):
-            return own
-        found: tuple[str, ...] = ()
+            return reported
+        addresses: tuple[str, ...] = ()
 
-        async def ask(peer: Contact) -> Iterable[Contact] | None:
-            nonlocal found
-            named = await self._ask_closer(peer, remote.to_bytes())
-            for contact in named or ():
+        async def query(peer: Contact) -> Iterable[Contact] | None:
+            nonlocal addresses
+            closer = await self._query_closer(peer, remote.to_bytes())
+            for contact in closer or ():
                 if contact.peer_id == peer_id and contact.addresses:
-                    found = contact.addresses
+                    addresses = contact.addresses
                     lookup.stop()
-            return named
+            return closer
 
-        lookup = self._lookup(remote.to_bytes(), ask)
+        lookup = self._lookup(remote.to_bytes(), query)
         await _run(lookup)
-        return found
+        return addresses
 
     async def provide(self, key: str) -> int:
-        """Register as a provider at the closest peers, and count those that list us."""
+        """Register as a provider with the closest peers; return how many list this peer."""
         addresses = [Multiaddr(address) for address in self._addresses()]
         if not addresses:
             return 0
@@ -156,53 +158,53 @@ class Libp2pDht:
         offer.providerPeers.add(
             id=own.peer_id.to_bytes(), addrs=[a.to_bytes() for a in own.addrs]
         )
-        # On the same stream, because not all peers confirm an offer.
+        # Verify on the same stream, because not all peers acknowledge ADD_PROVIDER.
         check = Message(type=_Kind.GET_PROVIDERS, key=raw)
 
         async def lists_us(peer: Contact) -> bool:
-            answer = await self._peers.ask(peer, offer, check)
-            listed = contacts(answer.providerPeers) if answer is not None else ()
+            response = await self._peers.query(peer, offer, check)
+            listed = contacts(response.providerPeers) if response is not None else ()
             return any(provider.peer_id == self._me for provider in listed)
 
-        async def ask(peer: Contact) -> Iterable[Contact] | None:
-            return await self._ask_providers(peer, raw, {})
+        async def query(peer: Contact) -> Iterable[Contact] | None:
+            return await self._query_providers(peer, raw, {})
 
-        return len(await _each(await _run(self._lookup(raw, ask)), lists_us))
+        return len(await _filter_peers(await _run(self._lookup(raw, query)), lists_us))
 
     async def find_providers(self, key: str, limit: int) -> tuple[Contact, ...]:
         """Return other providers of `key`."""
         raw = _provider_key(key)
-        found: dict[PeerId, Contact] = {}
+        providers: dict[PeerId, Contact] = {}
         for info in self._providers.get_providers(raw):
             peer_id = PeerId(str(info.peer_id))
-            found[peer_id] = Contact(peer_id, addresses_of(peer_id, info.addrs))
-        found.pop(self._me, None)
+            providers[peer_id] = Contact(peer_id, addresses_of(peer_id, info.addrs))
+        providers.pop(self._me, None)
 
-        async def ask(peer: Contact) -> Iterable[Contact] | None:
-            closer = await self._ask_providers(peer, raw, found)
-            if len(found) >= limit:
+        async def query(peer: Contact) -> Iterable[Contact] | None:
+            closer = await self._query_providers(peer, raw, providers)
+            if len(providers) >= limit:
                 lookup.stop()
             return closer
 
-        lookup = self._lookup(raw, ask)
-        if len(found) < limit:
+        lookup = self._lookup(raw, query)
+        if len(providers) < limit:
             await _run(lookup)
-        return tuple(found.values())[:limit]
+        return tuple(providers.values())[:limit]
 
     async def announce(self) -> None:
         """Send our addresses to the connected peers."""
         await self._peers.announce()
 
     async def refresh(self) -> None:
-        """Look up the peers closest to us; remove what has expired."""
+        """Remove expired entries and look up the peers closest to this one."""
         self._values.remove_invalid(self._rules)
         self._providers.cleanup_expired()
         await self._peers.refresh()
         me = self._host.get_id().to_bytes()
-        await _run(self._lookup(me, lambda peer: self._ask_closer(peer, me)))
+        await _run(self._lookup(me, lambda peer: self._query_closer(peer, me)))
 
-    def _lookup(self, target: bytes, ask: Ask) -> Lookup:
-        return Lookup(target, me=self._me, start=self._peers.near(target), ask=ask)
+    def _lookup(self, target: bytes, query: Query) -> Lookup:
+        return Lookup(target, me=self._me, start=self._peers.near(target), query=query)
 
     async def _look_up(
         self, key: str
@@ -211,16 +213,18 @@ class Libp2pDht:
         own = self._values.get(raw)
         seen = {self._me: own.value} if own is not None else {}
 
-        async def ask(peer: Contact) -> Iterable[Contact] | None:
-            answer = await self._peers.ask(peer, Message(type=_Kind.GET_VALUE, key=raw))
-            if answer is None:
+        async def query(peer: Contact) -> Iterable[Contact] | None:
+            response = await self._peers.query(
+                peer, Message(type=_Kind.GET_VALUE, key=raw)
+            )
+            if response is None:
                 return None
-            value = answer.record.value
+            value = response.record.value
             if value and self._rules.valid(key, value):
                 seen[peer.peer_id] = value
-            return contacts(answer.closerPeers)
+            return contacts(response.closerPeers)
 
-        return await _run(self._lookup(raw, ask)), seen
+        return await _run(self._lookup(raw, query)), seen
 
     async def _store(
         self, key: str, value: bytes, peers: Iterable[Contact]
@@ -229,40 +233,44 @@ class Libp2pDht:
         message.record.key = message.key
         message.record.value = value
 
-        async def takes(peer: Contact) -> bool:
+        async def accepts(peer: Contact) -> bool:
             # A peer confirms the value by returning it, or resets the stream.
-            answer = await self._peers.ask(peer, message)
+            response = await self._peers.query(peer, message)
             return (
-                answer is not None
-                and answer.key == message.key
-                and (not answer.HasField("record") or answer.record.value == value)
+                response is not None
+                and response.key == message.key
+                and (not response.HasField("record") or response.record.value == value)
             )
 
-        return await _each(peers, takes)
+        return await _filter_peers(peers, accepts)
 
-    async def _ask_closer(
+    async def _query_closer(
         self, peer: Contact, target: bytes
     ) -> Iterable[Contact] | None:
-        answer = await self._peers.ask(peer, Message(type=_Kind.FIND_NODE, key=target))
-        return None if answer is None else contacts(answer.closerPeers)
+        response = await self._peers.query(
+            peer, Message(type=_Kind.FIND_NODE, key=target)
+        )
+        return None if response is None else contacts(response.closerPeers)
 
-    async def _ask_providers(
-        self, peer: Contact, raw: bytes, found: dict[PeerId, Contact]
+    async def _query_providers(
+        self, peer: Contact, raw: bytes, providers: dict[PeerId, Contact]
     ) -> Iterable[Contact] | None:
-        answer = await self._peers.ask(peer, Message(type=_Kind.GET_PROVIDERS, key=raw))
-        if answer is None:
+        response = await self._peers.query(
+            peer, Message(type=_Kind.GET_PROVIDERS, key=raw)
+        )
+        if response is None:
             return None
-        for provider in contacts(answer.providerPeers):
+        for provider in contacts(response.providerPeers):
             if provider.peer_id != self._me:
-                found.setdefault(provider.peer_id, provider)
-        return contacts(answer.closerPeers)
+                providers.setdefault(provider.peer_id, provider)
+        return contacts(response.closerPeers)
 
     def _best(self, key: str, values: list[bytes]) -> bytes | None:
         index = self._rules.select(key, values)
         return None if index is None else values[index]
 
-    def _holders(self, seen: dict[PeerId, bytes], value: bytes) -> int:
-        return sum(held == value for peer, held in seen.items() if peer != self._me)
+    def _count_holders(self, seen: dict[PeerId, bytes], value: bytes) -> int:
+        return sum(stored == value for peer, stored in seen.items() if peer != self._me)
 
 
 async def _run(lookup: Lookup) -> tuple[Contact, ...]:
@@ -271,22 +279,22 @@ async def _run(lookup: Lookup) -> tuple[Contact, ...]:
     return lookup.closest()
 
 
-async def _each(
-    peers: Iterable[Contact], act: Callable[[Contact], Awaitable[bool]]
+async def _filter_peers(
+    peers: Iterable[Contact], action: Callable[[Contact], Awaitable[bool]]
 ) -> list[Contact]:
-    """Return the peers for which `act` returns True."""
-    room = trio.Semaphore(CONCURRENT_REQUESTS)
-    done: list[Contact] = []
+    """Run `action` concurrently on `peers`; return those for which it returned True."""
+    slots = trio.Semaphore(CONCURRENT_REQUESTS)
+    succeeded: list[Contact] = []
 
-    async def one(peer: Contact) -> None:
-        async with room:
-            if await act(peer):
-                done.append(peer)
+    async def run_one(peer: Contact) -> None:
+        async with slots:
+            if await action(peer):
+                succeeded.append(peer)
 
     async with trio.open_nursery() as nursery:
         for peer in peers:
-            nursery.start_soon(one, peer)
-    return done
+            nursery.start_soon(run_one, peer)
+    return succeeded
 
 
 def _provider_key(key: str) -> bytes:

@@ -1,4 +1,4 @@
-"""The other peers of the DHT: finding, asking and notifying them."""
+"""Routing table maintenance and requests to other DHT peers."""
 
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
@@ -36,40 +36,49 @@ from zerostate.p2p.host import Host
 from zerostate.p2p.limits import RecentDict
 
 PEER_TIMEOUT_S: Final = 2.0
-"""Longest that one peer may take to be dialled and to answer, or to receive our
-addresses, in seconds. A frozen peer delays an operation by this much, once."""
+"""Timeout for dialling a peer and receiving its response, or for pushing addresses.
 
-AVOIDED_S: Final = 30.0
-"""How long a peer that did not answer is not asked again, in seconds, unless it is
-connected: other peers name a dead one for hours."""
+An unresponsive peer delays an operation by this much, once.
+"""
 
-MAX_AVOIDED: Final = 1024
-"""Peers remembered as not answering."""
+SKIP_UNRESPONSIVE_S: Final = 30.0
+"""Time for which an unresponsive peer is skipped, unless it is connected.
 
-RETRY_PAUSE_S: Final = 0.1
-"""Pause before a connected peer that reset a request is asked once more, in seconds:
-py-libp2p resets the thirteenth concurrent one."""
+Other peers keep referring to a dead peer for hours.
+"""
 
-IDENTIFY_PAUSES_S: Final = (0.2, 1.0, 3.0)
-"""When a newly connected peer is checked, in seconds after the previous check. Whether
-it belongs to the DHT is known after libp2p's identify, which sends no notice of its
-end."""
+MAX_UNRESPONSIVE: Final = 1024
+"""Maximum unresponsive peers remembered."""
+
+RETRY_DELAY_S: Final = 0.1
+"""Delay before retrying a request that a connected peer reset.
+
+py-libp2p resets the 13th concurrent request.
+"""
+
+IDENTIFY_DELAYS_S: Final = (0.2, 1.0, 3.0)
+"""Successive delays between checks of whether a new peer supports the DHT.
+
+This is known only after libp2p's identify, which has no completion callback.
+"""
 
 ADDRESS_LIFETIME_S: Final = 7200
-"""How long the addresses of a connected peer are reported to others, in seconds, unless
-refreshed: py-libp2p drops them after two hours, and identify sends them only once."""
+"""TTL of a connected peer's addresses, renewed on each refresh.
+
+py-libp2p drops them after two hours, and identify sends them only once.
+"""
 
 
 @final
 class KadPeers(Notifee):
-    """Fills py-libp2p's routing table, which connections alone do not.
+    """Maintainer of py-libp2p's routing table, which connecting alone does not populate.
 
     Args:
-        host: libp2p's own.
-        network: Opens streams.
+        host: The underlying libp2p host.
+        network: Used to open streams.
         table: The routing table.
-        nursery: For tasks that run as long as the host.
-        addresses: Returns where we can be dialled now, relayed addresses included.
+        nursery: Runs tasks for the lifetime of the host.
+        addresses: Returns this peer's current addresses, including relayed ones.
         connect: See `zerostate.p2p.dht_host.DhtHost.start`.
     """
 
@@ -89,40 +98,40 @@ class KadPeers(Notifee):
         self._nursery = nursery
         self._addresses = addresses
         self._connect = connect
-        self._avoided_until: RecentDict[PeerId, float] = RecentDict(MAX_AVOIDED)
+        self._avoided_until: RecentDict[PeerId, float] = RecentDict(MAX_UNRESPONSIVE)
         host.get_network().register_notifee(self)
 
-    async def ask(self, peer: Contact, *requests: Message) -> Message | None:
-        """Send `requests` to `peer` and return its answer to the last one.
+    async def query(self, peer: Contact, *requests: Message) -> Message | None:
+        """Send `requests` to `peer`, dialling if needed, and return the last response.
 
-        Dials it if necessary. A frozen, dead or misbehaving peer must not delay the
-        others or end the operation.
+        An unresponsive or misbehaving peer must not delay or fail the whole operation.
 
         Returns:
-            None if it does not answer within `PEER_TIMEOUT_S`, or refuses.
+            None if the peer rejects the request or does not respond within
+                `PEER_TIMEOUT_S`.
         """
         if self._is_avoided(peer.peer_id):
             return None
-        answer = None
+        response = None
         with trio.move_on_after(PEER_TIMEOUT_S) as scope:
-            answer = await self._ask_twice(peer, requests)
+            response = await self._query_with_retry(peer, requests)
         if scope.cancelled_caught:
             self._avoid(peer.peer_id)
-        elif answer is not None:
+        elif response is not None:
             await self._add(ID.from_string(peer.peer_id), is_kad=True)
-        return answer
+        return response
 
     def near(self, target: bytes) -> list[Contact]:
-        """Return the known peers to ask first about `target`."""
+        """Return the initial candidates for a lookup of `target`."""
         near = self._table.find_local_closest_peers(target, REPLICAS)
         connected = (ID.from_string(peer) for peer in self._network.connected())
-        # A connected peer may be asked before it is in the table, unless we know that
-        # it does not belong to the DHT.
+        # Include connected peers that are not in the table yet, unless they are known
+        # not to support the DHT.
         likely = (remote for remote in connected if self._is_kad(remote) is not False)
         return [self._contact(remote) for remote in dict.fromkeys([*near, *likely])]
 
     def own_addresses_of(self, remote: ID) -> tuple[str, ...]:
-        """Return where `remote` can be dialled, as it reported itself."""
+        """Return the addresses that `remote` reported for itself."""
         try:
             addresses = self._store.addrs(remote)
         except PeerStoreError:
@@ -145,28 +154,28 @@ class KadPeers(Notifee):
                 if self._is_kad(ID.from_string(peer_id)):
                     nursery.start_soon(self._send_addresses, peer_id)
 
-    async def _ask_twice(
+    async def _query_with_retry(
         self, peer: Contact, requests: Sequence[Message]
     ) -> Message | None:
-        for pause_s in (RETRY_PAUSE_S, 0.0):
+        for delay_s in (RETRY_DELAY_S, 0.0):
             try:
-                return await self._ask_once(peer, requests)
+                return await self._query_once(peer, requests)
             except PeerUnreachableError:
                 self._avoid(peer.peer_id)
                 return None
             except (OverloadedError, PeerDeniedError):
-                # Not the peer's fault, and it would not change within the pause.
+                # A local condition that will not clear before the retry.
                 return None
             except P2PError:
-                await trio.sleep(pause_s)
+                await trio.sleep(delay_s)
         return None
 
-    async def _ask_once(self, peer: Contact, requests: Sequence[Message]) -> Message:
+    async def _query_once(self, peer: Contact, requests: Sequence[Message]) -> Message:
         if peer.peer_id not in self._network.connected():
             await self._dial(peer)
         stream = await self._network.open_stream(peer.peer_id, KAD_PROTOCOL)
         try:
-            return await exchange(stream, requests, answer=requests[-1].type)
+            return await exchange(stream, requests, response_type=requests[-1].type)
         finally:
             await stream.aclose()
 
@@ -175,17 +184,18 @@ class KadPeers(Notifee):
             try:
                 await self._connect(address)
             except (PeerUnreachableError, ValueError):
-                # Other peers reported it; it may even be an address through us.
+                # The address is second-hand; it may even be a circuit through this
+                # peer.
                 continue
             return
-        raise PeerUnreachableError(f"no way to {peer.peer_id}")
+        raise PeerUnreachableError(f"no reachable address for {peer.peer_id}")
 
     async def _add(self, remote: ID, *, is_kad: bool = False) -> bool:
         if is_kad and self._table.peer_in_table(remote):
             return True
-        # The table keeps the old addresses of a peer that it contains already.
+        # The table does not update the addresses of an existing entry.
         self._table.remove_peer(remote)
-        # If the table is full, it pings the oldest peer, without a time limit.
+        # A full table pings its oldest peer without a timeout.
         with trio.move_on_after(PEER_TIMEOUT_S):
             await self._table.add_peer(remote, skip_server_mode_check=is_kad)
         return self._table.peer_in_table(remote)
@@ -205,7 +215,7 @@ class KadPeers(Notifee):
 
     def _avoid(self, peer_id: PeerId) -> None:
         self._table.remove_peer(ID.from_string(peer_id))
-        self._avoided_until[peer_id] = trio.current_time() + AVOIDED_S
+        self._avoided_until[peer_id] = trio.current_time() + SKIP_UNRESPONSIVE_S
 
     def _is_avoided(self, peer_id: PeerId) -> bool:
         if peer_id in self._network.connected():
@@ -220,8 +230,8 @@ class KadPeers(Notifee):
     async def _introduce(self, remote: ID) -> None:
         peer_id = PeerId(str(remote))
         is_notified = False
-        for pause_s in IDENTIFY_PAUSES_S:
-            await trio.sleep(pause_s)
+        for delay_s in IDENTIFY_DELAYS_S:
+            await trio.sleep(delay_s)
             if peer_id not in self._network.connected():
                 return
             if not self._is_kad(remote):
@@ -234,16 +244,16 @@ class KadPeers(Notifee):
                 return
 
     async def _send_addresses(self, peer_id: PeerId) -> None:
-        """Send a connected peer our relayed addresses, if there are any; best effort.
+        """Push this peer's relayed addresses, if any, to a connected peer; best effort.
 
-        py-libp2p's identify only sends where a host listens. It would report a relay's
-        own address as ours. This uses identify/push (libp2p specs). The peer keeps the
-        addresses for two hours, even if they are no longer valid.
+        py-libp2p's identify sends only listen addresses, and would report a relay's own
+        address as this peer's, so identify/push is used. The receiver retains the
+        addresses for two hours, even if they become invalid.
         """
         addresses = self._addresses()
         if not set(addresses) - set(self._network.addresses):
             return
-        # Fields that a push leaves out do not change.
+        # Fields omitted from a push are left unchanged.
         push = Identify(
             listen_addrs=[
                 # Without our id, as in identify.

@@ -1,4 +1,4 @@
-"""One request to a DHT peer, and the lookup of the peers closest to a key."""
+"""Kademlia request framing and iterative lookup."""
 
 import hashlib
 from collections.abc import Awaitable, Callable, Iterable, Sequence
@@ -23,69 +23,74 @@ from zerostate.p2p.dht_host import REPLICAS, Contact
 from zerostate.p2p.host import Stream
 
 KAD_PROTOCOL: Final = str(PROTOCOL_ID)
-"""Protocol of the requests; the same as go-libp2p's and js-libp2p's."""
+"""Kademlia protocol id, shared with go-libp2p and js-libp2p."""
 
-MAX_ANSWER_BYTES: Final = 256 << 10
-"""Largest accepted answer, in bytes: twenty closer peers with their addresses and
-signed records, and a record, take some 20 KiB."""
+MAX_RESPONSE_BYTES: Final = 256 << 10
+"""Maximum response size.
+
+A record plus 20 closer peers with addresses and signed peer records takes about 20 KiB.
+"""
 
 MAX_CONTACTS: Final = 40
-"""Peers accepted from one answer: twice the length of its lists."""
+"""Maximum peers accepted from one response: twice the normal list length."""
 
 MAX_ADDRESSES: Final = 4
-"""Addresses accepted for one peer."""
+"""Maximum addresses accepted per peer."""
 
 CONCURRENT_REQUESTS: Final = 5
-"""Concurrent requests of one lookup. py-libp2p resets the thirteenth request that is
-open at a peer, so two lookups of all peers at the same time still work."""
+"""Maximum concurrent requests per lookup.
 
-MAX_ASKED: Final = 64
-"""Peers asked in one lookup, so that it ends even if answers always name closer
-peers."""
+py-libp2p resets a peer's 13th open request, so this leaves headroom for two lookups.
+"""
+
+MAX_QUERIED: Final = 64
+"""Maximum peers queried per lookup, so that it ends even if closer peers keep appearing."""
 
 _VARINT_MORE: Final = 0x80
 _MAX_VARINT_BYTES: Final = 4
 
 
-async def exchange(stream: Stream, requests: Sequence[Message], answer: int) -> Message:
-    """Send `requests` and return the first answer of type `answer`.
+async def exchange(
+    stream: Stream, requests: Sequence[Message], response_type: int
+) -> Message:
+    """Send `requests` and return the first response of type `response_type`.
 
-    This replaces py-libp2p's requests, which wait up to ten seconds for each peer,
-    leave a stream open when they are cancelled, and dial below the caller's span.
-    Answers of other types are skipped: not all peers confirm an ADD_PROVIDER.
+    This replaces py-libp2p's requests, which wait up to 10 s per peer, leak the stream
+    on cancellation, and dial under the caller's span. Responses of other types are
+    skipped, because only some peers acknowledge ADD_PROVIDER.
 
     Raises:
-        PeerLostError: The stream ended, or the answer is malformed.
+        PeerLostError: The stream ended, or the response is malformed.
     """
     await stream.write(
         b"".join(framed(request.SerializeToString()) for request in requests)
     )
     for _ in requests:
         message = await _read(stream)
-        if message.type == answer:
+        if message.type == response_type:
             return message
-    raise PeerLostError(f"{stream.remote} answered with something else")
+    raise PeerLostError(f"{stream.remote} sent an unexpected response type")
 
 
 def contacts(peers: Iterable[Message.Peer]) -> list[Contact]:
-    """Return the valid peers of an answer."""
-    found: list[Contact] = []
+    """Convert the valid peers in a response to contacts."""
+    valid: list[Contact] = []
     for peer in peers:
-        if len(found) >= MAX_CONTACTS:
+        if len(valid) >= MAX_CONTACTS:
             break
         try:
             peer_id = parse_peer_id(str(ID(peer.id)))
         except ValueError:
             continue
-        found.append(Contact(peer_id, addresses_of(peer_id, peer.addrs)))
-    return found
+        valid.append(Contact(peer_id, addresses_of(peer_id, peer.addrs)))
+    return valid
 
 
 def addresses_of(
     peer_id: PeerId, addresses: Iterable[bytes | Multiaddr]
 ) -> tuple[str, ...]:
-    """Return the supported ones of `addresses`, in full."""
-    found: list[str] = []
+    """Return the supported `addresses`, each with a ``/p2p/<peer id>`` suffix."""
+    supported: list[str] = []
     for address in addresses:
         try:
             text = str(Multiaddr(address))
@@ -94,13 +99,13 @@ def addresses_of(
             parse_peer_address(text)
         except (ValueError, LookupError, MultiaddrError):
             continue
-        if text not in found and len(found) < MAX_ADDRESSES:
-            found.append(text)
-    return tuple(found)
+        if text not in supported and len(supported) < MAX_ADDRESSES:
+            supported.append(text)
+    return tuple(supported)
 
 
 def framed(data: bytes) -> bytes:
-    """Return `data` with its length in front, as an unsigned varint."""
+    """Prefix `data` with its length as an unsigned varint."""
     length = bytearray()
     size = len(data)
     while size >= _VARINT_MORE:
@@ -117,42 +122,42 @@ async def _read(stream: Stream) -> Message:
         size |= (byte & 0x7F) << 7 * index
         if not byte & _VARINT_MORE:
             break
-    if size > MAX_ANSWER_BYTES:
-        raise PeerLostError(f"{stream.remote} answered with {size} bytes")
+    if size > MAX_RESPONSE_BYTES:
+        raise PeerLostError(f"response from {stream.remote} is too large: {size} bytes")
     data = await stream.read_exactly(size)
     try:
         return Message.FromString(data)
     except DecodeError as exc:
-        raise PeerLostError(f"{stream.remote} answered with no message") from exc
+        raise PeerLostError(f"{stream.remote} sent a malformed response") from exc
 
 
-Ask = Callable[[Contact], Awaitable[Iterable[Contact] | None]]
-"""Asks a peer; returns the closer peers that it names, None if it does not answer."""
+Query = Callable[[Contact], Awaitable[Iterable[Contact] | None]]
+"""Callback that queries a peer and returns closer peers, or None if it does not respond."""
 
 
 @final
 class Lookup:
-    """Kademlia's iterative lookup: asks the closest known peer, again and again.
+    """Iterative Kademlia lookup, which repeatedly queries the closest known peers.
 
-    It ends when the `REPLICAS` closest peers that answer have been asked, when `stop`
-    is called, or after `MAX_ASKED` requests.
+    It ends when the `REPLICAS` closest responsive peers have been queried, when `stop`
+    is called, or after `MAX_QUERIED` requests.
 
     Args:
-        target: The key, before it is hashed.
-        me: Never asked.
-        start: Peers that are known already.
-        ask: Called for up to `CONCURRENT_REQUESTS` peers concurrently.
+        target: The unhashed key.
+        me: The local peer, which is never queried.
+        start: Initial candidates.
+        query: Called for up to `CONCURRENT_REQUESTS` peers concurrently.
     """
 
     def __init__(
-        self, target: bytes, *, me: PeerId, start: Iterable[Contact], ask: Ask
+        self, target: bytes, *, me: PeerId, start: Iterable[Contact], query: Query
     ) -> None:
         self._target = _point(target)
-        self._ask = ask
+        self._query = query
         self._known: dict[PeerId, Contact] = {}
         self._ranking: list[tuple[int, PeerId]] = []
-        self._asked: set[PeerId] = {me}
-        self._answered: set[PeerId] = set()
+        self._queried: set[PeerId] = {me}
+        self._responded: set[PeerId] = set()
         self._running = 0
         self._changed = trio.Event()
         self._is_stopped = False
@@ -164,7 +169,7 @@ class Lookup:
         self._changed.set()
 
     async def run(self) -> tuple[Contact, ...]:
-        """Return the closest peers that answered, the closest first.
+        """Run the lookup and return the closest peers that responded, closest first.
 
         If it is cancelled, `closest` returns those found so far.
         """
@@ -172,9 +177,9 @@ class Lookup:
             while not self._is_stopped:
                 peer = self._next()
                 if peer is not None and self._running < CONCURRENT_REQUESTS:
-                    self._asked.add(peer.peer_id)
+                    self._queried.add(peer.peer_id)
                     self._running += 1
-                    nursery.start_soon(self._ask_one, peer)
+                    nursery.start_soon(self._query_one, peer)
                 elif self._running == 0:
                     break
                 else:
@@ -184,32 +189,32 @@ class Lookup:
         return self.closest()
 
     def closest(self) -> tuple[Contact, ...]:
-        """Return the closest peers that answered so far."""
-        ranked = [peer for _, peer in self._ranking if peer in self._answered]
+        """Return the closest peers that have responded so far."""
+        ranked = [peer for _, peer in self._ranking if peer in self._responded]
         return tuple(self._known[peer] for peer in ranked[:REPLICAS])
 
-    async def _ask_one(self, peer: Contact) -> None:
-        closer = await self._ask(peer)
+    async def _query_one(self, peer: Contact) -> None:
+        closer = await self._query(peer)
         if closer is None:
             self._ranking.remove(self._rank(peer.peer_id))
         else:
-            self._answered.add(peer.peer_id)
+            self._responded.add(peer.peer_id)
             self._add(closer)
         self._running -= 1
         self._changed.set()
 
     def _next(self) -> Contact | None:
-        # One of those asked is this peer.
-        if len(self._asked) > MAX_ASKED:
+        # The set includes the local peer.
+        if len(self._queried) > MAX_QUERIED:
             return None
         for _, peer_id in self._ranking[:REPLICAS]:
-            if peer_id not in self._asked:
+            if peer_id not in self._queried:
                 return self._known[peer_id]
         return None
 
     def _add(self, peers: Iterable[Contact]) -> None:
         for peer in peers:
-            if peer.peer_id not in self._known and peer.peer_id not in self._asked:
+            if peer.peer_id not in self._known and peer.peer_id not in self._queried:
                 self._known[peer.peer_id] = peer
                 self._ranking.append(self._rank(peer.peer_id))
         self._ranking.sort()

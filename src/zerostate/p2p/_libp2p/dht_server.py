@@ -1,4 +1,4 @@
-"""What we store and answer for other DHT peers, within limits."""
+"""Size-limited DHT stores and the server for inbound DHT requests."""
 
 from collections.abc import Awaitable, Callable
 from typing import Final, final
@@ -14,39 +14,37 @@ from libp2p.records.validator import NamespacedValidator
 from typing_extensions import override
 
 from zerostate.ids import PeerId
-from zerostate.p2p._libp2p.failures import end_quietly
+from zerostate.p2p._libp2p.failures import close_quietly
 from zerostate.p2p.dht_host import MAX_PROVIDERS, RecordRules
 from zerostate.p2p.limits import PeerSlots
 
 MAX_VALUES: Final = 2048
-"""Values stored for others; one more replaces the oldest. With records of at most 4.5
-KiB this takes 9 MiB."""
+"""Maximum values stored for other peers (9 MiB at 4.5 KiB each); the oldest is evicted."""
 
-MAX_VALUES_OF_AUTHOR: Final = 64
-"""Values of one author among them, as many as a peer stores of its own
-(`zerostate.p2p.dht.table.MAX_OWN_RECORDS`); one more replaces the author's oldest.
-Otherwise one peer could displace all others' records."""
+MAX_VALUES_PER_AUTHOR: Final = 64
+"""Maximum stored values per author, so that one peer cannot displace all other records.
+
+Equal to `zerostate.p2p.dht.table.MAX_OWN_RECORDS`. The author's oldest value is evicted.
+"""
 
 MAX_PROVIDER_KEYS: Final = 1024
-"""Provided keys stored for others; one more replaces the oldest."""
+"""Maximum provider keys stored for other peers; the oldest is evicted."""
 
 MAX_STREAMS: Final = 64
-"""Streams served concurrently. Each may hold a request of up to 4 MiB (py-libp2p's
-limit)."""
+"""Maximum concurrent streams. Each may buffer a 4 MiB request (py-libp2p's limit)."""
 
-MAX_STREAMS_OF_PEER: Final = 8
-"""Streams of one peer served concurrently: it may run as many operations."""
+MAX_STREAMS_PER_PEER: Final = 8
+"""Maximum concurrent streams per peer: one for each of its DHT operations."""
 
 SERVE_TIMEOUT_S: Final = 10.0
-"""Longest that a stream is served, in seconds: several requests of a peer that waits 2
-s for each."""
+"""Maximum lifetime of an inbound stream: several requests with a 2 s timeout each."""
 
 
 @final
-class RuledValidator(NamespacedValidator):
-    """Applies our rules to every key.
+class RecordValidator(NamespacedValidator):
+    """Validator that applies `RecordRules` to every key.
 
-    It ignores namespaces, so that all refusals are counted in one place.
+    It bypasses namespace dispatch, so that all rejections are counted in one place.
     """
 
     def __init__(self, rules: RecordRules) -> None:
@@ -57,49 +55,49 @@ class RuledValidator(NamespacedValidator):
     def validate(self, key: str, value: bytes) -> None:
         """Raise if `value` must not be stored under `key`."""
         if not self._rules.valid(key, value):
-            raise InvalidRecordType("refused by our rules")
+            raise InvalidRecordType("record failed validation")
 
     @override
     def select(self, key: str, values: list[bytes]) -> int:
-        """Return the index of the best value; of equal ones, the last.
+        """Return the index of the best value, preferring the last on a tie.
 
-        Otherwise a holder would consider a value that it has already as refused: its
-        own copy is the first one.
+        The stored copy comes first, so otherwise storing an identical value would be
+        rejected.
         """
         best = self._rules.select(key, values)
         if best is None:
-            raise InvalidRecordType("none is valid by our rules")
+            raise InvalidRecordType("no candidate record is valid")
         return best
 
 
 @final
 class LimitedValues(ValueStore):
-    """At most `MAX_VALUES`, and only while they are valid.
+    """Value store limited to `MAX_VALUES` valid entries.
 
-    py-libp2p's own store accepts 50,000 values of up to 1 MiB. One author, which is the
-    part of the key before its last slash, has at most `MAX_VALUES_OF_AUTHOR`.
+    py-libp2p's store accepts 50,000 values of up to 1 MiB. Each author (the part of the
+    key before the last slash) is limited to `MAX_VALUES_PER_AUTHOR`.
     """
 
     @override
     def put(self, key: bytes, value: bytes, validity: float = 0.0) -> None:
-        """Store `value` as the newest."""
-        self._make_room(key)
+        self._evict_for(key)
         super().put(key, value, validity)
 
     @override
     def put_record(self, key: bytes, record: Record) -> None:
-        """Store `record` as the newest."""
-        self._make_room(key)
+        self._evict_for(key)
         super().put_record(key, record)
 
-    def _make_room(self, key: bytes) -> None:
+    def _evict_for(self, key: bytes) -> None:
         self.store.pop(key, None)
         author = key.rpartition(b"/")[0]
         if not author:
             return
-        held = [other for other in self.store if other.rpartition(b"/")[0] == author]
-        excess = len(held) + 1 - MAX_VALUES_OF_AUTHOR
-        for oldest in held[: max(0, excess)]:
+        author_keys = [
+            other for other in self.store if other.rpartition(b"/")[0] == author
+        ]
+        excess = len(author_keys) + 1 - MAX_VALUES_PER_AUTHOR
+        for oldest in author_keys[: max(0, excess)]:
             self.store.pop(oldest)
 
     @override
@@ -108,7 +106,7 @@ class LimitedValues(ValueStore):
             self.store.pop(next(iter(self.store)))
 
     def remove_invalid(self, rules: RecordRules) -> None:
-        """Remove what the rules no longer accept."""
+        """Remove the values that `rules` no longer accept."""
         for key, (record, _) in list(self.store.items()):
             text = key.decode(errors="replace")
             if rules.select(text, [record.value]) is None:
@@ -117,10 +115,10 @@ class LimitedValues(ValueStore):
 
 @final
 class LimitedProviders(ProviderStore):
-    """At most `MAX_PROVIDER_KEYS`, each with the `MAX_PROVIDERS` most recent providers.
+    """Provider store with the newest `MAX_PROVIDERS` providers of `MAX_PROVIDER_KEYS` keys.
 
-    py-libp2p's own store has no limit on keys. It keeps the first 20 providers of a key
-    for two days, even if they are gone, and refuses all others meanwhile.
+    py-libp2p's store has no key limit. It retains the first 20 providers of a key for
+    two days, even if they are offline, and rejects all others in the meantime.
     """
 
     @override
@@ -138,15 +136,14 @@ class LimitedProviders(ProviderStore):
 
 @final
 class KadServer:
-    """Passes streams to py-libp2p's server, within limits for each peer.
+    """Per-peer stream limits in front of py-libp2p's DHT server.
 
-    py-libp2p's own limit is twelve streams in total, and it waits on each forever: one
-    peer with twelve idle streams would block it.
+    py-libp2p allows 12 streams in total and never times them out, so one peer with 12
+    idle streams could block the server.
 
     Args:
         serve: Serves one stream until it ends.
-        on_refused: Receives the reason why a stream was not served: ``too_many``, or
-            ``too_slow``.
+        on_refused: Called with ``too_many`` or ``too_slow`` when a stream is reset.
     """
 
     def __init__(
@@ -156,7 +153,7 @@ class KadServer:
     ) -> None:
         self._serve = serve
         self._on_refused = on_refused
-        self._streams = PeerSlots(MAX_STREAMS_OF_PEER, MAX_STREAMS)
+        self._streams = PeerSlots(MAX_STREAMS_PER_PEER, MAX_STREAMS)
 
     async def handle(self, stream: INetStream) -> None:
         """Serve `stream`, or reset it."""
@@ -169,4 +166,4 @@ class KadServer:
                     return
                 reason = "too_slow"
         self._on_refused(reason)
-        await end_quietly(stream.reset)
+        await close_quietly(stream.reset)

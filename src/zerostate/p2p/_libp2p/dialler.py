@@ -1,4 +1,4 @@
-"""Dials peers, one dial for each at a time."""
+"""Outbound dialling, with at most one dial in flight per peer."""
 
 import random
 from functools import partial
@@ -11,9 +11,9 @@ from libp2p.peer.id import ID
 from multiaddr import Multiaddr  # type: ignore[import-untyped]  # has no types
 
 from zerostate.errors import PeerUnreachableError
-from zerostate.p2p._libp2p.failures import failing_as
-from zerostate.p2p._libp2p.gate import RefusedHereError
-from zerostate.p2p._libp2p.notices import ConnectionNotices, path_of
+from zerostate.p2p._libp2p.failures import translate_errors
+from zerostate.p2p._libp2p.gate import NotAdmittedError
+from zerostate.p2p._libp2p.notices import ConnectionTracker, path_of
 from zerostate.p2p._libp2p.relay import Libp2pRelays
 from zerostate.p2p.address import PeerAddress
 from zerostate.p2p.background import run_clean
@@ -24,25 +24,27 @@ if TYPE_CHECKING:
     from zerostate.ids import PeerId
 
 ADDRESS_TTL_S: Final = 120
-"""How long libp2p itself may dial an address, for the DHT, in seconds."""
+"""TTL of a dialled address in libp2p's peerstore, for use by the DHT."""
 
-CROSSED_PAUSE_S: Final = 0.2
-"""Longest pause, of random length, before a dial that was refused here is repeated, in
-seconds. It is longer than a handshake takes, so that one of two crossed dials comes
-first. It grows with each attempt, because handshakes take longer on a busy machine."""
+SIMULTANEOUS_DIAL_JITTER_S: Final = 0.2
+"""Maximum random delay before retrying a dial that the local gate rejected.
 
-CROSSED_ATTEMPTS: Final = 4
-"""Dials of one peer until a refusal here is final."""
+It exceeds the handshake time, so that one of two simultaneous dials wins. It grows with
+each attempt, because handshakes are slower under load.
+"""
+
+SIMULTANEOUS_DIAL_ATTEMPTS: Final = 4
+"""Maximum attempts for a dial that the local gate rejects."""
 
 
 @final
 class Dialler:
-    """Makes the connections that this peer needs."""
+    """Establishes outbound connections."""
 
     def __init__(
         self,
         host: IHost,
-        notices: ConnectionNotices,
+        notices: ConnectionTracker,
         relays: Libp2pRelays,
         *,
         timeout_s: float,
@@ -70,7 +72,7 @@ class Dialler:
                 done.set()
             return
         raise PeerUnreachableError(
-            f"no answer from {address} within {self._timeout_s:g} s"
+            f"no response from {address} within {self._timeout_s:g} s"
         )
 
     def _is_connected(self, address: PeerAddress) -> bool:
@@ -78,23 +80,24 @@ class Dialler:
         return path is not None and (address.relay is not None or path.relay is None)
 
     async def _make_connection(self, address: PeerAddress) -> None:
-        """Dial, unless the remote peer's own dial is faster.
+        """Dial, unless the remote peer connects first.
 
-        Two dials that cross may both be refused, each as one connection too many
-        because of the other. So a dial that was refused here is repeated.
+        Two simultaneous dials may each be rejected for exceeding the connection limit
+        because of the other, so a locally rejected dial is retried.
         """
-        for attempt in range(1, CROSSED_ATTEMPTS + 1):
+        for attempt in range(1, SIMULTANEOUS_DIAL_ATTEMPTS + 1):
             try:
-                # libp2p starts the connection's tasks in here. They outlive the call,
-                # and must not keep the caller's span.
+                # libp2p starts the connection's tasks here. They outlive the call and
+                # must not inherit the caller's span.
                 conn = await run_clean(self._dial, address)
             except PeerUnreachableError as exc:
-                is_refused = isinstance(exc.__cause__, RefusedHereError)
-                if is_refused:
-                    await trio.sleep(random.uniform(0.0, CROSSED_PAUSE_S * attempt))  # noqa: S311  # not for a secret
+                is_rejected = isinstance(exc.__cause__, NotAdmittedError)
+                if is_rejected:
+                    jitter_s = SIMULTANEOUS_DIAL_JITTER_S * attempt
+                    await trio.sleep(random.uniform(0.0, jitter_s))  # noqa: S311  # not a secret
                 if self._is_overtaken(address):
                     return
-                if attempt == CROSSED_ATTEMPTS or not is_refused:
+                if attempt == SIMULTANEOUS_DIAL_ATTEMPTS or not is_rejected:
                     raise
             else:
                 self._notices.added(conn)
@@ -105,11 +108,11 @@ class Dialler:
                 return
 
     def _is_overtaken(self, address: PeerAddress) -> bool:
-        """Return whether the remote peer has made a connection meanwhile.
+        """Return whether the remote peer has connected in the meantime.
 
-        Ours may have been refused because of it then, and is not needed.
+        Its connection may be why the dial was rejected, and makes the dial unnecessary.
         """
-        # The swarm knows a connection before it reports it.
+        # The swarm registers a connection before it sends the notification.
         for conn in self._swarm.get_connections(ID.from_string(address.peer_id)):
             self._notices.added(conn)
         return self._is_connected(address)
@@ -125,12 +128,12 @@ class Dialler:
         peerstore = self._host.get_peerstore()
         peerstore.clear_addrs(remote)
         peerstore.add_addrs(remote, [multiaddr], ADDRESS_TTL_S)
-        with failing_as(partial(_unreachable, address)):
+        with translate_errors(partial(_unreachable, address)):
             return await self._swarm.dial_addr(multiaddr, remote)
 
 
-def _unreachable(address: PeerAddress, why: str) -> PeerUnreachableError:
+def _unreachable(address: PeerAddress, reason: str) -> PeerUnreachableError:
     # A peer that is full, or denies us, closes the connection during the handshake.
-    if why.startswith(IncompleteReadError.__name__):
-        why = "it closed the connection; the peer may be full or may not want us"
-    return PeerUnreachableError(f"cannot reach {address}: {why}")
+    if reason.startswith(IncompleteReadError.__name__):
+        reason = "it closed the connection; the peer may be full or may deny this peer"
+    return PeerUnreachableError(f"cannot reach {address}: {reason}")

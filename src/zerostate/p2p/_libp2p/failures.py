@@ -1,4 +1,4 @@
-"""Translates libp2p's failures, and contains those that a single peer causes."""
+"""Translation of libp2p exceptions, and isolation of failures caused by a single peer."""
 
 import logging
 from collections import Counter
@@ -13,7 +13,7 @@ from libp2p.tools.anyio_service.trio_manager import TrioManager
 
 from zerostate.errors import P2PError
 from zerostate.p2p._libp2p.yamux import (
-    has_room_for_stream,
+    is_within_stream_limit,
     reduce_window_updates,
     yamux_stream,
 )
@@ -21,7 +21,7 @@ from zerostate.p2p._libp2p.yamux import (
 if TYPE_CHECKING:
     from libp2p.network.swarm import Swarm
 
-FOREIGN: Final = (
+NETWORK_ERRORS: Final = (
     BaseLibp2pError,
     OSError,  # includes ConnectionError, which the relay code raises
     EOFError,
@@ -29,45 +29,45 @@ FOREIGN: Final = (
     trio.ClosedResourceError,
     trio.BusyResourceError,
 )
-"""What libp2p raises for failures of the network, as far as we have seen or read."""
+"""Exceptions that libp2p is known to raise for network failures."""
 
 END_TIMEOUT_S: Final = 1.0
-"""Longest that closing a stream or a connection may take, in seconds."""
+"""Timeout for closing a stream or connection."""
 
 _logger: Final = logging.getLogger("zerostate.p2p")
 
 
 @contextmanager
-def failing_as(make: Callable[[str], P2PError]) -> Iterator[None]:
-    """Turn a failure of libp2p, alone or in a group, into ``make(reason)``.
+def translate_errors(make: Callable[[str], P2PError]) -> Iterator[None]:
+    """Translate a libp2p network error, bare or in a group, into ``make(reason)``.
 
     Other exceptions pass unchanged.
     """
     try:
         yield
-    except FOREIGN as exc:
+    except NETWORK_ERRORS as exc:
         raise make(_reason(exc)) from exc
     except ExceptionGroup as group:
-        if group.split(FOREIGN)[1] is not None:
+        if group.split(NETWORK_ERRORS)[1] is not None:
             raise
         raise make(_reason(group.exceptions[0])) from group
 
 
-async def end_quietly(end: Callable[[], Awaitable[object]]) -> None:
+async def close_quietly(end: Callable[[], Awaitable[object]]) -> None:
     """Call `end`, which resets a stream or closes a connection.
 
-    Bounded, even if the caller is cancelled; never raises.
+    Shielded from cancellation and limited to `END_TIMEOUT_S`. Never raises.
     """
     deadline = trio.current_time() + END_TIMEOUT_S
     with trio.CancelScope(deadline=deadline, shield=True):
         try:
             await end()
-        except Exception as exc:  # noqa: BLE001  # it is not used any more
+        except Exception as exc:  # noqa: BLE001  # best-effort cleanup
             _logger.debug("closing failed: %r", exc)
 
 
 def _reason(exc: BaseException) -> str:
-    # The outermost exception only says that something failed.
+    # The outer exceptions carry no detail.
     while (inner := _inner(exc)) is not None:
         exc = inner
     text = " ".join(str(exc).split())
@@ -82,17 +82,16 @@ def _inner(exc: BaseException) -> BaseException | None:
 
 @final
 class Guard:
-    """Ends and counts what fails while one peer is served; the host keeps running.
+    """Exception barrier that keeps one peer's failing stream or task from stopping the host.
 
-    In libp2p 0.8.1, an exception in any stream handler, including its own, or in any
-    task of a service ends that service, and with it the host: six bytes that were not
-    valid protobuf were enough. Cancellation passes through.
+    In libp2p 0.8.1, an exception in any stream handler or service task stops the
+    service and with it the host; six bytes of invalid protobuf are enough. Cancellation
+    propagates normally.
 
-    ``transport.streams_broken`` and ``transport.tasks_broken`` count failures of the
-    network, as when a peer leaves. ``transport.streams_failed`` and
-    ``transport.tasks_failed`` count all others: unexpected data, or a bug.
-    ``transport.streams_refused`` counts streams above
-    `zerostate.p2p._libp2p.yamux.MAX_STREAMS`.
+    ``transport.streams_broken`` and ``transport.tasks_broken`` count network failures
+    such as disconnects. ``transport.streams_failed`` and ``transport.tasks_failed``
+    count all others, caused by unexpected data or bugs. ``transport.streams_refused``
+    counts streams beyond `zerostate.p2p._libp2p.yamux.MAX_STREAMS`.
     """
 
     def __init__(self) -> None:
@@ -101,7 +100,6 @@ class Guard:
 
     @property
     def counts(self) -> Mapping[str, int]:
-        """The counters."""
         return dict(self._counts)
 
     def watch_streams(self, swarm: "Swarm") -> None:
@@ -112,28 +110,27 @@ class Guard:
         serve = swarm.common_stream_handler
 
         async def serve_guarded(stream: INetStream) -> None:
-            if not has_room_for_stream(stream.muxed_conn):
+            if not is_within_stream_limit(stream.muxed_conn):
                 self.count("transport.streams_refused")
-                await end_quietly(stream.reset)
+                await close_quietly(stream.reset)
                 return
             reduce_window_updates(yamux_stream(stream))
             try:
                 await serve(stream)
-            except Exception as exc:  # noqa: BLE001  # the top of a peer's stream
+            except Exception as exc:  # noqa: BLE001  # top-level stream handler
                 self.note("streams", stream.get_protocol() or "negotiation", exc)
-                await end_quietly(stream.reset)
+                await close_quietly(stream.reset)
 
         swarm.set_stream_handler(serve_guarded)
 
     def watch_tasks(self, manager: object) -> None:
         """Guard each task of a running service, except its permanent loops.
 
-        When the task of a connection fails, the connection is closed. A loop serves all
-        peers, and the service would be useless without it, so its failure still ends
-        the host.
+        A failing connection task closes its connection. A daemon loop serves all peers
+        and is essential to the service, so its failure still stops the host.
         """
         if not isinstance(manager, TrioManager):
-            raise TypeError(f"not a service's manager: {type(manager).__name__}")
+            raise TypeError(f"expected a TrioManager, got {type(manager).__name__}")
         start = manager.run_task
 
         def run_guarded(
@@ -146,46 +143,45 @@ class Guard:
             if daemon or _internal:
                 start(run, *args, daemon=daemon, name=name, _internal=_internal)
                 return
-            what = name or str(getattr(run, "__qualname__", type(run).__name__))
+            task_name = name or str(getattr(run, "__qualname__", type(run).__name__))
 
             async def guarded() -> None:
                 try:
                     await run(*args)
-                except Exception as exc:  # noqa: BLE001  # the top of a task
-                    self.note("tasks", what, exc)
+                except Exception as exc:  # noqa: BLE001  # top-level task handler
+                    self.note("tasks", task_name, exc)
                     owner = getattr(run, "__self__", None)
                     if isinstance(owner, INetConn | IMuxedConn):
-                        await end_quietly(owner.close)
+                        await close_quietly(owner.close)
 
-            start(guarded, name=what)
+            start(guarded, name=task_name)
 
-        manager.run_task = run_guarded  # type: ignore[method-assign, assignment]  # there is no other way; libp2p is pinned
+        manager.run_task = run_guarded  # type: ignore[method-assign, assignment]  # no public API; libp2p is pinned
 
     def count(self, name: str) -> None:
-        """Increment the counter `name`."""
         self._counts[name] += 1
 
-    def note(self, kind: str, what: str, exc: Exception) -> None:
+    def note(self, kind: str, label: str, exc: Exception) -> None:
         """Count and log a failure.
 
         Args:
             kind: ``streams`` or ``tasks``.
-            what: What has failed, for the log; one of a few names.
+            label: Name of the failed operation; must have low cardinality.
             exc: The failure.
         """
-        if _is_foreign(exc):
+        if _is_network_error(exc):
             self._counts[f"transport.{kind}_broken"] += 1
-            _logger.debug("%s: %r", what, exc)
+            _logger.debug("%s: %r", label, exc)
             return
         self._counts[f"transport.{kind}_failed"] += 1
-        # As a warning only once: a stranger could repeat it at any rate.
-        is_first = (what, type(exc)) not in self._logged
-        self._logged.add((what, type(exc)))
+        # Warn only once, because an untrusted peer could flood the log.
+        is_first = (label, type(exc)) not in self._logged
+        self._logged.add((label, type(exc)))
         level = logging.WARNING if is_first else logging.DEBUG
-        _logger.log(level, "%s failed and was ended", what, exc_info=exc)
+        _logger.log(level, "%s failed and was aborted", label, exc_info=exc)
 
 
-def _is_foreign(exc: Exception) -> bool:
+def _is_network_error(exc: Exception) -> bool:
     if isinstance(exc, ExceptionGroup):
-        return exc.split(FOREIGN)[1] is None
-    return isinstance(exc, FOREIGN)
+        return exc.split(NETWORK_ERRORS)[1] is None
+    return isinstance(exc, NETWORK_ERRORS)

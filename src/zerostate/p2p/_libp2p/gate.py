@@ -1,9 +1,9 @@
-"""Decides which connections may be used, in place of libp2p.
+"""Connection admission control, replacing libp2p's limits.
 
-libp2p 0.8.1 would refuse all connections after the first ``max_connections`` accepted
-ones, however many of them still exist: the slot and the task of an accepted connection
-are held until the host stops (``Swarm._handle_inbound_connection``). It would also
-close one of two connections with a peer, including its streams, when a third is made.
+libp2p 0.8.1 rejects all connections once it has accepted ``max_connections``, even if
+they have since closed, because an accepted connection holds its slot and task until the
+host stops (``Swarm._handle_inbound_connection``). It also closes one of two connections
+to a peer, with its streams, when a third is opened.
 """
 
 import logging
@@ -19,7 +19,7 @@ from libp2p.network.exceptions import SwarmException
 from libp2p.peer.id import ID
 
 from zerostate.ids import PeerId
-from zerostate.p2p._libp2p.failures import END_TIMEOUT_S, FOREIGN, end_quietly
+from zerostate.p2p._libp2p.failures import END_TIMEOUT_S, NETWORK_ERRORS, close_quietly
 from zerostate.p2p._libp2p.packets import send_directly
 from zerostate.p2p._libp2p.yamux import UnreadLimit, write_whole_frames
 from zerostate.p2p.host import HostListener, PendingConnection
@@ -32,13 +32,13 @@ if TYPE_CHECKING:
 _logger: Final = logging.getLogger("zerostate.p2p")
 
 
-class RefusedHereError(SwarmException):
-    """Our own listener did not admit the connection."""
+class NotAdmittedError(SwarmException):
+    """The local listener did not admit the connection."""
 
 
 @final
 class Gate:
-    """Asks the listener about each connection, and counts the pending ones."""
+    """Connection gate that consults the listener and counts pending handshakes."""
 
     def __init__(
         self,
@@ -57,7 +57,7 @@ class Gate:
         self._add_conn = swarm.add_conn
         swarm.add_conn = self._admit  # type: ignore[method-assign]  # see the module
         swarm._handle_inbound_connection = self._accept  # type: ignore[method-assign]  # noqa: SLF001  # see the module
-        # The caller of a dial decides whether to repeat it.
+        # Retries are left to the caller.
         swarm.retry_config = RetryConfig(max_retries=0)
         swarm._trim_connections = _keep_all  # type: ignore[method-assign]  # noqa: SLF001  # see the module
 
@@ -74,7 +74,7 @@ class Gate:
             conn = await self.upgrade_inbound(
                 RawConnection(read_write_closer, initiator=False)
             )
-        except FOREIGN as exc:
+        except NETWORK_ERRORS as exc:
             _logger.debug("an incoming connection failed: %r", exc)
             return
         # trio closes the socket when this returns.
@@ -91,8 +91,8 @@ class Gate:
             expected: The id that the peer must prove; None for any.
 
         Raises:
-            SwarmException: It took too long, was another peer, or was refused. Other
-                exceptions of libp2p if the handshake fails.
+            SwarmException: The handshake timed out, the peer id did not match, or the
+                connection was not admitted. Other libp2p exceptions propagate.
         """
         try:
             with trio.fail_after(self._handshake_timeout_s):
@@ -103,9 +103,9 @@ class Gate:
                     self._handshakes -= 1
                 return await self._admit(muxed, "inbound")
         except BaseException as exc:
-            await end_quietly(raw.close)
+            await close_quietly(raw.close)
             if isinstance(exc, trio.TooSlowError):
-                raise SwarmException("the handshake took too long") from exc
+                raise SwarmException("handshake timed out") from exc
             raise
 
     async def _secure(self, raw: IRawConnection, expected: ID | None) -> IMuxedConn:
@@ -113,7 +113,7 @@ class Gate:
         secured = await upgrader.upgrade_security(raw, False)
         remote = secured.get_remote_peer()
         if expected not in (None, remote):
-            raise SwarmException(f"{remote} is not {expected}")
+            raise SwarmException(f"peer id mismatch: expected {expected}, got {remote}")
         return await upgrader.upgrade_connection(secured, remote)
 
     async def _admit(
@@ -129,7 +129,7 @@ class Gate:
         if not self._listener.admits(pending):
             with trio.move_on_after(END_TIMEOUT_S):
                 await muxed_conn.close()
-            raise RefusedHereError(f"the connection with {remote} was refused")
+            raise NotAdmittedError(f"connection with {remote} was not admitted")
         if not send_directly(muxed_conn):
             write_whole_frames(muxed_conn)
         self._unread.watch(muxed_conn)
@@ -147,5 +147,5 @@ class Gate:
 
 
 def _keep_all(peer_id: ID) -> None:
-    """Close no connection: the listener has admitted each."""
+    """Disable libp2p's connection trimming; the listener has admitted every connection."""
     del peer_id

@@ -1,4 +1,4 @@
-"""libp2p's GossipSub, with limits, and with reports of what it drops."""
+"""GossipSub subclasses that add limits and report dropped messages."""
 
 import time
 from collections.abc import Iterable, Iterator, Mapping
@@ -20,53 +20,55 @@ from typing_extensions import override
 from zerostate.p2p._libp2p.failures import Guard
 
 MAX_IDS: Final = 1024
-"""Message ids of one RPC that are processed, offered and requested ones each: what a
-peer publishes in 10 s (libp2p keeps five)."""
+"""Maximum IHAVE ids, and maximum IWANT ids, processed per RPC.
+
+This covers 10 s of one peer's messages; libp2p caches 5 s.
+"""
 
 MAX_IDONTWANTS: Final = 64
-"""Lists of unneeded messages that are accepted in one RPC; libp2p remembers ten
-messages of them."""
+"""Maximum IDONTWANT lists accepted per RPC; libp2p retains ten message ids from them."""
 
 MAX_BACK_OFF_S: Final = 3600
-"""Longest time for which a neighbour may keep us from grafting it, in seconds."""
+"""Maximum PRUNE backoff that a neighbour can impose."""
 
 MAX_SUBSCRIPTIONS: Final = 128
-"""Changes of subscriptions in one RPC; if there are more, none is accepted. A peer has
-one topic for each of its guilds (64), and one for all."""
+"""Maximum subscription changes per RPC; if exceeded, all are ignored.
+
+A peer has one topic for each of its 64 guilds, plus the announcement topic.
+"""
 
 
 @final
 class ReportingRouter(GossipSub):
-    """py-libp2p's router, which also reports for whom a message was queued."""
+    """GossipSub router that reports the neighbours for which a message was queued."""
 
-    def __init__(self, guard: Guard, **options: Any) -> None:  # noqa: ANN401  # they are py-libp2p's
-        """Accept the options of py-libp2p's router, and a guard for its failures."""
+    def __init__(self, guard: Guard, **options: Any) -> None:  # noqa: ANN401  # passed to py-libp2p
         super().__init__(**options)
         self._guard = guard
         self._watched: dict[bytes, set[ID]] = {}
 
     @override
     async def handle_rpc(self, rpc: rpc_pb2.RPC, sender_peer_id: ID) -> None:
-        """Process a neighbour's control messages, within the limits of honest ones.
+        """Process a neighbour's control messages, capped at what an honest peer would send.
 
-        libp2p stores a note for each topic that a neighbour names, whether it exists or
-        not, answers each graft, and sends a message each time that it is requested.
+        libp2p stores state for every topic that a neighbour names, even unknown ones,
+        responds to every GRAFT, and resends a message for every request.
         """
         rpc.control.CopyFrom(self._within_limits(rpc.control))
         await super().handle_rpc(rpc, sender_peer_id)
 
     def _within_limits(self, control: rpc_pb2.ControlMessage) -> rpc_pb2.ControlMessage:
-        """Return the entries of `control` for topics of ours, each once."""
+        """Return the deduplicated entries of `control` that concern subscribed topics."""
         offered = {i.topicID: i for i in control.ihave if i.topicID in self.mesh}
         grafts = {g.topicID: g for g in control.graft if g.topicID in self.mesh}
         prunes = {p.topicID: p for p in control.prune if p.topicID in self.mesh}
         requested = dict.fromkeys(
             i for iwant in control.iwant for i in iwant.messageIDs
         )
-        kept = rpc_pb2.ControlMessage(
+        limited = rpc_pb2.ControlMessage(
             graft=grafts.values(),
             idontwant=control.idontwant[:MAX_IDONTWANTS],
-            # Without the suggested peers: we dial no peer that gossip names.
+            # Drop peer exchange: peers suggested by gossip are never dialled.
             prune=(
                 rpc_pb2.ControlPrune(
                     topicID=topic, backoff=min(prune.backoff, MAX_BACK_OFF_S)
@@ -74,22 +76,22 @@ class ReportingRouter(GossipSub):
                 for topic, prune in prunes.items()
             ),
         )
-        left = MAX_IDS
+        remaining = MAX_IDS
         for topic, ihave in offered.items():
-            ids = ihave.messageIDs[:left]
-            left -= len(ids)
-            kept.ihave.add(topicID=topic, messageIDs=ids)
+            ids = ihave.messageIDs[:remaining]
+            remaining -= len(ids)
+            limited.ihave.add(topicID=topic, messageIDs=ids)
         if requested:
-            kept.iwant.add(messageIDs=list(requested)[:MAX_IDS])
-        return kept
+            limited.iwant.add(messageIDs=list(requested)[:MAX_IDS])
+        return limited
 
     @override
     def _periodic_security_cleanup(self) -> None:
-        """Remove expired notes, and those for topics that we left, at each heartbeat.
+        """Remove expired state and state for unsubscribed topics on each heartbeat.
 
-        libp2p itself keeps forever when each message came, and notes about each
-        neighbour in each former topic, and goes through all of them at each heartbeat.
-        Each guild has a topic, and each task a guild.
+        libp2p never drops message arrival times or per-neighbour state for former
+        topics, and scans all of it on each heartbeat. Every task has its own guild and
+        therefore its own topic.
         """
         super()._periodic_security_cleanup()
         self.recent_message_deliveries.clear()
@@ -99,13 +101,13 @@ class ReportingRouter(GossipSub):
                 del until[neighbour]
             if not until:
                 del self.back_off[topic]
-        for notes in self._notes():
-            for topics in notes.values():
+        for table in self._scoring_tables():
+            for topics in table.values():
                 for former in topics.keys() - self.mesh.keys():
                     del topics[former]
 
-    def _notes(self) -> Iterator[Mapping[ID, dict[str, Any]]]:
-        """Return the data for scoring neighbours, by neighbour and topic."""
+    def _scoring_tables(self) -> Iterator[Mapping[ID, dict[str, Any]]]:
+        """Yield the peer scoring tables, each keyed by neighbour and topic."""
         yield self.graft_flood_tracking
         yield self.ihave_message_limits
         if self.scorer is not None:
@@ -116,11 +118,11 @@ class ReportingRouter(GossipSub):
 
     @override
     async def heartbeat(self) -> None:
-        """Repair the meshes regularly, even after a failure that a peer caused."""
+        """Run the mesh maintenance loop, restarting it after a failure."""
         while True:
             try:
                 await super().heartbeat()
-            except Exception as exc:  # noqa: BLE001  # the top of a loop
+            except Exception as exc:  # noqa: BLE001  # top-level loop handler
                 self._guard.note("tasks", "the gossip heartbeat", exc)
                 await trio.sleep(self.heartbeat_interval)
 
@@ -139,11 +141,11 @@ class ReportingRouter(GossipSub):
 
     @override
     def send_rpc(self, peer_id: ID, rpc: rpc_pb2.RPC, priority: bool = False) -> None:
-        """Queue `rpc` for a neighbour, and note the watched messages in it.
+        """Queue `rpc` for a neighbour and record any watched messages in it.
 
-        The signed record of our addresses, which py-libp2p puts into each RPC, is
-        removed. Signing and verifying it took a seventh of a busy peer's time, and
-        connected peers know our addresses from the identify protocol.
+        The signed peer record that py-libp2p adds to every RPC is removed. Signing and
+        verifying it costs a busy peer a seventh of its time, and connected peers
+        already have the addresses from identify.
         """
         rpc.ClearField("senderRecord")
         if self.pubsub is not None and peer_id in self.pubsub.peer_queues:
@@ -155,10 +157,10 @@ class ReportingRouter(GossipSub):
     async def _emit_idontwant_for_message(
         self, msg_id: bytes, topic_ids: Iterable[str]
     ) -> None:
-        """Do not notify neighbours that we have a message.
+        """Disable IDONTWANT notifications.
 
-        That avoids duplicates of large messages (gossipsub v1.2). Ours are small, and
-        the notifications caused as much traffic as the messages themselves.
+        They avoid duplicates of large messages (gossipsub v1.2). For small messages
+        they cause as much traffic as the messages themselves.
         """
 
     @override
@@ -175,18 +177,18 @@ class ReportingRouter(GossipSub):
 
 @final
 class SequentialPubsub(Pubsub):
-    """Processes a neighbour's messages one after the other, and lets other tasks run.
+    """Pubsub that processes each neighbour's messages sequentially, with checkpoints.
 
-    libp2p 0.8.1 starts a task for each message of an RPC, all before any other task
-    runs: one RPC of a stranger blocked the process for seconds. Here a neighbour that
-    sends too fast has to wait, by Yamux's flow control.
+    libp2p 0.8.1 spawns a task for every message in an RPC without yielding, so one
+    hostile RPC can block the process for seconds. Here, Yamux flow control applies
+    backpressure to a neighbour that sends too fast.
     """
 
     def __init__(self, host: IHost, router: ReportingRouter, guard: Guard) -> None:
-        """Accept a guard for the failures that messages cause."""
         super().__init__(host, router, max_subscriptions_per_rpc=MAX_SUBSCRIPTIONS)
-        # libp2p numbers messages from the time in seconds. A peer that had published more than
-        # one a second would repeat numbers after a restart, and not be heard for two minutes.
+        # libp2p seeds sequence numbers with the time in seconds. A peer that published
+        # more than one message per second would reuse them after a restart and be
+        # ignored for two minutes.
         self.counter = time.time_ns()
         self._guard = guard
         self._writing: WeakKeyDictionary[INetStream, trio.Lock] = WeakKeyDictionary()
@@ -237,7 +239,7 @@ class SequentialPubsub(Pubsub):
     async def _push(self, neighbour: ID, message: rpc_pb2.Message) -> None:
         try:
             await self.push_msg(neighbour, message)
-        except Exception as exc:  # noqa: BLE001  # the top of a neighbour's message
+        except Exception as exc:  # noqa: BLE001  # top-level message handler
             self._guard.note("tasks", "a gossip message", exc)
 
     @override
@@ -246,19 +248,18 @@ class SequentialPubsub(Pubsub):
     ) -> tuple[rpc_pb2.RPC, rpc_pb2.RPC.SubOpts]:
         """Return the RPC that announces a change of our subscriptions.
 
-        Without the record of our addresses: see `ReportingRouter.send_rpc`.
+        The signed peer record is omitted; see `ReportingRouter.send_rpc`.
         """
         change = rpc_pb2.RPC.SubOpts(subscribe=subscribe, topicid=topic_id)
         return rpc_pb2.RPC(subscriptions=[change]), change
 
     @override
     async def _handle_new_peer(self, peer_id: ID) -> None:
-        """Open our stream to a neighbour, and announce each of our topics to it.
+        """Open the outbound stream to a neighbour and announce all subscribed topics.
 
-        libp2p announces them in its first message, and later changes only to neighbours
-        whose first message was sent already. A change in between was never announced.
-        For two simultaneous connections it would open two streams, and never close the
-        first.
+        libp2p sends the subscriptions in its first message, and later changes only once
+        that message is out, so a change in between is lost. With two simultaneous
+        connections it also opens two streams and leaks the first.
         """
         lock = self._adding.setdefault(peer_id, trio.Lock())
         async with lock:
@@ -292,10 +293,10 @@ class SequentialPubsub(Pubsub):
 
     @override
     def _handle_dead_peer(self, peer_id: ID) -> None:
-        """Forget a neighbour; while it is connected, only our stream to it.
+        """Remove a neighbour, retaining its subscriptions if it is still connected.
 
-        Its subscriptions came on its own stream and are not repeated. libp2p would
-        forget them too, and never send a message to it again.
+        The subscriptions arrived on the inbound stream and are not resent. If libp2p
+        dropped them, the neighbour would never receive another message.
         """
         topics = [t for t, peers in self.peer_topics.items() if peer_id in peers]
         try:

@@ -1,8 +1,7 @@
-"""The relay of a circuit, which forwards bytes between two peers.
+"""Relay side of circuit relay v2, which forwards bytes between two peers.
 
-This replaces libp2p's ``CircuitV2Protocol``, which makes a reservation for the peer
-that the message names, not for the one that sent it, and resets other circuits of a
-peer when one ends.
+This replaces libp2p's ``CircuitV2Protocol``, which reserves for the peer named in the
+message instead of the sender, and resets a peer's other circuits when one ends.
 """
 
 import logging
@@ -31,19 +30,23 @@ from zerostate.p2p._libp2p.circuit import (
     reset_on_failure,
     status_name,
 )
-from zerostate.p2p._libp2p.failures import FOREIGN, end_quietly, failing_as
-from zerostate.p2p._libp2p.notices import ConnectionNotices, path_of
+from zerostate.p2p._libp2p.failures import (
+    NETWORK_ERRORS,
+    close_quietly,
+    translate_errors,
+)
+from zerostate.p2p._libp2p.notices import ConnectionTracker, path_of
 from zerostate.p2p._libp2p.stream import open_stream
 from zerostate.p2p.host import RelayLimits, RelayListener
 
 FORWARD_BYTES: Final = 64 << 10
-"""Buffer of a circuit in each direction, in bytes (64 KiB)."""
+"""Buffer size of a circuit in each direction."""
 
 _logger: Final = logging.getLogger("zerostate.p2p")
 
 
 class _RefusedError(RelayRefusedError):
-    """Refuses a request with a status of the protocol."""
+    """Rejection of a relay request, with the protocol status to send."""
 
     def __init__(self, status: Status.ValueType) -> None:
         super().__init__(status_name(status))
@@ -52,42 +55,42 @@ class _RefusedError(RelayRefusedError):
 
 @dataclass(frozen=True, slots=True)
 class _Reservation:
-    """A peer that can be reached through us."""
+    """Reservation of a peer that is reachable through this relay."""
 
     until: float
-    """When it expires, by trio's clock."""
+    """Expiry time on trio's clock."""
 
     connections: frozenset[INetConn]
-    """It ends earlier if all of these are closed."""
+    """The reservation ends early once all of these connections are closed."""
 
 
 @dataclass(slots=True, eq=False)
 class _Circuit:
-    """One circuit, from its request to its end."""
+    """Byte accounting for one circuit."""
 
     peers: tuple[PeerId, PeerId]
-    left_bytes: int
-    passed_bytes: int = 0
+    remaining_bytes: int
+    forwarded_bytes: int = 0
     ended_by: str = "closed"
 
     def take(self, size_bytes: int) -> bool:
-        """Charge for bytes; return whether they may still be forwarded."""
-        if size_bytes > self.left_bytes:
+        """Charge `size_bytes` to the circuit; return False if that would exceed its limit."""
+        if size_bytes > self.remaining_bytes:
             self.ended_by = "bytes_up"
             return False
-        self.left_bytes -= size_bytes
-        self.passed_bytes += size_bytes
+        self.remaining_bytes -= size_bytes
+        self.forwarded_bytes += size_bytes
         return True
 
 
 @final
 class HopService:
-    """Grants reservations and makes circuits, within limits."""
+    """Hop protocol server that grants reservations and opens circuits within limits."""
 
     def __init__(
         self,
         host: IHost,
-        notices: ConnectionNotices,
+        notices: ConnectionTracker,
         listener: RelayListener,
         limits: RelayLimits,
         *,
@@ -102,13 +105,13 @@ class HopService:
         self._circuits: set[_Circuit] = set()
 
     async def serve(self, stream: INetStream) -> None:
-        """Answer one request; if it makes a circuit, return when that has ended."""
+        """Handle one request. If it opens a circuit, return when the circuit ends."""
         source = PeerId(str(stream.muxed_conn.peer_id))
         try:
             await self._process(stream, source)
-        except (P2PError, trio.TooSlowError, *FOREIGN) as exc:
+        except (P2PError, trio.TooSlowError, *NETWORK_ERRORS) as exc:
             _logger.debug("relaying for %s ended: %s", source, exc)
-            await end_quietly(stream.reset)
+            await close_quietly(stream.reset)
 
     async def _process(self, stream: INetStream, source: PeerId) -> None:
         with trio.fail_after(self._timeout_s):
@@ -118,10 +121,10 @@ class HopService:
                 destination = PeerId(str(ID(request.peer.id)))
                 await self._connect(stream, source, destination)
             else:
-                await self._answer(stream, self._reserve(source, request.type))
+                await self._respond(stream, self._reserve(source, request.type))
         except _RefusedError as exc:
             self._listener.refused(source, str(exc))
-            await self._answer(stream, _status(exc.status))
+            await self._respond(stream, _status(exc.status))
 
     def _reserve(self, source: PeerId, request_type: int) -> HopMessage:
         if request_type != HopMessage.RESERVE:
@@ -129,17 +132,17 @@ class HopService:
         self._check(source, source)
         for peer_id in [p for p in self._reserved if not self._has_reserved(p)]:
             del self._reserved[peer_id]
-        has_room = len(self._reserved) < self._limits.max_reservations
-        if source not in self._reserved and not has_room:
+        has_capacity = len(self._reserved) < self._limits.max_reservations
+        if source not in self._reserved and not has_capacity:
             raise _RefusedError(Status.RESERVATION_REFUSED)
         self._reserved[source] = _Reservation(
             until=trio.current_time() + self._limits.reservation_s,
             connections=self._notices.conns(source),
         )
         self._listener.granted(source)
-        answer = _status(Status.OK, self._limits)
-        answer.reservation.CopyFrom(self._voucher(source))
-        return answer
+        response = _status(Status.OK, self._limits)
+        response.reservation.CopyFrom(self._voucher(source))
+        return response
 
     def _voucher(self, source: PeerId) -> ReservationField:
         limits = VoucherLimits(
@@ -182,26 +185,30 @@ class HopService:
             raise _RefusedError(Status.RESOURCE_LIMIT_EXCEEDED)
 
     async def _connect(
-        self, near: INetStream, source: PeerId, destination: PeerId
+        self, source_stream: INetStream, source: PeerId, destination: PeerId
     ) -> None:
         self._check_circuit(source, destination)
         circuit = _Circuit((source, destination), self._limits.circuit_bytes)
         self._circuits.add(circuit)
         try:
-            far = await self._reach(source, destination)
+            destination_stream = await self._open_stop_stream(source, destination)
             try:
-                await self._answer(near, _status(Status.OK, self._limits), closes=False)
-                await self._forward(circuit, near, far)
+                await self._respond(
+                    source_stream, _status(Status.OK, self._limits), closes=False
+                )
+                await self._forward(circuit, source_stream, destination_stream)
             finally:
-                await end_quietly(far.reset)
-                await end_quietly(near.reset)
+                await close_quietly(destination_stream.reset)
+                await close_quietly(source_stream.reset)
         except PeerUnreachableError as exc:
-            _logger.info("%s is not reached: %s", destination, exc)
-            await self._answer(near, _status(Status.CONNECTION_FAILED))
+            _logger.info("cannot reach %s: %s", destination, exc)
+            await self._respond(source_stream, _status(Status.CONNECTION_FAILED))
         finally:
             self._circuits.discard(circuit)
 
-    async def _reach(self, source: PeerId, destination: PeerId) -> INetStream:
+    async def _open_stop_stream(
+        self, source: PeerId, destination: PeerId
+    ) -> INetStream:
         request = StopMessage(
             type=StopMessage.CONNECT,
             peer=PeerField(id=ID.from_string(source).to_bytes()),
@@ -209,14 +216,19 @@ class HopService:
         )
         with self._listener.forwarding(source, destination):
             with trio.move_on_after(self._timeout_s):
-                far = await open_stream(self._host, destination, STOP_PROTOCOL)
-                async with reset_on_failure(far):
-                    await exchange(far, request, StopMessage)
-                return far
-            raise PeerUnreachableError(f"{destination} did not answer in time")
+                destination_stream = await open_stream(
+                    self._host, destination, STOP_PROTOCOL
+                )
+                async with reset_on_failure(destination_stream):
+                    await exchange(destination_stream, request, StopMessage)
+                return destination_stream
+            raise PeerUnreachableError(f"{destination} did not respond in time")
 
     async def _forward(
-        self, circuit: _Circuit, near: INetStream, far: INetStream
+        self,
+        circuit: _Circuit,
+        source_stream: INetStream,
+        destination_stream: INetStream,
     ) -> None:
         async def pump(source: INetStream, sink: INetStream) -> None:
             try:
@@ -224,29 +236,29 @@ class HopService:
                     if not circuit.take(len(data)):
                         break
                     await sink.write(data)
-            except FOREIGN as exc:
-                _logger.debug("a peer of a circuit is gone: %r", exc)
+            except NETWORK_ERRORS as exc:
+                _logger.debug("circuit endpoint disconnected: %r", exc)
             nursery.cancel_scope.cancel()
 
         with trio.move_on_after(self._limits.circuit_s) as scope:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(pump, near, far)
-                nursery.start_soon(pump, far, near)
+                nursery.start_soon(pump, source_stream, destination_stream)
+                nursery.start_soon(pump, destination_stream, source_stream)
         reason = "time_up" if scope.cancelled_caught else circuit.ended_by
-        self._listener.circuit_ended(circuit.passed_bytes, reason)
+        self._listener.circuit_ended(circuit.forwarded_bytes, reason)
 
-    async def _answer(
-        self, stream: INetStream, answer: HopMessage, *, closes: bool = True
+    async def _respond(
+        self, stream: INetStream, response: HopMessage, *, closes: bool = True
     ) -> None:
-        with trio.fail_after(self._timeout_s), failing_as(PeerUnreachableError):
-            await write_delimited_msg(stream, answer)
+        with trio.fail_after(self._timeout_s), translate_errors(PeerUnreachableError):
+            await write_delimited_msg(stream, response)
             if closes:
-                # Not a reset, which could overtake the answer.
+                # Not a reset, which could overtake the response.
                 await stream.close()
 
 
 def _status(status: Status.ValueType, limits: RelayLimits | None = None) -> HopMessage:
-    answer = HopMessage(type=HopMessage.STATUS, status=status)
+    response = HopMessage(type=HopMessage.STATUS, status=status)
     if limits is not None:
-        answer.limit.CopyFrom(limit_of(limits))
-    return answer
+        response.limit.CopyFrom(limit_of(limits))
+    return response

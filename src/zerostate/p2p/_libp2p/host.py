@@ -1,4 +1,4 @@
-"""A libp2p host as a `zerostate.p2p.host.Host`."""
+"""`zerostate.p2p.host.Host` implementation on py-libp2p."""
 
 import logging
 import secrets
@@ -28,10 +28,10 @@ from zerostate.errors import (
 from zerostate.ids import PeerId
 from zerostate.p2p._libp2p.dht import Libp2pDht
 from zerostate.p2p._libp2p.dialler import Dialler
-from zerostate.p2p._libp2p.failures import FOREIGN, Guard, failing_as
+from zerostate.p2p._libp2p.failures import NETWORK_ERRORS, Guard, translate_errors
 from zerostate.p2p._libp2p.gate import Gate
 from zerostate.p2p._libp2p.gossip import ReportingRouter
-from zerostate.p2p._libp2p.notices import ConnectionNotices, path_of
+from zerostate.p2p._libp2p.notices import ConnectionTracker, path_of
 from zerostate.p2p._libp2p.packets import packets_of
 from zerostate.p2p._libp2p.relay import Libp2pRelays
 from zerostate.p2p._libp2p.stream import Libp2pStream, open_stream
@@ -47,18 +47,16 @@ if TYPE_CHECKING:
     from libp2p.stream_muxer.yamux.yamux import Yamux
 
 ORDERLY_CLOSE_TIMEOUT_S: Final = 1.0
-"""How long the peer may delay an orderly close, in seconds. After that the socket is
-closed, which ends all waits for it."""
+"""Timeout for a graceful close, after which the socket is closed to abort all waits."""
 
 DISCONNECT_TIMEOUT_S: Final = 1.5
-"""Longest that disconnecting a peer may take, in seconds; a frozen one took 0.2."""
+"""Timeout for disconnecting a peer; an unresponsive one takes about 0.2 s."""
 
 PING_STREAM_IDLE_S: Final = 5.0
-"""A stream for pings that was idle for so long, in seconds, is not used again:
-py-libp2p closes it after 10 s."""
+"""Idle time after which a ping stream is not reused; py-libp2p closes it after 10 s."""
 
 GOSSIP_TIMEOUT_S: Final = 3.0
-"""Longest that a call of the gossip service may take, in seconds."""
+"""Timeout for calls to the gossip service."""
 
 _logger: Final = logging.getLogger("zerostate.p2p")
 
@@ -70,7 +68,7 @@ def check_bindable(address: str) -> None:
     get some of the other's connections.
 
     Raises:
-        PortInUseError: The port is taken, or the address is not this machine's.
+        PortInUseError: The port is in use, or the address is not local.
     """
     _, version, ip, _, port = address.split("/")
     family = socket.AF_INET6 if version == "ip6" else socket.AF_INET
@@ -86,24 +84,24 @@ def check_bindable(address: str) -> None:
 
 
 async def close_connection(conn: INetConn) -> None:
-    """Close `conn`, in an orderly way if possible. Never raises."""
+    """Close `conn`, gracefully if possible. Never raises."""
 
-    async def cut_off() -> None:
+    async def force_close() -> None:
         await trio.sleep(ORDERLY_CLOSE_TIMEOUT_S)
         await cast("Yamux", conn.muxed_conn).secured_conn.close()
 
     try:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(cut_off)
+            nursery.start_soon(force_close)
             await conn.close()
             nursery.cancel_scope.cancel()
-    except* FOREIGN as group:
+    except* NETWORK_ERRORS as group:
         _logger.debug("closing a connection: %r", group.exceptions)
 
 
 @final
 class Libp2pHost:
-    """One running libp2p host. Made by `zerostate.p2p._libp2p.startup`."""
+    """A running libp2p host, created by `zerostate.p2p._libp2p.startup`."""
 
     def __init__(
         self,
@@ -124,9 +122,9 @@ class Libp2pHost:
         self._nursery = nursery
         self._connect_timeout_s = connect_timeout_s
         self._ping_streams: dict[PeerId, tuple[Libp2pStream, float]] = {}
-        """Each with the time of its last use, by trio's clock."""
+        """Cached ping streams, each with its last use on trio's clock."""
 
-        self._notices = ConnectionNotices(listener, dial_s=connect_timeout_s)
+        self._notices = ConnectionTracker(listener, dial_s=connect_timeout_s)
         self._swarm = cast("Swarm", host.get_network())
         self._swarm.register_notifee(self._notices)
         self.dht: Final = Libp2pDht(host, self, nursery)
@@ -162,7 +160,7 @@ class Libp2pHost:
     async def stop_auto_dials(self) -> None:
         """Keep libp2p from dialling known peers on its own.
 
-        Its watermarks cannot prevent that: it dials up to the middle between them.
+        The watermarks cannot prevent this: libp2p dials up to their midpoint.
         """
         await self._swarm.auto_connector.stop()
 
@@ -172,11 +170,9 @@ class Libp2pHost:
         return tuple(str(address) for address in self._host.get_addrs())
 
     async def connect(self, address: str) -> None:
-        """Dial the peer at `address`."""
         await self._dialler.connect(parse_peer_address(address))
 
     def path(self, peer_id: PeerId) -> ConnectionPath | None:
-        """How `peer_id` is connected."""
         return path_of(self._notices.conns(peer_id))
 
     async def disconnect(self, peer_id: PeerId) -> None:
@@ -192,17 +188,15 @@ class Libp2pHost:
             self._notices.removed(conn)
 
     def connected(self) -> frozenset[PeerId]:
-        """The connected peers."""
         return self._notices.peers()
 
     async def open_stream(
         self, peer_id: PeerId, protocol: str = MESSAGE_PROTOCOL
     ) -> Libp2pStream:
-        """Open a stream for `protocol`."""
         with trio.move_on_after(self._connect_timeout_s):
             return Libp2pStream(await open_stream(self._host, peer_id, protocol))
         raise PeerUnreachableError(
-            f"{peer_id} opened no stream within {self._connect_timeout_s:g} s"
+            f"cannot open a stream to {peer_id} within {self._connect_timeout_s:g} s"
         )
 
     async def ping(self, peer_id: PeerId) -> float:
@@ -214,15 +208,15 @@ class Libp2pHost:
         stream = stream or await self.open_stream(peer_id, PING_PROTOCOL)
         payload = secrets.token_bytes(PING_LENGTH)
         started = perf_counter()
-        is_answered = False
+        is_echoed = False
         try:
             await stream.write(payload)
-            is_answered = await stream.read_exactly(PING_LENGTH) == payload
+            is_echoed = await stream.read_exactly(PING_LENGTH) == payload
         finally:
-            if not is_answered:
+            if not is_echoed:
                 await stream.aclose()
-        if not is_answered:
-            raise PeerLostError(f"{peer_id} answered a ping with something else")
+        if not is_echoed:
+            raise PeerLostError(f"{peer_id} sent an invalid ping response")
         round_trip_s = perf_counter() - started
         if peer_id in self._notices.peers():
             self._ping_streams[peer_id] = stream, trio.current_time()
@@ -230,17 +224,15 @@ class Libp2pHost:
             del self._ping_streams[lost]
         return round_trip_s
 
-    def heard_s(self, peer_id: PeerId) -> float:
-        """When the last bytes came directly from `peer_id`, in trio's time."""
-        return max(map(_heard_s, self._notices.conns(peer_id)), default=-inf)
+    def last_received_s(self, peer_id: PeerId) -> float:
+        """Return the trio time at which bytes last arrived directly from `peer_id`."""
+        return max(map(_last_received_s, self._notices.conns(peer_id)), default=-inf)
 
     async def subscribe(self, topic: str) -> None:
-        """Subscribe to `topic`."""
         if topic in self._pubsub.topic_ids:
             return
-        # Only the validator learns who forwarded a message, and decides whether to
-        # forward it again. libp2p's subscription holds 32 messages and drops the rest,
-        # so it is only drained.
+        # Only the validator sees the forwarder and can stop propagation. libp2p's
+        # subscription queue drops messages beyond 32, so it is merely drained.
         self._pubsub.set_topic_validator(topic, self._arrived, is_async_validator=False)
         with trio.move_on_after(GOSSIP_TIMEOUT_S) as scope:
             subscription = await self._pubsub.subscribe(topic)
@@ -248,18 +240,18 @@ class Libp2pHost:
         if scope.cancelled_caught:
             # libp2p considers itself subscribed before it has notified any neighbour.
             await self.unsubscribe(topic)
-            raise P2PError(f"gossip took no topic within {GOSSIP_TIMEOUT_S:g} s")
+            raise P2PError(
+                f"gossip subscription timed out after {GOSSIP_TIMEOUT_S:g} s"
+            )
 
     async def unsubscribe(self, topic: str) -> None:
-        """Leave `topic`."""
         if topic not in self._pubsub.topic_ids:
             return
         with trio.move_on_after(GOSSIP_TIMEOUT_S) as scope:
             await self._pubsub.unsubscribe(topic)
         self._pubsub.remove_topic_validator(topic)
         if scope.cancelled_caught:
-            # Only the notification of neighbours is missing: they send us some messages
-            # in vain.
+            # Only the notification failed; neighbours will send some unwanted messages.
             self._guard.count("transport.topics_left_untold")
             _logger.warning("gossip left a topic, but could not notify all neighbours")
 
@@ -267,15 +259,15 @@ class Libp2pHost:
         """Publish `data` to the mesh."""
         with (
             trio.move_on_after(GOSSIP_TIMEOUT_S),
-            failing_as(P2PError),
+            translate_errors(P2PError),
             self._router.watching(data) as queued_for,
         ):
             await self._pubsub.publish(topic, data)
             return len(queued_for)
-        raise P2PError(f"gossip took no message within {GOSSIP_TIMEOUT_S:g} s")
+        raise P2PError(f"gossip publish timed out after {GOSSIP_TIMEOUT_S:g} s")
 
     def topic_peers(self, topic: str) -> frozenset[PeerId]:
-        """Neighbours that a message published on `topic` is sent to now."""
+        """Return the neighbours that would currently receive a message on `topic`."""
         subscribed = self._pubsub.peer_topics.get(topic, set())
         chosen = self._router.mesh.get(topic, subscribed)
         ready = chosen & subscribed & set(self._pubsub.peers)
@@ -301,7 +293,7 @@ class Libp2pHost:
             await wrapped.aclose()
 
     async def aclose(self) -> None:
-        """Disconnect all peers concurrently; bounded."""
+        """Disconnect all peers concurrently, within `DISCONNECT_TIMEOUT_S`."""
         deadline = trio.current_time() + DISCONNECT_TIMEOUT_S
         with trio.CancelScope(deadline=deadline, shield=True):
             async with trio.open_nursery() as nursery:
@@ -309,9 +301,9 @@ class Libp2pHost:
                     nursery.start_soon(self.disconnect, peer_id)
 
 
-def _heard_s(conn: "INetConn") -> float:
+def _last_received_s(conn: "INetConn") -> float:
     packets = packets_of(cast("Yamux", conn.muxed_conn))
-    return -inf if packets is None else packets.heard_s
+    return -inf if packets is None else packets.last_received_s
 
 
 async def _drain(subscription: "ISubscriptionAPI") -> None:

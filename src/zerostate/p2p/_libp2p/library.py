@@ -1,8 +1,8 @@
-"""Loads py-libp2p without the parts that we do not use.
+"""Import of py-libp2p with its unused features stubbed out.
 
-They take half of its loading time, which would delay the start of every peer: QUIC,
-WebSockets, mDNS, UPnP, certificates from the internet, and DNS names, which
-`zerostate.p2p.address` does not accept.
+QUIC, WebSockets, mDNS, UPnP, AutoTLS and DNS resolution (`zerostate.p2p.address`
+accepts no names) account for half of its import time, which would delay every peer's
+startup.
 """
 
 from typing import Never
@@ -10,11 +10,10 @@ from typing import Never
 from zerostate._base.stub_imports import Unused, standing_in
 
 
-class _NoNames:
-    """Replaces the resolver of names, of which each swarm creates one."""
+class _NullResolver:
+    """Stub for the DNS resolver that each swarm creates."""
 
     async def resolve(self, *_arguments: object, **_options: object) -> list[Never]:
-        """Return no address, for any name."""
         return []
 
 
@@ -36,7 +35,7 @@ _UNUSED = {
 
 with standing_in(
     {
-        "multiaddr.resolvers": {"DNSResolver": _NoNames},
+        "multiaddr.resolvers": {"DNSResolver": _NullResolver},
         **{module: dict.fromkeys(names, Unused) for module, names in _UNUSED.items()},
     }
 ):

@@ -1,4 +1,4 @@
-"""Derives the sessions and paths of peers from libp2p's connection notices."""
+"""Peer sessions and paths, derived from libp2p's connection notifications."""
 
 from collections.abc import Collection
 from typing import TYPE_CHECKING, cast, final
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 class Notifee(INotifee):
-    """Ignores all notices; subclasses override what they need."""
+    """No-op `INotifee` base class; subclasses override the callbacks they need."""
 
     @override
     async def connected(self, network: INetwork, conn: INetConn) -> None:
@@ -46,17 +46,16 @@ class Notifee(INotifee):
 
 
 @final
-class ConnectionNotices(Notifee):
-    """Reports a peer as connected while any of its connections exists.
+class ConnectionTracker(Notifee):
+    """Tracker that reports a peer as connected while it has at least one connection.
 
-    Two peers that dial each other at the same moment have two connections. Apart from
-    that, no peer dials one that it is connected with. So if a peer makes a connection
-    later, and then its older one ends, the peer was restarted: its session ends, and a
-    new one begins.
+    A peer has two connections only after a simultaneous dial, since peers never dial an
+    already connected peer. So if a peer opens a later connection and its older one then
+    closes, it has restarted: its session ends and a new one starts.
 
     Args:
-        listener: Is notified of sessions.
-        dial_s: Longest time that a dial may take, in seconds.
+        listener: Notified when sessions start and end.
+        dial_s: Dial timeout in seconds.
     """
 
     def __init__(self, listener: HostListener, *, dial_s: float) -> None:
@@ -65,7 +64,6 @@ class ConnectionNotices(Notifee):
         self._conns: dict[PeerId, dict[INetConn, float]] = {}
 
     def peers(self) -> frozenset[PeerId]:
-        """Return the connected peers."""
         return frozenset(self._conns)
 
     def conns(self, peer_id: PeerId) -> frozenset[INetConn]:
@@ -73,7 +71,7 @@ class ConnectionNotices(Notifee):
         return frozenset(self._conns.get(peer_id, ()))
 
     def added(self, conn: INetConn) -> None:
-        """Note a connection, unless it is known; the first one begins a session."""
+        """Register a connection if it is new; a peer's first connection starts a session."""
         if conn.is_closed:
             return
         peer_id = _peer_of(conn)
@@ -83,7 +81,7 @@ class ConnectionNotices(Notifee):
             self._listener.connected(peer_id)
 
     def removed(self, conn: INetConn) -> None:
-        """Note the end of a connection; the last one ends the session."""
+        """Unregister a connection; a peer's last connection ends the session."""
         peer_id = _peer_of(conn)
         conns = self._conns.get(peer_id)
         if conns is None or conn not in conns:
@@ -102,12 +100,10 @@ class ConnectionNotices(Notifee):
 
     @override
     async def connected(self, network: INetwork, conn: INetConn) -> None:
-        """Note a new connection."""
         self.added(conn)
 
     @override
     async def disconnected(self, network: INetwork, conn: INetConn) -> None:
-        """Note a lost connection."""
         self.removed(conn)
 
 
@@ -121,8 +117,8 @@ def path_of(conns: Collection[INetConn]) -> ConnectionPath | None:
     if not open_conns:
         return None
     best = min(open_conns, key=_is_relayed)
-    texts = [str(address) for address in best.get_transport_addresses()]
-    address = texts[0] if texts else ""
+    addresses = [str(address) for address in best.get_transport_addresses()]
+    address = addresses[0] if addresses else ""
     return ConnectionPath(
         relay=PeerId(address.split("/")[2]) if _is_relayed(best) else None,
         address=address,

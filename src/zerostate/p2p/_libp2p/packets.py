@@ -1,8 +1,8 @@
-"""Reads and writes a connection's Noise packets directly on its socket.
+"""Fast path that reads and writes a connection's Noise packets directly on its socket.
 
-libp2p 0.8.1 takes a trio lock in each layer that a frame passes, and each lock costs a
-turn of the event loop: seven turns to send a small frame, five turns and three system
-calls to receive one. If no other task is waiting, none of them is needed.
+libp2p 0.8.1 acquires a trio lock in every layer, and each lock costs an event loop
+iteration: seven to send a small frame, and five plus three system calls to receive one.
+Without contention, none of them is needed.
 """
 
 import logging
@@ -22,22 +22,21 @@ from libp2p.security.noise.io import (
 from libp2p.security.secure_session import SecureSession
 from libp2p.stream_muxer.yamux.yamux import Yamux
 
-from zerostate.p2p._libp2p.failures import FOREIGN, end_quietly
-from zerostate.p2p._libp2p.yamux import send_in_time, yamux_of
+from zerostate.p2p._libp2p.failures import NETWORK_ERRORS, close_quietly
+from zerostate.p2p._libp2p.yamux import send_shielded, yamux_of
 
 RECEIVE_BYTES: Final = 64 << 10
-"""Bytes read from the socket at a time (64 KiB). As much encrypted data may wait here,
-in addition to one incomplete packet."""
+"""Socket read size. At most this much ciphertext is buffered, plus one partial packet."""
 
 MAX_READS_PER_TURN: Final = 64
-"""Reads from the buffer, two for each frame, before other tasks may run."""
+"""Maximum buffered reads (two per frame) between checkpoints."""
 
 _logger: Final = logging.getLogger("zerostate.p2p")
 
 
 @final
 class Packets:
-    """Encrypts and sends, receives and decrypts, for one connection.
+    """Noise packet reader and writer for one connection.
 
     A frame is always sent completely; see `zerostate.p2p._libp2p.yamux`.
     """
@@ -52,12 +51,12 @@ class Packets:
         self._sending = UncontendedLock()
         self._unsent = bytearray()
         self._received = bytearray()
-        # What was received together with the end of the handshake.
-        self._decrypted = bytearray(secured._drain(None))  # noqa: SLF001  # there is no other way; libp2p is pinned
+        # Data that arrived together with the end of the handshake.
+        self._decrypted = bytearray(secured._drain(None))  # noqa: SLF001  # no public API; libp2p is pinned
         self._reads = 0
-        self._is_over = False
-        self.heard_s = trio.current_time()
-        """When the last bytes came, in trio's time."""
+        self._read_failed = False
+        self.last_received_s = trio.current_time()
+        """trio time at which bytes last arrived."""
 
         self._wait_for_body = conn._read_data_body  # noqa: SLF001  # see above
 
@@ -72,22 +71,22 @@ class Packets:
         try:
             sent_bytes = os.write(self._socket.fileno(), packets)
         except OSError:
-            # The socket is full, or broken; the task will find out.
+            # The socket is full or broken; the background task handles both.
             sent_bytes = 0
         if sent_bytes < len(packets):
             self._unsent += packets[sent_bytes:]
-            trio.lowlevel.spawn_system_task(self._finish)
+            trio.lowlevel.spawn_system_task(self._flush_in_background)
         return True
 
     async def write(self, data: bytes) -> None:
-        """Send `data`, after what is waiting already.
+        """Send `data` after any pending bytes.
 
         Raises:
             ConnectionClosedError: The connection is broken.
-            RawConnError: It took too long, and the connection was closed.
+            RawConnError: The write timed out and the connection was closed.
         """
         async with self._sending:
-            await send_in_time(self._send, data, self._secured.close)
+            await send_shielded(self._send, data, self._secured.close)
 
     async def write_frame(self, data: bytes) -> None:
         """Send a frame like `write`, then let other tasks run."""
@@ -95,14 +94,14 @@ class Packets:
         await trio.lowlevel.checkpoint()
 
     async def read(self, n: int | None = None) -> bytes:
-        """Return the next `n` bytes; for None all that are available, at least one.
+        """Return the next `n` bytes, or all available bytes (at least one) if `n` is None.
 
         Raises:
             IncompleteReadError: The peer closed the connection.
             ConnectionClosedError: It broke, or an earlier read has failed.
         """
-        if self._is_over:
-            raise ConnectionClosedError("a read has failed before")
+        if self._read_failed:
+            raise ConnectionClosedError("an earlier read failed")
         try:
             return await self._read(n)
         except Exception:
@@ -124,7 +123,7 @@ class Packets:
         return data
 
     async def read_body(self, length: int) -> bytes:
-        """Return a frame's body; only if it is incomplete, libp2p sets a deadline."""
+        """Return a frame's body, using libp2p's read deadline only if it is incomplete."""
         while len(self._decrypted) < length and self._decrypt_next():
             pass
         if len(self._decrypted) >= length:
@@ -136,34 +135,34 @@ class Packets:
             raise
 
     def _stop_reading(self) -> None:
-        """Let every later read fail.
+        """Make all later reads fail.
 
-        Yamux continues to read after an incomplete body. It would parse the part of the
-        body that is here as frames.
+        Yamux keeps reading after a truncated body and would parse the buffered part of
+        it as frames.
         """
-        self._is_over = True
+        self._read_failed = True
         self._decrypted.clear()
         self._received.clear()
 
-    async def _finish(self) -> None:
-        """Send what is waiting; never raises, as that would end the node."""
+    async def _flush_in_background(self) -> None:
+        """Flush pending bytes. Never raises, because a failing system task crashes trio."""
         try:
             await self.write(b"")
-        except FOREIGN as exc:
-            _logger.debug("a frame was not sent: %r", exc)
+        except NETWORK_ERRORS as exc:
+            _logger.debug("cannot send frame: %r", exc)
         except Exception:
-            _logger.exception("a frame was not sent")
+            _logger.exception("cannot send frame")
         else:
             return
-        await end_quietly(self._secured.close)
+        await close_quietly(self._secured.close)
 
     async def _send(self, data: bytes) -> None:
-        await self._send_waiting()
+        await self._flush()
         if data:
             self._unsent += self._encrypt(data)
-            await self._send_waiting()
+            await self._flush()
 
-    async def _send_waiting(self) -> None:
+    async def _flush(self) -> None:
         unsent = self._unsent
         while unsent:
             try:
@@ -179,12 +178,14 @@ class Packets:
         try:
             await trio.lowlevel.wait_writable(self._descriptor())
         except (OSError, trio.ClosedResourceError) as exc:
-            raise ConnectionClosedError("closed while something waited") from exc
+            raise ConnectionClosedError(
+                "connection closed with a write pending"
+            ) from exc
 
     def _descriptor(self) -> int:
         descriptor = self._socket.fileno()
         if descriptor < 0:
-            raise ConnectionClosedError("the connection was closed here")
+            raise ConnectionClosedError("connection was closed locally")
         return descriptor
 
     def _encrypt(self, frame: bytes) -> bytes:
@@ -198,12 +199,12 @@ class Packets:
     def _decrypt_next(self) -> bool:
         """Decrypt one packet if there is a complete one; return whether there was."""
         received = self._received
-        begin = SIZE_NOISE_MESSAGE_LEN
-        end = begin + int.from_bytes(received[:begin], "big")
-        if len(received) < max(begin, end):
+        start = SIZE_NOISE_MESSAGE_LEN
+        end = start + int.from_bytes(received[:start], "big")
+        if len(received) < max(start, end):
             return False
         with memoryview(received) as view:
-            packet = bytes(view[begin:end])
+            packet = bytes(view[start:end])
         del received[:end]
         self._decrypted += self._noise.decrypt(packet)
         return True
@@ -211,7 +212,7 @@ class Packets:
     async def _receive(self) -> None:
         self._reads = 0
         try:
-            # Without trying to read first: usually nothing has arrived yet.
+            # Wait before reading, since usually no data has arrived yet.
             await trio.lowlevel.wait_readable(self._descriptor())
             data = os.read(self._descriptor(), RECEIVE_BYTES)
         except BlockingIOError:
@@ -222,36 +223,33 @@ class Packets:
             raise ConnectionClosedError(f"cannot receive: {exc}") from exc
         if not data:
             raise IncompleteReadError("the connection has ended", received_bytes=0)
-        self.heard_s = trio.current_time()
+        self.last_received_s = trio.current_time()
         self._received += data
 
 
 @final
 class UncontendedLock:
-    """A lock that costs no turn of the event loop while it is free."""
+    """Lock whose uncontended acquisition does not yield to the event loop."""
 
     def __init__(self) -> None:
         self._lock = trio.Lock()
 
     @property
     def is_held(self) -> bool:
-        """Whether a task holds it."""
         return self._lock.locked()
 
     async def __aenter__(self) -> None:
-        """Acquire the lock."""
         try:
             self._lock.acquire_nowait()
         except trio.WouldBlock:
             await self._lock.acquire()
 
     async def __aexit__(self, *_error: object) -> None:
-        """Release it."""
         self._lock.release()
 
 
 def send_directly(muxed_conn: IMuxedConn) -> bool:
-    """Let a connection use its socket without libp2p's layers; return whether it can.
+    """Install the direct socket fast path on a connection; return whether it applies.
 
     A relayed connection has no socket. Must be called before the connection is started.
     """
@@ -265,8 +263,8 @@ def send_directly(muxed_conn: IMuxedConn) -> bool:
 
 
 def install(packets: Packets, conn: Yamux, secured: SecureSession) -> None:
-    """Let `conn` read and write with `packets`."""
-    secured.read = packets.read  # type: ignore[method-assign]  # there is no other way; libp2p is pinned
+    """Patch `conn` to read and write through `packets`."""
+    secured.read = packets.read  # type: ignore[method-assign]  # no public API; libp2p is pinned
     secured.write = packets.write  # type: ignore[method-assign]  # see above
     conn._write_frame = packets.write_frame  # type: ignore[method-assign]  # noqa: SLF001  # see above
     conn._read_data_body = packets.read_body  # type: ignore[method-assign]  # noqa: SLF001  # see above
@@ -274,7 +272,7 @@ def install(packets: Packets, conn: Yamux, secured: SecureSession) -> None:
 
 
 def packets_of(conn: Yamux) -> Packets | None:
-    """Return the installed packets of a connection; None for a relayed one."""
+    """Return the `Packets` installed on `conn`, or None for a relayed connection."""
     packets = getattr(conn._write_frame, "__self__", None)  # noqa: SLF001  # see `install`
     return packets if isinstance(packets, Packets) else None
 

@@ -1,8 +1,8 @@
-"""The two peers of a circuit: reservations, dialling through a relay, being reached.
+"""Client side of circuit relay v2: reservations, and outbound and inbound circuits.
 
-This replaces libp2p's ``CircuitV2Transport``, which hides why a relay refuses, tries
-circuits that were not requested, and accepts circuits from any peer, with ourselves as
-the relay.
+This replaces libp2p's ``CircuitV2Transport``, which hides the relay's rejection status,
+tries circuits that were not requested, and accepts circuits from any peer, with the
+local peer as the relay.
 """
 
 import logging
@@ -26,10 +26,14 @@ from zerostate.p2p._libp2p.circuit import (
     relayed,
     reset_on_failure,
 )
-from zerostate.p2p._libp2p.failures import FOREIGN, end_quietly, failing_as
+from zerostate.p2p._libp2p.failures import (
+    NETWORK_ERRORS,
+    close_quietly,
+    translate_errors,
+)
 from zerostate.p2p._libp2p.gate import Gate
 from zerostate.p2p._libp2p.hop import HopService
-from zerostate.p2p._libp2p.notices import ConnectionNotices
+from zerostate.p2p._libp2p.notices import ConnectionTracker
 from zerostate.p2p._libp2p.stream import open_stream
 from zerostate.p2p.address import PeerAddress
 from zerostate.p2p.background import run_clean
@@ -40,24 +44,23 @@ if TYPE_CHECKING:
     from libp2p.network.swarm import Swarm
 
 MIN_RESERVATION_S: Final = 1.0
-"""Shortest duration of a reservation, in seconds: the relay reports its end by a wall
-clock that may differ from ours, and a new reservation has not expired."""
+"""Lower clamp for a reservation's duration; the relay reports expiry by its own clock."""
 
 MAX_RESERVATION_S: Final = 24 * 3600.0
-"""Longest duration of a reservation, in seconds, for the same reason."""
+"""Upper clamp for a reservation's duration."""
 
 _logger: Final = logging.getLogger("zerostate.p2p")
 
 
 @final
 class Libp2pRelays:
-    """The relaying part of a `Libp2pHost`."""
+    """Relay support of a `Libp2pHost`."""
 
     def __init__(
         self,
         host: IHost,
         gate: Gate,
-        notices: ConnectionNotices,
+        notices: ConnectionTracker,
         *,
         timeout_s: float,
     ) -> None:
@@ -70,9 +73,9 @@ class Libp2pRelays:
         self._reserved_until: dict[PeerId, float] = {}
 
     def start(self, listener: RelayListener, limits: RelayLimits | None) -> None:
-        """Begin to accept circuits, and with `limits` to relay for others."""
+        """Start accepting circuits and, if `limits` is set, relaying for other peers."""
         self._listener = listener
-        self._host.set_stream_handler(STOP_PROTOCOL, self._reached)
+        self._host.set_stream_handler(STOP_PROTOCOL, self._handle_stop_stream)
         if limits is not None:
             service = HopService(
                 self._host,
@@ -88,23 +91,23 @@ class Libp2pRelays:
         with trio.move_on_after(self._timeout_s):
             stream = await open_stream(self._host, relay, HOP_PROTOCOL)
             try:
-                answer = await exchange(
+                response = await exchange(
                     stream, HopMessage(type=HopMessage.RESERVE), HopMessage
                 )
             finally:
-                await end_quietly(stream.reset)
-            left_s = answer.reservation.expire - time.time()
-            duration_s = min(max(left_s, MIN_RESERVATION_S), MAX_RESERVATION_S)
+                await close_quietly(stream.reset)
+            remaining_s = response.reservation.expire - time.time()
+            duration_s = min(max(remaining_s, MIN_RESERVATION_S), MAX_RESERVATION_S)
             self._reserved_until[relay] = trio.current_time() + duration_s
             return duration_s
-        raise PeerUnreachableError(f"relay {relay} gave no answer in time")
+        raise PeerUnreachableError(f"relay {relay} did not respond in time")
 
     async def dial(self, address: PeerAddress, relay: PeerId) -> INetConn:
         """Dial a peer through a connected relay; `Dialler` sets the deadline.
 
         Raises:
-            RelayRefusedError: The relay does not reach the peer, or is full.
-            PeerUnreachableError: The relay or the peer does not answer correctly.
+            RelayRefusedError: The relay cannot reach the peer, or is full.
+            PeerUnreachableError: The relay or the peer did not respond correctly.
         """
         remote = ID.from_string(address.peer_id)
         stream = await open_stream(self._host, relay, HOP_PROTOCOL)
@@ -114,16 +117,16 @@ class Libp2pRelays:
             )
             await exchange(stream, request, HopMessage)
             raw = relayed(stream, relay, initiator=True)
-            with failing_as(PeerUnreachableError):
+            with translate_errors(PeerUnreachableError):
                 return await self._swarm.upgrade_outbound_raw_conn(raw, remote)
 
-    async def _reached(self, stream: INetStream) -> None:
+    async def _handle_stop_stream(self, stream: INetStream) -> None:
         relay = PeerId(str(stream.muxed_conn.peer_id))
         try:
             conn = await self._accept(stream, relay)
-        except (P2PError, trio.TooSlowError, *FOREIGN) as exc:
+        except (P2PError, trio.TooSlowError, *NETWORK_ERRORS) as exc:
             _logger.debug("no connection through %s: %s", relay, exc)
-            await end_quietly(stream.reset)
+            await close_quietly(stream.reset)
         else:
             await conn.event_closed.wait()
 
@@ -131,17 +134,17 @@ class Libp2pRelays:
         with trio.fail_after(self._timeout_s):
             request = await receive(stream, StopMessage)
             if request.type != StopMessage.CONNECT or not self._has_reservation(relay):
-                refusal = StopMessage(
+                rejection = StopMessage(
                     type=StopMessage.STATUS, status=Status.PERMISSION_DENIED
                 )
-                await write_delimited_msg(stream, refusal)
+                await write_delimited_msg(stream, rejection)
                 await stream.close()
-                raise PeerUnreachableError("we have no reservation at that relay")
+                raise PeerUnreachableError("this peer has no reservation at the relay")
             source = ID(request.peer.id)
             with self._listening.accepting(relay, PeerId(str(source))):
                 accepted = StopMessage(type=StopMessage.STATUS, status=Status.OK)
                 raw = relayed(stream, relay, initiator=False)
-                with failing_as(PeerUnreachableError):
+                with translate_errors(PeerUnreachableError):
                     await write_delimited_msg(stream, accepted)
                     # libp2p starts the connection's tasks in here; see `Dialler`.
                     return await run_clean(self._gate.upgrade_inbound, raw, source)

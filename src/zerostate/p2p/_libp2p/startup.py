@@ -1,4 +1,4 @@
-"""Builds, starts and stops a libp2p host."""
+"""Construction, startup and shutdown of a libp2p host."""
 
 import logging
 from collections.abc import AsyncIterator
@@ -44,11 +44,14 @@ GOSSIP_HEARTBEAT_S: Final = 1
 120)."""
 
 UNLIMITED: Final = 1 << 20
-"""More connections than any host has."""
+"""Connection limit that is never reached."""
 
 STOP_TIMEOUT_S: Final = 3.0
-"""Longest that an orderly stop may take, in seconds; usually 0.3. libp2p cannot simply
-be cancelled: its listening sockets belong to other tasks and would stay open."""
+"""Timeout for a graceful stop, which usually takes 0.3 s.
+
+libp2p cannot simply be cancelled: its listening sockets belong to other tasks and would
+stay open.
+"""
 
 _logger: Final = logging.getLogger("zerostate.p2p")
 
@@ -85,8 +88,8 @@ def build_gossip(host: IHost, guard: Guard) -> tuple[Pubsub, ReportingRouter]:
         degree_low=degree_low,
         degree_high=degree_high,
         heartbeat_interval=GOSSIP_HEARTBEAT_S,
-        # It is not in the specification, and silently drops more than 10 messages a
-        # second from one forwarder. We limit and count them ourselves.
+        # This non-standard feature silently drops messages beyond 10 per second from
+        # one forwarder. The gossip layer applies and counts its own limits.
         spam_protection_enabled=False,
         eclipse_protection_enabled=False,
         adaptive_gossip_enabled=False,
@@ -157,7 +160,7 @@ class _Service:
                 await self._pubsub.wait_until_ready()
                 self.running.set()
                 await self._stopping.wait()
-                # The end of the block alone would leave the listening socket open.
+                # Exiting the block alone would leave the listening socket open.
                 await self._host.close()
         except Exception as exc:
             _logger.exception("libp2p stopped unexpectedly")

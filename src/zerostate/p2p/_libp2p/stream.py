@@ -1,4 +1,4 @@
-"""A libp2p stream as a `zerostate.p2p.host.Stream`, and opening one."""
+"""`zerostate.p2p.host.Stream` implementation on py-libp2p."""
 
 import struct
 from functools import partial
@@ -20,7 +20,7 @@ from zerostate.errors import (
     ProtocolNotSpokenError,
 )
 from zerostate.ids import PeerId
-from zerostate.p2p._libp2p.failures import end_quietly, failing_as
+from zerostate.p2p._libp2p.failures import close_quietly, translate_errors
 from zerostate.p2p._libp2p.packets import packets_of
 from zerostate.p2p._libp2p.yamux import reduce_window_updates, yamux_stream
 
@@ -28,20 +28,19 @@ if TYPE_CHECKING:
     from libp2p.network.swarm import Swarm
 
 MAX_NOW_BYTES: Final = MAX_MESSAGE_SIZE - HEADER_SIZE
-"""Most that is written without waiting: one frame, as libp2p splits them."""
+"""Maximum size of a non-blocking write: one libp2p frame."""
 
 _ALL_AVAILABLE: Final = -1
-"""Size by which Yamux reads all received bytes; waits for the first one."""
+"""Read size that makes Yamux return all buffered bytes, waiting for at least one."""
 
 
 @final
 class Libp2pStream:
-    """One stream; at most Yamux's window is read ahead.
+    """A stream that reads ahead by at most one Yamux window.
 
-    Reads and writes use the Yamux stream directly. libp2p's wrapper takes a lock before
-    each of them, to track a state that Yamux knows too. This costs a turn of the event
-    loop each time, four for one request. Of Yamux's two ways to read, the one that
-    returns all available bytes needs no lock either.
+    Reads and writes bypass libp2p's wrapper, which takes a lock per call to track state
+    that Yamux already has. That costs one event loop iteration per call, or four per
+    request. Reading all available bytes from Yamux needs no lock either.
     """
 
     def __init__(self, stream: INetStream) -> None:
@@ -58,10 +57,10 @@ class Libp2pStream:
 
     async def read_exactly(self, size_bytes: int) -> bytes:
         """Return the next `size_bytes` bytes."""
-        # Not libp2p's own read_exactly, which fails after 100 short reads: some MiB.
+        # libp2p's read_exactly fails after 100 short reads, which is a few MiB.
         ahead = self._ahead
         if len(ahead) < size_bytes:
-            with failing_as(self._lost):
+            with translate_errors(self._lost):
                 while len(ahead) < size_bytes:
                     part = await self._yamux.read(_ALL_AVAILABLE)
                     if not part:
@@ -92,13 +91,12 @@ class Libp2pStream:
         return True
 
     async def write(self, data: bytes) -> None:
-        """Send `data`."""
-        with failing_as(self._lost):
+        with translate_errors(self._lost):
             await self._yamux.write(data)
 
     async def aclose(self) -> None:
         """Reset the stream, so that neither peer waits for the other."""
-        await end_quietly(self._stream.reset)
+        await close_quietly(self._stream.reset)
 
     def _lost(self, reason: str) -> PeerLostError:
         return PeerLostError(f"the stream with {self.remote} broke ({reason})")
@@ -116,16 +114,16 @@ async def open_stream(host: IHost, peer_id: PeerId, protocol: str) -> INetStream
     # dial the peer in that case.
     if not cast("Swarm", host.get_network()).get_connections(remote):
         raise PeerUnreachableError(f"{peer_id} is not connected")
-    with failing_as(partial(_no_stream, peer_id)):
+    with translate_errors(partial(_no_stream, peer_id)):
         stream = await host.new_stream(remote, [TProtocol(protocol)])
     reduce_window_updates(yamux_stream(stream))
     return stream
 
 
 def _no_stream(peer_id: PeerId, reason: str) -> PeerUnreachableError:
-    message = f"{peer_id} opened no stream: {reason}"
-    # libp2p's ProtocolNotSupportedError does not get here: where several protocols are
-    # tried, it becomes part of a text (protocol_muxer/multiselect_client.py).
+    message = f"cannot open a stream to {peer_id}: {reason}"
+    # libp2p's ProtocolNotSupportedError is not propagated: multiselect flattens it into
+    # a message (protocol_muxer/multiselect_client.py).
     if "protocols not supported: tried" in reason:
         return ProtocolNotSpokenError(message)
     return PeerUnreachableError(message)

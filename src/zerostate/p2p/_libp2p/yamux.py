@@ -1,4 +1,4 @@
-"""What we change in libp2p's Yamux: bounds, whole frames, fewer window updates."""
+"""Patches to libp2p's Yamux: buffer limits, atomic frame writes and fewer window updates."""
 
 import weakref
 from collections.abc import Awaitable, Callable
@@ -10,34 +10,39 @@ from libp2p.network.connection.exceptions import RawConnError
 from libp2p.stream_muxer.yamux.yamux import DEFAULT_WINDOW_SIZE, Yamux, YamuxStream
 
 MAX_UNREAD_BYTES: Final = 256 << 20
-"""Unread bytes of all connections together (256 MiB). One connection alone gets half:
-no more than is left free."""
+"""Maximum unread bytes across all connections.
 
-ALWAYS_BYTES: Final = 1 << 20
-"""Unread bytes that a connection may have in any case (1 MiB)."""
+A connection may use no more than remains free, so a single one gets half.
+"""
+
+GUARANTEED_BYTES: Final = 1 << 20
+"""Unread bytes that every connection is allowed regardless of the total."""
 
 CHECK_BYTES: Final = 256 << 10
-"""Bytes that a connection may receive between two checks: one window of Yamux."""
+"""Bytes that a connection may receive between limit checks: one Yamux window."""
 
 MAX_STREAMS: Final = 512
-"""Open streams of one connection, by both peers: libp2p itself opens at most 256."""
+"""Maximum open streams per connection in both directions; libp2p opens at most 256."""
 
 WINDOW_FACTOR: Final = 2
-"""How far a stream may exceed its window: libp2p sometimes announces the same room
-twice."""
+"""Factor by which a stream may exceed its window; libp2p sometimes grants credit twice."""
 
 FRAME_TIMEOUT_S: Final = 3.75
-"""Longest time to send one frame, in seconds, which also delays a cancelled writer.
-This is more than the 3 s that a healthy peer may be busy, and little enough that a
-blocked ping does not keep a frozen peer from being found within 5 s."""
+"""Timeout for sending one frame, which also bounds how long cancellation is delayed.
+
+It exceeds the 3 s for which a healthy peer may be busy, yet a blocked ping still
+detects an unresponsive peer within 5 s.
+"""
 
 SLOWEST_BYTES_PER_S: Final = 256 << 10
-"""The slowest supported connection: a frame gets additional time for its size."""
+"""Minimum supported bandwidth, used to extend the timeout for large frames."""
 
 UNANNOUNCED_BYTES: Final = 64 << 10
-"""Bytes that were read before a window update is sent: a quarter of the initial window,
-so that a sender never has to wait for the update. py-libp2p sends one after each read,
-which is one more frame for each small message."""
+"""Bytes read before a window update is sent.
+
+At a quarter of the initial window, the sender never has to wait. py-libp2p sends an
+update after every read, which adds a frame per small message.
+"""
 
 
 def yamux_of(conn: IMuxedConn) -> Yamux:
@@ -67,9 +72,8 @@ class UnreadLimitError(trio.TooSlowError):
 class UnreadLimit:
     """Limits the received but unread bytes of one host's connections.
 
-    libp2p 0.8.1 detects that a peer exceeds a stream's window, but stores the bytes
-    anyway, for any number of streams. A single stream that nobody read could fill the
-    memory of this process.
+    libp2p 0.8.1 detects a window violation but buffers the bytes anyway, for any number
+    of streams, so a single unread stream could exhaust the process's memory.
 
     Args:
         on_exceeded: Called for each connection that is closed because of the limit.
@@ -84,14 +88,14 @@ class UnreadLimit:
         self._conns: weakref.WeakSet[Yamux] = weakref.WeakSet()
 
     def watch(self, muxed_conn: IMuxedConn) -> None:
-        """Close a connection when its peer sends more than it may.
+        """Close the connection if its peer exceeds the limits.
 
-        A stream is limited by its window, and a connection by what the others leave
-        free. Both may be exceeded by one frame and `CHECK_BYTES`.
+        A stream is limited by its window, and a connection by the remaining global
+        budget. Either may be exceeded by one frame plus `CHECK_BYTES`.
         """
         conn = yamux_of(muxed_conn)
         self._conns.add(conn)
-        read = conn._read_data_body  # noqa: SLF001  # there is no other way; libp2p is pinned
+        read = conn._read_data_body  # noqa: SLF001  # no public API; libp2p is pinned
         unchecked_bytes = 0
 
         async def read_checked(length: int) -> bytes:
@@ -116,13 +120,15 @@ class UnreadLimit:
             next_bytes > _largest_frame_bytes(conn)
             or any(_is_too_full(conn, stream_id) for stream_id in conn.streams)
             or unread_bytes
-            > max(ALWAYS_BYTES, self._limit_bytes - others_bytes - unread_bytes)
+            > max(GUARANTEED_BYTES, self._limit_bytes - others_bytes - unread_bytes)
         ):
             self._on_exceeded()
-            raise UnreadLimitError(f"{unread_bytes} bytes of {conn.peer_id} wait")
+            raise UnreadLimitError(
+                f"receive buffer limit exceeded: {unread_bytes} unread bytes from {conn.peer_id}"
+            )
 
 
-def has_room_for_stream(conn: IMuxedConn) -> bool:
+def is_within_stream_limit(conn: IMuxedConn) -> bool:
     """Return whether the stream that was just opened on `conn` may stay open."""
     return not isinstance(conn, Yamux) or len(conn.streams) <= MAX_STREAMS
 
@@ -145,23 +151,23 @@ def _is_too_full(conn: Yamux, stream_id: int) -> bool:
 
 
 def write_whole_frames(muxed_conn: IMuxedConn) -> None:
-    """Let a connection send each frame completely, or close it.
+    """Make frame writes atomic: send each frame completely or close the connection.
 
-    libp2p 0.8.1 encrypts a frame and then sends it, in the caller's task. If that task
-    is cancelled in between, a nonce of Noise is used up for bytes that are never sent.
-    The peer cannot decrypt the next frame then, and the connection with all its streams
-    is lost. The deadline of one request would endanger all others.
+    libp2p 0.8.1 encrypts and sends a frame in the caller's task. Cancellation in
+    between consumes a Noise nonce for bytes that are never sent, so the peer cannot
+    decrypt the next frame and the connection is lost. One request's timeout would then
+    fail all other streams.
     """
     secured = yamux_of(muxed_conn).secured_conn
     write = secured.write
 
     async def write_whole(data: bytes) -> None:
-        await send_in_time(write, data, secured.close)
+        await send_shielded(write, data, secured.close)
 
-    secured.write = write_whole  # type: ignore[method-assign]  # there is no other way; libp2p is pinned
+    secured.write = write_whole  # type: ignore[method-assign]  # no public API; libp2p is pinned
 
 
-async def send_in_time(
+async def send_shielded(
     write: Callable[[bytes], Awaitable[None]],
     frame: bytes,
     close: Callable[[], Awaitable[None]],
@@ -169,7 +175,7 @@ async def send_in_time(
     """Write `frame` even if the caller is cancelled, or `close` the connection.
 
     Raises:
-        RawConnError: It took too long. Exceptions of `write` pass unchanged.
+        RawConnError: The write timed out. Exceptions from `write` propagate.
     """
     timeout_s = FRAME_TIMEOUT_S + len(frame) / SLOWEST_BYTES_PER_S
     deadline = trio.current_time() + timeout_s
@@ -177,12 +183,12 @@ async def send_in_time(
         await write(frame)
     if scope.cancelled_caught:
         await close()
-        raise RawConnError(f"no frame could be sent for {timeout_s:g} s")
+        raise RawConnError(f"frame write timed out after {timeout_s:g} s")
 
 
 def reduce_window_updates(muxed: YamuxStream) -> None:
-    """Let `muxed` send one window update for several reads."""
-    update = muxed._auto_tune_and_send_window_update  # noqa: SLF001  # there is no other way; libp2p is pinned
+    """Batch the window updates of `muxed` across several reads."""
+    update = muxed._auto_tune_and_send_window_update  # noqa: SLF001  # no public API; libp2p is pinned
     unannounced_bytes = 0
 
     async def update_later(*, bytes_read: int = 0) -> None:

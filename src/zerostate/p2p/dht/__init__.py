@@ -1,4 +1,4 @@
-"""What peers publish about themselves in a distributed hash table."""
+"""Distributed hash table (DHT) for peer records, addresses and capabilities."""
 
 from zerostate.p2p.dht.table import Dht as Dht
 from zerostate.p2p.dht.table import SignedRecords as SignedRecords

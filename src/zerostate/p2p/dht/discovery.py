@@ -1,7 +1,7 @@
-"""Finds peers by capability, and advertises our own.
+"""Peer discovery and advertisement by capability.
 
-The first peers are those of ``p2p.bootstrap``, with which `zerostate.p2p.redial` keeps
-this peer connected. All others are found through them.
+The initial peers come from ``p2p.bootstrap`` and are kept connected by
+`zerostate.p2p.redial`. All other peers are discovered through them.
 """
 
 import logging
@@ -12,27 +12,28 @@ import trio
 
 from zerostate.errors import P2PError
 from zerostate.ids import PeerId
-from zerostate.p2p.context import Parts
+from zerostate.p2p.context import PeerContext
 from zerostate.p2p.dht.table import Dht, capability_key
 from zerostate.p2p.dht_host import MAX_PROVIDERS, Contact
 
 ADVERTISE_AFTER_S: Final = 2.0
-"""From the start, or a change of capabilities, to their advertisement, in seconds: the
-first connections exist by then, and the start is not slowed down. Also the pause before
-another attempt if no peer is connected, or none lists us."""
+"""Delay before advertising after startup or a capability change, and between retries.
 
-ADVERTISE_PAUSE_S: Final = 1.25
-"""Between two capabilities, in seconds: py-libp2p accepts ten registrations of one peer
-in 10 s, and resets the others."""
+It lets the first connections open without slowing down startup. Advertising is retried
+if no peer is connected or none lists this peer.
+"""
+
+ADVERTISE_SPACING_S: Final = 1.25
+"""Delay between capabilities; py-libp2p accepts ten registrations per peer in 10 s."""
 
 MAX_CAPABILITIES: Final = 64
-"""Capabilities of one peer; advertising them takes 80 s."""
+"""Maximum capabilities per peer; advertising them all takes 80 s."""
 
 MAX_CONCURRENT_DIALS: Final = 4
-"""Concurrent dials of one `find`."""
+"""Maximum concurrent dials per `find`."""
 
 MAX_FOUND: Final = MAX_PROVIDERS
-"""Largest `limit` of one `find`: no holder lists more."""
+"""Maximum `limit` of `find`; no DHT peer stores more providers."""
 
 _logger: Final = logging.getLogger("zerostate.p2p")
 
@@ -43,29 +44,29 @@ class Discovery:
 
     def __init__(
         self,
-        parts: Parts,
+        context: PeerContext,
         dht: Dht,
         *,
         addresses: Callable[[], tuple[str, ...]],
         connect: Callable[[str], Awaitable[PeerId]],
     ) -> None:
-        self._parts = parts
+        self._context = context
         self._dht = dht
         self._addresses = addresses
         self._connect = connect
         self._advertised: tuple[str, ...] = ()
         self._changed = trio.Event()
-        self._has_moved = False
+        self._addresses_changed = False
 
     def advertise(self, capabilities: Iterable[str]) -> None:
-        """Advertise `capabilities` from now on, in place of earlier ones.
+        """Replace the advertised capabilities.
 
-        Returns immediately. They are registered in the DHT in the background, and again
-        every ``advertise_interval_s``. Earlier ones that are missing now are forgotten
-        by other peers within two days, or as soon as twenty peers register for them.
+        Returns immediately. The capabilities are registered in the DHT in the
+        background and again every ``advertise_interval_s``. Removed ones expire on
+        other peers within two days, or once 20 other peers register for them.
 
         Raises:
-            ValueError: One of them is malformed, or there are too many; nothing was
+            ValueError: A capability is malformed, or there are too many. Nothing is
                 changed.
         """
         advertised = tuple(dict.fromkeys(capabilities))
@@ -79,34 +80,30 @@ class Discovery:
         self._changed.set()
 
     def readdress(self) -> None:
-        """Send our changed addresses to other peers soon. Returns immediately."""
-        self._has_moved = True
+        """Schedule an announcement of this peer's changed addresses."""
+        self._addresses_changed = True
         self._changed.set()
 
     async def find(self, capability: str, *, limit: int = 8) -> tuple[PeerId, ...]:
-        """Return up to `limit` connected peers that are listed for `capability`.
+        """Return up to `limit` (1 to 20) connected providers of `capability`.
 
-        Peers that are connected already come first. If there are not enough, others are
-        dialled, four concurrently. Peers that are unreachable or denied are left out.
-        Nothing proves that a listed peer has the capability.
-
-        Args:
-            capability: The capability.
-            limit: 1 to 20.
+        Already connected peers come first. If there are too few, others are dialled,
+        four at a time; unreachable and denied peers are omitted. The capability is
+        self-declared and not verified.
 
         Raises:
             ValueError: `capability` or `limit` is invalid.
-            P2PError: As `Dht`.
+            P2PError: The DHT lookup failed; see `Dht`.
         """
         if not 1 <= limit <= MAX_FOUND:
-            raise ValueError(f"limit is {limit}; it is 1 to {MAX_FOUND}")
-        presence = self._parts.presence
-        listed = await self._dht.find_providers(capability, limit=MAX_FOUND)
-        here = [peer.peer_id for peer in listed if peer.peer_id in presence]
-        away = [peer for peer in listed if peer.peer_id not in presence]
-        if len(here) < limit:
-            here += await self._dial(away, limit - len(here))
-        return tuple(here[:limit])
+            raise ValueError(f"limit must be between 1 and {MAX_FOUND}, got {limit}")
+        presence = self._context.presence
+        providers = await self._dht.find_providers(capability, limit=MAX_FOUND)
+        connected = [peer.peer_id for peer in providers if peer.peer_id in presence]
+        disconnected = [peer for peer in providers if peer.peer_id not in presence]
+        if len(connected) < limit:
+            connected += await self._dial(disconnected, limit - len(connected))
+        return tuple(connected[:limit])
 
     async def _dial(self, peers: list[Contact], needed: int) -> list[PeerId]:
         reached: list[PeerId] = []
@@ -114,7 +111,7 @@ class Discovery:
 
         async def dial_next() -> None:
             for peer in waiting:
-                if await self._reaches(peer):
+                if await self._try_connect(peer):
                     reached.append(peer.peer_id)
                 if len(reached) >= needed:
                     nursery.cancel_scope.cancel()
@@ -124,44 +121,43 @@ class Discovery:
                 nursery.start_soon(dial_next)
         return reached
 
-    async def _reaches(self, peer: Contact) -> bool:
+    async def _try_connect(self, peer: Contact) -> bool:
         for address in peer.addresses:
             try:
                 await self._connect(address)
             except (P2PError, ValueError) as exc:
-                self._parts.counts["discovery.unreachable"] += 1
-                _logger.info("%s, found through the DHT: %s", peer.peer_id, exc)
+                self._context.counts["discovery.unreachable"] += 1
+                _logger.info("cannot connect to provider %s: %s", peer.peer_id, exc)
             else:
                 return True
         return False
 
     async def keep(self) -> None:
-        """Register our addresses and capabilities regularly, until cancelled."""
+        """Periodically advertise this peer's addresses and capabilities, until cancelled."""
         while self._dht.is_on:
             # A peer may never advertise anything.
-            if not (self._advertised or self._has_moved):
+            if not (self._advertised or self._addresses_changed):
                 await self._changed.wait()
             self._changed = trio.Event()
             await trio.sleep(ADVERTISE_AFTER_S)
-            if self._has_moved:
-                self._has_moved = False
+            if self._addresses_changed:
+                self._addresses_changed = False
                 await self._announce()
-            # Without an address we cannot be listed; `readdress` is called with the
-            # first.
-            can_advertise = self._parts.presence.peers() and self._addresses()
+            # Providers need an address; `readdress` is called once there is one.
+            can_advertise = self._context.presence.peers() and self._addresses()
             if can_advertise and await self._advertise_all():
-                with trio.move_on_after(self._parts.config.advertise_interval_s):
+                with trio.move_on_after(self._context.config.advertise_interval_s):
                     await self._changed.wait()
 
     async def _announce(self) -> None:
         try:
             await self._dht.announce()
-        except Exception:  # top of a background task: the node keeps running
-            self._parts.counts["discovery.errors"] += 1
-            _logger.exception("our addresses were not announced")
+        except Exception:  # a background failure must not stop the node
+            self._context.counts["discovery.errors"] += 1
+            _logger.exception("cannot announce this peer's addresses")
 
     async def _advertise_all(self) -> bool:
-        counts = self._parts.counts
+        counts = self._context.counts
         listed_by = 0
         for capability in self._advertised:
             try:
@@ -171,9 +167,9 @@ class Discovery:
                     counts["discovery.advertise_failed"] += 1
             except P2PError as exc:
                 counts["discovery.advertise_failed"] += 1
-                _logger.warning("%s was not advertised: %s", capability, exc)
-            except Exception:  # top of a background task: the node keeps running
+                _logger.warning("cannot advertise %s: %s", capability, exc)
+            except Exception:  # a background failure must not stop the node
                 counts["discovery.errors"] += 1
-                _logger.exception("%s was not advertised", capability)
-            await trio.sleep(ADVERTISE_PAUSE_S)
+                _logger.exception("cannot advertise %s", capability)
+            await trio.sleep(ADVERTISE_SPACING_S)
         return listed_by > 0

@@ -1,12 +1,11 @@
-"""Encodes and signs a record of the DHT, and verifies those of other peers.
+"""Encoding, signing and validation of DHT records.
 
-A record is stored under ``/zerostate/peer/<author's peer id>/<name>``, and is an
-envelope (`zerostate.evidence.envelope`) signed by that author. Keys of a DHT have no
-owner otherwise. With the author in the key, any holder can refuse a stranger's write
-without asking another peer, and a reader need not trust the holder. The key is signed
-too, or a holder could return one record under another name.
+A record is an envelope (`zerostate.evidence.envelope`) signed by its author and stored
+under ``/zerostate/peer/<author's peer id>/<name>``. With the author in the key, any
+storing peer can reject unauthorised writes locally, and readers need not trust it. The
+key is signed too, so that a record cannot be served under another name.
 
-Pure: no I/O, no clock, no state.
+All functions are pure.
 """
 
 import re
@@ -30,27 +29,25 @@ PAYLOAD_TYPE: Final = b"/zerostate/dht-record/1"
 """Payload type of the envelope."""
 
 NAMESPACE: Final = "zerostate"
-"""First part of every key; others are refused."""
+"""First key segment; other namespaces are rejected."""
 
 KIND: Final = "peer"
-"""Second part of a record's key."""
+"""Second key segment."""
 
 MAX_NAME_CHARS: Final = 48
-"""Longest name, in characters: the whole key must fit in the 128 bytes that DHT peers
-accept in a request (go-libp2p-kad-dht and py-libp2p)."""
+"""Maximum name length; go-libp2p-kad-dht and py-libp2p limit keys to 128 bytes."""
 
 MAX_VALUE_BYTES: Final = 4096
-"""Largest value, in bytes. A record describes something; it is not for storing data, as
-each of the 20 closest peers holds a copy."""
+"""Maximum value size. Records hold metadata, and each is replicated to 20 peers."""
 
 MAX_RECORD_BYTES: Final = MAX_VALUE_BYTES + 512
-"""Largest accepted record, in bytes: the value, its key and the signature."""
+"""Maximum record size, including the key and signature."""
 
 MAX_TTL_S: Final = 86_400.0
-"""Longest time until a record expires, in seconds: DHT peers drop it after a day."""
+"""Maximum TTL; DHT peers drop records after a day."""
 
 MAX_CLOCK_SKEW_S: Final = 120
-"""Largest lead of an author's clock over ours, in seconds, as for messages."""
+"""Maximum time by which an author's clock may be ahead; the same as for messages."""
 
 MAX_SEQUENCE: Final = (1 << 63) - 1
 """Highest sequence number; a record with a higher one could never be replaced."""
@@ -69,16 +66,14 @@ class Record:
     """The peer that signed it, whose id is part of the key."""
 
     name: str
-    """Its name, unique for the author."""
+    """Record name, unique per author."""
 
     sequence: int
-    """Its version; the highest one is valid."""
+    """Version number; the highest one wins."""
 
     expires_unix_ns: int
-    """When it expires."""
 
     value: bytes
-    """Its content."""
 
 
 def record_key(author: PeerId, name: str) -> str:
@@ -91,7 +86,7 @@ def record_key(author: PeerId, name: str) -> str:
     key = f"/{NAMESPACE}/{KIND}/{parse_peer_id(author)}/{name}"
     if _KEY.fullmatch(key) is None:
         raise ValueError(
-            f"not a record's name: {name[:80]!r}; expected 1 to {MAX_NAME_CHARS} "
+            f"invalid record name {name[:80]!r}; expected 1 to {MAX_NAME_CHARS} "
             "characters of a-z, 0-9, '.', '_' and '-', the first a letter or digit"
         )
     return key
@@ -123,10 +118,12 @@ def encode_record(
     """
     if len(value) > MAX_VALUE_BYTES:
         raise MessageTooLargeError(
-            f"a record's value of {len(value)} bytes; the limit is {MAX_VALUE_BYTES}"
+            f"record value has {len(value)} bytes; the limit is {MAX_VALUE_BYTES}"
         )
     if not 1 <= sequence <= MAX_SEQUENCE:
-        raise ValueError(f"sequence {sequence} is not within 1 and {MAX_SEQUENCE}")
+        raise ValueError(
+            f"sequence must be between 1 and {MAX_SEQUENCE}, got {sequence}"
+        )
     payload = pb.Record(
         key=record_key(identity.peer_id, name),
         sequence=sequence,
@@ -137,10 +134,10 @@ def encode_record(
 
 
 def open_record(key: str, data: bytes) -> Record:
-    """Verify author, signature and structure of a record, but not its time.
+    """Verify the author, signature and structure of a record, but not its expiry.
 
     Args:
-        key: Where it was found, or is to be stored.
+        key: The key under which the record was found or is to be stored.
         data: The record, as received.
 
     Raises:
@@ -164,31 +161,31 @@ def open_record(key: str, data: bytes) -> Record:
     if wire.key != key:
         raise RecordRefusedError("wrong_key", f"signed for {wire.key[:160]!r}")
     if not 1 <= wire.sequence <= MAX_SEQUENCE or len(wire.value) > MAX_VALUE_BYTES:
-        raise RecordRefusedError("malformed", "sequence or value out of bounds")
+        raise RecordRefusedError("malformed", "sequence or value is out of range")
     return Record(author, name, wire.sequence, wire.expires_unix_ns, wire.value)
 
 
 def validate_record(key: str, data: bytes, *, now_unix_ns: int) -> Record:
-    """Verify a record completely.
+    """Verify a record, including its expiry.
 
     Raises:
         RecordRefusedError: As `open_record`; ``expired``; or ``too_long`` (expires
             later than `MAX_TTL_S` from now).
     """
     record = open_record(key, data)
-    left_ns = record.expires_unix_ns - now_unix_ns
-    if left_ns <= 0:
-        raise RecordRefusedError("expired", f"{-left_ns / NS_PER_S:.0f} s ago")
-    if left_ns > (MAX_TTL_S + MAX_CLOCK_SKEW_S) * NS_PER_S:
-        raise RecordRefusedError("too_long", f"{left_ns / NS_PER_S:.0f} s to live")
+    remaining_ns = record.expires_unix_ns - now_unix_ns
+    if remaining_ns <= 0:
+        raise RecordRefusedError("expired", f"{-remaining_ns / NS_PER_S:.0f} s ago")
+    if remaining_ns > (MAX_TTL_S + MAX_CLOCK_SKEW_S) * NS_PER_S:
+        raise RecordRefusedError("too_long", f"{remaining_ns / NS_PER_S:.0f} s to live")
     return record
 
 
 def select_record(key: str, values: Sequence[bytes], *, now_unix_ns: int) -> int | None:
     """Return the index of the newest valid record among `values`.
 
-    Of different records with the same sequence, the one with the greater bytes, so that
-    all peers agree. Of equal ones, the last.
+    Ties in sequence are broken by comparing the bytes, so that all peers agree. Among
+    identical records, the last one wins.
 
     Returns:
         None if no value is valid.

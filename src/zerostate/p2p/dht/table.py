@@ -1,4 +1,4 @@
-"""The distributed hash table: peers' records, their addresses and capabilities."""
+"""DHT client for peer records, addresses and capability providers."""
 
 import logging
 from collections import Counter
@@ -13,7 +13,7 @@ from zerostate.clock import Clock
 from zerostate.errors import OverloadedError, P2PError, RecordRefusedError
 from zerostate.evidence.identity import parse_peer_id
 from zerostate.ids import PeerId
-from zerostate.p2p.context import Parts
+from zerostate.p2p.context import PeerContext
 from zerostate.p2p.dht.records import (
     MAX_SEQUENCE,
     MAX_TTL_S,
@@ -29,24 +29,23 @@ from zerostate.p2p.dht_host import MAX_PROVIDERS, Contact
 from zerostate.units import NS_PER_S
 
 DEFAULT_TTL_S: Final = 3600.0
-"""Default time until a record expires, in seconds."""
 
 MAX_OWN_RECORDS: Final = 64
-"""Records of this peer that are stored again regularly; one more is refused."""
+"""Maximum records that this peer republishes; further ones are rejected."""
 
 MAX_CAPABILITY_CHARS: Final = 64
-"""Longest name of a capability, in characters."""
 
 FIRST_REFRESH_S: Final = 10.0
-"""From the start to the first refresh, in seconds: the first neighbours are connected
-by then, and a peer that runs only briefly is spared the work."""
+"""Delay before the first refresh.
+
+The first neighbours are connected by then, and short-lived peers skip the work.
+"""
 
 MAX_WAIT_S: Final = 10.0
-"""Longest that an operation waits for others to finish, in seconds."""
+"""Timeout for acquiring an operation slot."""
 
 _ATTEMPTS: Final = 3
-"""If a newer record of ours exists already, the second attempt replaces it; the third
-is for one that is stored meanwhile."""
+"""Attempts per put: the second replaces an existing newer record, the third a concurrent one."""
 
 _Args = TypeVarTuple("_Args")
 
@@ -58,22 +57,21 @@ class Stored:
     """The result of `Dht.put`."""
 
     peers: int
-    """How many other peers have confirmed that they hold it."""
+    """Number of other peers that confirmed storing the record."""
 
     sequence: int
-    """Its version."""
+    """Version number of the record."""
 
     expires_unix_ns: int
-    """When it expires."""
+    """Expiry time of the record."""
 
 
 @final
 class SignedRecords:
-    """Accepts the valid records of `zerostate.p2p.dht.records`, by our clock.
+    """`RecordRules` that accept valid, unexpired `zerostate.p2p.dht.records`.
 
-    Args:
-        clock: Determines what has expired.
-        counts: Receives ``refused.record_<reason>`` and ``refused.dht_<reason>``.
+    Rejections are counted in `counts` as ``refused.record_<reason>`` and
+    ``refused.dht_<reason>``.
     """
 
     def __init__(self, clock: Clock, counts: Counter[str]) -> None:
@@ -94,26 +92,26 @@ class SignedRecords:
         return select_record(key, values, now_unix_ns=self._clock.wall_ns())
 
     def refused(self, reason: str) -> None:
-        """Count a request of another peer that was not served."""
+        """Count an inbound request that was rejected."""
         self._counts[f"refused.dht_{reason}"] += 1
 
 
 @final
 class Dht:
-    """This peer's access to the table.
+    """This peer's DHT client.
 
-    Every operation is bounded: it asks at most 64 peers, each for at most 2 s, and
-    takes 14 s at most, without the wait for other operations. Other peers' answers are
-    either verified or only hints: a record carries its author's signature, and an
-    address is checked by connecting to it. Peers can deny that a record exists, though.
+    Each operation queries at most 64 peers, for at most 2 s each, and takes at most 14
+    s excluding queueing. Responses are either verified or treated as hints: records are
+    signed by their author, and addresses are verified by connecting. Peers can still
+    withhold a record.
 
-    All raise `P2PError` if ``p2p.dht`` is false, and `OverloadedError` if an operation
-    has waited `MAX_WAIT_S` for others.
+    All operations raise `P2PError` if ``p2p.dht`` is false, and `OverloadedError` after
+    queueing for `MAX_WAIT_S`.
     """
 
     def __init__(
         self,
-        parts: Parts,
+        parts: PeerContext,
         *,
         addresses: Callable[[], tuple[str, ...]],
         connect: Callable[[str], Awaitable[object]],
@@ -122,23 +120,23 @@ class Dht:
         self._identity = parts.identity
         self._is_on = parts.config.dht
         self._interval_s = parts.config.dht_refresh_interval_s
-        self._turns = trio.Semaphore(parts.config.max_dht_operations)
+        self._slots = trio.Semaphore(parts.config.max_dht_operations)
         self._tracer = parts.tracer
         self._clock = parts.clock
         self._counts = parts.counts
         self._own: dict[str, tuple[bytes, Stored]] = {}
-        self._being_put: Counter[str] = Counter()
+        self._puts_in_flight: Counter[str] = Counter()
         if self._is_on:
             rules = SignedRecords(parts.clock, parts.counts)
             self._host.start(rules, addresses=addresses, connect=connect)
 
     @property
     def is_on(self) -> bool:
-        """Whether this peer participates."""
+        """Whether the DHT is enabled."""
         return self._is_on
 
     def key(self, name: str, author: PeerId | None = None) -> str:
-        """Return the key of the record `name` of `author`; None for this peer.
+        """Return the key of the record `name` of `author`, by default this peer.
 
         Raises:
             ValueError: `name` is malformed.
@@ -150,9 +148,9 @@ class Dht:
     ) -> Stored:
         """Store `value` at the closest peers, as this peer's record `name`.
 
-        It replaces the previous record, even one from another process with our key.
-        Until it expires it is stored again at every refresh, so that it survives the
-        peers that hold it now.
+        This replaces the previous record, even one from another process with the same
+        key. The record is republished on every refresh until it expires, so it outlives
+        the peers that currently store it.
 
         Args:
             name: 1 to 48 characters of ``a-z0-9._-``.
@@ -160,19 +158,20 @@ class Dht:
             ttl_s: Time until it expires, in seconds; up to a day.
 
         Returns:
-            How many peers hold it. If none does, it is stored here, and at others with
+            The outcome. If no other peer stored the record, it is stored locally and
+                replicated on the next refresh.
             the next refresh.
 
         Raises:
             ValueError: `name` or `ttl_s` is invalid.
             MessageTooLargeError: `value` is too large.
-            OverloadedError: `MAX_OWN_RECORDS` are kept already.
+            OverloadedError: This peer already has `MAX_OWN_RECORDS` records.
         """
         if not 0 < ttl_s <= MAX_TTL_S:
-            raise ValueError(f"ttl_s is {ttl_s}; it is above 0, up to {MAX_TTL_S:g}")
+            raise ValueError(f"ttl_s must be > 0 and <= {MAX_TTL_S:g}, got {ttl_s}")
         key = self.key(name)
         with self._tracer.trace_dht_operation("put", key, record="value") as span:
-            async with self._turn():
+            async with self._operation_slot():
                 self._drop_expired()
                 with self._reserve(key):
                     stored = await self._put(key, name, value, ttl_s)
@@ -181,22 +180,22 @@ class Dht:
 
     @contextmanager
     def _reserve(self, key: str) -> Iterator[None]:
-        # Otherwise several concurrent calls could all take the last free place.
-        taken = self._own.keys() | self._being_put.keys()
+        # Count in-flight puts, or concurrent calls could all claim the last slot.
+        taken = self._own.keys() | self._puts_in_flight.keys()
         if key not in taken and len(taken) >= MAX_OWN_RECORDS:
-            raise OverloadedError(f"{MAX_OWN_RECORDS} records are kept already")
-        self._being_put[key] += 1
+            raise OverloadedError(f"limit of {MAX_OWN_RECORDS} DHT records reached")
+        self._puts_in_flight[key] += 1
         try:
             yield
         finally:
-            self._being_put[key] -= 1
-            if not self._being_put[key]:
-                del self._being_put[key]
+            self._puts_in_flight[key] -= 1
+            if not self._puts_in_flight[key]:
+                del self._puts_in_flight[key]
 
     async def _put(self, key: str, name: str, value: bytes, ttl_s: float) -> Stored:
         now_ns = self._clock.wall_ns()
         expires_unix_ns = now_ns + round(ttl_s * NS_PER_S)
-        # From the clock, so that it increases even after a restart.
+        # Use the time, so that the sequence also increases across restarts.
         sequence = now_ns
         if key in self._own:
             sequence = max(sequence, self._own[key][1].sequence + 1)
@@ -208,14 +207,16 @@ class Dht:
                 sequence=sequence,
                 expires_unix_ns=expires_unix_ns,
             )
-            held = await self._host.put(key, data)
-            if held.value == data:
-                stored = Stored(held.peers, sequence, expires_unix_ns)
+            stored_value = await self._host.put(key, data)
+            if stored_value.value == data:
+                stored = Stored(stored_value.peers, sequence, expires_unix_ns)
                 self._own[key] = (data, stored)
                 return stored
-            newer = open_record(key, held.value)
+            newer = open_record(key, stored_value.value)
             sequence = min(newer.sequence + 1, MAX_SEQUENCE)
-        raise P2PError(f"{key} is being written elsewhere with our key")
+        raise P2PError(
+            f"{key} is being written by another process with the same identity"
+        )
 
     async def get(self, author: PeerId, name: str) -> Record | None:
         """Return the newest record `name` of `author`; None if none is found.
@@ -225,12 +226,14 @@ class Dht:
         """
         key = self.key(name, author)
         with self._tracer.trace_dht_operation("get", key, record="value") as span:
-            async with self._turn():
-                held = await self._host.get(key)
+            async with self._operation_slot():
+                stored_value = await self._host.get(key)
             self._tracer.record_dht(
-                span, peers=0 if held is None else held.peers, found=held is not None
+                span,
+                peers=0 if stored_value is None else stored_value.peers,
+                found=stored_value is not None,
             )
-        return None if held is None else open_record(key, held.value)
+        return None if stored_value is None else open_record(key, stored_value.value)
 
     async def find_peer(self, peer_id: PeerId) -> tuple[str, ...]:
         """Return addresses of `peer_id`; empty if none is known.
@@ -240,7 +243,7 @@ class Dht:
         """
         parse_peer_id(peer_id)
         with self._tracer.trace_dht_operation("find_peer", peer_id) as span:
-            async with self._turn():
+            async with self._operation_slot():
                 addresses = await self._host.find_peer(peer_id)
             self._tracer.record_dht(span, found=bool(addresses))
         return addresses
@@ -248,14 +251,16 @@ class Dht:
     async def provide(self, capability: str, *, is_background: bool = False) -> int:
         """Register this peer at the closest peers as a provider of `capability`.
 
-        That expires after two days; `zerostate.p2p.dht.discovery.Discovery` renews it.
+        The registration expires after two days; `zerostate.p2p.dht.discovery.Discovery`
+        renews it.
 
         Args:
             capability: 1 to 64 printable characters; all peers can read it.
-            is_background: Whether it is regular upkeep, which has a separate trace.
+            is_background: Whether this is periodic maintenance, which starts a new
+                trace.
 
         Returns:
-            How many other peers list us now.
+            The number of other peers that now list this peer.
 
         Raises:
             ValueError: `capability` is malformed.
@@ -264,7 +269,7 @@ class Dht:
         with self._tracer.trace_dht_operation(
             "put", key, record="provider", is_background=is_background
         ) as span:
-            async with self._turn():
+            async with self._operation_slot():
                 peers = await self._host.provide(key)
             self._tracer.record_dht(span, peers=peers)
         return peers
@@ -272,19 +277,20 @@ class Dht:
     async def find_providers(
         self, capability: str, *, limit: int = MAX_PROVIDERS
     ) -> tuple[Contact, ...]:
-        """Return up to `limit` other peers that are listed for `capability`.
+        """Return up to `limit` other providers of `capability`.
 
-        Nothing proves that they have it, or that they registered themselves.
+        Provider entries are unverified: the peer may lack the capability, or a third
+        party may have registered it.
 
         Raises:
             ValueError: `capability` is malformed.
         """
         key = capability_key(capability)
         with self._tracer.trace_dht_operation("get", key, record="provider") as span:
-            async with self._turn():
-                found = await self._host.find_providers(key, limit)
-            self._tracer.record_dht(span, peers=len(found), found=bool(found))
-        return found
+            async with self._operation_slot():
+                providers = await self._host.find_providers(key, limit)
+            self._tracer.record_dht(span, peers=len(providers), found=bool(providers))
+        return providers
 
     async def announce(self) -> None:
         """Send our changed addresses to the connected peers; best effort."""
@@ -296,48 +302,48 @@ class Dht:
         return self._host.table_size() if self._is_on else 0
 
     async def keep(self) -> None:
-        """Refresh the table and our records regularly, until cancelled."""
-        pause_s = min(FIRST_REFRESH_S, self._interval_s)
+        """Periodically refresh the routing table and republish records, until cancelled."""
+        delay_s = min(FIRST_REFRESH_S, self._interval_s)
         while self._is_on:
-            await trio.sleep(pause_s)
-            pause_s = self._interval_s
+            await trio.sleep(delay_s)
+            delay_s = self._interval_s
             self._drop_expired()
             await self._attempt(self._refresh_table)
             for key in list(self._own):
-                await self._attempt(self._store_again, key)
+                await self._attempt(self._republish, key)
 
     async def _attempt(
-        self, act: Callable[[*_Args], Awaitable[None]], *args: *_Args
+        self, step: Callable[[*_Args], Awaitable[None]], *args: *_Args
     ) -> None:
-        """Run one step of the upkeep; if it fails, the others continue."""
+        """Run one maintenance step, logging a failure so that the other steps continue."""
         try:
-            await act(*args)
+            await step(*args)
         except P2PError as exc:
             self._counts["dht.refresh_failed"] += 1
-            _logger.warning("the DHT was not refreshed: %s", exc)
-        except Exception:  # top of a background task: the node keeps running
+            _logger.warning("DHT refresh failed: %s", exc)
+        except Exception:  # a background failure must not stop the node
             self._counts["dht.errors"] += 1
-            _logger.exception("the DHT was not refreshed")
+            _logger.exception("DHT refresh failed")
 
     async def _refresh_table(self) -> None:
         with self._tracer.trace_dht_operation(
             "find_peer", self._identity.peer_id, is_background=True
         ):
-            async with self._turn():
+            async with self._operation_slot():
                 await self._host.refresh()
 
-    async def _store_again(self, key: str) -> None:
+    async def _republish(self, key: str) -> None:
         if key not in self._own:
             return
         data = self._own[key][0]
         with self._tracer.trace_dht_operation(
             "put", key, record="value", is_background=True
         ) as span:
-            async with self._turn():
-                held = await self._host.put(key, data)
-            self._tracer.record_dht(span, peers=held.peers)
-        if held.value != data and self._own.get(key, (b"",))[0] == data:
-            # Another process with our key has stored a newer one, and refreshes it.
+            async with self._operation_slot():
+                stored_value = await self._host.put(key, data)
+            self._tracer.record_dht(span, peers=stored_value.peers)
+        if stored_value.value != data and self._own.get(key, (b"",))[0] == data:
+            # Another process with the same identity has published a newer record.
             self._counts["dht.superseded"] += 1
             del self._own[key]
 
@@ -348,18 +354,20 @@ class Dht:
                 del self._own[key]
 
     @asynccontextmanager
-    async def _turn(self) -> AsyncIterator[None]:
+    async def _operation_slot(self) -> AsyncIterator[None]:
         if not self._is_on:
-            raise P2PError("this peer takes no part in the DHT; set p2p.dht to true")
+            raise P2PError("the DHT is disabled on this peer; set p2p.dht to true")
         with trio.move_on_after(MAX_WAIT_S) as scope:
-            await self._turns.acquire()
+            await self._slots.acquire()
         if scope.cancelled_caught:
             self._counts["dht.overloaded"] += 1
-            raise OverloadedError(f"no turn for a DHT operation in {MAX_WAIT_S:g} s")
+            raise OverloadedError(
+                f"too many concurrent DHT operations; gave up after {MAX_WAIT_S:g} s"
+            )
         try:
             yield
         finally:
-            self._turns.release()
+            self._slots.release()
 
 
 def capability_key(capability: str) -> str:
@@ -370,7 +378,7 @@ def capability_key(capability: str) -> str:
     """
     if not 1 <= len(capability) <= MAX_CAPABILITY_CHARS or not capability.isprintable():
         raise ValueError(
-            f"not a capability: {capability[:80]!r}; "
+            f"invalid capability {capability[:80]!r}; "
             f"expected 1 to {MAX_CAPABILITY_CHARS} printable characters"
         )
     return f"/{NAMESPACE}/capability/{capability}"

@@ -1,1 +1,1 @@
-"""Messages that reach every peer of a topic."""
+"""Publish-subscribe messaging over gossip topics."""

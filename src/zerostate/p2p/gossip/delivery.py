@@ -1,4 +1,4 @@
-"""Gossip from other peers: processed once, measured, and limited in rate."""
+"""Inbound gossip: deduplication, rate limiting, loss measurement and dispatch."""
 
 import logging
 from collections import OrderedDict
@@ -9,28 +9,33 @@ from typing import Final, final
 
 from zerostate.errors import MessageRefusedError, OverloadedError, ZeroStateError
 from zerostate.ids import MessageId, PeerId
-from zerostate.p2p.context import Parts
-from zerostate.p2p.limits import FairShares, FloodGate, RecentDict
+from zerostate.p2p.context import PeerContext
+from zerostate.p2p.limits import FairShares, GossipRateLimiter, RecentDict
 from zerostate.p2p.messages.codec import MessageCodec
 from zerostate.p2p.messages.server import Continues
 from zerostate.p2p.types import Message, require_registered
 
 MAX_SEQUENCES: Final = 4096
-"""Pairs of author and topic that are tracked; the least recent is forgotten first. Its
-missing messages stay counted."""
+"""Maximum (author, topic) pairs tracked.
+
+The least recently used is evicted; its missing messages remain counted.
+"""
 
 MAX_MISSING: Final = 1024
-"""Missing numbers of one author and topic that may still arrive late. A longer gap is
-taken for a restart: no honest author publishes so much within the delivery time."""
+"""Maximum missing sequence numbers tracked per author and topic.
 
-MAX_MISSING_IN_ALL: Final = 65_536
-"""Missing numbers of all authors that may still arrive late, some 6 MB; the least
-recent are forgotten first. Identities cost nothing: each of a few thousand authors
-could leave a gap of `MAX_MISSING`."""
+A longer gap is treated as a restart: no honest author publishes that much within the
+delivery time.
+"""
 
-MAX_RATE_REFUSED: Final = 4096
-"""Messages remembered as above their author's rate, some 1 MiB. Copies of a message
-arrive within seconds."""
+MAX_MISSING_TOTAL: Final = 65_536
+"""Maximum missing sequence numbers tracked in total (about 6 MB), with LRU eviction.
+
+Identities are free, so thousands of authors could each leave a gap of `MAX_MISSING`.
+"""
+
+MAX_RATE_LIMITED: Final = 4096
+"""Maximum rate-limited message ids remembered (about 1 MiB); duplicates arrive in seconds."""
 
 GossipHandler = Callable[[Message], Awaitable[None]]
 """Processes a message; may run for minutes."""
@@ -40,8 +45,8 @@ _logger: Final = logging.getLogger("zerostate.p2p")
 
 @dataclass(slots=True)
 class _Sequence:
-    began_ns: int
-    """When its first known message was sent, by its author's clock."""
+    started_ns: int
+    """Send time of the first known message, by the author's clock."""
 
     newest: int
     newest_ns: int
@@ -50,16 +55,16 @@ class _Sequence:
 
 @final
 class SequenceGaps:
-    """Tracks the numbers of the messages that arrive, each message once.
+    """Loss detector based on the sequence numbers of deduplicated messages.
 
-    Counting begins with the first known number of an author on a topic: earlier
-    messages may have been sent before we subscribed. A restart of the author is
-    recognised by a lower number, not a missing one, in a more recent message.
+    Counting starts at the first number seen for an author and topic, since earlier
+    messages may predate the subscription. A newer message with a lower number that is
+    not missing indicates that the author restarted.
 
     Attributes:
         missing: Messages that have not arrived so far.
         late: Messages that arrived after they had been counted as missing.
-        restarts: Sequences that began again.
+        restarts: Sequences that were reset.
     """
 
     def __init__(self, *, limit: int = MAX_SEQUENCES) -> None:
@@ -76,19 +81,16 @@ class SequenceGaps:
     def note(
         self, author: PeerId, topic: str, sequence: int, *, sent_unix_ns: int
     ) -> None:
-        """Note the arrival of a message.
+        """Record the arrival of a message.
 
-        Args:
-            author: The author.
-            topic: The topic.
-            sequence: Its number, from 1; 0 stands for no number and is ignored.
-            sent_unix_ns: When it was sent, by its author's clock.
+        `sequence` starts at 1; 0 means unnumbered and is ignored. `sent_unix_ns` is by
+        the author's clock.
         """
         if sequence < 1:
             return
         known = self._sequences.get((author, topic))
         if known is None:
-            self._begin(author, topic, sequence, sent_unix_ns)
+            self._restart(author, topic, sequence, sent_unix_ns)
             return
         self._sequences.move_to_end((author, topic))
         if sequence in known.missing:
@@ -97,23 +99,23 @@ class SequenceGaps:
             self.missing -= 1
             self.late += 1
         elif sequence > known.newest:
-            if sent_unix_ns >= known.began_ns:
+            if sent_unix_ns >= known.started_ns:
                 self._advance(author, topic, known, sequence, sent_unix_ns)
         elif sent_unix_ns > known.newest_ns:
             self.restarts += 1
-            self._begin(author, topic, sequence, sent_unix_ns)
+            self._restart(author, topic, sequence, sent_unix_ns)
 
-    def _begin(
+    def _restart(
         self, author: PeerId, topic: str, sequence: int, sent_unix_ns: int
     ) -> None:
         before = self._sequences.get((author, topic))
         if before is not None:
             self._tracked -= len(before.missing)
         self._sequences[author, topic] = _Sequence(sent_unix_ns, sequence, sent_unix_ns)
-        self._forget_oldest()
+        self._evict_oldest()
 
-    def _forget_oldest(self) -> None:
-        while len(self._sequences) > self._limit or self._tracked > MAX_MISSING_IN_ALL:
+    def _evict_oldest(self) -> None:
+        while len(self._sequences) > self._limit or self._tracked > MAX_MISSING_TOTAL:
             _, oldest = self._sequences.popitem(last=False)
             self._tracked -= len(oldest.missing)
 
@@ -128,7 +130,7 @@ class SequenceGaps:
         gap = sequence - known.newest - 1
         if gap > MAX_MISSING:
             self.restarts += 1
-            self._begin(author, topic, sequence, sent_unix_ns)
+            self._restart(author, topic, sequence, sent_unix_ns)
             return
         self.missing += gap
         self._tracked += gap
@@ -139,7 +141,7 @@ class SequenceGaps:
             oldest = sorted(known.missing)[:-MAX_MISSING]
             known.missing.difference_update(oldest)
             self._tracked -= len(oldest)
-        self._forget_oldest()
+        self._evict_oldest()
 
 
 @dataclass(frozen=True, slots=True)
@@ -152,15 +154,15 @@ class _Subscriber:
 class Gossip:
     """Receives messages from the mesh, and passes them to their handlers."""
 
-    def __init__(self, parts: Parts, codec: MessageCodec) -> None:
-        self._parts = parts
+    def __init__(self, context: PeerContext, codec: MessageCodec) -> None:
+        self._context = context
         self._codec = codec
-        self._gate = FloodGate(parts.config, parts.clock)
-        self._slots = FairShares(parts.config.max_concurrent_handlers)
+        self._gate = GossipRateLimiter(context.config, context.clock)
+        self._slots = FairShares(context.config.max_concurrent_handlers)
         self._subscribers: dict[str, _Subscriber] = {}
         self._gaps = SequenceGaps()
-        self._rate_refused: RecentDict[tuple[PeerId, MessageId], None] = RecentDict(
-            MAX_RATE_REFUSED
+        self._rate_limited: RecentDict[tuple[PeerId, MessageId], None] = RecentDict(
+            MAX_RATE_LIMITED
         )
 
     def on_gossip(
@@ -190,55 +192,57 @@ class Gossip:
 
         Never raises: it is called from inside the transport.
         """
-        access = self._parts.access
+        access = self._context.access
         try:
             access.check_gossip(forwarder)
             # Before the signature is verified, so that a flood costs little.
             if not self._gate.may_forward(forwarder):
-                return self._refuse_rate()
+                return self._reject_rate_limited()
             message = self._codec.decode_gossip(data, topic)
             access.check_gossip(message.author)
-            return message.author == self._parts.me or self._take(message, forwarder)
+            return message.author == self._context.me or self._accept(
+                message, forwarder
+            )
         except MessageRefusedError as exc:
-            self._codec.count_refusal(exc)
+            self._codec.count_rejection(exc)
             return False
         except Exception:
-            self._parts.counts["gossip.errors"] += 1
+            self._context.counts["gossip.errors"] += 1
             _logger.exception("gossip on %s failed", topic)
             return False
 
-    def _refuse_rate(self) -> bool:
-        self._parts.counts["gossip.refused.rate"] += 1
+    def _reject_rate_limited(self) -> bool:
+        self._context.counts["gossip.refused.rate"] += 1
         return False
 
-    def _take(self, message: Message, forwarder: PeerId) -> bool:
+    def _accept(self, message: Message, forwarder: PeerId) -> bool:
         """Process an authentic message if it is new; return whether to forward it."""
-        counts = self._parts.counts
+        counts = self._context.counts
         key = (message.author, message.id)
         if self._codec.was_seen(message):
             counts["gossip.duplicates"] += 1
             return True
-        if key in self._rate_refused:
+        if key in self._rate_limited:
             counts["gossip.duplicates"] += 1
             return False
-        self._note_number(message)
-        # After the signature, and only for new messages: otherwise a peer that repeats
-        # an author's messages could use up the author's rate.
+        self._record_sequence(message)
+        # Charge only verified, new messages. Otherwise an attacker could exhaust an
+        # author's rate limit by replaying its messages.
         if not self._gate.may_write(message.author):
-            # Not remembered as seen: the author may still send it directly.
-            self._rate_refused[key] = None
-            return self._refuse_rate()
+            # Not marked as seen, so the author can still deliver it directly.
+            self._rate_limited[key] = None
+            return self._reject_rate_limited()
         try:
-            if message.to in (None, self._parts.me):
+            if message.to in (None, self._context.me):
                 self._start(message, forwarder)
             else:
                 self._codec.admit(message)
-                with self._arrival_span(message, forwarder, concerns_us=False):
+                with self._arrival_span(message, forwarder, may_continue=False):
                     """Nothing to do: the mesh forwards it."""
         except MessageRefusedError as exc:
-            self._codec.count_refusal(exc)
+            self._codec.count_rejection(exc)
         except OverloadedError:
-            # Not remembered as seen: the author may still send it directly.
+            # Not marked as seen, so the author can still deliver it directly.
             counts["gossip.dropped.overloaded"] += 1
         else:
             counts["gossip.received"] += 1
@@ -247,14 +251,14 @@ class Gossip:
     def take_direct(self, message: Message) -> bool:
         """See `zerostate.p2p.messages.server.DirectGossip`."""
         if self._codec.was_seen(message):
-            self._parts.counts["gossip.direct.duplicates"] += 1
+            self._context.counts["gossip.direct.duplicates"] += 1
             return True
-        self._note_number(message)
+        self._record_sequence(message)
         self._start(message, forwarder=None)
-        self._parts.counts["gossip.direct"] += 1
+        self._context.counts["gossip.direct"] += 1
         return False
 
-    def _note_number(self, message: Message) -> None:
+    def _record_sequence(self, message: Message) -> None:
         self._gaps.note(
             message.author,
             message.topic or "",
@@ -267,33 +271,33 @@ class Gossip:
         try:
             self._codec.admit(message)
         except MessageRefusedError:
-            self._slots.give_back(message.author)
+            self._slots.release(message.author)
             raise
-        self._parts.start(self._run, message, forwarder)
+        self._context.start(self._run, message, forwarder)
 
     async def _run(self, message: Message, forwarder: PeerId | None) -> None:
         try:
             await self._deliver(message, forwarder)
         except ZeroStateError as exc:
-            self._parts.counts[f"handler.refused.{exc.code}"] += 1
+            self._context.counts[f"handler.refused.{exc.code}"] += 1
             _logger.info("%s from %s: %s", message.type, message.author, exc)
         except Exception:
-            self._parts.counts["handler.errors"] += 1
+            self._context.counts["handler.errors"] += 1
             _logger.exception("handler of %s failed", message.type)
         finally:
-            self._slots.give_back(message.author)
+            self._slots.release(message.author)
 
     async def _deliver(self, message: Message, forwarder: PeerId | None) -> None:
         """Handle a message from `forwarder`, or directly from its author."""
-        concerns_us = self._concerns_us(message)
-        tracer = self._parts.tracer
+        may_continue = self._continues_trace(message)
+        tracer = self._context.tracer
         if forwarder is None:
-            admission = self._parts.trust.admit(message, concerns_us=concerns_us)
+            admission = self._context.trust.admit(message, may_continue=may_continue)
             with tracer.trace_handling(message, admission=admission):
                 await self._handle(message)
             return
         with (
-            self._arrival_span(message, forwarder, concerns_us=concerns_us),
+            self._arrival_span(message, forwarder, may_continue=may_continue),
             tracer.trace_message(
                 message.type, body_size=len(message.body), message_id=message.id
             ),
@@ -303,25 +307,25 @@ class Gossip:
     async def _handle(self, message: Message) -> None:
         subscriber = self._subscribers.get(message.type)
         if subscriber is None:
-            self._parts.counts["gossip.unhandled"] += 1
+            self._context.counts["gossip.unhandled"] += 1
             return
         await subscriber.handler(message)
 
     def _arrival_span(
-        self, message: Message, forwarder: PeerId, *, concerns_us: bool
+        self, message: Message, forwarder: PeerId, *, may_continue: bool
     ) -> AbstractContextManager[object]:
-        return self._parts.tracer.trace_gossip_deliver(
+        return self._context.tracer.trace_gossip_deliver(
             message,
             forwarder=forwarder,
-            admission=self._parts.trust.admit(
-                message, forwarder=forwarder, concerns_us=concerns_us
+            admission=self._context.trust.admit(
+                message, forwarder=forwarder, may_continue=may_continue
             ),
             latency_ns=self._codec.now_unix_ns() - message.sent_unix_ns,
         )
 
-    def _concerns_us(self, message: Message) -> bool:
+    def _continues_trace(self, message: Message) -> bool:
         """Return whether a trusted author's trace is continued."""
-        if not self._parts.trust.is_trusted(message.author):
+        if not self._context.trust.is_trusted(message.author):
             return False
         subscriber = self._subscribers.get(message.type)
         return subscriber is not None and subscriber.continues(message)

@@ -1,4 +1,4 @@
-"""Seals and verifies messages with one peer's identity, clock and size limits."""
+"""Message signing, verification and replay protection for one peer."""
 
 import heapq
 from collections import Counter
@@ -26,26 +26,33 @@ from zerostate.telemetry.propagation import TraceCarrier
 from zerostate.units import NS_PER_S
 
 MAX_SEEN: Final = 131_072
-"""Message ids remembered in total, about 30 MB. When this is full, new messages are
-refused: a message whose id is forgotten too early could be replayed."""
+"""Maximum message ids in the replay cache (about 30 MB).
+
+When it is full, new messages are rejected, because evicting an id early would allow a
+replay.
+"""
 
 MAX_SEEN_PER_AUTHOR: Final = 32_768
-"""Ids remembered for one author: more than it may gossip while they are remembered
-(100/s for 240 s), so that no single author fills the set."""
+"""Maximum ids per author, so that no single author can fill the replay cache.
+
+This exceeds what an author may gossip during the retention period (100/s for 240 s).
+"""
 
 OFF_LOOP_BYTES: Final = 1 << 20
-"""Messages from this size on, in bytes, are signed and verified in a thread: hashing 16
-MiB would block the event loop for some 100 ms."""
+"""Size from which messages are signed and verified in a worker thread.
+
+Hashing 16 MiB would block the event loop for about 100 ms.
+"""
 
 _Key = tuple[PeerId, MessageId]
 
 
 @final
 class SeenMessages:
-    """The ids of messages that were processed, by author.
+    """Replay cache of processed message ids, keyed by author.
 
-    An id is remembered until its message would be refused because of its age, so no
-    message can be replayed. The set is bounded by `MAX_SEEN`, whatever peers send.
+    An id is retained until its message would be rejected as too old, so no message can
+    be replayed. The size never exceeds `MAX_SEEN`.
     """
 
     def __init__(
@@ -64,11 +71,11 @@ class SeenMessages:
         return len(self._seen)
 
     def add(self, message: Message, *, now_unix_ns: int) -> None:
-        """Remember `message`.
+        """Add `message` to the cache.
 
         Raises:
-            MessageRefusedError: ``replayed`` if it is remembered already, ``seen_full``
-                if there is no room; nothing was changed.
+            MessageRefusedError: ``replayed`` if it is already present, or ``seen_full``
+                if the cache is full. It is not added.
         """
         self._remove_old(now_unix_ns)
         if message in self:
@@ -96,10 +103,10 @@ class SeenMessages:
 
 @final
 class MessageCodec:
-    """Seals outgoing messages, verifies incoming ones, and counts refusals.
+    """Signs outbound messages, verifies inbound ones and counts rejections.
 
     Attributes:
-        refused: Refused messages, by reason.
+        refused: Rejected messages by reason.
         counts: Other counters: ``headers.dropped``, malformed trace headers of messages
             that were accepted nevertheless.
         max_stream_bytes: Largest envelope on a stream.
@@ -145,7 +152,7 @@ class MessageCodec:
         ttl_s: float,
         **fields: Unpack[Fields],
     ) -> bytes:
-        """Do the same as `seal`, synchronously: for bodies that are always small."""
+        """Synchronous variant of `seal`, for bodies that are always small."""
         sent_unix_ns = self._clock.wall_ns()
         return encode_message(
             self._identity,
@@ -162,7 +169,7 @@ class MessageCodec:
 
         Raises:
             MessageRefusedError: The peer does not follow the protocol. Not counted yet;
-                see `count_refusal`.
+                see `count_rejection`.
         """
         if len(data) < OFF_LOOP_BYTES:
             message = open_message(data)
@@ -176,7 +183,7 @@ class MessageCodec:
         """Verify a message from the gossip mesh.
 
         Raises:
-            MessageRefusedError: Not counted yet; see `count_refusal`.
+            MessageRefusedError: Not counted yet; see `count_rejection`.
         """
         if len(data) > self.max_gossip_bytes:
             raise MessageRefusedError("gossip_too_large", f"{len(data)} bytes")
@@ -189,10 +196,10 @@ class MessageCodec:
             self.counts["headers.dropped"] += message.dropped_headers
 
     def check_times(self, message: Message) -> None:
-        """Check the age of `message`, and that it has not expired.
+        """Check the clock skew and expiry of `message`.
 
         Raises:
-            MessageRefusedError: Not counted yet; see `count_refusal`.
+            MessageRefusedError: Not counted yet; see `count_rejection`.
         """
         check_times(message, self._clock.wall_ns())
 
@@ -201,18 +208,17 @@ class MessageCodec:
         return message in self._seen
 
     def now_unix_ns(self) -> int:
-        """Return the time by our wall clock."""
         return self._clock.wall_ns()
 
     def admit(self, message: Message) -> None:
-        """Note that `message` is processed now, so that a repeat is refused.
+        """Record `message` as processed, so that a replay is rejected.
 
         Raises:
             MessageRefusedError: ``replayed`` or ``seen_full``; not counted yet.
         """
         self._seen.add(message, now_unix_ns=self._clock.wall_ns())
 
-    def count_refusal(self, exc: Exception) -> None:
-        """Count `exc` if it is a refusal."""
+    def count_rejection(self, exc: Exception) -> None:
+        """Count `exc` if it is a `MessageRefusedError`."""
         if isinstance(exc, MessageRefusedError):
             self.refused[exc.reason] += 1

@@ -1,4 +1,4 @@
-"""Messages on a stream: four bytes of length, big-endian, then a signed envelope."""
+"""Stream framing: a four-byte big-endian length followed by a signed envelope."""
 
 import logging
 from collections.abc import Awaitable, Callable, Sequence
@@ -16,23 +16,24 @@ from zerostate.p2p.host import Stream
 from zerostate.p2p.limits import FairShares
 
 LENGTH_BYTES: Final = 4
-"""Size of the length in front of a message."""
 
 FRAME_TIMEOUT_S: Final = 30.0
-"""Longest time from a message's first byte to the end of its length, and from there to
-its last byte, in seconds each: 16 MiB at 4.5 Mbit/s. Slower streams are closed, so that
-no peer can keep them open forever."""
+"""Timeout for the rest of a length prefix, and again for the body: 16 MiB at 4.5 Mbit/s.
+
+Slower streams are closed, so that a peer cannot hold them open indefinitely.
+"""
 
 MAX_UNSENT_BYTES: Final = 128 << 20
-"""Bytes that wait to be sent to all peers, for requests and for replies each (128 MiB).
-One peer alone gets half: four of the largest messages."""
+"""Send buffer limit across all peers, separately for requests and replies.
+
+A single peer may use half, which is four maximum-size messages.
+"""
 
 FRAME_OVERHEAD_BYTES: Final = 256
-"""Approximate memory that a waiting message takes in addition to its bytes, so that
-very many small ones are bounded too."""
+"""Approximate memory overhead per queued message, so that tiny messages are bounded too."""
 
 MAX_BATCH_BYTES: Final = 64 << 10
-"""Size of the messages written together, in bytes; the transport would split more."""
+"""Maximum size of a batched write; the transport would split larger ones."""
 
 _logger: Final = logging.getLogger("zerostate.p2p")
 
@@ -41,37 +42,37 @@ async def read_frame(
     stream: Stream,
     *,
     max_bytes: int,
-    room_for: Callable[[int], Awaitable[None]] | None = None,
+    reserve: Callable[[int], Awaitable[None]] | None = None,
 ) -> bytes:
-    """Return the next message; wait for its first byte without a limit.
+    """Return the next message, waiting indefinitely for its first byte.
 
     Args:
         stream: The stream to read from.
         max_bytes: Largest accepted message.
-        room_for: Called with the message's size before the message is read.
+        reserve: Called with the message's size before the message is read.
 
     Raises:
         PeerLostError: The stream ended, or the message took too long.
-        MessageRefusedError: ``frame_too_large``; the stream cannot be used any more.
+        MessageRefusedError: ``frame_too_large``; the stream is no longer usable.
     """
     length = await stream.read_exactly(1)
-    length += await _read_in_time(stream, LENGTH_BYTES - 1)
+    length += await _read_with_timeout(stream, LENGTH_BYTES - 1)
     size_bytes = int.from_bytes(length, "big")
     if size_bytes > max_bytes:
         raise MessageRefusedError(
             "frame_too_large", f"{size_bytes} bytes; the limit is {max_bytes}"
         )
-    if room_for is not None:
-        await room_for(size_bytes)
-    return await _read_in_time(stream, size_bytes)
+    if reserve is not None:
+        await reserve(size_bytes)
+    return await _read_with_timeout(stream, size_bytes)
 
 
-async def _read_in_time(stream: Stream, size_bytes: int) -> bytes:
+async def _read_with_timeout(stream: Stream, size_bytes: int) -> bytes:
     if stream.ahead_bytes >= size_bytes:
         return await stream.read_exactly(size_bytes)
     with trio.move_on_after(FRAME_TIMEOUT_S):
         return await stream.read_exactly(size_bytes)
-    raise PeerLostError(f"{stream.remote} took too long to send a message")
+    raise PeerLostError(f"timed out reading a message from {stream.remote}")
 
 
 async def write_frame(stream: Stream, data: bytes, *, max_bytes: int) -> None:
@@ -89,7 +90,7 @@ async def _write_frames(stream: Stream, messages: Sequence[bytes]) -> None:
     with trio.move_on_after(FRAME_TIMEOUT_S) as scope:
         await stream.write(_framed(messages))
     if scope.cancelled_caught:
-        raise PeerLostError(f"{stream.remote} does not read")
+        raise PeerLostError(f"timed out writing to {stream.remote}")
 
 
 def _framed(messages: Sequence[bytes]) -> bytes:
@@ -102,27 +103,22 @@ def _framed(messages: Sequence[bytes]) -> bytes:
 
 
 def check_size(size_bytes: int, *, max_bytes: int) -> None:
-    """Check the size of an outgoing message.
-
-    Raises:
-        MessageTooLargeError: It exceeds `max_bytes`.
-    """
+    """Raise `MessageTooLargeError` if an outbound message exceeds `max_bytes`."""
     if size_bytes > max_bytes:
         raise MessageTooLargeError(f"{size_bytes} bytes; the limit is {max_bytes}")
 
 
 @final
 class FrameWriter:
-    """Writes whole messages to one stream, in order; callers never wait for the peer.
+    """Ordered, non-blocking message writer for one stream.
 
-    `run` must run as long as the stream is used.
+    `run` must be running while the stream is in use.
 
     Args:
         stream: The stream to write to.
-        max_bytes: Largest message.
-        room: Bytes that may wait, shared with the other streams.
-        on_broken: Called once, when a message could not be written completely; the
-            stream cannot be used any more then.
+        max_bytes: Maximum message size.
+        budget: Send buffer budget, shared with other streams.
+        on_broken: Called once if a write is incomplete, which makes the stream unusable.
     """
 
     def __init__(
@@ -130,14 +126,14 @@ class FrameWriter:
         stream: Stream,
         *,
         max_bytes: int,
-        room: FairShares,
+        budget: FairShares,
         on_broken: Callable[[], Awaitable[None]],
     ) -> None:
         self._stream = stream
         self._max_bytes = max_bytes
-        self._room = room
+        self._budget = budget
         self._on_broken = on_broken
-        self._waiting: dict[object, bytes] = {}
+        self._queue: dict[object, bytes] = {}
         self._unsent_bytes = 0
         self._is_writing = False
         self._is_broken = False
@@ -145,34 +141,34 @@ class FrameWriter:
         self._written = trio.lowlevel.ParkingLot()
 
     def put(self, key: object, data: bytes) -> None:
-        """Write `data` immediately if possible, otherwise as soon as it is its turn.
+        """Write `data` immediately if possible; otherwise queue it.
 
         Args:
-            key: Identifies the message for `withdraw`; no waiting message has it.
+            key: Identifies the message for `withdraw`; must be unique in the queue.
             data: A sealed message.
 
         Raises:
-            MessageTooLargeError: It exceeds the largest message; nothing was sent.
-            OverloadedError: Too many bytes are waiting already; nothing was sent.
+            MessageTooLargeError: `data` exceeds the size limit; nothing was sent.
+            OverloadedError: The send buffer is full; nothing was sent.
             PeerLostError: The stream is broken; nothing was sent.
         """
         self._check_usable()
         check_size(len(data), max_bytes=self._max_bytes)
-        is_busy = self._waiting or self._is_writing
+        is_busy = self._queue or self._is_writing
         if is_busy or not self._stream.write_now(_framed([data])):
-            self._take_room(data)
-            self._waiting[key] = data
+            self._reserve(data)
+            self._queue[key] = data
             self._wake.unpark()
 
     def withdraw(self, key: object) -> bool:
-        """Remove a message that is still waiting; return whether it was."""
-        data = self._waiting.pop(key, None)
+        """Remove a message from the queue; return whether it was still queued."""
+        data = self._queue.pop(key, None)
         if data is not None:
-            self._give_back([data])
+            self._release([data])
         return data is not None
 
     async def wait_unsent_below(self, limit_bytes: int) -> None:
-        """Return when fewer than `limit_bytes` are waiting.
+        """Wait until fewer than `limit_bytes` are queued.
 
         Raises:
             PeerLostError: The stream is broken.
@@ -182,10 +178,10 @@ class FrameWriter:
         self._check_usable()
 
     async def run(self) -> None:
-        """Write what is waiting, until the stream is broken or `stop` is called."""
+        """Write queued messages until the stream breaks or `stop` is called."""
         try:
             while not self._is_broken:
-                if self._is_writing or not self._waiting:
+                if self._is_writing or not self._queue:
                     await self._wake.park()
                 else:
                     await self._write(self._next_batch())
@@ -193,10 +189,10 @@ class FrameWriter:
             _logger.debug("stream to %s ended: %s", self._stream.remote, exc)
 
     def stop(self) -> None:
-        """Drop what is waiting, and accept nothing new."""
+        """Drop queued messages and reject new ones."""
         self._is_broken = True
-        self._give_back(list(self._waiting.values()))
-        self._waiting.clear()
+        self._release(list(self._queue.values()))
+        self._queue.clear()
         self._wake.unpark_all()
 
     async def _write(self, batch: list[bytes]) -> None:
@@ -207,7 +203,7 @@ class FrameWriter:
             is_complete = True
         finally:
             self._is_writing = False
-            self._give_back(batch)
+            self._release(batch)
             if not is_complete and not self._is_broken:
                 self.stop()
                 await self._on_broken()
@@ -215,24 +211,26 @@ class FrameWriter:
     def _next_batch(self) -> list[bytes]:
         keys: list[object] = []
         size_bytes = 0
-        for key, data in self._waiting.items():
+        for key, data in self._queue.items():
             size_bytes += len(data)
             if keys and size_bytes > MAX_BATCH_BYTES:
                 break
             keys.append(key)
-        return [self._waiting.pop(key) for key in keys]
+        return [self._queue.pop(key) for key in keys]
 
-    def _take_room(self, data: bytes) -> None:
+    def _reserve(self, data: bytes) -> None:
         size_bytes = len(data) + FRAME_OVERHEAD_BYTES
-        if not self._room.take(self._stream.remote, size_bytes):
-            raise OverloadedError(f"{self._unsent_bytes} bytes to one peer wait")
+        if not self._budget.take(self._stream.remote, size_bytes):
+            raise OverloadedError(
+                f"send buffer is full: {self._unsent_bytes} bytes queued for one peer"
+            )
         self._unsent_bytes += size_bytes
 
-    def _give_back(self, batch: list[bytes]) -> None:
+    def _release(self, batch: list[bytes]) -> None:
         size_bytes = sum(len(data) + FRAME_OVERHEAD_BYTES for data in batch)
         if size_bytes:
             self._unsent_bytes -= size_bytes
-            self._room.give_back(self._stream.remote, size_bytes)
+            self._budget.release(self._stream.remote, size_bytes)
         self._written.unpark_all()
 
     def _check_usable(self) -> None:

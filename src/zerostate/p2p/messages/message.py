@@ -1,7 +1,6 @@
-"""Encodes and signs one message, and verifies a received one.
+"""Stateless encoding, signing and verification of messages.
 
-Pure: no I/O, no clock, no state. Whether a message was seen before is checked by
-`zerostate.p2p.messages.codec`.
+Replay detection is in `zerostate.p2p.messages.codec`.
 """
 
 import re
@@ -31,14 +30,15 @@ PAYLOAD_TYPE: Final = b"/zerostate/message/1"
 """Payload type of the envelope."""
 
 MAX_CLOCK_SKEW_S: Final = 120
-"""Largest difference between ``sent`` and our clock, either way, in seconds. Peers'
-clocks are not synchronised. This also bounds how long ids must be remembered."""
+"""Maximum difference between a message's ``sent`` time and the local clock.
+
+Peers' clocks are not synchronised. This also bounds the retention of the replay cache.
+"""
 
 MAX_TOPIC_CHARS: Final = 128
-"""Longest gossip topic, in characters."""
 
 MAX_ERROR_CHARS: Final = 1024
-"""Longest error message in a reply, in characters."""
+"""Maximum length of the error message in a reply."""
 
 TRACE_HEADERS: Final = frozenset({TRACEPARENT, TRACESTATE, BAGGAGE})
 """Headers that a message's trace context is read from."""
@@ -48,13 +48,15 @@ _MAX_CODE_CHARS: Final = 64
 _CANONICAL_PARENT: Final = re.compile(
     "00-(?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16}-0[0-3]"
 )
-"""A traceparent that `TraceCarrier.from_headers` would return unchanged, like every one
-that our peers send. Most messages have no other header, and parsing the headers in full
-took longer than decoding all the rest."""
+"""A traceparent in the canonical form that ZeroState peers send.
+
+It enables a fast path: most messages have no other header, and full header parsing
+takes longer than decoding the rest of the message.
+"""
 
 
 class Fields(TypedDict, total=False):
-    """The fields that only some messages have; see `zerostate.p2p.Message`."""
+    """Optional message fields; see `zerostate.p2p.Message`."""
 
     message_id: MessageId
     to: PeerId | None
@@ -105,14 +107,14 @@ def decode_message(
     remote: PeerId | None = None,
     topic: str | None = None,
 ) -> Message:
-    """Verify a message completely, except whether it was seen before.
+    """Decode and verify a message, except for replay detection.
 
     Args:
         data: The envelope, as received.
-        now_unix_ns: Our wall clock.
-        me: With `remote`: it came on a stream, and must be addressed to us.
-        remote: The peer that the stream is with.
-        topic: It came over gossip on this topic.
+        now_unix_ns: Local wall-clock time.
+        me: The local peer id; with `remote`, enables the checks for direct streams.
+        remote: The remote peer of the stream.
+        topic: The topic on which a gossip message arrived.
 
     Raises:
         MessageRefusedError: With the reason; `data` must not be used.
@@ -127,7 +129,7 @@ def decode_message(
 
 
 def open_message(data: bytes) -> Message:
-    """Verify what a message contains: signature, author, structure and type.
+    """Verify a message's signature, author, structure and type.
 
     Raises:
         MessageRefusedError: ``bad_envelope``, ``malformed``, ``author_mismatch`` or
@@ -148,14 +150,13 @@ def open_message(data: bytes) -> Message:
 
 
 def check_on_stream(message: Message, *, me: PeerId, remote: PeerId) -> None:
-    """Check author and addressee of a message from a direct stream.
+    """Check the author and recipient of a message from a direct stream.
 
     Args:
         message: The message.
-        me: Our peer id; the message must be addressed to it, or be gossip for everyone
-            that its author sends again directly.
-        remote: The peer that the stream is with, authenticated by the Noise handshake;
-            it must be the author.
+        me: The local peer id. The message must be addressed to it, or be a broadcast
+            that its author resends directly.
+        remote: The stream's authenticated remote peer, which must be the author.
 
     Raises:
         MessageRefusedError: ``peer_mismatch`` or ``not_addressed``.
@@ -167,7 +168,7 @@ def check_on_stream(message: Message, *, me: PeerId, remote: PeerId) -> None:
 
 
 def check_on_topic(message: Message, topic: str) -> None:
-    """Check that a message from a gossip topic was made for that topic.
+    """Check that a gossip message was signed for the topic on which it arrived.
 
     Raises:
         MessageRefusedError: ``topic_mismatch`` or ``malformed``; it must not be
@@ -185,12 +186,12 @@ def check_times(message: Message, now_unix_ns: int) -> None:
     Raises:
         MessageRefusedError: ``clock_skew`` or ``expired``.
     """
-    off_ns = now_unix_ns - message.sent_unix_ns
-    if abs(off_ns) > MAX_CLOCK_SKEW_S * NS_PER_S:
+    skew_ns = now_unix_ns - message.sent_unix_ns
+    if abs(skew_ns) > MAX_CLOCK_SKEW_S * NS_PER_S:
         raise MessageRefusedError(
             "clock_skew",
-            f"sent {off_ns / NS_PER_S:.0f} s before our clock's now; "
-            f"at most {MAX_CLOCK_SKEW_S} s either way: are both clocks right?",
+            f"message age is {skew_ns / NS_PER_S:.0f} s by the local clock, but "
+            f"at most {MAX_CLOCK_SKEW_S} s of skew is allowed; check both clocks",
         )
     if now_unix_ns >= message.expires_unix_ns:
         raise MessageRefusedError("expired")
@@ -239,18 +240,18 @@ def _read_headers(headers: Mapping[str, str]) -> tuple[TraceCarrier, int]:
         return TraceCarrier(), 0
     if len(headers) == 1 and _CANONICAL_PARENT.fullmatch(headers.get(TRACEPARENT, "")):
         return TraceCarrier(headers[TRACEPARENT]), 0
-    given = dict(headers)
-    carrier = TraceCarrier.from_headers(given)
-    return carrier, _count_dropped(given, carrier)
+    header_dict = dict(headers)
+    carrier = TraceCarrier.from_headers(header_dict)
+    return carrier, _count_dropped(header_dict, carrier)
 
 
 def _count_dropped(headers: Mapping[str, str], carrier: TraceCarrier) -> int:
     """Return how many of the trace headers in `headers` are malformed.
 
-    They are missing in `carrier`. A tracestate is dropped along with a malformed
-    traceparent, but is not malformed itself then.
+    These are absent from `carrier`. A tracestate that is dropped only because the
+    traceparent is malformed is not counted.
     """
-    kept = carrier.headers()
-    given = {name.lower() for name, value in headers.items() if value}
-    lost = given & TRACE_HEADERS - kept.keys()
-    return len(lost - {TRACESTATE} if TRACEPARENT in lost else lost)
+    parsed = carrier.headers()
+    present = {name.lower() for name, value in headers.items() if value}
+    dropped = present & TRACE_HEADERS - parsed.keys()
+    return len(dropped - {TRACESTATE} if TRACEPARENT in dropped else dropped)

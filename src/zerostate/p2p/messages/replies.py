@@ -1,4 +1,4 @@
-"""Replies: sent on the stream of their request, and stored for repeated requests."""
+"""Reply writer, and the reply cache for retried requests."""
 
 from collections import OrderedDict
 from dataclasses import dataclass, field
@@ -16,28 +16,29 @@ from zerostate.telemetry.propagation import TraceCarrier
 from zerostate.units import NS_PER_S
 
 MAX_CACHED_REPLIES: Final = 4096
-"""Replies stored in total."""
 
 MAX_CACHED_BYTES: Final = 64 << 20
-"""Their total size, in bytes (64 MiB)."""
 
 AUTHOR_SHARE: Final = 4
-"""The replies to one author take at most this part, a quarter, of count and size; its
-own oldest one is removed first."""
+"""Divisor of both cache limits that gives the per-author limits.
+
+An author over its limit has its own oldest reply evicted.
+"""
 
 REPLY_TTL_S: Final = 110.0
-"""Time until a reply expires, in seconds: as long as its request may wait
-(`zerostate.p2p.config.MAX_TIMEOUT_S`), since it may be sent again."""
+"""Lifetime of a reply, which may be resent until `zerostate.p2p.config.MAX_TIMEOUT_S`."""
 
 MAX_UNREAD_BYTES: Final = 1 << 20
-"""Replies that may wait on one stream before the next request is read from it, in bytes
-(1 MiB): a peer that does not read its replies gets no more work done."""
+"""Queued reply bytes at which reading requests from the stream pauses.
+
+This applies backpressure to a peer that does not read its replies.
+"""
 
 ACK_NEW: Final = b"\x01"
-"""Body of the reply to gossip on a stream: it was new."""
+"""Reply body that acknowledges directly delivered gossip as new."""
 
 ACK_DUPLICATE: Final = b"\x00"
-"""Body of the reply to gossip on a stream: it had arrived before."""
+"""Reply body that acknowledges directly delivered gossip as a duplicate."""
 
 
 @dataclass(slots=True)
@@ -48,16 +49,12 @@ class _Author:
 
 @final
 class ReplyCache:
-    """Sealed replies to requests that may be repeated.
+    """Cache of sealed replies to retryable requests, limited in count and total size.
 
-    A reply is stored until its request would be refused because of its age, or until
-    there is no room for it. A repeat after that is refused as ``replayed``, so no
-    request is processed twice for lack of room. The caller ensures this by admitting a
-    request (`MessageCodec.admit`) before processing it.
-
-    Args:
-        limit: Replies in total.
-        limit_bytes: Their total size.
+    A reply is retained until its request would be rejected as too old, or until it is
+    evicted. A later retry is rejected as ``replayed``, so eviction never causes a
+    request to be processed twice. The caller ensures this by calling
+    `MessageCodec.admit` before processing a request.
     """
 
     def __init__(
@@ -98,8 +95,8 @@ class ReplyCache:
             self._remove(*next(iter(self._oldest)))
 
     def _remove_old(self, now_unix_ns: int) -> None:
-        # In the order in which they were added, which is nearly that of their age. One
-        # that stays too long does no harm: its request is refused, and all are bounded.
+        # Insertion order approximates age. An entry that lingers is harmless: its
+        # request is rejected anyway, and the cache is bounded.
         while self._oldest:
             key, horizon = next(iter(self._oldest.items()))
             if horizon >= now_unix_ns:
@@ -124,12 +121,15 @@ class ReplyWriter:
     """
 
     def __init__(
-        self, stream: Stream, codec: MessageCodec, *, room: FairShares
+        self, stream: Stream, codec: MessageCodec, *, budget: FairShares
     ) -> None:
         self._stream = stream
         self._codec = codec
         self._writer = FrameWriter(
-            stream, max_bytes=codec.max_stream_bytes, room=room, on_broken=stream.aclose
+            stream,
+            max_bytes=codec.max_stream_bytes,
+            budget=budget,
+            on_broken=stream.aclose,
         )
         self.run: Final = self._writer.run
         self.stop: Final = self._writer.stop
@@ -137,7 +137,7 @@ class ReplyWriter:
     async def seal(
         self, request: Message, body: bytes, failure: ZeroStateError | None = None
     ) -> bytes:
-        """Return the sealed reply to `request`: `body`, or why it failed."""
+        """Return the sealed reply to `request`, containing either `body` or `failure`."""
         return await self._codec.seal(
             request.type,
             body,
@@ -150,11 +150,11 @@ class ReplyWriter:
         )
 
     def send(self, reply: bytes) -> None:
-        """Send a sealed reply, immediately or as soon as it is its turn.
+        """Send a sealed reply immediately if possible; otherwise queue it.
 
         Raises:
-            MessageTooLargeError: It exceeds the largest message.
-            OverloadedError: Too many bytes are waiting already.
+            MessageTooLargeError: `reply` exceeds the size limit.
+            OverloadedError: The send buffer is full.
             PeerLostError: The stream has ended.
         """
         self._writer.put(object(), reply)
@@ -164,11 +164,11 @@ class ReplyWriter:
         self.send(await self.seal(request, body))
 
     async def refuse(self, request: Message, failure: ZeroStateError) -> None:
-        """Seal and `send` the reason why a request failed."""
+        """Seal and `send` an error reply."""
         self.send(await self.seal(request, b"", failure))
 
     async def wait_read(self) -> None:
-        """Return when the peer has read its replies, except for a few.
+        """Wait until fewer than `MAX_UNREAD_BYTES` of replies are queued.
 
         Raises:
             PeerLostError: The stream has ended.
@@ -176,6 +176,6 @@ class ReplyWriter:
         await self._writer.wait_unsent_below(MAX_UNREAD_BYTES)
 
     async def aclose(self) -> None:
-        """Drop what is waiting, and close the stream."""
+        """Drop queued replies and close the stream."""
         self.stop()
         await self._stream.aclose()

@@ -1,6 +1,6 @@
-"""Requests to other peers, on one long-lived stream to each.
+"""Outbound requests, multiplexed over one long-lived stream per peer.
 
-Requests on a stream may overlap; a reply names its request by id.
+Replies are matched to requests by message id.
 """
 
 import logging
@@ -23,7 +23,7 @@ from zerostate.errors import (
 )
 from zerostate.ids import MessageId, PeerId, new_message_id
 from zerostate.p2p.config import MAX_TIMEOUT_S
-from zerostate.p2p.context import Parts
+from zerostate.p2p.context import PeerContext
 from zerostate.p2p.host import Stream
 from zerostate.p2p.limits import FairShares
 from zerostate.p2p.messages.codec import MessageCodec
@@ -38,30 +38,28 @@ from zerostate.p2p.types import Message, Published, require_registered
 from zerostate.telemetry.propagation import TraceCarrier
 
 MAX_PENDING_PER_PEER: Final = 256
-"""Requests to one peer that may wait for a reply; one more is refused."""
+"""Maximum in-flight requests per peer; further ones are rejected."""
 
 RETIRE_POLL_S: Final = 0.5
 """How often a replaced stream checks whether it can be closed, in seconds."""
 
 MAX_ATTEMPTS: Final = 16
-"""Most attempts of one request."""
 
-FIRST_PAUSE_S: Final = 1.0
-"""Pause before a request is sent again to a peer that was overloaded or lost, in
-seconds; each further pause is `PAUSE_FACTOR` times as long. After a timeout there is no
-pause."""
+INITIAL_BACKOFF_S: Final = 1.0
+"""Initial backoff before retrying a peer that was overloaded or lost.
 
-PAUSE_FACTOR: Final = 4
-"""How much longer each further pause is."""
+It is multiplied by `BACKOFF_FACTOR` for each further retry. Timeouts are retried immediately.
+"""
+
+BACKOFF_FACTOR: Final = 4
 
 CANCEL_TTL_S: Final = 30.0
-"""Time until a cancellation expires, in seconds."""
 
 _logger: Final = logging.getLogger("zerostate.p2p")
 
 
 class _PendingReply:
-    """A request that waits for its reply."""
+    """An in-flight request's reply slot."""
 
     def __init__(self) -> None:
         self.ended: Final = trio.Event()
@@ -76,21 +74,24 @@ class _PendingReply:
 
 @final
 class RequestStream:
-    """One stream to one peer, with the requests that wait on it."""
+    """The request stream to one peer, with its in-flight requests."""
 
     def __init__(
         self,
         stream: Stream,
         codec: MessageCodec,
         *,
-        room: FairShares,
+        budget: FairShares,
         counts: Counter[str],
     ) -> None:
         self._stream = stream
         self._codec = codec
         self._counts = counts
         self._writer = FrameWriter(
-            stream, max_bytes=codec.max_stream_bytes, room=room, on_broken=self.aclose
+            stream,
+            max_bytes=codec.max_stream_bytes,
+            budget=budget,
+            on_broken=self.aclose,
         )
         self._pending: dict[MessageId, _PendingReply] = {}
         self.write: Final = self._writer.run
@@ -102,20 +103,24 @@ class RequestStream:
         """Send one sealed message and return the reply to it.
 
         Raises:
-            OverloadedError: `MAX_PENDING_PER_PEER` requests are waiting already, or too
-                many bytes wait to be sent; nothing was sent.
+            OverloadedError: `MAX_PENDING_PER_PEER` requests are in flight, or the send
+                buffer is full; nothing was sent.
             PeerLostError: The stream ended first; the peer may or may not have acted.
 
         Cancellation: The peer may or may not act; its reply is dropped. See `notify`.
         """
         if len(self._pending) >= MAX_PENDING_PER_PEER:
-            raise OverloadedError(f"{len(self._pending)} requests to one peer wait")
+            raise OverloadedError(
+                f"too many requests in flight to one peer: {len(self._pending)}"
+            )
         if self.is_broken or message_id in self._pending:
-            raise PeerLostError(f"the stream to {self._stream.remote} cannot be used")
+            raise PeerLostError(
+                f"the stream to {self._stream.remote} is broken, or the request is already in flight"
+            )
         pending = self._pending[message_id] = _PendingReply()
         try:
-            # Written by another task: if this one is cancelled, half a message must not
-            # break the stream for all other requests.
+            # A separate task writes, so that cancelling this one cannot leave a partial
+            # message that breaks the stream for other requests.
             self._writer.put(message_id, data)
             return await pending.wait(self._stream.remote)
         finally:
@@ -144,29 +149,26 @@ class RequestStream:
                     pending.reply = reply
                     pending.ended.set()
         except (PeerLostError, MessageRefusedError) as exc:
-            self._codec.count_refusal(exc)
+            self._codec.count_rejection(exc)
             _logger.debug("stream to %s ended: %s", self._stream.remote, exc)
         finally:
             await self.aclose()
 
     async def retire(self) -> None:
-        """Close the stream when its last request has ended.
-
-        For a stream that gets no new ones. Each request has its own deadline.
-        """
+        """Close a replaced stream once its in-flight requests finish or time out."""
         while self._pending and not self.is_broken:  # noqa: ASYNC110  # rare, and no event fits
             await trio.sleep(RETIRE_POLL_S)
         await self.aclose()
 
     def abandon(self) -> None:
-        """End all waiting requests with `PeerLostError`, and accept no new ones."""
+        """Fail all in-flight requests with `PeerLostError` and reject new ones."""
         self.is_broken = True
         self._writer.stop()
         for pending in self._pending.values():
             pending.ended.set()
 
     async def aclose(self) -> None:
-        """Do the same as `abandon`, and close the stream."""
+        """Call `abandon` and close the stream."""
         self.abandon()
         await self._stream.aclose()
 
@@ -175,10 +177,10 @@ class RequestStream:
 class RequestStreams:
     """The request streams to all peers, opened when first needed."""
 
-    def __init__(self, parts: Parts, codec: MessageCodec) -> None:
-        self._parts = parts
+    def __init__(self, context: PeerContext, codec: MessageCodec) -> None:
+        self._context = context
         self._codec = codec
-        self._room = FairShares(MAX_UNSENT_BYTES)
+        self._send_budget = FairShares(MAX_UNSENT_BYTES)
         self._streams: dict[PeerId, RequestStream] = {}
         self._opening: dict[PeerId, trio.Lock] = {}
 
@@ -191,23 +193,23 @@ class RequestStreams:
         current = self.current(peer_id)
         if current is not None:
             return current
-        if peer_id not in self._parts.host.connected():
+        if peer_id not in self._context.host.connected():
             raise PeerUnreachableError(f"{peer_id} is not connected")
         lock = self._opening.setdefault(peer_id, trio.Lock())
         async with lock:
             return self.current(peer_id) or await self._open(peer_id, lock)
 
     async def _open(self, peer_id: PeerId, lock: trio.Lock) -> RequestStream:
-        stream = await self._parts.host.open_stream(peer_id)
+        stream = await self._context.host.open_stream(peer_id)
         if self._opening.get(peer_id) is not lock:
             # `drop` was called meanwhile: the stream belongs to an ended session.
             await stream.aclose()
             raise PeerUnreachableError(f"{peer_id} is not connected any more")
         opened = self._streams[peer_id] = RequestStream(
-            stream, self._codec, room=self._room, counts=self._parts.counts
+            stream, self._codec, budget=self._send_budget, counts=self._context.counts
         )
-        self._parts.start(opened.write)
-        self._parts.start(opened.read_replies)
+        self._context.start(opened.write)
+        self._context.start(opened.read_replies)
         return opened
 
     def current(self, peer_id: PeerId) -> RequestStream | None:
@@ -219,7 +221,7 @@ class RequestStreams:
         """Open a new stream for the next request; current ones keep the old one."""
         stream = self._streams.pop(peer_id, None)
         if stream is not None:
-            self._parts.start(stream.retire)
+            self._context.start(stream.retire)
 
     def drop(self, peer_id: PeerId) -> None:
         """Close the stream to a disconnected peer; its requests fail immediately."""
@@ -227,7 +229,7 @@ class RequestStreams:
         stream = self._streams.pop(peer_id, None)
         if stream is not None:
             stream.abandon()
-            self._parts.start(stream.aclose)
+            self._context.start(stream.aclose)
 
 
 @dataclass(frozen=True, slots=True)
@@ -241,12 +243,12 @@ class _Sealed:
 
 @final
 class Requests:
-    """Sends requests, once or until they are answered."""
+    """Request client with retries and cancellation."""
 
     def __init__(
-        self, parts: Parts, codec: MessageCodec, streams: RequestStreams
+        self, context: PeerContext, codec: MessageCodec, streams: RequestStreams
     ) -> None:
-        self._parts = parts
+        self._context = context
         self._codec = codec
         self._streams = streams
 
@@ -262,22 +264,24 @@ class Requests:
         """See `zerostate.p2p.node.PeerNode.request`."""
         require_registered(message_type)
         if not 1 <= attempts <= MAX_ATTEMPTS:
-            raise ValueError(f"attempts is {attempts}; it is 1 to {MAX_ATTEMPTS}")
+            raise ValueError(
+                f"attempts must be between 1 and {MAX_ATTEMPTS}, got {attempts}"
+            )
         wait_s = self._timeout(timeout_s)
         message_id = new_message_id()
-        tracer = self._parts.tracer
+        tracer = self._context.tracer
         with tracer.trace_request(
             peer_id,
             message_type,
             message_id=message_id,
             body_size=len(body),
-            relay=self._parts.relay_to(peer_id),
+            relay=self._context.relay_to(peer_id),
         ):
             check_size(len(body), max_bytes=self._codec.max_stream_bytes)
             data = await self._codec.seal(
                 message_type,
                 body,
-                self._parts.trust.outgoing(tracer.carrier(), peer_id),
+                self._context.trust.outgoing(tracer.carrier(), peer_id),
                 ttl_s=wait_s,
                 message_id=message_id,
                 to=peer_id,
@@ -288,7 +292,7 @@ class Requests:
             reply = None
             try:
                 with trio.move_on_after(wait_s):
-                    reply = await self._until_answered(request, wait_s, attempts)
+                    reply = await self._send_with_retries(request, wait_s, attempts)
             finally:
                 if reply is None:
                     self._cancel(request, message_type)
@@ -299,12 +303,12 @@ class Requests:
     ) -> bool:
         """See `zerostate.p2p.node.PeerNode.deliver_direct`."""
         wait_s = self._timeout(timeout_s)
-        with self._parts.tracer.trace_request(
+        with self._context.tracer.trace_request(
             peer_id,
             published.message_type,
             message_id=published.message_id,
             body_size=published.body_size,
-            relay=self._parts.relay_to(peer_id),
+            relay=self._context.relay_to(peer_id),
         ):
             request = _Sealed(peer_id, published.message_id, published.envelope)
             reply = None
@@ -312,33 +316,33 @@ class Requests:
                 reply = await self._send(request)
             return _body_of(reply, request, wait_s) == ACK_DUPLICATE
 
-    async def _until_answered(
+    async def _send_with_retries(
         self, request: _Sealed, wait_s: float, attempts: int
     ) -> Message:
-        """Send the same message until it is answered; the last attempt may fail."""
-        pause_s = FIRST_PAUSE_S
+        """Resend the same message until a reply arrives; the last attempt's error propagates."""
+        backoff_s = INITIAL_BACKOFF_S
         for attempt in range(2, attempts + 1):
             outcome = await self._attempt(request, wait_s / attempts)
             if isinstance(outcome, Message):
                 return outcome
             if not isinstance(outcome, RequestTimeoutError):
-                # The pause comes first: a stream breaks just before its peer is lost.
-                await trio.sleep(pause_s)
-                await self._parts.presence.wait_here(request.peer_id)
-                pause_s *= PAUSE_FACTOR
-            self._parts.counts["requests.sent_again"] += 1
-            self._parts.tracer.record_repeat(attempt, outcome)
+                # Back off first: a stream breaks just before its peer is reported lost.
+                await trio.sleep(backoff_s)
+                await self._context.presence.wait_here(request.peer_id)
+                backoff_s *= BACKOFF_FACTOR
+            self._context.counts["requests.sent_again"] += 1
+            self._context.tracer.record_repeat(attempt, outcome)
         return await self._send(request)
 
-    async def _attempt(self, request: _Sealed, share_s: float) -> Message | P2PError:
-        """Return the reply, or a failure after which the request can be repeated."""
+    async def _attempt(self, request: _Sealed, timeout_s: float) -> Message | P2PError:
+        """Return the reply, or a retryable error."""
         try:
-            with trio.move_on_after(share_s) as scope:
+            with trio.move_on_after(timeout_s) as scope:
                 reply = await self._send(request)
         except (PeerLostError, PeerUnreachableError, OverloadedError) as exc:
             return exc
         if scope.cancelled_caught:
-            return RequestTimeoutError(f"no reply within {share_s:g} s")
+            return RequestTimeoutError(f"no reply within {timeout_s:g} s")
         if reply.error_code == OverloadedError.code:
             return OverloadedError(reply.error_message)
         return reply
@@ -348,7 +352,7 @@ class Requests:
         return await stream.request(request.data, request.message_id)
 
     def _cancel(self, request: _Sealed, message_type: str) -> None:
-        """Notify the peer, if it is connected, that we no longer wait for its reply."""
+        """Send a cancellation notice for `request` if the peer is connected."""
         stream = self._streams.current(request.peer_id)
         if stream is None:
             return
@@ -365,11 +369,11 @@ class Requests:
         stream.notify(message_id, notice)
 
     def _timeout(self, timeout_s: float | None) -> float:
-        default_s = self._parts.config.request_timeout_s
+        default_s = self._context.config.request_timeout_s
         wait_s = default_s if timeout_s is None else timeout_s
         if not 0 < wait_s <= MAX_TIMEOUT_S:
             raise ValueError(
-                f"timeout_s is {wait_s}; it is above 0, up to {MAX_TIMEOUT_S}"
+                f"timeout_s must be > 0 and <= {MAX_TIMEOUT_S}, got {wait_s}"
             )
         return wait_s
 
