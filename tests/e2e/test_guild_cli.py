@@ -158,8 +158,8 @@ UNKNOWN = "guild-" + "0" * 32
 @pytest.mark.parametrize(
     ("words", "code", "says"),
     [
-        (["show", UNKNOWN], "guild_not_found", f"no guild {UNKNOWN} here"),
-        (["leave", UNKNOWN], "guild_not_found", f"no guild {UNKNOWN} here"),
+        (["show", UNKNOWN], "guild_not_found", f"guild {UNKNOWN} not found"),
+        (["leave", UNKNOWN], "guild_not_found", f"guild {UNKNOWN} not found"),
         (["show", "mine"], "invalid_query", "guild_id: not a guild id: 'mine'"),
         (
             ["create", "--wants", "x" * 65],
@@ -169,7 +169,7 @@ UNKNOWN = "guild-" + "0" * 32
         (
             ["create", "--wants", "wasm", "--members", "1000000"],
             "invalid_query",
-            "at most 50 members",
+            "members must be < guild.max_members (50",
         ),
         (
             ["create", "--wants", "wasm", "--ttl", "-1"],

@@ -7,7 +7,7 @@ The client may repeat this up to `MAX_EXCHANGES` times and then closes the strea
 The offset is calculated as in NTP (RFC 5905, section 8). With T1 and T4 by our clock,
 T2 and T3 by theirs::
 
-    offset = ((T2 - T1) + (T3 - T4)) / 2        theirs minus ours
+    offset = ((T2 - T1) + (T3 - T4)) / 2        remote minus local
     delay  = (T4 - T1) - (T3 - T2)              round-trip network time
 
 Even with asymmetric paths, the error of the offset is at most half the delay.

@@ -239,5 +239,5 @@ class Trust:
         return self._gate.visible(carrier, relation)
 
     def stats(self) -> Mapping[str, int]:
-        """Return how often each decision was made; see `TrustGate.stats`."""
+        """Return the trust decision counters; see `TrustGate.stats`."""
         return self._gate.stats()

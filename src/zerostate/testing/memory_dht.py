@@ -108,7 +108,7 @@ class MemoryDht:
         return self._held(best, self._seen(key, closest))
 
     async def find_peer(self, peer_id: PeerId) -> tuple[str, ...]:
-        """Return where `peer_id` can be dialled."""
+        """Return the dialable addresses of `peer_id`."""
         others = [self, *await self._closest(peer_id)]
         for other in others:
             host = other._host  # noqa: SLF001  # same class

@@ -229,7 +229,7 @@ def test_log_bytes_match_documented_vector():
         at_unix_ns=JOINED_NS,
     )
     join = sign_join(member, request)
-    ours = GuildLog(GUILD, creator.peer_id)
+    guild_log = GuildLog(GUILD, creator.peer_id)
     first = create_transition(
         GUILD,
         creator.peer_id,
@@ -237,20 +237,22 @@ def test_log_bytes_match_documented_vector():
         expires_unix_ns=EXPIRES_NS,
         at_unix_ns=CREATED_NS,
     )
-    ours.append(sign_transition(creator, first))
-    drafted = ours.draft("join", at_unix_ns=JOINED_NS, evidence=join)
-    ours.append(sign_transition(creator, drafted))
+    guild_log.append(sign_transition(creator, first))
+    drafted = guild_log.draft("join", at_unix_ns=JOINED_NS, evidence=join)
+    guild_log.append(sign_transition(creator, drafted))
     leave = sign_leave(
-        member, guild_id=GUILD, join_sha256=ours.join_sha256(member.peer_id)
+        member, guild_id=GUILD, join_sha256=guild_log.join_sha256(member.peer_id)
     )
     for kind, evidence in (("leave", leave), ("dissolve", b"")):
-        draft = ours.draft(kind, at_unix_ns=LEFT_NS, evidence=evidence)
-        ours.append(sign_transition(creator, draft))
+        draft = guild_log.draft(kind, at_unix_ns=LEFT_NS, evidence=evidence)
+        guild_log.append(sign_transition(creator, draft))
 
     assert join.hex() == shown["join_request"]["envelope"]
     assert leave.hex() == shown["leave_request"]["envelope"]
-    assert [e.hex() for e in ours.since(0)] == [e["envelope"] for e in shown["entries"]]
-    assert ours.head_sha256 == shown["entries"][-1]["sha256"]
+    assert [e.hex() for e in guild_log.since(0)] == [
+        e["envelope"] for e in shown["entries"]
+    ]
+    assert guild_log.head_sha256 == shown["entries"][-1]["sha256"]
 
 
 def test_documented_log_is_readable():

@@ -100,7 +100,7 @@ async def test_a_guild_that_is_over_is_not_left_again(autojump_clock):
 @pytest.mark.parametrize("method", ["show", "leave"])
 async def test_an_unknown_guild_is_named(autojump_clock, method):
     async with open_guild_world() as world:
-        with pytest.raises(GuildNotFoundError, match="no guild guild-0"):
+        with pytest.raises(GuildNotFoundError, match=r"guild guild-0+ not found"):
             await commands(world, "a")(method, guild_id="guild-" + "0" * 32)
         with pytest.raises(InvalidQueryError, match="guild_id: missing"):
             await commands(world, "a")(method)
@@ -115,15 +115,15 @@ async def test_an_unknown_guild_is_named(autojump_clock, method):
         ({"wanted": [1]}, "wanted: '1' is not a name"),
         ({"wanted": ["x"], "members": 0}, "members: 0 is not an integer from 1 on"),
         ({"wanted": ["x"], "max_members": 0}, "max_members: 0 is not an integer"),
-        ({"wanted": ["x"], "max_members": 257}, "^max_members is 257; it is above"),
+        ({"wanted": ["x"], "max_members": 257}, "^max_members must be .*, got 257"),
         ({"wanted": ["x"], "members": True}, "members: True is not an integer"),
-        ({"wanted": ["x"], "members": 10**9}, "^members is 1000000000; a guild of"),
+        ({"wanted": ["x"], "members": 10**9}, "^members must be .*, got 1000000000"),
         (
             {"wanted": ["x"], "members": 50},
-            "^members is 50; .* at most 50 members, the",
+            r"^members must be < guild.max_members \(50, including the creator\), got 50",
         ),
         ({"wanted": ["x"], "ttl_s": 0}, "ttl_s: 0 is not above 0"),
-        ({"wanted": ["x"], "ttl_s": 10**9}, "ttl_s is 1000000000"),
+        ({"wanted": ["x"], "ttl_s": 10**9}, "ttl_s must be .*, got 1000000000"),
         ({"wanted": ["x"], "timeout_s": 601}, "timeout_s: 601 is not above 0 and up"),
         ({"wanted": ["x"], "timeout_s": "1"}, "timeout_s: '1' is not a number"),
     ],

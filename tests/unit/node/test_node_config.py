@@ -135,8 +135,8 @@ def test_the_network_is_configured_as_the_file_says(tmp_path):
     ("settings", "problem"),
     [
         ({"request_timout_s": 1}, "no such setting; did you mean request_timeout_s"),
-        ({"max_connections": 1}, "is set beside p2p"),
-        ({"trust": {}}, "is set beside p2p"),
+        ({"max_connections": 1}, "must be set outside the p2p section"),
+        ({"trust": {}}, "must be set outside the p2p section"),
         ({"ping_misses": 1.5}, "1.5 is not a whole number"),
         ({"ping_misses": True}, "True is not a whole number"),
         ({"ping_timeout_s": "1"}, "'1' is not a number"),
@@ -212,9 +212,9 @@ def test_what_a_peer_is_to_its_guilds_is_configured_as_the_file_says(tmp_path):
 
     assert (config.price_base, config.price_per_gigafuel) == (5, 0)
     assert load(tmp_path, {**fields, "observes": True}).guild_config.observes
-    with pytest.raises(ConfigError, match="give both or neither"):
+    with pytest.raises(ConfigError, match="set both or neither"):
         load(tmp_path, {**fields, "price_base": 5})
-    with pytest.raises(ConfigError, match="an observer offers nothing"):
+    with pytest.raises(ConfigError, match="an observer cannot make offers"):
         load(tmp_path, {**fields, **offer, "observes": True})
 
 

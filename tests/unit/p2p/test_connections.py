@@ -37,7 +37,7 @@ async def test_local_disconnect_span_is_child_of_caller(autojump_clock):
     async with open_memory_peers(2) as (alice, bob):
         await trio.sleep(7)
         tracer = alice.recorder.provider.get_tracer("test")
-        with tracer.start_as_current_span("asker"):
+        with tracer.start_as_current_span("caller"):
             await alice.node.disconnect(bob.peer_id)
         await alice.node.disconnect(bob.peer_id)
 
@@ -47,7 +47,7 @@ async def test_local_disconnect_span_is_child_of_caller(autojump_clock):
             "connection.close_reason": "local",
         }
         assert mine.attributes["connection.stood_s"] == pytest.approx(7)
-        assert_trace(alice.recorder.spans, f"asker\n  {CLOSE}")
+        assert_trace(alice.recorder.spans, f"caller\n  {CLOSE}")
         assert close_attributes(theirs) == {
             "peer.id": alice.peer_id,
             "connection.close_reason": "remote",

@@ -72,10 +72,10 @@ async def test_dht_connection_with_request_stream_is_not_evicted(autojump_clock)
         await disconnect_all(peers)
         alice, bob, carol, dave = peers
 
-        async def answer(message):
+        async def echo(message):
             return message.body
 
-        bob.node.handle("guild_join", answer)
+        bob.node.handle("guild_join", echo)
         connections = alice.node._connections
         for address in addresses(bob, carol):
             await connections.connect_for_dht(address)
@@ -89,7 +89,7 @@ async def test_dht_connection_with_request_stream_is_not_evicted(autojump_clock)
 
 async def test_libp2p_lookup_dials_are_traced_and_access_controlled():
     """The lookup's dials are child spans, and a denied peer is not dialled."""
-    clear = SpanRecorder()
+    alice_recorder = SpanRecorder()
     alice_id, bob_id, carol_id, dave_id = (Identity(bytes([n]) * 32) for n in range(4))
 
     def start(identity, recorder, **settings):
@@ -105,7 +105,7 @@ async def test_libp2p_lookup_dials_are_traced_and_access_controlled():
         start(bob_id, SpanRecorder()) as bob,
         start(carol_id, SpanRecorder()) as carol,
         start(dave_id, SpanRecorder()) as dave,
-        start(alice_id, clear, deny=deny) as alice,
+        start(alice_id, alice_recorder, deny=deny) as alice,
     ):
         await alice.connect(bob.addresses[0])
         for other in (carol, dave):
@@ -113,12 +113,12 @@ async def test_libp2p_lookup_dials_are_traced_and_access_controlled():
         with trio.fail_after(5):
             while bob.dht.table_size() < 3:  # noqa: ASYNC110  # identify has no event
                 await trio.sleep(0.02)
-        clear.clear()
+        alice_recorder.clear()
 
         assert (await alice.dht.put("status", b"up")).peers == 2
 
         assert alice.connected() == {bob.peer_id, carol.peer_id}
-        assert_trace(clear.spans, "p2p.dht.put\n  p2p.connection.establish")
+        assert_trace(alice_recorder.spans, "p2p.dht.put\n  p2p.connection.establish")
         assert alice.stats()["connections.refused.denied"] >= 1
         with pytest.raises(PeerDeniedError):
             await alice.connect(dave.addresses[0])

@@ -22,6 +22,7 @@ from zerostate.errors import (
     PeerUnreachableError,
 )
 from zerostate.ids import PeerId
+from zerostate.p2p._libp2p.connection_tracker import Notifee
 from zerostate.p2p._libp2p.dht_query import (
     KAD_PROTOCOL,
     MAX_ADDRESSES,
@@ -29,7 +30,6 @@ from zerostate.p2p._libp2p.dht_query import (
     exchange,
     framed,
 )
-from zerostate.p2p._libp2p.notices import Notifee
 from zerostate.p2p.background import start_clean
 from zerostate.p2p.dht_host import REPLICAS, Contact
 from zerostate.p2p.host import Host

@@ -11,9 +11,9 @@ from libp2p.peer.id import ID
 from multiaddr import Multiaddr  # type: ignore[import-untyped]  # has no types
 
 from zerostate.errors import PeerUnreachableError
+from zerostate.p2p._libp2p.connection_tracker import ConnectionTracker, path_of
 from zerostate.p2p._libp2p.failures import translate_errors
 from zerostate.p2p._libp2p.gate import NotAdmittedError
-from zerostate.p2p._libp2p.notices import ConnectionTracker, path_of
 from zerostate.p2p._libp2p.relay import Libp2pRelays
 from zerostate.p2p.address import PeerAddress
 from zerostate.p2p.background import run_clean
@@ -44,14 +44,14 @@ class Dialler:
     def __init__(
         self,
         host: IHost,
-        notices: ConnectionTracker,
+        tracker: ConnectionTracker,
         relays: Libp2pRelays,
         *,
         timeout_s: float,
     ) -> None:
         self._host = host
         self._swarm = cast("Swarm", host.get_network())
-        self._notices = notices
+        self._tracker = tracker
         self._relays = relays
         self._timeout_s = timeout_s
         self._dials: dict[PeerId, trio.Event] = {}
@@ -76,7 +76,7 @@ class Dialler:
         )
 
     def _is_connected(self, address: PeerAddress) -> bool:
-        path = path_of(self._notices.conns(address.peer_id))
+        path = path_of(self._tracker.conns(address.peer_id))
         return path is not None and (address.relay is not None or path.relay is None)
 
     async def _make_connection(self, address: PeerAddress) -> None:
@@ -100,7 +100,7 @@ class Dialler:
                 if attempt == SIMULTANEOUS_DIAL_ATTEMPTS or not is_rejected:
                     raise
             else:
-                self._notices.added(conn)
+                self._tracker.added(conn)
                 if conn.is_closed and not self._is_overtaken(address):
                     raise PeerUnreachableError(
                         f"{address} closed the connection immediately"
@@ -114,7 +114,7 @@ class Dialler:
         """
         # The swarm registers a connection before it sends the notification.
         for conn in self._swarm.get_connections(ID.from_string(address.peer_id)):
-            self._notices.added(conn)
+            self._tracker.added(conn)
         return self._is_connected(address)
 
     async def _dial(self, address: PeerAddress) -> INetConn:

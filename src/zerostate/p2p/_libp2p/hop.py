@@ -30,12 +30,12 @@ from zerostate.p2p._libp2p.circuit import (
     reset_on_failure,
     status_name,
 )
+from zerostate.p2p._libp2p.connection_tracker import ConnectionTracker, path_of
 from zerostate.p2p._libp2p.failures import (
     NETWORK_ERRORS,
     close_quietly,
     translate_errors,
 )
-from zerostate.p2p._libp2p.notices import ConnectionTracker, path_of
 from zerostate.p2p._libp2p.stream import open_stream
 from zerostate.p2p.host import RelayLimits, RelayListener
 
@@ -90,14 +90,14 @@ class HopService:
     def __init__(
         self,
         host: IHost,
-        notices: ConnectionTracker,
+        tracker: ConnectionTracker,
         listener: RelayListener,
         limits: RelayLimits,
         *,
         timeout_s: float,
     ) -> None:
         self._host = host
-        self._notices = notices
+        self._tracker = tracker
         self._listener = listener
         self._limits = limits
         self._timeout_s = timeout_s
@@ -137,7 +137,7 @@ class HopService:
             raise _RefusedError(Status.RESERVATION_REFUSED)
         self._reserved[source] = _Reservation(
             until=trio.current_time() + self._limits.reservation_s,
-            connections=self._notices.conns(source),
+            connections=self._tracker.conns(source),
         )
         self._listener.granted(source)
         response = _status(Status.OK, self._limits)
@@ -157,7 +157,7 @@ class HopService:
         return voucher.to_proto()
 
     def _check(self, source: PeerId, peer_id: PeerId) -> None:
-        path = path_of(self._notices.conns(source))
+        path = path_of(self._tracker.conns(source))
         is_direct = path is not None and path.relay is None
         # The specification forbids circuits over circuits.
         if not is_direct or not self._listener.relays_for(peer_id):
@@ -168,7 +168,7 @@ class HopService:
         return (
             reservation is not None
             and trio.current_time() < reservation.until
-            and not reservation.connections.isdisjoint(self._notices.conns(peer_id))
+            and not reservation.connections.isdisjoint(self._tracker.conns(peer_id))
         )
 
     def _check_circuit(self, source: PeerId, destination: PeerId) -> None:

@@ -26,12 +26,12 @@ from zerostate.errors import (
     PortInUseError,
 )
 from zerostate.ids import PeerId
+from zerostate.p2p._libp2p.connection_tracker import ConnectionTracker, path_of
 from zerostate.p2p._libp2p.dht import Libp2pDht
 from zerostate.p2p._libp2p.dialler import Dialler
 from zerostate.p2p._libp2p.failures import NETWORK_ERRORS, Guard, translate_errors
 from zerostate.p2p._libp2p.gate import Gate
 from zerostate.p2p._libp2p.gossip import ReportingRouter
-from zerostate.p2p._libp2p.notices import ConnectionTracker, path_of
 from zerostate.p2p._libp2p.packets import packets_of
 from zerostate.p2p._libp2p.relay import Libp2pRelays
 from zerostate.p2p._libp2p.stream import Libp2pStream, open_stream
@@ -124,9 +124,9 @@ class Libp2pHost:
         self._ping_streams: dict[PeerId, tuple[Libp2pStream, float]] = {}
         """Cached ping streams, each with its last use on trio's clock."""
 
-        self._notices = ConnectionTracker(listener, dial_s=connect_timeout_s)
+        self._tracker = ConnectionTracker(listener, dial_s=connect_timeout_s)
         self._swarm = cast("Swarm", host.get_network())
-        self._swarm.register_notifee(self._notices)
+        self._swarm.register_notifee(self._tracker)
         self.dht: Final = Libp2pDht(host, self, nursery)
         gate = Gate(
             self._swarm,
@@ -135,10 +135,10 @@ class Libp2pHost:
             handshake_timeout_s=connect_timeout_s,
         )
         self.relays: Final = Libp2pRelays(
-            host, gate, self._notices, timeout_s=connect_timeout_s
+            host, gate, self._tracker, timeout_s=connect_timeout_s
         )
         self._dialler = Dialler(
-            host, self._notices, self.relays, timeout_s=connect_timeout_s
+            host, self._tracker, self.relays, timeout_s=connect_timeout_s
         )
         for protocol in listener.protocols():
             host.set_stream_handler(
@@ -173,7 +173,7 @@ class Libp2pHost:
         await self._dialler.connect(parse_peer_address(address))
 
     def path(self, peer_id: PeerId) -> ConnectionPath | None:
-        return path_of(self._notices.conns(peer_id))
+        return path_of(self._tracker.conns(peer_id))
 
     async def disconnect(self, peer_id: PeerId) -> None:
         """Close all connections with `peer_id`."""
@@ -185,10 +185,10 @@ class Libp2pHost:
         for conn in conns:
             # Even if it did not close in time.
             self._swarm.remove_conn(cast("SwarmConn", conn))
-            self._notices.removed(conn)
+            self._tracker.removed(conn)
 
     def connected(self) -> frozenset[PeerId]:
-        return self._notices.peers()
+        return self._tracker.peers()
 
     async def open_stream(
         self, peer_id: PeerId, protocol: str = MESSAGE_PROTOCOL
@@ -218,15 +218,15 @@ class Libp2pHost:
         if not is_echoed:
             raise PeerLostError(f"{peer_id} sent an invalid ping response")
         round_trip_s = perf_counter() - started
-        if peer_id in self._notices.peers():
+        if peer_id in self._tracker.peers():
             self._ping_streams[peer_id] = stream, trio.current_time()
-        for lost in self._ping_streams.keys() - self._notices.peers():
+        for lost in self._ping_streams.keys() - self._tracker.peers():
             del self._ping_streams[lost]
         return round_trip_s
 
     def last_received_s(self, peer_id: PeerId) -> float:
         """Return the trio time at which bytes last arrived directly from `peer_id`."""
-        return max(map(_last_received_s, self._notices.conns(peer_id)), default=-inf)
+        return max(map(_last_received_s, self._tracker.conns(peer_id)), default=-inf)
 
     async def subscribe(self, topic: str) -> None:
         if topic in self._pubsub.topic_ids:
@@ -297,7 +297,7 @@ class Libp2pHost:
         deadline = trio.current_time() + DISCONNECT_TIMEOUT_S
         with trio.CancelScope(deadline=deadline, shield=True):
             async with trio.open_nursery() as nursery:
-                for peer_id in self._notices.peers():
+                for peer_id in self._tracker.peers():
                     nursery.start_soon(self.disconnect, peer_id)
 
 

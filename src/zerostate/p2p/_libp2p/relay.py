@@ -26,6 +26,7 @@ from zerostate.p2p._libp2p.circuit import (
     relayed,
     reset_on_failure,
 )
+from zerostate.p2p._libp2p.connection_tracker import ConnectionTracker
 from zerostate.p2p._libp2p.failures import (
     NETWORK_ERRORS,
     close_quietly,
@@ -33,7 +34,6 @@ from zerostate.p2p._libp2p.failures import (
 )
 from zerostate.p2p._libp2p.gate import Gate
 from zerostate.p2p._libp2p.hop import HopService
-from zerostate.p2p._libp2p.notices import ConnectionTracker
 from zerostate.p2p._libp2p.stream import open_stream
 from zerostate.p2p.address import PeerAddress
 from zerostate.p2p.background import run_clean
@@ -60,14 +60,14 @@ class Libp2pRelays:
         self,
         host: IHost,
         gate: Gate,
-        notices: ConnectionTracker,
+        tracker: ConnectionTracker,
         *,
         timeout_s: float,
     ) -> None:
         self._host = host
         self._swarm = cast("Swarm", host.get_network())
         self._gate = gate
-        self._notices = notices
+        self._tracker = tracker
         self._timeout_s = timeout_s
         self._listener: RelayListener | None = None
         self._reserved_until: dict[PeerId, float] = {}
@@ -79,7 +79,7 @@ class Libp2pRelays:
         if limits is not None:
             service = HopService(
                 self._host,
-                self._notices,
+                self._tracker,
                 listener,
                 limits,
                 timeout_s=self._timeout_s,
@@ -151,7 +151,7 @@ class Libp2pRelays:
 
     def _has_reservation(self, relay: PeerId) -> bool:
         until = self._reserved_until.get(relay, 0.0)
-        return trio.current_time() < until and relay in self._notices.peers()
+        return trio.current_time() < until and relay in self._tracker.peers()
 
     @property
     def _listening(self) -> RelayListener:

@@ -174,7 +174,7 @@ class Gossip:
         )
 
     def stats(self) -> Mapping[str, int]:
-        """Return what the sequence numbers show; no counter ever decreases.
+        """Return the message loss counters, which never decrease.
 
         The number of messages that are missing now is ``gossip.missed`` minus
         ``gossip.late``.

@@ -202,7 +202,7 @@ class RequestStreams:
     async def _open(self, peer_id: PeerId, lock: trio.Lock) -> RequestStream:
         stream = await self._context.host.open_stream(peer_id)
         if self._opening.get(peer_id) is not lock:
-            # `drop` was called meanwhile: the stream belongs to an ended session.
+            # `drop` was called concurrently, so the stream's session has ended.
             await stream.aclose()
             raise PeerUnreachableError(f"{peer_id} is not connected any more")
         opened = self._streams[peer_id] = RequestStream(

@@ -24,7 +24,7 @@ class ChunkingStream:
 
 
 class Reader:
-    """Reads back what was sent."""
+    """In-memory reader of the sent bytes."""
 
     def __init__(self, data):
         self.data = bytes(data)

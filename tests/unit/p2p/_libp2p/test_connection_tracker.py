@@ -9,7 +9,7 @@ from libp2p.connection_types import ConnectionType
 from libp2p.peer.id import ID
 
 from kit.node.hosts import ALICE, BOB, Recorder
-from zerostate.p2p._libp2p.tracker import ConnectionTracker
+from zerostate.p2p._libp2p.connection_tracker import ConnectionTracker
 
 DIAL_S = 3.0
 CONNECTED, DISCONNECTED = ("connected", BOB.peer_id), ("disconnected", BOB.peer_id)

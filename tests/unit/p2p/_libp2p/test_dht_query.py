@@ -104,14 +104,14 @@ async def test_stopped_lookup_returns_partial_result(autojump_clock):
     assert network.queried == [BY_DISTANCE[5]]
 
 
-@pytest.mark.parametrize("answering", [0, 1])
-async def test_cancelled_lookup_retains_partial_result(autojump_clock, answering):
+@pytest.mark.parametrize("responses", [0, 1])
+async def test_cancelled_lookup_retains_partial_result(autojump_clock, responses):
     network = Network(BY_DISTANCE)
     lookup = new_lookup(network, [BY_DISTANCE[9]])
-    with trio.move_on_after(0.5 + answering):
+    with trio.move_on_after(0.5 + responses):
         await lookup.run()
 
-    assert list(lookup.closest()) == [BY_DISTANCE[9]] * answering
+    assert list(lookup.closest()) == [BY_DISTANCE[9]] * responses
 
 
 async def test_lookup_without_initial_peers_is_empty(autojump_clock):
