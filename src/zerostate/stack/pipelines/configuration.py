@@ -44,7 +44,6 @@ class Configuration:
 
     Attributes:
         pipelines: Those for spans.
-        keeps_logs: Whether log records are stored.
         extensions: What serves receivers and exporters.
         left_out: Startup warnings, such as about components and settings without effect.
         keeps_logs: Whether log records are stored.
