@@ -15,7 +15,7 @@ _PROVIDER: Final = re.compile(r"\$\{(?:env|file|https?|yaml):[^}]*\}")
 
 @final
 class References:
-    """Expands references; `unset` collects the variables that were taken as empty."""
+    """Expands references; `unset` collects the variables that expanded to nothing."""
 
     def __init__(self, environ: Mapping[str, str]) -> None:
         """Read variables from `environ`."""

@@ -7,6 +7,7 @@ import hmac
 import json
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
+from functools import lru_cache
 from typing import Final, Literal, final
 
 from zerostate.stack.otlp import AnyValue, Attributes, ValueMap
@@ -17,6 +18,9 @@ from zerostate.stack.pipelines.log_batch import Batch, decode_batch
 from zerostate.stack.pipelines.patterns import compile_patterns, matches_any
 
 _MASK: Final = "****"
+
+_CACHED_KEYS: Final = 4096
+_MAX_CACHED_KEY_CHARS: Final = 200
 
 _HASHES: Final[Mapping[str, str]] = {"md5": "md5", "sha1": "sha1", "sha3": "sha3_256"}
 _KEYED_HASHES: Final[Mapping[str, str]] = {
@@ -95,7 +99,7 @@ class Redaction:
         following: Consumer[Batch],
         _books: Books,
     ) -> None:
-        """Redact what goes to `following`."""
+        """Redact the input of `following`."""
         self._following = following
         self._rewriter = RequestRewriter(RedactionRules(settings))
 
@@ -133,6 +137,7 @@ class RedactionRules:
             "allowed_values", settings.allowed_values
         )
         self._mask = _mask_function(settings)
+        self._cached_key_rule = lru_cache(_CACHED_KEYS)(self._key_rule)
 
     def text(self, text: str) -> str:
         """Return `text` with blocked values masked, unless it is an allowed value."""
@@ -179,14 +184,20 @@ class RedactionRules:
             summary[f"redaction.{mark}.count"] = len(keys)
         return tuple(summary.items())
 
-    def _is_ignored(self, key: str) -> bool:
-        return key in self._ignored or matches_any(self._ignored_patterns, key)
+    def _key_rule(self, key: str) -> tuple[bool, bool, str]:
+        """Return whether `key` is ignored, whether it is blocked, and its masked form."""
+        is_ignored = key in self._ignored or matches_any(self._ignored_patterns, key)
+        return is_ignored, matches_any(self._blocked_keys, key), self._key(key)
+
+    def _rule_for(self, key: str) -> tuple[bool, bool, str]:
+        is_short = len(key) <= _MAX_CACHED_KEY_CHARS
+        return self._cached_key_rule(key) if is_short else self._key_rule(key)
 
     def _is_kept(self, key: str) -> bool:
         return (
             self._settings.allow_all_keys
             or key in self._allowed
-            or self._is_ignored(key)
+            or self._rule_for(key)[0]
         )
 
     def _key(self, key: str) -> str:
@@ -197,7 +208,8 @@ class RedactionRules:
     ) -> tuple[str, KeyValue | None]:
         """Redact an attribute or a map entry; `body_marks` is None outside log bodies."""
         key, value = entry
-        if self._is_ignored(key):
+        is_ignored, is_blocked, masked_key = self._rule_for(key)
+        if is_ignored:
             return "ignored", entry
         if body_marks is not None and not self._is_kept(key):
             return "redacted", None
@@ -210,14 +222,13 @@ class RedactionRules:
             and matches_any(self._allowed_values, _as_text(value))
         ):
             mark = "allowed"
-        elif matches_any(self._blocked_keys, key):
+        elif is_blocked:
             # Like the Collector, hash an empty string for types that are not matched.
             data = _as_text(value).encode() if is_text else b""
             mark, result = "masked", self._mask(data).decode()
         else:
             result = self._value(value, body_marks)
-        masked_key = self._key(key)
-        if result is value and masked_key is key:
+        if result is value and masked_key == key:
             return mark, entry
         return "masked", (masked_key, result)
 
