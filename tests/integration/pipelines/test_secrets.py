@@ -178,7 +178,7 @@ def test_marker_appears_only_without_redaction(tmp_path, is_redacted) -> None:
             "tail_sampling",
             "/exporter ",
             "logs exporter",
-            "data/wal",
-            "data/logs",
+            "data/catalog.db",
+            "data/logs/catalog.db",
         ):
             assert any(part in name for name in leaks), part

@@ -20,7 +20,7 @@ from zerostate.stack.collector.http_body import BodyBounds
 from zerostate.stack.collector.otlp_grpc import MAX_MESSAGE_BYTES
 from zerostate.stack.pipelines import Pipelines
 from zerostate.stack.pipelines.extensions.bearer_token import BearerTokens
-from zerostate.stack.store import LogWriter, Writer
+from zerostate.stack.store import Writer
 
 
 @final
@@ -32,7 +32,7 @@ class Receivers:
         ingest: Ingest,
         entry: Callable[[str], Writer],
         tokens: Tokens,
-        pipelines: Pipelines | LogWriter | None,
+        pipelines: Pipelines,
         *,
         problem: Callable[[], str],
         max_connections: int | None = None,
@@ -51,8 +51,7 @@ class Receivers:
         self._entry = entry
         self._others = OtherSignals(ingest)
         self._pipelines = pipelines
-        if isinstance(pipelines, Pipelines):
-            pipelines.on_logs_stored = ingest.ledger.store_logs
+        pipelines.on_logs_stored = ingest.ledger.store_logs
         self._tokens = tokens
         self._problem = problem
         self._max_connections = max_connections
@@ -103,8 +102,6 @@ class Receivers:
         return self._ingest.leading_to(self._entry(port.receiver), port.receiver)
 
     def _other_signals(self, port: ReceiverPort) -> OtherSignals:
-        if not isinstance(self._pipelines, Pipelines):
-            return OtherSignals(self._ingest, self._pipelines)
         logs = self._pipelines.log_entry(port.receiver)
         return self._others.for_pipelines(logs, self._pipelines.redact_name)
 
