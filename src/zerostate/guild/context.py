@@ -46,7 +46,6 @@ MAX_PEERS: Final = 1024
 """Maximum per-peer token buckets; the least recently used is evicted."""
 
 ANNOUNCE_TOPIC: Final = "zerostate/guilds/1"
-"""Gossip topic for guild announcements."""
 
 MIN_HEARTBEAT_INTERVAL_S: Final = 1.0
 """Shortest heartbeat interval that a creator can impose; announcements are untrusted."""

@@ -59,7 +59,6 @@ A log of 4,000 entries takes about 2 MB; see `REJOIN_RATE_PER_S`.
 """
 
 MISSED_HEARTBEATS: Final = 2
-"""Heartbeats that a member may miss before it is evicted."""
 
 MAX_LATENESS_S: Final = 5.0
 """Grace period for a late heartbeat, capped at half of the heartbeat interval."""

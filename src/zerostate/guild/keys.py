@@ -52,7 +52,6 @@ NONCE_BYTES: Final = 12
 """ChaCha20-Poly1305 nonce length (RFC 8439)."""
 
 TAG_BYTES: Final = 16
-"""Length of the authentication tag at the end of each ciphertext."""
 
 MAX_EPOCH: Final = 2**63 - 1
 """Largest epoch; fits in a signed 64-bit integer."""
@@ -214,7 +213,6 @@ class EpochKey(_Secret):
 
 
 def new_member_key() -> MemberKey:
-    """Generate a random member key."""
     return MemberKey(X25519PrivateKey.generate())
 
 

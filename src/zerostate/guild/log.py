@@ -310,6 +310,6 @@ class GuildLog:
             self._members = tuple(m for m in self._members if m.peer_id != new.subject)
 
 
-def _require(condition: bool, reason: str, detail: str) -> None:  # noqa: FBT001
+def _require(condition: bool, reason: str, detail: str) -> None:  # noqa: FBT001  # assert-style
     if not condition:
         raise GuildLogError(reason, detail)

@@ -34,16 +34,12 @@ EXECUTES: Final = "wasm"
 """Capability to run WebAssembly tasks; a member that offers it is an executor."""
 
 MAX_CAPABILITIES: Final = 16
-"""Maximum capabilities per member."""
-
 MAX_CAPABILITY_CHARS: Final = 64
-"""Maximum length of a capability name."""
 
 DOMAIN: Final = "zerostate-guild"
 """Signing domain of guild log entries and requests."""
 
 JOIN_TYPE: Final = b"/zerostate/guild/join/1"
-
 LEAVE_TYPE: Final = b"/zerostate/guild/leave/1"
 
 MAX_REQUEST_BYTES: Final = 6 << 10
@@ -92,11 +88,9 @@ class Membership:
 
     @property
     def creator(self) -> Member:
-        """The member who created the guild."""
         return next(member for member in self.members if member.role == "creator")
 
     def find(self, peer_id: PeerId) -> Member | None:
-        """Return the member with `peer_id`, or None."""
         return next((m for m in self.members if m.peer_id == peer_id), None)
 
     def offering(self, capability: str) -> tuple[Member, ...]:
@@ -145,7 +139,6 @@ class JoinRequest:
 
     @property
     def role(self) -> Role:
-        """The role that the member will have."""
         if self.observer:
             return "observer"
         return "executor" if EXECUTES in self.capabilities else "member"
@@ -190,7 +183,6 @@ class SignedLeave:
 
 
 def sign_join(identity: Identity, request: JoinRequest) -> bytes:
-    """Sign and serialise a join request."""
     payload = pb.JoinRequest(
         guild_id=request.guild_id,
         creator=request.creator,

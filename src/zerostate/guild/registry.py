@@ -293,7 +293,6 @@ class GuildView:
 
 
 def view_open(guild: Guild, me: PeerId, clock: Clock) -> GuildView:
-    """Build the view of an open guild for peer `me`."""
     now_ns = clock.monotonic_ns()
     membership = guild.membership
     own = membership.find(me)
@@ -314,7 +313,6 @@ def view_open(guild: Guild, me: PeerId, clock: Clock) -> GuildView:
 
 
 def view_ended(ended: EndedGuild, me: PeerId) -> GuildView:
-    """Build the view of an ended guild for peer `me`."""
     membership = ended.membership
     own = membership.find(me)
     return GuildView(

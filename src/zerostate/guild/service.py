@@ -31,7 +31,6 @@ SWEEP_INTERVAL_S: Final = 30.0
 """Maximum interval between expiry checks, in case the wall clock is adjusted."""
 
 MIN_SWEEP_S: Final = 0.05
-"""Minimum interval between expiry checks."""
 
 
 @final

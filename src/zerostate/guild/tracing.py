@@ -27,7 +27,6 @@ LeaveReason = Literal["requested", "evicted", "expired", "creator_lost", "forked
 """Reason a member left or was removed."""
 
 DissolveReason = Literal["requested", "not_formed", "expired", "failed"]
-"""Reason the creator dissolved a guild."""
 
 
 class GuildTracer(LayerTracer):

@@ -33,7 +33,6 @@ Kind = Literal["create", "join", "leave", "evict", "dissolve"]
 KINDS: Final[tuple[Kind, ...]] = get_args(Kind)
 
 TRANSITION_TYPE: Final = b"/zerostate/guild/transition/1"
-"""Payload type of a transition's envelope."""
 
 MAX_TRANSITION_BYTES: Final = 8 << 10
 """Maximum size of a signed transition: the largest request plus overhead."""

@@ -86,7 +86,6 @@ class Upkeep:
         self._failed = 0
 
     def stats(self) -> Mapping[str, int]:
-        """Return the restart counter."""
         return {"upkeep.failed": self._failed}
 
     async def run(self, name: str, work: Callable[[], Awaitable[object]]) -> None:

@@ -49,10 +49,7 @@ EXCHANGES: Final = 8
 10)."""
 
 MAX_EXCHANGES: Final = 16
-"""Maximum exchanges served per stream."""
-
 MAX_STREAMS_PER_PEER: Final = 2
-"""Maximum concurrent inbound clock streams per peer."""
 
 RESPONSE_TIMEOUT_S: Final = 5.0
 """Server timeout for reading the next request and writing its response."""

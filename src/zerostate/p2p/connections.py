@@ -28,7 +28,6 @@ MAX_CACHED_ADDRESSES: Final = 1024
 """Maximum peers whose last working direct address is cached (about 300 KiB)."""
 
 Connect = Callable[[str], Awaitable[PeerId]]
-"""Callback that connects to an address and returns the peer id."""
 
 
 @final

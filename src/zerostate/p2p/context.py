@@ -40,7 +40,6 @@ class PeerContext:
 
     @property
     def me(self) -> PeerId:
-        """The local peer id."""
         return self.identity.peer_id
 
     def relay_to(self, peer_id: PeerId) -> PeerId | None:

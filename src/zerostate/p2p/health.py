@@ -66,7 +66,6 @@ It is short enough that clock offsets are known before a user opens the traces.
 """
 
 MAX_REPORTS: Final = 1024
-"""Maximum peers whose last report is retained."""
 
 ROUND_TRIP_BOUNDS_S: Final = (
     0.0001,

@@ -93,7 +93,6 @@ class FairShares:
             await self._returned.park()
 
     def release(self, peer_id: PeerId, amount: int = 1) -> None:
-        """Release `amount` and wake all waiters."""
         self._free += amount
         self._held[peer_id] -= amount
         if not self._held[peer_id]:

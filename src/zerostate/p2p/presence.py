@@ -23,7 +23,6 @@ class Session:
     """The time from a peer's first connection to the end of its last one."""
 
     started_at_s: float = field(default_factory=trio.current_time)
-    """Start time on trio's clock."""
 
     ended: trio.Event = field(default_factory=trio.Event)
 
@@ -77,11 +76,9 @@ class Presence:
         return peer_id in self._sessions
 
     def peers(self) -> frozenset[PeerId]:
-        """Return the connected peers."""
         return frozenset(self._sessions)
 
     async def wait_here(self, peer_id: PeerId) -> None:
-        """Wait until `peer_id` is connected."""
         if peer_id in self._sessions:
             return
         awaited = self._awaited.setdefault(peer_id, trio.Event())
@@ -137,7 +134,6 @@ class HostEvents:
         self._attached.set()
 
     def admits(self, pending: PendingConnection) -> bool:
-        """Return whether a connection may be used."""
         return self._access.admits(pending)
 
     def connected(self, peer_id: PeerId) -> None:
@@ -148,7 +144,6 @@ class HostEvents:
         self._on_loss(peer_id)
 
     def protocols(self) -> frozenset[str]:
-        """Return the protocols for which peers may open streams."""
         return SERVED_PROTOCOLS
 
     async def stream_opened(self, stream: Stream, protocol: str) -> None:
@@ -157,5 +152,4 @@ class HostEvents:
             await self._servers[protocol](stream)
 
     def gossip_arrived(self, topic: str, forwarder: PeerId, data: bytes) -> bool:
-        """Receive a message from the mesh; return whether to forward it."""
         return self._on_gossip(topic, forwarder, data)

@@ -106,11 +106,9 @@ class Relay:
             self._on_address_change()
 
     def relays_for(self, peer_id: PeerId) -> bool:
-        """Return whether we relay for `peer_id`."""
         return self._context.access.refusal(peer_id) is None
 
     def granted(self, peer_id: PeerId) -> None:
-        """Count a reservation that we granted."""
         self._context.counts["relay.reservations.granted"] += 1
         _logger.debug("relaying for %s", peer_id)
 
@@ -128,12 +126,10 @@ class Relay:
         )
 
     def refused(self, peer_id: PeerId, reason: str) -> None:
-        """Count a rejected reservation or circuit request."""
         self._context.counts[f"relay.refused.{reason}"] += 1
         _logger.debug("not relaying for %s: %s", peer_id, reason)
 
     def circuit_ended(self, passed_bytes: int, reason: str) -> None:
-        """Count an ended circuit and its bytes."""
         self._context.counts["relay.bytes"] += passed_bytes
         self._context.counts[f"relay.circuits.ended.{reason}"] += 1
 

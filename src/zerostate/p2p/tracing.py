@@ -28,10 +28,8 @@ CloseReason = Literal["local", "watchdog", "remote", "banned"]
 """Reason a session ended: local close, unresponsive peer, remote or network close, or ban."""
 
 DhtOperation = Literal["put", "get", "find_peer"]
-"""Operations of the distributed hash table."""
 
 DhtRecord = Literal["value", "provider"]
-"""Kind of DHT record."""
 
 RelayDirection = Literal["reserve", "dial", "accept", "forward"]
 """A peer's role in a relayed connection; see `P2PTracer.trace_relay`."""

@@ -96,7 +96,6 @@ class AccessList:
         return {peer_id: end - now for peer_id, end in self._banned_until.items()}
 
     def is_banned(self, peer_id: PeerId) -> bool:
-        """Return whether `peer_id` is banned now."""
         until = self._banned_until.get(peer_id)
         return until is not None and trio.current_time() < until
 
@@ -118,7 +117,6 @@ class AccessList:
             raise PeerDeniedError(f"{peer_id} is {reason.replace('_', ' ')} here")
 
     def admits(self, pending: PendingConnection) -> bool:
-        """Return whether a new connection may be used."""
         reason = None if pending.peer_id is None else self.refusal(pending.peer_id)
         if pending.others >= self._max_connections:
             reason = "limit"
@@ -130,7 +128,6 @@ class AccessList:
         return reason is None
 
     def admits_stream(self, peer_id: PeerId) -> bool:
-        """Return whether streams of `peer_id` are served."""
         reason = self.refusal(peer_id)
         if reason is not None:
             self._counts[f"streams.refused.{reason}"] += 1

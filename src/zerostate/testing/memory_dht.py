@@ -83,11 +83,9 @@ class MemoryDht:
         return self._rules
 
     def table_size(self) -> int:
-        """Return the number of reachable participants."""
         return len(self._reachable())
 
     async def put(self, key: str, value: bytes) -> StoredValue:
-        """Store `value` at the closest peers, unless they hold a better one."""
         closest = await self._closest(key)
         stored = self._seen(key, closest)
         best = self._best(key, [*stored.values(), value])
@@ -97,7 +95,6 @@ class MemoryDht:
         return StoredValue(value, sum(peer.take(key, value) for peer in closest))
 
     async def get(self, key: str) -> StoredValue | None:
-        """Return the best value stored locally or on the closest peers."""
         closest = await self._closest(key)
         best = self._best(key, list(self._seen(key, closest).values()))
         if best is None:
@@ -108,7 +105,6 @@ class MemoryDht:
         return self._held(best, self._seen(key, closest))
 
     async def find_peer(self, peer_id: PeerId) -> tuple[str, ...]:
-        """Return the dialable addresses of `peer_id`."""
         others = [self, *await self._closest(peer_id)]
         for other in others:
             host = other._host  # noqa: SLF001  # same class
@@ -118,7 +114,6 @@ class MemoryDht:
         return ()
 
     async def provide(self, key: str) -> int:
-        """Register as a provider of `key` at the closest peers."""
         closest = await self._closest(key)
         contact = Contact(self._host.peer_id, self.addresses)
         if not contact.addresses:
@@ -128,7 +123,6 @@ class MemoryDht:
         return len(closest)
 
     async def find_providers(self, key: str, limit: int) -> tuple[Contact, ...]:
-        """Return other providers of `key`."""
         providers: dict[PeerId, Contact] = {}
         for peer in (self, *await self._closest(key)):
             providers |= peer._providers.get(key, {})  # noqa: SLF001  # same class
@@ -140,7 +134,6 @@ class MemoryDht:
         await trio.lowlevel.checkpoint()
 
     async def refresh(self) -> None:
-        """Remove expired values."""
         await trio.lowlevel.checkpoint()
         for key, value in list(self._values.items()):
             if self._best(key, [value]) is None:

@@ -81,11 +81,9 @@ class MemoryLink:
 
     @property
     def ends(self) -> tuple[PeerId, PeerId]:
-        """The two peers."""
         return self.dialler.peer_id, self.accepter.peer_id
 
     def other(self, host: LinkEnd) -> LinkEnd:
-        """Return the remote host."""
         return self.accepter if host is self.dialler else self.dialler
 
     async def cut(self) -> None:
@@ -153,12 +151,10 @@ class MemoryRelays:
         self._circuits: set[MemoryLink] = set()
 
     def start(self, listener: RelayListener, limits: RelayLimits | None) -> None:
-        """Start accepting circuits and, if `limits` is set, relaying for other peers."""
         self._listener = listener
         self._limits = limits
 
     async def reserve(self, relay: PeerId) -> float:
-        """Make or renew a reservation at a relay."""
         link = self._host.direct_link(relay)
         if link is None:
             raise PeerUnreachableError(f"relay {relay} is not connected")

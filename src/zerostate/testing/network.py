@@ -62,11 +62,9 @@ class MemoryStream:
 
     @property
     def ahead_bytes(self) -> int:
-        """Nothing is read ahead."""
         return 0
 
     async def read_exactly(self, size_bytes: int) -> bytes:
-        """Return the next `size_bytes` bytes."""
         gathered = bytearray()
         try:
             while len(gathered) < size_bytes:
@@ -93,7 +91,6 @@ class MemoryStream:
             raise PeerLostError(f"the stream with {self.remote} broke") from exc
 
     async def aclose(self) -> None:
-        """Reset the stream in both directions."""
         with trio.CancelScope(shield=True):
             await self._pipe.aclose()
         self._near.forget(self)
@@ -139,11 +136,9 @@ class MemoryHost:
 
     @property
     def neighbours(self) -> Mapping[PeerId, "MemoryHost"]:
-        """The connected hosts."""
         return {peer_id: self._network.find(peer_id) for peer_id in self.links}
 
     async def connect(self, address: str) -> None:
-        """Connect to the peer at `address`."""
         parsed = parse_peer_address(address)
         if self._is_connected(parsed):
             return
@@ -182,7 +177,6 @@ class MemoryHost:
         return self._network.find(peer_id)
 
     def admits(self, peer_id: PeerId | None, *, inbound: bool) -> bool:
-        """Return whether this host's owner admits a connection."""
         of_peer = [] if peer_id is None else self.links.get(peer_id, [])
         return self.listener.admits(
             PendingConnection(
@@ -222,12 +216,10 @@ class MemoryHost:
         return min(links, key=lambda link: link.relay is not None, default=None)
 
     async def disconnect(self, peer_id: PeerId) -> None:
-        """Close all connections with `peer_id`."""
         for link in list(self.links.get(peer_id, [])):
             await link.cut()
 
     def direct_link(self, peer_id: PeerId) -> MemoryLink | None:
-        """Return a direct connection with `peer_id`."""
         link = self._best_link(peer_id)
         return None if link is None or link.relay is not None else link
 
@@ -236,13 +228,11 @@ class MemoryHost:
         start_clean(self.nursery, run, *args)
 
     def connected(self) -> frozenset[PeerId]:
-        """The connected peers."""
         return frozenset(self.links)
 
     async def open_stream(
         self, peer_id: PeerId, protocol: str = MESSAGE_PROTOCOL
     ) -> MemoryStream:
-        """Open a stream for `protocol`."""
         link = self._best_link(peer_id)
         if link is None:
             raise PeerUnreachableError(f"{peer_id} is not connected")
@@ -289,7 +279,6 @@ class MemoryHost:
         return now - started
 
     def record_received(self, peer_id: PeerId, at_s: float) -> None:
-        """Record when data last arrived from a peer."""
         self._last_received_s[peer_id] = at_s
 
     def last_received_s(self, peer_id: PeerId) -> float:
@@ -297,12 +286,10 @@ class MemoryHost:
         return self._last_received_s.get(peer_id, -inf)
 
     async def subscribe(self, topic: str) -> None:
-        """Subscribe to `topic`."""
         await trio.lowlevel.checkpoint()
         self.topics.add(topic)
 
     async def unsubscribe(self, topic: str) -> None:
-        """Leave `topic`."""
         await trio.lowlevel.checkpoint()
         self.topics.discard(topic)
 
@@ -315,12 +302,10 @@ class MemoryHost:
         return queued
 
     def topic_peers(self, topic: str) -> frozenset[PeerId]:
-        """Neighbours on `topic`."""
         neighbours = self.neighbours.values()
         return frozenset(peer.peer_id for peer in neighbours if topic in peer.topics)
 
     def stats(self) -> Mapping[str, int]:
-        """Return the transport's counters."""
         failed = self._failed_streams
         return {"transport.streams_failed": failed} if failed else {}
 

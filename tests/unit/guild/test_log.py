@@ -40,7 +40,7 @@ def founder() -> Founder:
     return Founder()
 
 
-def rejection_reason(log: GuildLog, data: bytes) -> str:
+def rejection(log: GuildLog, data: bytes) -> str:
     """Return the reason `data` is rejected, asserting that the log is unchanged."""
     before = (log.version, log.epoch, log.head_sha256, log.membership.members)
     with pytest.raises(GuildLogError) as caught:
@@ -131,19 +131,17 @@ def test_entry_signed_by_non_creator_is_rejected(founder):
     founder.join(ALICE)
     evidence = join_request(BOB)
 
-    assert (
-        rejection_reason(founder.log, founder.signed("dissolve", by=ALICE)) == "signer"
-    )
+    assert rejection(founder.log, founder.signed("dissolve", by=ALICE)) == "signer"
     data = founder.signed("join", by=BOB, evidence=evidence)
-    assert rejection_reason(founder.log, data) == "signer"
+    assert rejection(founder.log, data) == "signer"
 
 
 def test_duplicate_entry_is_rejected_as_known(founder):
     founder.join(ALICE)
     first, second = founder.log.since(0)
 
-    assert rejection_reason(founder.log, first) == "known"
-    assert rejection_reason(founder.log, second + b"\x7a\x00") == "known"
+    assert rejection(founder.log, first) == "known"
+    assert rejection(founder.log, second + b"\x7a\x00") == "known"
 
 
 def test_conflicting_entries_are_rejected_as_fork(founder):
@@ -155,8 +153,8 @@ def test_conflicting_entries_are_rejected_as_fork(founder):
     other.append(conflicting)
     after = sign_transition(CREATOR, other.draft("dissolve", at_unix_ns=NOW_NS))
 
-    assert rejection_reason(founder.log, conflicting) == "fork"
-    assert rejection_reason(founder.log, after) == "chain"
+    assert rejection(founder.log, conflicting) == "fork"
+    assert rejection(founder.log, after) == "chain"
 
 
 def test_missing_entry_is_reported_as_gap(founder):
@@ -164,7 +162,7 @@ def test_missing_entry_is_reported_as_gap(founder):
     founder.join(ALICE)
     founder.join(BOB)
 
-    assert rejection_reason(reader, founder.log.since(2)[0]) == "gap"
+    assert rejection(reader, founder.log.since(2)[0]) == "gap"
     for entry in founder.log.since(reader.version):
         reader.append(entry)
     assert reader.membership == founder.log.membership
@@ -184,13 +182,14 @@ def test_missing_entry_is_reported_as_gap(founder):
 def test_out_of_sequence_entry_is_rejected(founder, changes, reason):
     data = founder.signed("join", evidence=join_request(ALICE), changes=changes)
 
-    assert rejection_reason(founder.log, data) == reason
+    assert rejection(founder.log, data) == reason
 
 
 def test_dissolve_must_not_change_epoch(founder):
-    assert rejection_reason(
-        founder.log, founder.signed("dissolve", changes={"epoch": 2})
-    ) == ("epoch")
+    assert (
+        rejection(founder.log, founder.signed("dissolve", changes={"epoch": 2}))
+        == "epoch"
+    )
 
 
 def test_draft_clamps_time_when_clock_goes_back(founder):
@@ -208,14 +207,14 @@ def test_entry_after_dissolve_is_rejected(founder):
         founder.signed("evict", subject=ALICE.peer_id),
         founder.signed("dissolve"),
     ):
-        assert rejection_reason(founder.log, data) == "dissolved"
+        assert rejection(founder.log, data) == "dissolved"
 
 
 def test_dissolve_subject_must_be_creator(founder):
     founder.join(ALICE)
     data = founder.signed("dissolve", subject=ALICE.peer_id)
 
-    assert rejection_reason(founder.log, data) == "subject"
+    assert rejection(founder.log, data) == "subject"
 
 
 def test_join_of_existing_member_is_rejected(founder):
@@ -224,8 +223,8 @@ def test_join_of_existing_member_is_rejected(founder):
     again = founder.signed("join", evidence=join_request(ALICE))
     creator = founder.signed("join", evidence=join_request(CREATOR))
 
-    assert rejection_reason(founder.log, again) == "subject"
-    assert rejection_reason(founder.log, creator) == "subject"
+    assert rejection(founder.log, again) == "subject"
+    assert rejection(founder.log, creator) == "subject"
 
 
 @pytest.mark.parametrize("kind", ["leave", "evict"])
@@ -240,7 +239,7 @@ def test_only_non_creator_members_can_be_removed(founder, kind):
             subject=identity.peer_id,
             evidence=leave if kind == "leave" else b"",
         )
-        assert rejection_reason(founder.log, data) == "subject"
+        assert rejection(founder.log, data) == "subject"
 
 
 def test_full_guild_rejects_join_until_slot_is_freed():
@@ -335,8 +334,8 @@ def test_join_request_cannot_be_replayed_after_leave(founder):
     same = founder.signed("join", evidence=evidence)
     in_another_envelope = founder.signed("join", evidence=evidence + b"\x7a\x00")
 
-    assert rejection_reason(founder.log, same) == "evidence"
-    assert rejection_reason(founder.log, in_another_envelope) == "evidence"
+    assert rejection(founder.log, same) == "evidence"
+    assert rejection(founder.log, in_another_envelope) == "evidence"
 
 
 @pytest.mark.parametrize("off_ns", [WINDOW_NS + 1, -WINDOW_NS - 1])
@@ -345,7 +344,7 @@ def test_stale_unused_join_request_is_rejected(founder, off_ns):
 
     data = founder.signed("join", evidence=evidence, at_unix_ns=NOW_NS + WINDOW_NS)
 
-    assert rejection_reason(founder.log, data) == "evidence"
+    assert rejection(founder.log, data) == "evidence"
 
 
 @pytest.mark.parametrize("off_ns", [WINDOW_NS, -WINDOW_NS])
@@ -381,8 +380,7 @@ def test_join_addressed_to_other_creator_is_rejected(founder):
     evidence = join_request(ALICE, creator=BOB.peer_id)
 
     assert (
-        rejection_reason(founder.log, founder.signed("join", evidence=evidence))
-        == "evidence"
+        rejection(founder.log, founder.signed("join", evidence=evidence)) == "evidence"
     )
 
 
@@ -392,10 +390,7 @@ def test_leave_request_is_invalid_after_rejoin(founder):
     founder.evict(ALICE)
     founder.join(ALICE)
 
-    assert (
-        rejection_reason(founder.log, founder.signed("leave", evidence=old))
-        == "evidence"
-    )
+    assert rejection(founder.log, founder.signed("leave", evidence=old)) == "evidence"
 
     founder.leave(ALICE)
     assert founder.log.membership.find(ALICE.peer_id) is None

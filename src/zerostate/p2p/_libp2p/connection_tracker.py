@@ -67,7 +67,6 @@ class ConnectionTracker(Notifee):
         return frozenset(self._conns)
 
     def conns(self, peer_id: PeerId) -> frozenset[INetConn]:
-        """Return the known connections with `peer_id`."""
         return frozenset(self._conns.get(peer_id, ()))
 
     def added(self, conn: INetConn) -> None:

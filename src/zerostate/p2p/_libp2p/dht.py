@@ -123,7 +123,6 @@ class Libp2pDht:
         return StoredValue(best, self._count_holders(seen, best) + len(corrected))
 
     async def find_peer(self, peer_id: PeerId) -> tuple[str, ...]:
-        """Return the dialable addresses of `peer_id`."""
         if peer_id == self._me:
             return self._addresses()
         remote = ID.from_string(peer_id)
@@ -172,7 +171,6 @@ class Libp2pDht:
         return len(await _filter_peers(await _run(self._lookup(raw, query)), lists_us))
 
     async def find_providers(self, key: str, limit: int) -> tuple[Contact, ...]:
-        """Return other providers of `key`."""
         raw = _provider_key(key)
         providers: dict[PeerId, Contact] = {}
         for info in self._providers.get_providers(raw):
@@ -192,7 +190,6 @@ class Libp2pDht:
         return tuple(providers.values())[:limit]
 
     async def announce(self) -> None:
-        """Send our addresses to the connected peers."""
         await self._peers.announce()
 
     async def refresh(self) -> None:

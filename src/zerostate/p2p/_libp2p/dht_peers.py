@@ -48,7 +48,6 @@ Other peers keep referring to a dead peer for hours.
 """
 
 MAX_UNRESPONSIVE: Final = 1024
-"""Maximum unresponsive peers remembered."""
 
 RETRY_DELAY_S: Final = 0.1
 """Delay before retrying a request that a connected peer reset.

@@ -35,7 +35,6 @@ MAX_CONTACTS: Final = 40
 """Maximum peers accepted from one response: twice the normal list length."""
 
 MAX_ADDRESSES: Final = 4
-"""Maximum addresses accepted per peer."""
 
 CONCURRENT_REQUESTS: Final = 5
 """Maximum concurrent requests per lookup.

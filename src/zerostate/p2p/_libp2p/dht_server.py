@@ -53,7 +53,6 @@ class RecordValidator(NamespacedValidator):
 
     @override
     def validate(self, key: str, value: bytes) -> None:
-        """Raise if `value` must not be stored under `key`."""
         if not self._rules.valid(key, value):
             raise InvalidRecordType("record failed validation")
 

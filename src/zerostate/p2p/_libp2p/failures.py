@@ -32,7 +32,6 @@ NETWORK_ERRORS: Final = (
 """Exceptions that libp2p is known to raise for network failures."""
 
 END_TIMEOUT_S: Final = 1.0
-"""Timeout for closing a stream or connection."""
 
 _logger: Final = logging.getLogger("zerostate.p2p")
 

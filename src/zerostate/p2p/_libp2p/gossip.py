@@ -208,7 +208,6 @@ class SequentialPubsub(Pubsub):
 
     @override
     async def continuously_read_stream(self, stream: INetStream) -> None:
-        """Process the RPCs on `stream` until it ends."""
         neighbour = stream.muxed_conn.peer_id
         try:
             while self.manager.is_running:

@@ -40,7 +40,6 @@ from zerostate.p2p._libp2p.stream import open_stream
 from zerostate.p2p.host import RelayLimits, RelayListener
 
 FORWARD_BYTES: Final = 64 << 10
-"""Buffer size of a circuit in each direction."""
 
 _logger: Final = logging.getLogger("zerostate.p2p")
 

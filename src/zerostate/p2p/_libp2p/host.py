@@ -56,7 +56,6 @@ PING_STREAM_IDLE_S: Final = 5.0
 """Idle time after which a ping stream is not reused; py-libp2p closes it after 10 s."""
 
 GOSSIP_TIMEOUT_S: Final = 3.0
-"""Timeout for calls to the gossip service."""
 
 _logger: Final = logging.getLogger("zerostate.p2p")
 
@@ -166,7 +165,6 @@ class Libp2pHost:
 
     @property
     def addresses(self) -> tuple[str, ...]:
-        """Full addresses, with the actual ports."""
         return tuple(str(address) for address in self._host.get_addrs())
 
     async def connect(self, address: str) -> None:
@@ -176,7 +174,6 @@ class Libp2pHost:
         return path_of(self._tracker.conns(peer_id))
 
     async def disconnect(self, peer_id: PeerId) -> None:
-        """Close all connections with `peer_id`."""
         conns = self._swarm.get_connections(ID.from_string(peer_id))
         with trio.move_on_after(DISCONNECT_TIMEOUT_S):
             async with trio.open_nursery() as nursery:
@@ -225,7 +222,6 @@ class Libp2pHost:
         return round_trip_s
 
     def last_received_s(self, peer_id: PeerId) -> float:
-        """Return the trio time at which bytes last arrived directly from `peer_id`."""
         return max(map(_last_received_s, self._tracker.conns(peer_id)), default=-inf)
 
     async def subscribe(self, topic: str) -> None:
@@ -256,7 +252,6 @@ class Libp2pHost:
             _logger.warning("gossip left a topic, but could not notify all neighbours")
 
     async def publish(self, topic: str, data: bytes) -> int:
-        """Publish `data` to the mesh."""
         with (
             trio.move_on_after(GOSSIP_TIMEOUT_S),
             translate_errors(P2PError),
@@ -267,7 +262,6 @@ class Libp2pHost:
         raise P2PError(f"gossip publish timed out after {GOSSIP_TIMEOUT_S:g} s")
 
     def topic_peers(self, topic: str) -> frozenset[PeerId]:
-        """Return the neighbours that would currently receive a message on `topic`."""
         subscribed = self._pubsub.peer_topics.get(topic, set())
         chosen = self._router.mesh.get(topic, subscribed)
         ready = chosen & subscribed & set(self._pubsub.peers)
@@ -282,7 +276,6 @@ class Libp2pHost:
         )
 
     def stats(self) -> Mapping[str, int]:
-        """Return the transport's counters."""
         return self._guard.counts
 
     async def _serve(self, stream: INetStream, *, protocol: str) -> None:

@@ -47,7 +47,6 @@ MIN_RESERVATION_S: Final = 1.0
 """Lower clamp for a reservation's duration; the relay reports expiry by its own clock."""
 
 MAX_RESERVATION_S: Final = 24 * 3600.0
-"""Upper clamp for a reservation's duration."""
 
 _logger: Final = logging.getLogger("zerostate.p2p")
 
@@ -87,7 +86,6 @@ class Libp2pRelays:
             self._host.set_stream_handler(HOP_PROTOCOL, service.serve)
 
     async def reserve(self, relay: PeerId) -> float:
-        """Make or renew a reservation at a relay."""
         with trio.move_on_after(self._timeout_s):
             stream = await open_stream(self._host, relay, HOP_PROTOCOL)
             try:

@@ -52,11 +52,9 @@ class Libp2pStream:
 
     @property
     def ahead_bytes(self) -> int:
-        """Number of bytes that were read ahead."""
         return len(self._ahead)
 
     async def read_exactly(self, size_bytes: int) -> bytes:
-        """Return the next `size_bytes` bytes."""
         # libp2p's read_exactly fails after 100 short reads, which is a few MiB.
         ahead = self._ahead
         if len(ahead) < size_bytes:

@@ -53,7 +53,6 @@ def yamux_of(conn: IMuxedConn) -> Yamux:
 
 
 def yamux_stream(stream: INetStream) -> YamuxStream:
-    """Return the Yamux stream inside `stream`."""
     muxed = getattr(stream, "muxed_stream", None)
     if not isinstance(muxed, YamuxStream):
         raise TypeError(f"not a Yamux stream: {type(muxed).__name__}")

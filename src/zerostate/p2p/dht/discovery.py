@@ -30,7 +30,6 @@ MAX_CAPABILITIES: Final = 64
 """Maximum capabilities per peer; advertising them all takes 80 s."""
 
 MAX_CONCURRENT_DIALS: Final = 4
-"""Maximum concurrent dials per `find`."""
 
 MAX_FOUND: Final = MAX_PROVIDERS
 """Maximum `limit` of `find`; no DHT peer stores more providers."""

@@ -26,13 +26,11 @@ DOMAIN: Final = "zerostate-dht-record"
 """Signing domain: a record's signature is not valid for anything else."""
 
 PAYLOAD_TYPE: Final = b"/zerostate/dht-record/1"
-"""Payload type of the envelope."""
 
 NAMESPACE: Final = "zerostate"
 """First key segment; other namespaces are rejected."""
 
 KIND: Final = "peer"
-"""Second key segment."""
 
 MAX_NAME_CHARS: Final = 48
 """Maximum name length; go-libp2p-kad-dht and py-libp2p limit keys to 128 bytes."""

@@ -79,7 +79,6 @@ class SignedRecords:
         self._counts = counts
 
     def valid(self, key: str, value: bytes) -> bool:
-        """Return whether `value` may be stored under `key` now."""
         try:
             validate_record(key, value, now_unix_ns=self._clock.wall_ns())
         except RecordRefusedError as exc:
@@ -88,11 +87,9 @@ class SignedRecords:
         return True
 
     def select(self, key: str, values: Sequence[bytes]) -> int | None:
-        """Return the index of the newest valid value; None if there is none."""
         return select_record(key, values, now_unix_ns=self._clock.wall_ns())
 
     def refused(self, reason: str) -> None:
-        """Count an inbound request that was rejected."""
         self._counts[f"refused.dht_{reason}"] += 1
 
 

@@ -27,7 +27,6 @@ DOMAIN: Final = "zerostate-message"
 """Signing domain: a message's signature is not valid for anything else."""
 
 PAYLOAD_TYPE: Final = b"/zerostate/message/1"
-"""Payload type of the envelope."""
 
 MAX_CLOCK_SKEW_S: Final = 120
 """Maximum difference between a message's ``sent`` time and the local clock.
@@ -36,13 +35,8 @@ Peers' clocks are not synchronised. This also bounds the retention of the replay
 """
 
 MAX_TOPIC_CHARS: Final = 128
-
 MAX_ERROR_CHARS: Final = 1024
-"""Maximum length of the error message in a reply."""
-
 TRACE_HEADERS: Final = frozenset({TRACEPARENT, TRACESTATE, BAGGAGE})
-"""Headers that a message's trace context is read from."""
-
 _MAX_CODE_CHARS: Final = 64
 
 _CANONICAL_PARENT: Final = re.compile(

@@ -16,7 +16,6 @@ from zerostate.telemetry.propagation import TraceCarrier
 from zerostate.units import NS_PER_S
 
 MAX_CACHED_REPLIES: Final = 4096
-
 MAX_CACHED_BYTES: Final = 64 << 20
 
 AUTHOR_SHARE: Final = 4
@@ -70,7 +69,6 @@ class ReplyCache:
         return len(self._oldest)
 
     def find(self, message: Message) -> bytes | None:
-        """Return the stored reply to `message`, or None."""
         author = self._authors.get(message.author)
         return author.replies.get(message.id) if author is not None else None
 
@@ -160,7 +158,6 @@ class ReplyWriter:
         self._writer.put(object(), reply)
 
     async def reply(self, request: Message, body: bytes) -> None:
-        """Seal and `send` a reply."""
         self.send(await self.seal(request, body))
 
     async def refuse(self, request: Message, failure: ZeroStateError) -> None:

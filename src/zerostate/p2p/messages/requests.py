@@ -52,7 +52,6 @@ It is multiplied by `BACKOFF_FACTOR` for each further retry. Timeouts are retrie
 """
 
 BACKOFF_FACTOR: Final = 4
-
 CANCEL_TTL_S: Final = 30.0
 
 _logger: Final = logging.getLogger("zerostate.p2p")
@@ -168,7 +167,6 @@ class RequestStream:
             pending.ended.set()
 
     async def aclose(self) -> None:
-        """Call `abandon` and close the stream."""
         self.abandon()
         await self._stream.aclose()
 
