@@ -21,6 +21,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final, NoReturn, Self, final
 
+from zerostate._base.pidfd import pidfd_open
 from zerostate.cli import GC_THRESHOLD
 from zerostate.errors import ProcessError
 
@@ -276,7 +277,7 @@ class _Forking:
         with suppress(OSError):
             # It does the same, but may be late: a caller that knows its id may use the group's.
             os.setpgid(pid, pid)
-        ended = os.pidfd_open(pid)
+        ended = pidfd_open(pid)
         self._watch(ended, partial(self._report_end, pid, ended, line))
         self._watch(line, partial(self._reap, pid, ended, line))
         _send(line, pid)
