@@ -63,7 +63,7 @@ test-collector: $(FULL) ## Run the tests with the OpenTelemetry Collector, which
 	@ZEROSTATE_REQUIRE=collector $(VENV)/bin/pytest -m "collector and not slow" \
 	    $(or $(ARGS),tests/interop)
 
-test-versions: $(FULL) ## Run the library's tests with the oldest and newest OpenTelemetry
+test-versions: $(FULL) ## Test the oldest and newest OpenTelemetry, and the newest Python
 	@tools/test_versions.sh $(ARGS)
 
 compile: $(FULL) ## Compile the modules that have changed since `make setup`

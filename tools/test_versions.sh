@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs the telemetry library's tests in two environments that hold nothing else: with the
 # oldest versions of what it needs, and with the newest. It is installed there as its users
-# install it, from the wheel and from git.
+# install it, from the wheel and from git. Then it tests the newest Python.
 #   tools/test_versions.sh [pytest's options]
 # `make lock` decides which versions these are (tools/lock_versions.py).
 set -euo pipefail
@@ -69,4 +69,6 @@ echo "==> the newest versions"
 echo "==> the oldest versions"
 wait $! || failed=1
 cat "$place/oldest.log"
+echo "==> the newest Python"
+INDEX="$index" tools/test_newest_python.sh "${tests[@]}" "$@" || failed=1
 exit "$failed"

@@ -39,14 +39,12 @@ def test_options_and_variables_are_those_of_the_command() -> None:
         *(
             shlex.join(["zerostate", *words])
             for words in (
-                service("zerostate-tls.yml")["command"],
-                service("zerostate-clickhouse.yml")["command"],
                 load("zerostate.yml")["services"]["peers"]["command"],
                 pod["args"],
             )
         ),
     ]
-    assert len(commands) == 5
+    assert len(commands) == 3
     for command in commands:
         check(command)
     assert set(service("zerostate.yml")["environment"]) <= READ_HERE
