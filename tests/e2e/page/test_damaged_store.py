@@ -1,5 +1,7 @@
 """A read-only stack with a damaged segment reports it everywhere, until it is repaired."""
 
+from concurrent.futures import ThreadPoolExecutor
+
 import httpx
 import pytest
 from playwright.sync_api import expect
@@ -11,12 +13,18 @@ from zerostate.cli.main import main
 pytestmark = [pytest.mark.browser, pytest.mark.e2e]
 
 
+def in_thread(function, *arguments):
+    # Playwright runs an event loop on this one.
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(function, *arguments).result()
+
+
 def test_damage_is_reported_by_health_metrics_cli_and_ui(page, tmp_path, capsys):
     async def fill(store):
         await write(*range(1, 10))(store)
         await store.tidy()
 
-    with_store(tmp_path, fill, FOUR_A_SEGMENT)
+    in_thread(with_store, tmp_path, fill, FOUR_A_SEGMENT)
     (tmp_path / "000000000001.parquet").unlink()
 
     with StackProcess(tmp_path, env={"ZEROSTATE_READ_ONLY": "1"}) as stack:
@@ -30,7 +38,7 @@ def test_damage_is_reported_by_health_metrics_cli_and_ui(page, tmp_path, capsys)
         assert stack.get("/healthz")["status"] == "degraded"
         metrics = httpx.get(f"{ui}/metrics").text
         assert 'zerostate_store_damaged_files{signal="traces"} 1' in metrics
-        assert main(["services", "--url", ui]) == 0
+        assert in_thread(main, ["services", "--url", ui]) == 0
         assert "warning: results are partial" in capsys.readouterr().err
         page.goto(f"{ui}/search")
         expect(page.locator("#damage")).to_contain_text("Results are partial: 1 ")

@@ -91,7 +91,7 @@ def _mark(path: str, start: Message, original: bytearray, warning: str) -> bytes
     return body
 
 
-def _fields(path: str, content: dict[str, Any], warning: str) -> Mapping[str, object]:
+def _fields(path: str, content: dict[str, Any], warning: str) -> dict[str, object]:
     if path.startswith(("/tempo/api/v2/traces/", "/tempo/api/metrics/")):
         message = "; ".join(filter(None, [content.get("message"), warning]))
         return {"status": "PARTIAL", "message": message}

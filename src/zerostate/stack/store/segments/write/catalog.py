@@ -116,11 +116,10 @@ class Catalog:
                 row = self._db.execute(query, (number,)).fetchone()
                 if row is None:
                     return
-                # Entries of earlier versions have no checksum.
-                number, body, checksum, *_ = (*row, None)
-                if type(body) is not bytes or checksum not in {None, zlib.crc32(body)}:
+                number = row[0]
+                if not catalog_file.is_intact(row):
                     raise sqlite3.DatabaseError(f"wrong checksum of log entry {number}")
-            yield number, body
+            yield number, row[1]
 
     def segments(self) -> list[Segment]:
         """Return all segments, by number."""

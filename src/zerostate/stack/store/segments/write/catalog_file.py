@@ -2,6 +2,8 @@
 
 import shlex
 import sqlite3
+import zlib
+from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
@@ -129,6 +131,12 @@ def last_log_id(db: sqlite3.Connection) -> int:
     """Return the highest id that a log entry ever had."""
     row = db.execute("select seq from sqlite_sequence where name='log'").fetchone()
     return int(row[0]) if row else 0
+
+
+def is_intact(row: Sequence[object]) -> bool:
+    """Return whether a log entry matches its checksum; earlier versions stored none."""
+    _, body, *checksum = row
+    return isinstance(body, bytes) and checksum in ([], [None], [zlib.crc32(body)])
 
 
 def delete_logged(db: sqlite3.Connection, ids: range) -> None:

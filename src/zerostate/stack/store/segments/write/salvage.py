@@ -1,13 +1,16 @@
 """Reads whatever is still readable in a catalog, without modifying it."""
 
 import sqlite3
-import zlib
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from zerostate.stack.store.segments.write.catalog_file import connect_raw, last_log_id
+from zerostate.stack.store.segments.write.catalog_file import (
+    connect_raw,
+    is_intact,
+    last_log_id,
+)
 from zerostate.stack.store.segments.write.manifest import Entry, Manifest, Position
 from zerostate.stack.store.segments.write.retention_clock import Moment
 
@@ -71,9 +74,8 @@ def _read_log(db: sqlite3.Connection, expected_ids: range, result: Salvage) -> b
     for log_id in ids.union(expected_ids) - result.bodies.keys():
         with suppress(*_DAMAGE):
             row = db.execute("select * from log where id=?", (log_id,)).fetchone()
-            _, body, checksum, *_ = (*row, None)
-            if isinstance(body, bytes) and checksum in {None, zlib.crc32(body)}:
-                result.bodies[log_id] = body
+            if is_intact(row):
+                result.bodies[log_id] = row[1]
     result.damaged_ids |= ids
     return is_scanned
 
