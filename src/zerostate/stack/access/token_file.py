@@ -82,18 +82,20 @@ def _locked(data_dir: Path) -> Iterator[Path]:
     """Yield the file's path, which other commands leave alone meanwhile."""
     try:
         data_dir.mkdir(mode=_PRIVATE_DIRECTORY, parents=True, exist_ok=True)
-        # The stack's own lock is on a file in it.
-        directory = os.open(data_dir, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        # A running stack locks the directory itself. This file is empty and readable by
+        # all, so that one created by root does not lock the directory's owner out.
+        flags = os.O_RDONLY | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC
+        lock = os.open(data_dir / ".tokens.lock", flags, 0o644)
     except OSError as error:
         raise ConfigError(
             f"{data_dir}: cannot be used ({error.strerror}); "
             "--data names the stack's directory"
         ) from error
     try:
-        fcntl.flock(directory, fcntl.LOCK_EX)
+        fcntl.flock(lock, fcntl.LOCK_EX)
         yield data_dir / TOKENS_FILE
     finally:
-        os.close(directory)
+        os.close(lock)
 
 
 def _write(path: Path, tokens: Iterable[Token]) -> None:
