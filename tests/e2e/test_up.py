@@ -18,7 +18,7 @@ FREE = ("--otlp-http", "0", "--otlp-grpc", "0", "--ui", "0")
 def test_it_prints_where_it_is_and_ends_when_told(tmp_path, monkeypatch, number):
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
     with running("up", *FREE) as process:
-        lines = [process.stdout.readline() for _ in range(6)]
+        lines = [process.stdout.readline() for _ in range(7)]
         code, rest, _ = end(process, number)
 
     text = "".join(lines)
@@ -29,6 +29,7 @@ def test_it_prints_where_it_is_and_ends_when_told(tmp_path, monkeypatch, number)
     )
     assert re.search(rf"^ +{address} \(OTLP over gRPC\)$", text, re.MULTILINE)
     assert f"Traces are in    {tmp_path / 'zerostate'}\n" in text
+    assert "Retention        --keep 7d --max-disk " in text
     assert (code, rest) == (0, "")
 
 

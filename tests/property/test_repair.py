@@ -6,13 +6,19 @@ from pathlib import Path
 
 import pyarrow.parquet as pq
 import pytest
-from hypothesis import example, given, settings
+from hypothesis import assume, example, given, settings
 from hypothesis import strategies as st
 
 from kit.stack.logs import log_request, said
+from kit.stack.otlp_strategies import requests
 from kit.stack.stores import numbers, one, with_store
 from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.otlp import encode_protobuf
 from zerostate.stack.store.logs import LogQuery
+from zerostate.stack.store.segments.format.parquet import from_parquet, to_parquet
+from zerostate.stack.store.segments.format.reindex import reindex_spans
+from zerostate.stack.store.segments.write.catalog_rows import to_row
+from zerostate.stack.store.segments.write.memtable import Recent
 from zerostate.stack.store.segments.write.repair import repair
 from zerostate.testing import FakeClock
 
@@ -119,3 +125,17 @@ def test_repair_recovers_intact_files_and_reports_every_loss(
             True
         ] * bool(lost)
     shutil.rmtree(data)
+
+
+@given(requests)
+def test_reindexing_a_file_yields_the_original_metadata(request):
+    body = encode_protobuf(request)
+    recent = Recent()
+    recent.decode([body])
+    recent.publish([body], range(1))
+    assume(recent.span_count)
+    original = recent.whole()
+
+    rebuilt = reindex_spans(from_parquet(to_parquet(original.table)))
+
+    assert to_row(rebuilt)[5:] == to_row(original)[5:]
