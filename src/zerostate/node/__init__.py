@@ -1,5 +1,5 @@
-"""One peer of the network: the layers wired together, and the story of a task.
+"""A network peer: layer wiring, the control API and the task lifecycle.
 
-Receives commands on its control socket and messages from other peers; hands spans to
-`zerostate.telemetry`.
+A node receives commands on its control socket and messages from other peers, and
+exports spans through `zerostate.telemetry`.
 """

@@ -1,8 +1,8 @@
 """``python -m zerostate.node --config FILE``: run one peer as a process.
 
-Standard output is that of `zerostate._base.launcher`; the ready line has ``peer_id``,
-``addresses``, ``control`` and ``ops``. Logs go to standard error, one JSON object a line,
-with trace and domain ids.
+Standard output follows the protocol of `zerostate._base.launcher`; the ready line
+contains ``peer_id``, ``addresses``, ``control`` and ``ops``. Logs go to standard error
+as JSON lines, with trace and domain ids.
 """
 
 import argparse
@@ -18,7 +18,7 @@ from zerostate.node.process import ready_facts, run_until_signalled
 from zerostate.telemetry.logs import configure_stdlib_logs
 
 _SERVICE: Final = "zerostate.node"
-"""``service`` of log lines until the configuration has given a name."""
+"""The ``service`` field of log lines until the configuration is loaded."""
 
 _logger: Final = logging.getLogger("zerostate.node")
 
@@ -31,7 +31,7 @@ def main() -> int:
 
     def serve() -> None:
         if sys.platform != "linux":
-            raise UnsupportedPlatformError("a peer runs on Linux only")
+            raise UnsupportedPlatformError("nodes are only supported on Linux")
         run_until_signalled(
             arguments.config,
             lambda config, ready: report_ready(ready_facts(config, ready)),
@@ -47,9 +47,7 @@ def main() -> int:
 def _parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m zerostate.node")
     parser.add_argument("--config", type=Path, required=True, help="JSON or TOML")
-    parser.add_argument(
-        "--verbose", action="store_true", help="show the network library's own logs"
-    )
+    parser.add_argument("--verbose", action="store_true", help="also show libp2p logs")
     return parser.parse_args()
 
 

@@ -1,4 +1,4 @@
-"""Wire the layers of one peer and run them until cancelled."""
+"""Composition root of a node: builds its layers and runs them until cancelled."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -57,53 +57,49 @@ from zerostate.telemetry import (
 from zerostate.units import Minor
 
 BANS_NAME: Final = "bans.json"
-"""File in the data directory: with whom this peer has nothing to do for now."""
+"""File in the data directory that stores peer bans."""
 
 BEGUN_NAME: Final = "begun"
-"""Directory in the data directory: the tasks of this peer that have not ended."""
+"""Subdirectory of the data directory that stores pending tasks."""
 
 EARNINGS_NAME: Final = "earnings.db"
-"""File in the data directory: what the tasks that this peer has run are paid."""
+"""Database in the data directory that stores the payments due for executed tasks."""
 
 HISTORY_NAME: Final = "executors.json"
-"""File in the data directory: how the executors of this peer's tasks did."""
+"""File in the data directory that stores each executor's track record."""
 
 MODULES_NAME: Final = "modules"
-"""Directory in the data directory: the modules that this peer has compiled."""
+"""Subdirectory of the data directory that caches compiled modules."""
 
 RESULTS_NAME: Final = "results"
-"""Directory in the data directory: results that their requesters have not taken yet."""
+"""Subdirectory of the data directory that stores undelivered results."""
 
 TASKS_NAME: Final = "tasks"
-"""Directory in the data directory: what proves the tasks that this peer asked for."""
+"""Subdirectory of the data directory that archives the evidence of submitted tasks."""
 
 TELEMETRY_SHUTDOWN_S: Final = 2.0
-"""Longest wait for the last spans when a node ends, in seconds."""
+"""Timeout for flushing spans at shutdown."""
 
 
 @dataclass(frozen=True, slots=True)
 class Ready:
-    """A node that can be used."""
+    """Handle to a node that has finished starting."""
 
     peers: PeerNode
-    """Its peer."""
 
     ops_url: str | None
-    """Where it reports how it is, if it does."""
+    """Base URL of the health and metrics server, if it is enabled."""
 
 
 async def run(config: NodeConfig, on_ready: Callable[[Ready], Awaitable[None]]) -> None:
     """Run one peer until cancelled.
 
-    Args:
-        config: Its settings.
-        on_ready: Called once, when the peer listens and its control socket answers.
+    `on_ready` is called once, when the peer and its control socket are listening.
 
     Raises:
-        ConfigError: The settings cannot be used on this machine; nothing is left
-            running.
-        StoreLockedError: Another node runs on ``data_dir``.
-        PortInUseError: An address to listen on is taken.
+        ConfigError: The settings are unusable on this host. Nothing is left running.
+        StoreLockedError: Another node is using ``data_dir``.
+        PortInUseError: A listen address is already in use.
     """
     with hold_data_dir(config.data_dir):
         identity = load_or_create(config.data_dir / IDENTITY_NAME)
@@ -131,8 +127,8 @@ async def _serve(
             tasks = TaskCommands(layers, nursery, trace_url=telemetry.trace_url)
             layers.debts.paid_later = tasks.paid_later
             layers.requester.late.came = tasks.came
-            resumption = Resumption(layers, tasks)
-            await resumption.take_up()
+            recovery = Resumption(layers, tasks)
+            await recovery.take_up()
             commands = Commands(layers, tasks, config, telemetry)
             server = ControlServer(
                 config.control_socket, commands.methods(), outlasting=OUTLASTING
@@ -140,11 +136,13 @@ async def _serve(
             await nursery.start(server.serve)
             await on_ready(Ready(layers.peers, ops_url))
             start_clean(nursery, layers.payments.reach_chain)
-            keep_up = layers.upkeep.run
-            start_clean(nursery, keep_up, "paying debts", layers.debts.run)
-            start_clean(nursery, resumption.run)
+            supervise = layers.upkeep.run
+            start_clean(nursery, supervise, "paying debts", layers.debts.run)
+            start_clean(nursery, recovery.run)
             if layers.earnings is not None:
-                start_clean(nursery, keep_up, "looking who paid", layers.earnings.run)
+                start_clean(
+                    nursery, supervise, "checking for payments", layers.earnings.run
+                )
             await trio.sleep_forever()
 
 
@@ -152,13 +150,13 @@ async def _serve(
 async def _open_ops(
     config: NodeConfig, telemetry: TelemetryHandle
 ) -> AsyncIterator[tuple[Ops, str | None]]:
-    """Report how the node is from before it listens; the URL is None if it must not."""
+    """Start the health server before the peer listens; the URL is None if it is disabled."""
     ops = Ops(telemetry, stuck_after_s=config.loop_stuck_after_s)
     address = config.ops_address
     if address is None:
         yield ops, None
         return
-    # A web server, which a node that is not to be asked can do without.
+    # Deferred, so that a node without `ops_listen` does not import a web server.
     from zerostate.node.ops.server import serve_ops  # noqa: PLC0415  # see above
 
     with serve_ops(address, ops) as url:
@@ -176,18 +174,18 @@ async def open_layers(
     opener: HostOpener | None = None,
     clock: Clock | None = None,
 ) -> AsyncIterator[Layers]:
-    """Run one peer's layers as long as the block lasts.
+    """Start the layers of one peer, and shut them down on exit from the context.
 
     Args:
-        config: Its settings; ``data_dir`` exists.
-        identity: Its key.
-        provider: Where its spans go.
-        opener: The transport; None takes libp2p.
-        clock: The time; None takes the machine's.
+        config: Node settings. ``data_dir`` must exist.
+        identity: The peer's key pair.
+        provider: Tracer provider for all layers.
+        opener: Transport factory; defaults to libp2p.
+        clock: Time source; defaults to the system clock.
 
     Raises:
-        ConfigError: The settings cannot be used on this machine.
-        StoreCorruptError: What was kept of bans or earnings cannot be read.
+        ConfigError: The settings are unusable on this host.
+        StoreCorruptError: The stored bans or earnings are unreadable.
     """
     clock = clock or SystemClock()
     payment_tracer = PaymentTracer(provider)
@@ -202,7 +200,7 @@ async def open_layers(
             )
         )
         bans = Bans(config.data_dir / BANS_NAME, peers.access, clock)
-        # Before anything above listens to a peer.
+        # Restore bans before any higher layer handles messages.
         bans.restore()
         payments = await stack.enter_async_context(
             open_payments(

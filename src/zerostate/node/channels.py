@@ -1,4 +1,4 @@
-"""The channels of one node: opened, served to others, compared with those of counterparties."""
+"""Payment channel service of a node: request handlers and resynchronisation on reconnect."""
 
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
@@ -30,26 +30,26 @@ from zerostate.payment import (
 )
 
 MAX_CONCURRENT: Final = 4
-"""Counterparties that are asked concurrently, when many come back together."""
+"""Maximum number of counterparties synchronised concurrently."""
 
 _logger: Final = logging.getLogger("zerostate.node")
 
-_Answers = Callable[[PeerId, bytes], Awaitable[bytes]]
+_RequestHandler = Callable[[PeerId, bytes], Awaitable[bytes]]
 
 
 @final
 class Counterparties:
-    """The counterparties of this peer's channels; as many as the channels at most."""
+    """The set of peers with which this node has a channel."""
 
     def __init__(self, peer_ids: Iterable[PeerId] = ()) -> None:
         self._peer_ids = set(peer_ids)
 
     @classmethod
     async def load(cls, channels: ChannelManager) -> Self:
-        """Return those of the stored channels that are open; `add` the later ones.
+        """Load the counterparties of all open channels; use `add` for later ones.
 
-        One on a chain counts only if its deposit was seen there: what is merely agreed
-        on cost the counterparty nothing.
+        An on-chain channel counts only once its deposit is confirmed, because an
+        unfunded agreement costs the counterparty nothing.
 
         Raises:
             StoreError: The channels cannot be read.
@@ -62,7 +62,6 @@ class Counterparties:
         )
 
     def add(self, peer_id: PeerId) -> None:
-        """Note that a channel with `peer_id` is open."""
         self._peer_ids.add(peer_id)
 
     def __contains__(self, peer_id: PeerId) -> bool:
@@ -71,12 +70,11 @@ class Counterparties:
 
 @final
 class Reconnections:
-    """Has channels compared with each counterparty that connects.
+    """Worker pool that synchronises channels whenever a counterparty connects.
 
     Attributes:
-        failed: Comparisons that failed, for whatever reason; each is logged. The next
-            one is at the counterparty's next connection, and a payment compares by
-            itself.
+        failed: Number of failed synchronisations. Each is logged and retried at the
+            counterparty's next connection; payments also synchronise on demand.
     """
 
     def __init__(
@@ -91,13 +89,13 @@ class Reconnections:
         self.failed = 0
 
     def arrived(self, peer_id: PeerId) -> None:
-        """Note that a peer has connected; at most one comparison waits for each."""
+        """Queue a synchronisation for a newly connected peer, at most one per peer."""
         if self._is_counterparty(peer_id):
             self._waiting[peer_id] = None
             self._idle.unpark()
 
     async def run(self) -> None:
-        """Compare until cancelled."""
+        """Process the queue until cancelled."""
         async with trio.open_nursery() as nursery:
             for _ in range(MAX_CONCURRENT):
                 nursery.start_soon(self._work)
@@ -108,27 +106,22 @@ class Reconnections:
                 await self._idle.park()
             peer_id = next(iter(self._waiting))
             del self._waiting[peer_id]
-            await self._compare(peer_id)
+            await self._synchronise_with(peer_id)
 
-    async def _compare(self, peer_id: PeerId) -> None:
+    async def _synchronise_with(self, peer_id: PeerId) -> None:
         try:
             await self._synchronise(peer_id)
         except ZeroStateError as exc:
             self.failed += 1
-            _logger.warning("channels with %s are not compared: %s", peer_id, exc)
-        except Exception:  # the top of a background task; the node stays up
+            _logger.warning("failed to synchronise channels with %s: %s", peer_id, exc)
+        except Exception:  # a background failure must not stop the node
             self.failed += 1
-            _logger.exception("channels with %s are not compared", peer_id)
+            _logger.exception("failed to synchronise channels with %s", peer_id)
 
 
 @final
 class Payments:
-    """A node's channels. Made by `open_payments`.
-
-    Attributes:
-        channels: The channels themselves.
-        counterparties: With whom there are channels.
-    """
+    """The payment channels of a node and their counterparties. Use `open_payments`."""
 
     def __init__(
         self,
@@ -142,7 +135,7 @@ class Payments:
         self._ready = trio.Event()
 
     def stats(self) -> Mapping[str, int]:
-        """Return what went wrong in the background, and is tried again."""
+        """Return counters of background failures, all of which are retried."""
         failed = self.channels.failures
         return {
             "channels.not_compared": self._reconnections.failed,
@@ -150,28 +143,28 @@ class Payments:
         }
 
     def begin(self) -> None:
-        """Answer counterparties from now on; until then they wait.
+        """Start responding to channel requests, which block until this is called.
 
-        To be called once `ChannelManager.expects` is set: what a peer has earned would
-        be refused before, and a refused payment is not made again.
+        Call this after setting `ChannelManager.expects`. Otherwise valid payments would
+        be rejected, and a payer does not retry a rejected payment.
         """
         self._ready.set()
 
     async def reach_chain(self) -> None:
-        """Reach the chain, if there is one, before somebody has to wait for it.
+        """Connect to the chain, if one is configured, ahead of its first use.
 
-        That takes a second of processor time. Where it cannot be reached, that is
-        logged, and tried again when it is needed.
+        Connecting takes about a second of CPU time. A failure is logged, and the
+        connection is retried on demand.
         """
         try:
             await self.channels.reach_chain()
         except ZeroStateError as exc:
-            _logger.warning("the chain cannot be reached now: %s", exc)
+            _logger.warning("failed to connect to the chain: %s", exc)
 
     def serve(self, peers: PeerNode) -> None:
-        """Answer what other peers ask about channels."""
+        """Register the handlers for channel requests from other peers."""
         channels = self.channels
-        answers: dict[str, _Answers] = {
+        handlers: dict[str, _RequestHandler] = {
             CHANNEL_OPEN: channels.on_channel_open,
             CHANNEL_FUNDED: channels.on_channel_funded,
             PAYMENT_UPDATE: channels.on_payment_update,
@@ -180,13 +173,15 @@ class Payments:
             CHANNEL_REQUEST: channels.on_channel_request,
             CHANNEL_SYNC: channels.on_channel_sync,
         }
-        for message_type, answer in answers.items():
-            peers.handle(message_type, self._handler(answer))
+        for message_type, handler in handlers.items():
+            peers.handle(message_type, self._handler(handler))
 
-    def _handler(self, answer: _Answers) -> Callable[[Message], Awaitable[bytes]]:
+    def _handler(
+        self, handler: _RequestHandler
+    ) -> Callable[[Message], Awaitable[bytes]]:
         async def handle(message: Message) -> bytes:
             await self._ready.wait()
-            return await answer(message.author, message.body)
+            return await handler(message.author, message.body)
 
         return handle
 
@@ -200,13 +195,13 @@ async def open_payments(
     tracer: PaymentTracer,
     clock: Clock,
 ) -> AsyncIterator[Payments]:
-    """Open a node's channels, serve them to others and look after them in the block.
+    """Open a node's channels and serve them for the duration of the context.
 
-    The chain is followed, and channels are compared with counterparties that come back.
+    Background tasks watch the chain and synchronise with counterparties that reconnect.
 
     Raises:
-        ConfigError: The settings cannot be used on this machine.
-        StoreError: The channels cannot be read, or another process has them open.
+        ConfigError: The settings are unusable on this host.
+        StoreError: The channel store is unreadable or locked by another process.
     """
     async with open_channels(
         config, identity, tracer=tracer, clock=clock, counterparty=peers

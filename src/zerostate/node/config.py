@@ -1,4 +1,4 @@
-"""What an operator writes to run one peer."""
+"""Node configuration file: schema, validation and conversion to per-layer settings."""
 
 import re
 from pathlib import Path
@@ -46,24 +46,22 @@ from zerostate.telemetry.trust import TrustPolicy
 from zerostate.units import Minor
 
 MAX_CONFIG_BYTES: Final = 1 << 20
-"""Largest configuration file that is read."""
+"""Maximum size of a configuration file."""
 
 MAX_SOCKET_PATH_BYTES: Final = 107
-"""Longest path of a Unix socket on Linux (unix(7), ``sun_path``)."""
+"""Maximum length of a Unix socket path on Linux (unix(7), ``sun_path``)."""
 
 MAX_EXPORT_DELAY_S: Final = 3600.0
-"""Upper bound of `NodeConfig.export_delay_s`, in seconds: spans that wait for longer
-are of no use to an observer."""
+"""Maximum `NodeConfig.export_delay_s`; older spans are useless for monitoring."""
 
 MAX_LOOP_STUCK_S: Final = 3600.0
-"""Upper bound of `NodeConfig.loop_stuck_after_s`, in seconds: beyond it nothing would
-notice a stuck node."""
+"""Maximum `NodeConfig.loop_stuck_after_s`; a higher value would hide a stalled node."""
 
 _LAYERS_FIELD: Final = re.compile(r"\b(?:p2p|guild)\.(\w+)")
 
 
 class NodeConfig(BaseModel):
-    """Settings of one peer, read from a file in JSON or TOML. Unknown keys are errors."""
+    """Settings of one peer, loaded from a JSON or TOML file. Unknown keys are rejected."""
 
     model_config = ConfigDict(extra="forbid", frozen=True, str_strip_whitespace=True)
 
@@ -71,180 +69,211 @@ class NodeConfig(BaseModel):
     """``service.name`` of the peer's spans."""
 
     data_dir: Path
-    """Where the peer keeps its identity, channels and control socket."""
+    """Directory for the peer's identity, channels and control socket."""
 
     listen: tuple[str, ...] = ("/ip4/127.0.0.1/tcp/0",)
-    """Multiaddrs to listen on; port 0 takes a free one."""
+    """Multiaddrs to listen on. Port 0 selects a free port."""
 
     bootstrap: tuple[str, ...] = ()
-    """Addresses of peers to stay connected with, ``/ip4/…/tcp/…/p2p/<peer id>``: dialled
-    at start and after a loss."""
+    """Addresses (``/ip4/…/tcp/…/p2p/<peer id>``) of peers to dial at startup and to
+    redial after a disconnect.
+    """
 
     relays: tuple[str, ...] = ()
-    """Addresses of peers through which others can reach this one; stays connected with
-    each."""
+    """Addresses of relays through which this peer is reachable. It stays connected to each."""
 
     relay_service: bool = False
-    """Whether others can be reached through this peer."""
+    """Whether this peer acts as a relay for other peers."""
 
     allow: tuple[str, ...] = ()
-    """Peer ids: if there are any, the only peers to have anything to do with."""
+    """Allowlist of peer ids. If it is not empty, all other peers are denied."""
 
     deny: tuple[str, ...] = ()
-    """Peer ids to have nothing to do with."""
+    """Denylist of peer ids."""
 
     max_connections: Annotated[int, Field(ge=1, le=4096)] = 128
-    """Connections in all, dialled and accepted. One more is refused and counted."""
+    """Maximum number of inbound and outbound connections. Excess connections are refused and counted.
+    """
 
     p2p: dict[str, object] = {}
-    """More of the peer-to-peer layer's settings, by name: the numbers and switches of
-    `zerostate.p2p.config.P2PConfig` that have no setting of their own here."""
+    """Additional peer-to-peer settings: the numeric and boolean fields of
+    `zerostate.p2p.config.P2PConfig` that have no top-level setting.
+    """
 
     known: tuple[str, ...] = ()
     """Peer ids whose traces this peer continues."""
 
     trust: dict[str, object] = {}
-    """How the trace context of members, known peers and strangers is treated: the
-    fields of `zerostate.telemetry.trust.TrustPolicy`."""
+    """Trust policy for trace context from guild members, known peers and strangers: the
+    fields of `zerostate.telemetry.trust.TrustPolicy`.
+    """
 
     dht: bool = True
-    """Whether this peer takes part in the distributed hash table, through which others
-    find it by its capabilities."""
+    """Whether to join the distributed hash table, which lets other peers discover this
+    one by capability.
+    """
 
     capabilities: tuple[str, ...] = ()
-    """What this peer offers to guilds; ``wasm`` makes it run tasks."""
+    """Capabilities that this peer offers to guilds. ``wasm`` enables task execution."""
 
     price_base: Annotated[int, Field(ge=0)] | None = None
-    """What this peer asks for any good result, in the smallest unit; given with
-    `price_per_gigafuel`. None takes what each task offers."""
+    """Base price of a successful task, in minor units; set it together with `price_per_gigafuel`.
+
+    By default, the peer accepts the price that each task offers.
+    """
 
     price_per_gigafuel: Annotated[int, Field(ge=0)] | None = None
-    """What it asks for each thousand million units of fuel, in the smallest unit."""
+    """Price per billion units of fuel, in minor units."""
 
     workers: Annotated[int, Field(ge=1, le=MAX_WORKERS)] = 1
-    """Tasks that this peer runs concurrently, each in a process of its own. Others wait with
-    their requesters, which take turns."""
+    """Number of tasks to run concurrently, each in a separate process.
+
+    Further tasks queue at their requesters, which are served round-robin.
+    """
 
     compile_timeout_s: Annotated[
         float, Field(ge=MIN_TIMEOUT_S, le=MAX_COMPILE_TIMEOUT_S, allow_inf_nan=False)
     ] = 180.0
-    """Longest compilation of a module, in seconds. One is compiled at a time, so this is
-    also how long one that is new can keep the next new one waiting."""
+    """Timeout for compiling a module, in seconds.
+
+    Modules are compiled one at a time, so this also limits how long one uncached module
+    can delay the next.
+    """
 
     max_task_wall_s: Annotated[
         float, Field(ge=MIN_TASK_WALL_S, le=MAX_WALL_S, allow_inf_nan=False)
     ] = MAX_WALL_S
-    """Longest run that a task may ask for, in seconds: one that asks for
-    more gets no bid, and is refused."""
+    """Maximum wall time that a task may request, in seconds.
+
+    The peer neither bids on nor accepts tasks that request more.
+    """
 
     max_task_memory_bytes: Annotated[
         int, Field(ge=MIN_MEMORY_BYTES, le=MAX_MEMORY_BYTES)
     ] = MAX_MEMORY_BYTES
-    """Most memory that a task may ask for, in bytes; `workers` tasks may use it at the same time."""
+    """Maximum memory that a task may request, in bytes. Each of the `workers` may use this much."""
 
     max_module_bytes: Annotated[int, Field(ge=8, le=MAX_MODULE_BYTES)] = (
         MAX_MODULE_BYTES
     )
-    """Largest module that a task may bring."""
+    """Maximum size of a task's module, in bytes."""
 
     max_input_bytes: Annotated[int, Field(ge=0, le=MAX_INPUT_BYTES)] = MAX_INPUT_BYTES
-    """Largest input that a task may bring, files included."""
+    """Maximum size of a task's input, including files, in bytes."""
 
     max_unpaid_tasks: Annotated[int, Field(ge=1, le=MAX_EARNINGS)] = 32
-    """Tasks that this peer does for one requester on credit: under way, or done in the
-    last week and not paid. The requester gets no further one until it has paid. A peer id
-    costs nothing, so this bounds an honest peer's arrears, not a liar's: `allow` does."""
+    """Credit limit per requester: the number of tasks that are in progress, or were
+    completed in the last week and are unpaid. Further tasks are rejected until the
+    requester pays. Peer ids are free to create, so this limits only honest peers; use
+    `allow` against malicious ones.
+    """
 
     observes: bool = False
-    """Join guilds as an observer, without capabilities: receive what goes to all members
-    and do nothing."""
+    """Join guilds as an observer, which offers no capabilities and only receives broadcasts."""
 
     otlp_endpoint: str | None = None
-    """Where spans go; None takes OTEL_EXPORTER_OTLP_ENDPOINT and its default."""
+    """OTLP endpoint for spans. Defaults to OTEL_EXPORTER_OTLP_ENDPOINT, then to the OTLP default.
+    """
 
     send_logs: bool = False
-    """Send what the peer logs to where its spans go, too."""
+    """Also export the peer's logs to the OTLP endpoint."""
 
     jaeger_ui: str | None = None
-    """Base URL of the page that shows traces."""
+    """Base URL of the web UI, used for links to traces."""
 
     tracing: bool = True
-    """False: nothing is recorded, trace context is still forwarded."""
+    """Whether to record spans. Trace context is propagated either way."""
 
     sampling_rate: Annotated[float, Field(ge=0, le=1)] | None = None
-    """Share of the traces that start here which are recorded."""
+    """Fraction of the traces started by this peer to sample."""
 
     background_sampling_rate: Annotated[float, Field(ge=0, le=1)] = 0.05
-    """Share of the traces that nobody's work started which are recorded: heartbeats,
-    regular health checks, the DHT's upkeep. Where `sampling_rate` is less, that
-    holds. Failures are logged and counted whatever the rate."""
+    """Fraction of background traces to sample: heartbeats, periodic health checks and DHT maintenance.
+
+    Capped at `sampling_rate`. Failures are logged and counted at any rate.
+    """
 
     export_delay_s: Annotated[
         float, Field(gt=0, le=MAX_EXPORT_DELAY_S, allow_inf_nan=False)
     ] = 5.0
-    """Longest wait before ended spans are exported, in seconds."""
+    """Maximum delay before finished spans are exported, in seconds."""
 
     ops_listen: str | None = None
-    """IP address and port of ``/healthz``, ``/readyz``, ``/health`` and ``/metrics``,
-    such as ``127.0.0.1:8470``; None for no such server. It asks for no token:
-    leave it on loopback unless the network around it is yours."""
+    """IP address and port on which to serve ``/healthz``, ``/readyz``, ``/health`` and
+    ``/metrics``, such as ``127.0.0.1:8470``. Disabled by default. The server has no
+    authentication, so bind it to loopback unless the network is trusted.
+    """
 
     loop_stuck_after_s: Annotated[
         float, Field(gt=0, le=MAX_LOOP_STUCK_S, allow_inf_nan=False)
     ] = 5.0
-    """``/healthz`` turns 503 when the event loop has not turned for this long, in
-    seconds. It ticks every half second."""
+    """``/healthz`` returns 503 when the event loop has been blocked for this many seconds.
+
+    The loop ticks every half second.
+    """
 
     health_interval_s: Annotated[float, Field(ge=0, le=86_400)] = 30.0
-    """Between two health checks of one connected peer, in seconds; 0 for none."""
+    """Interval between health checks of each connected peer, in seconds. 0 disables them."""
 
     heartbeat_interval_s: Annotated[
         float, Field(gt=0, le=MAX_HEARTBEAT_INTERVAL_S, allow_inf_nan=False)
     ] = 30.0
-    """Between two heartbeats to a guild's creator, in seconds."""
+    """Interval between heartbeats to a guild's creator, in seconds."""
 
     channel_deposit: Annotated[int, Field(gt=0)] = 1_000_000_000
-    """What a requester puts into a new channel, in the smallest unit: its own
-    money with a chain, a limit without one."""
+    """Deposit that a requester puts into a new channel, in minor units.
+
+    With a chain this is real money; without one it is only a spending limit.
+    """
 
     chain: Annotated[dict[str, object] | None, Field(repr=False)] = None
-    """The chain that channels are funded on: ``url`` of a node, ``contract``,
-    ``chain_id`` (31337 if left out), and the numbers of
-    `zerostate.payment.chain.config.ChainConfig`. None: channels are unfunded."""
+    """The chain on which channels are funded: the ``url`` of a chain node,
+    ``contract``, ``chain_id`` (default 31337) and the numeric fields of
+    `zerostate.payment.chain.config.ChainConfig`. Without it, channels are unfunded.
+    """
 
     channel_window_s: Annotated[int, Field(ge=MIN_WINDOW_S, le=MAX_WINDOW_S)] = 86_400
-    """How long a close by one party can be challenged, in seconds, on channels that this
-    peer opens. Channels with a shorter one are refused, and those with one of over a
-    week, unless this is longer."""
+    """Challenge window after a unilateral close, in seconds, for channels that this peer opens.
+
+    Incoming channels are rejected if their window is shorter, or longer than both this
+    value and one week.
+    """
 
     channel_ttl_s: Annotated[int, Field(ge=MIN_TTL_S, le=MAX_TTL_S)] = 30 * 86_400
-    """How long a channel that this peer opens on a chain takes payments, in seconds;
-    then it is closed."""
+    """Lifetime of an on-chain channel that this peer opens, in seconds. The channel is then closed.
+    """
 
     max_exposure: Annotated[int, Field(gt=0, le=MAX_AMOUNT)] | None = None
-    """Most that one channel may owe this peer, in the smallest unit: further payments
-    are refused until a part is withdrawn. None: as much as was deposited."""
+    """Maximum amount that one channel may owe this peer, in minor units.
+
+    Further payments are rejected until funds are withdrawn. Defaults to the deposit.
+    """
 
     max_own_deposit: Annotated[int, Field(ge=0, le=MAX_AMOUNT)] = 0
-    """Most that this peer deposits in a channel that another one opens, in the smallest
-    unit."""
+    """Maximum amount that this peer deposits into a channel opened by another peer, in minor units.
+    """
 
     watchtowers: tuple[str, ...] = ()
-    """Where watchtowers take states, such as ``http://127.0.0.1:8480``; only with
-    `chain`. Each gets the newest state of each channel, in the background."""
+    """Watchtower URLs, such as ``http://127.0.0.1:8480``; requires `chain`.
+
+    The latest state of every channel is sent to each watchtower in the background.
+    """
 
     payment_passphrase_file: Path | None = None
-    """File with the passphrase of the key that spends money, readable by its owner only.
-    None takes ``ZEROSTATE_PAYMENT_PASSPHRASE``; without either the key is kept plain."""
+    """File containing the passphrase of the payment key; it must be readable only by its owner.
+
+    Defaults to ``ZEROSTATE_PAYMENT_PASSPHRASE``. If neither is set, the key is stored
+    unencrypted.
+    """
 
     die_with_parent: bool = False
-    """End when the process that started this one ends (Linux)."""
+    """Exit when the parent process exits (Linux only)."""
 
     @field_validator("data_dir", "payment_passphrase_file")
     @classmethod
     def _check_path(cls, path: Path | None) -> Path | None:
         if "\0" in str(path):
-            raise ValueError("no path holds a NUL character")
+            raise ValueError("path must not contain a NUL character")
         return path
 
     @field_validator("known", "allow", "deny")
@@ -312,7 +341,7 @@ class NodeConfig(BaseModel):
 
     @property
     def trust_policy(self) -> TrustPolicy:
-        """`trust`, parsed."""
+        """The parsed `trust` setting."""
         return TrustPolicy.from_mapping(self.trust)
 
     @property
@@ -320,7 +349,7 @@ class NodeConfig(BaseModel):
         """The settings of the peer-to-peer layer.
 
         Raises:
-            ConfigError: They do not go together.
+            ConfigError: The settings are inconsistent.
         """
         return P2PConfig(
             listen=self.listen,
@@ -342,7 +371,7 @@ class NodeConfig(BaseModel):
         """The settings of this peer's guilds.
 
         Raises:
-            ConfigError: They do not go together.
+            ConfigError: The settings are inconsistent.
         """
         return GuildConfig(
             capabilities=self.capabilities,
@@ -354,14 +383,14 @@ class NodeConfig(BaseModel):
 
     @property
     def payment_config(self) -> PaymentConfig:
-        """How this peer pays and is paid.
+        """The settings of the payment layer.
 
         Raises:
-            ConfigError: The settings do not go together.
+            ConfigError: The settings are inconsistent.
         """
         settings: dict[str, Any] = {}
         if self.chain is None and self.watchtowers:
-            raise ConfigError("watchtowers: without chain there is nothing to watch")
+            raise ConfigError("watchtowers: requires the chain setting")
         if self.chain is not None:
             chain = chain_config(self.chain, self.data_dir)
             settings = {
@@ -385,7 +414,7 @@ class NodeConfig(BaseModel):
 
     @property
     def ops_address(self) -> ListenAddress | None:
-        """`ops_listen`, parsed."""
+        """The parsed `ops_listen` setting."""
         return None if self.ops_listen is None else ListenAddress.parse(self.ops_listen)
 
     @property
@@ -395,17 +424,17 @@ class NodeConfig(BaseModel):
 
     @classmethod
     def load(cls, path: Path) -> Self:
-        """Read the configuration file `path`.
+        """Load and validate the configuration file `path`.
 
         Raises:
-            ConfigError: It cannot be read, or with every problem in it.
+            ConfigError: The file is unreadable or invalid. Lists all problems.
         """
         config = read_model(cls, path, max_bytes=MAX_CONFIG_BYTES)
         socket = str(config.control_socket.absolute())
         if len(socket.encode()) > MAX_SOCKET_PATH_BYTES:
             raise ConfigError(
-                f"data_dir: {socket} is longer than the {MAX_SOCKET_PATH_BYTES} bytes"
-                " of a Unix socket's path; choose a shorter directory"
+                f"data_dir: {socket} exceeds the {MAX_SOCKET_PATH_BYTES}-byte limit"
+                " for Unix socket paths; choose a shorter directory"
             )
         try:
             _ = config.p2p_config, config.guild_config, config.payment_config
@@ -416,5 +445,5 @@ class NodeConfig(BaseModel):
 
 
 def _key(field: re.Match[str]) -> str:
-    """Return the key of the file behind a layer's field."""
+    """Map a layer's field name to its key in the configuration file."""
     return field[1] if field[1] in NodeConfig.model_fields else field[0]

@@ -1,4 +1,4 @@
-"""What one peer is made of: the parts that its control socket and its health page use."""
+"""The components of a running node, as used by the control API and the health server."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -18,37 +18,34 @@ from zerostate.p2p.background import Upkeep
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Layers:
-    """The layers of one peer, wired."""
+    """The assembled layers of one peer."""
 
     peers: PeerNode
     clock: Clock
 
     bans: Bans
-    """With whom it has nothing to do for now."""
 
     guilds: GuildService
     requester: Requester
 
     archive: TaskArchive
-    """What is kept of its tasks."""
 
     begun: BegunTasks
-    """Which of them have not ended."""
 
     payments: Payments
 
     debts: Debts
-    """What it still has to pay for its tasks; somebody has to run it."""
+    """Outstanding payments for submitted tasks. The owner must call its `run`."""
 
     earnings: Earnings | None
-    """What its own work is paid; None if it runs no tasks. Somebody has to run it."""
+    """Payments due for executed tasks; None on a non-executor. The owner must call its `run`."""
 
     upkeep: Upkeep
-    """Runs what has to be done in the background."""
+    """Supervisor for background jobs."""
 
     counts: Sequence[Callable[[], Mapping[str, int]]]
-    """Each reports what went wrong, or is still to be done, about money."""
+    """Sources of payment-related counters."""
 
     def payment_counts(self) -> Mapping[str, int]:
-        """Return what all of `counts` report."""
-        return {name: n for each in self.counts for name, n in each().items()}
+        """Return the merged counters of all `counts`."""
+        return {name: n for source in self.counts for name, n in source().items()}

@@ -1,4 +1,4 @@
-"""Writing what a task has put out to where its user wants it."""
+"""Writing task output to the paths that the user specified."""
 
 from pathlib import Path
 
@@ -7,14 +7,16 @@ from zerostate.execution.bundle import unpack
 
 
 def check_empty(directory: Path) -> None:
-    """Check that files may go to `directory`: their names are the module's choice.
+    """Check that `directory` is empty or missing, because the module chooses the file names.
 
     Raises:
-        OutputError: It has files already, or is none.
+        OutputError: The path is not empty or is not a directory.
     """
     try:
         if any(directory.iterdir()):
-            raise OutputError(f"{directory}: not empty; name a new directory")
+            raise OutputError(
+                f"{directory}: not empty; specify a new or empty directory"
+            )
     except FileNotFoundError:
         return
     except OSError as exc:
@@ -27,18 +29,18 @@ def save_output(
     """Write standard output to `path`, and the module's files to `directory`.
 
     Args:
-        output: As the executor sent it.
-        has_files: Whether that is a bundle of files.
-        path: None: it is not written.
-        directory: Empty, or made here; None: they are not written.
+        output: Raw output from the executor.
+        has_files: Whether `output` is a file bundle.
+        path: Destination of standard output, or None to skip it.
+        directory: Empty or missing directory for the files, or None to skip them.
 
     Raises:
-        OutputError: They cannot be written, or the task has no files.
-        BundleError: `output` is no bundle.
+        OutputError: Writing failed, or `directory` is set but the task has no files.
+        BundleError: `output` is not a valid bundle.
     """
     if directory is not None and not has_files:
         raise OutputError(
-            f"{directory}: this task has no files; submit it with a directory for them"
+            f"{directory}: this task has no files; resubmit it with an output directory"
         )
     try:
         if not has_files:

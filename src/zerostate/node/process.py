@@ -1,4 +1,4 @@
-"""A node as the work of its process: until a signal ends it."""
+"""Process-level entry point that runs a node until it receives a signal."""
 
 import ctypes
 import gc
@@ -20,11 +20,13 @@ from zerostate.telemetry.sanitising import build_sanitiser
 from zerostate.telemetry.spans import first_failure
 
 GC_THRESHOLD: Final = 700
-"""New objects between two garbage collections of a running node: Python's own default.
-Commands start with a higher one, but a node's garbage may hold the output of tasks."""
+"""Garbage collection threshold of a running node: Python's default.
+
+The CLI starts with a higher threshold, but a node's garbage may hold large task outputs.
+"""
 
 _PR_SET_PDEATHSIG: Final = 1
-"""prctl(2): the signal to get when the parent dies."""
+"""prctl(2) option that sets the signal delivered when the parent dies."""
 
 
 def run_until_signalled(
@@ -34,21 +36,21 @@ def run_until_signalled(
     parent_pid: int,
     verbose: bool,
 ) -> None:
-    """Run one peer until SIGTERM or SIGINT; must be called in the main thread.
+    """Run one peer until SIGTERM or SIGINT. Must be called in the main thread.
 
-    Log lines have the `service_name` of its settings. Further signals change nothing,
-    not even after the return: the process is then to end by itself, and is gone in any
-    case `zerostate.node.signals.DRAIN_S` after the first.
+    Further signals are ignored, even after this returns. The caller should then exit;
+    the process is killed `zerostate.node.signals.DRAIN_S` after the first signal in any
+    case.
 
     Args:
-        path: The file with its settings.
-        on_ready: Called once it can be used; must be quick.
+        path: Configuration file.
+        on_ready: Called when the node is ready; must not block.
         parent_pid: See `die_with_parent`.
-        verbose: Whether the network library logs, too.
+        verbose: Whether to enable libp2p logs.
 
     Raises:
-        ConfigError: The settings cannot be used; carries every problem.
-        ZeroStateError: It cannot start, or cannot continue.
+        ConfigError: The settings are invalid. Lists all problems.
+        ZeroStateError: The node failed to start or hit a fatal error.
     """
     config = NodeConfig.load(path)
     configure_stdlib_logs(service=config.service_name, sanitise=build_sanitiser())
@@ -66,22 +68,19 @@ def run_until_signalled(
 
 
 def die_with_parent(parent_pid: int) -> None:
-    """End this process, by SIGTERM, when the one that started it ends (Linux).
-
-    Args:
-        parent_pid: The parent as it was at this process's start.
+    """Arrange for this process to receive SIGTERM when its parent exits (Linux only).
 
     Raises:
-        SystemExit: The parent has ended already.
+        SystemExit: `parent_pid`, the parent at startup, has already exited.
     """
     ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_PDEATHSIG, signal.SIGTERM)
     if os.getppid() != parent_pid:
-        # The parent died before the line above; nobody would notify us any more.
+        # The parent died before the prctl call, so no signal will arrive.
         raise SystemExit(1)
 
 
 def ready_facts(config: NodeConfig, ready: app.Ready) -> dict[str, object]:
-    """Return what others need to know of a node that can be used, as JSON."""
+    """Return the JSON fields of a node's ready line."""
     return {
         "pid": os.getpid(),
         "peer_id": ready.peers.peer_id,
@@ -95,7 +94,7 @@ async def _run(
     config: NodeConfig, on_ready: Callable[[NodeConfig, app.Ready], None]
 ) -> None:
     async def report_ready(ready: app.Ready) -> None:
-        # What was loaded stays, and need not be looked through again and again.
+        # Objects created at startup are long-lived; exclude them from collections.
         gc.freeze()
         gc.set_threshold(GC_THRESHOLD)
         on_ready(config, ready)

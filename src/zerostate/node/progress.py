@@ -1,11 +1,11 @@
-"""How a long method reports where it is."""
+"""Progress callback for long-running operations."""
 
 from collections.abc import Mapping
 from typing import Protocol
 
 
 class Progress(Protocol):
-    """Called once a stage; the caller may be far away, so it takes a moment."""
+    """Called once per stage. It is asynchronous because it may write to a client."""
 
     async def __call__(
         self, stage: str, text: str, data: Mapping[str, object] | None = None, /
@@ -13,7 +13,7 @@ class Progress(Protocol):
         """Report a stage.
 
         Args:
-            stage: A word for programs, e.g. ``guild.formed``.
-            text: A line for people.
-            data: What a program may want to keep, as JSON.
+            stage: Machine-readable name, e.g. ``guild.formed``.
+            text: Human-readable description.
+            data: Optional JSON-serialisable details.
         """

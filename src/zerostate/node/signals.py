@@ -1,4 +1,4 @@
-"""Ending a long-running process by SIGTERM or SIGINT, in bounded time."""
+"""Graceful shutdown on SIGTERM or SIGINT, with a hard deadline."""
 
 import gc
 import logging
@@ -11,7 +11,7 @@ from typing import Final
 import trio
 
 DRAIN_S: Final = 5.0
-"""A process that got such a signal has ended after this, in seconds."""
+"""Grace period after the first signal, after which the process is killed."""
 
 _SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
 _logger: Final = logging.getLogger("zerostate.node")
@@ -19,11 +19,12 @@ _logger: Final = logging.getLogger("zerostate.node")
 
 @contextmanager
 def cancel_on_signal(scope: trio.CancelScope) -> Iterator[None]:
-    """Cancel `scope` on SIGTERM or SIGINT while the block runs, in the main thread.
+    """Cancel `scope` on SIGTERM or SIGINT. Must be used in the main thread.
 
-    After the first signal the process has `DRAIN_S` to end. Further ones are logged,
-    and ignored once the block is left, from where on garbage is not collected any more
-    of what there is then. Without one, all is as before then.
+    After the first signal, the process has `DRAIN_S` to exit. Further signals are
+    logged inside the context and ignored after it, and existing objects are exempted
+    from garbage collection on exit. If no signal arrived, the previous handlers are
+    restored.
     """
     soon = trio.lowlevel.current_trio_token().run_sync_soon
     is_signalled = False
@@ -31,24 +32,26 @@ def cancel_on_signal(scope: trio.CancelScope) -> Iterator[None]:
     def on_signal(_number: int, _frame: FrameType | None) -> None:
         nonlocal is_signalled
         if is_signalled:
-            soon(_logger.warning, "already ending; it takes %g s at most", DRAIN_S)
+            soon(_logger.warning, "already shutting down; exiting within %g s", DRAIN_S)
             return
         is_signalled = True
-        # What cannot be cancelled (a thread, a closing socket) must not keep the
-        # process: the alarm's default action ends it.
+        # Uncancellable work (a thread, a closing socket) must not keep the process
+        # alive: the default action of SIGALRM terminates it.
         signal.signal(signal.SIGALRM, signal.SIG_DFL)
         signal.setitimer(signal.ITIMER_REAL, DRAIN_S)
         soon(scope.cancel)
 
-    before = {number: signal.signal(number, on_signal) for number in _SIGNALS}
+    previous_handlers = {
+        number: signal.signal(number, on_signal) for number in _SIGNALS
+    }
     try:
         yield
     finally:
-        for number, handler in before.items():
-            # Python gives signals their default action, which kills, in the middle of
-            # its own end; only those that are ignored it leaves alone.
+        for number, handler in previous_handlers.items():
+            # During interpreter shutdown, Python resets handlers to the default action,
+            # which kills the process. Only ignored signals are left unchanged.
             signal.signal(number, signal.SIG_IGN if is_signalled else handler)
         if is_signalled:
-            # Python looks for garbage in all that was ever loaded before it ends:
-            # 0.3 s of a core, which on a busy machine outlasts the alarm.
+            # The final garbage collection scans every loaded object. That takes 0.3 s
+            # of CPU time, which can exceed the grace period on a busy host.
             gc.freeze()

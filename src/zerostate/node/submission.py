@@ -1,4 +1,4 @@
-"""What a requester submits: files, and the manifest that names them."""
+"""Task submissions: loading the module, input and files, and building the manifest."""
 
 import hashlib
 import json
@@ -19,46 +19,46 @@ from zerostate.execution.manifest import Manifest, load_manifest
 from zerostate.node.outputs import check_empty
 
 MAX_TASK_BYTES: Final = 64 << 20
-"""Largest module and input together, files included, in bytes (64 MiB)."""
+"""Maximum combined size of a task's module, input and files."""
 
 MAX_NAME_CHARS: Final = 64
-"""Longest name that is made of a file's, in characters."""
+"""Maximum length of a manifest name derived from a file name."""
 
 LONGEST_IN_QUEUE_S: Final = 1800.0
-"""How long a task waits for an executor that is free by default, in seconds."""
+"""Default queue timeout."""
 
-_NOT_IN_A_NAME: Final = re.compile(r"[^a-z0-9._-]+")
+_INVALID_NAME_CHARS: Final = re.compile(r"[^a-z0-9._-]+")
 
 DEFAULT_PRICE: Final = {"base": 1_000, "per_gigafuel": 1_000_000, "max_total": 10**8}
-"""Terms that a submission offers unless it names its own, in the smallest unit."""
+"""Default price terms of a submission, in minor units."""
 
 
 @dataclass(frozen=True, slots=True)
 class TaskSubmission:
-    """One task as its requester names it."""
+    """A task as specified by the user."""
 
     module_path: Path
     input_path: Path | None
-    """None: the input is empty."""
+    """None means empty input."""
     manifest: Mapping[str, object]
-    """Fields of the manifest to set; name and module hash are filled in."""
+    """Manifest overrides. The name and module hash are filled in automatically."""
     members: int
-    """How many peers must join the guild."""
+    """Number of peers that must join the task's guild."""
     deadline_s: float
-    """Longest wait for the result once the executor has accepted, in seconds."""
+    """Timeout for the result, counted from when an executor accepts the task."""
     output_path: Path | None = None
-    """Where the output goes."""
+    """Destination of standard output."""
     files: Mapping[str, Path] = field(default_factory=dict)
-    """Files that the module finds, by the names that it knows them by."""
+    """Input files, keyed by the names under which the module sees them."""
     output_dir: Path | None = None
-    """Where the files go that the module writes: a directory that is empty, or not there."""
+    """Empty or missing directory for the files that the module writes."""
     queue_s: float = LONGEST_IN_QUEUE_S
-    """Longest wait for an executor that is free, in seconds."""
+    """Timeout for finding a free executor."""
 
 
 @dataclass(frozen=True, slots=True)
 class TaskFiles:
-    """A submission's bytes."""
+    """The loaded contents of a submission."""
 
     module: bytes
     input: bytes
@@ -66,7 +66,7 @@ class TaskFiles:
 
     @property
     def size_bytes(self) -> int:
-        """Of module and input together."""
+        """Combined size of the module and the input."""
         return len(self.module) + len(self.input)
 
     @property
@@ -76,85 +76,84 @@ class TaskFiles:
 
 
 async def read_files(submission: TaskSubmission) -> TaskFiles:
-    """Read what `submission` names, as `load_files` does, in a thread."""
+    """Run `load_files` in a worker thread."""
     return await trio.to_thread.run_sync(load_files, submission)
 
 
 def load_files(submission: TaskSubmission) -> TaskFiles:
-    """Read what `submission` names.
+    """Read and validate the files of `submission`, and build its manifest.
 
     Raises:
         InputFileError: A file is missing, unreadable or too large.
-        BundleError: A file cannot have its name.
-        OutputError: The directory for the output is in use.
-        ManifestError: With every problem of the manifest.
+        BundleError: A file name is invalid.
+        OutputError: The output directory is not empty.
+        ManifestError: The manifest is invalid. Lists all problems.
     """
     module = _read(
         "module",
         submission.module_path,
         max_bytes=MAX_MODULE_BYTES,
-        advice="; leave out debugging information, or pass data as files (--file)",
+        advice="; strip debug information, or pass data as files (--file)",
     )
     path = submission.input_path
     task_input = b"" if path is None else _read("input", path)
     has_files = submission.files or submission.output_dir is not None
-    chosen = (
+    overrides = (
         {**submission.manifest, "files": True} if has_files else submission.manifest
     )
-    manifest = manifest_of(chosen, module, path=submission.module_path)
-    left_bytes = MAX_TASK_BYTES - len(module) - len(task_input)
+    manifest = manifest_of(overrides, module, path=submission.module_path)
+    remaining_bytes = MAX_TASK_BYTES - len(module) - len(task_input)
     files: dict[str, bytes] = {}
     for name, path in submission.files.items():
         files[name] = _read("file", path)
-        left_bytes -= len(files[name])
-        if left_bytes < 0:
+        remaining_bytes -= len(files[name])
+        if remaining_bytes < 0:
             break
-    if left_bytes < 0:
+    if remaining_bytes < 0:
         raise InputFileError(
-            f"module, input and files have more than {MAX_TASK_BYTES >> 20} MiB together"
-        ).with_hint("that is the limit for one task; split the work into several")
+            f"module, input and files exceed {MAX_TASK_BYTES >> 20} MiB in total"
+        ).with_hint("the limit applies per task; split the work into several tasks")
     if manifest.files:
         task_input = pack(task_input, files)
     if submission.output_dir is not None:
         check_empty(submission.output_dir)
     if manifest.limits.output_bytes > MAX_TASK_BYTES:
         raise ManifestError(
-            f"limits.output_bytes: {manifest.limits.output_bytes}; peers send each other"
-            f" at most {MAX_TASK_BYTES}"
+            f"limits.output_bytes: must be <= {MAX_TASK_BYTES} (the transfer limit),"
+            f" got {manifest.limits.output_bytes}"
         )
     return TaskFiles(module, task_input, manifest)
 
 
 def _read(
-    what: str, path: Path, *, max_bytes: int = MAX_TASK_BYTES, advice: str = ""
+    kind: str, path: Path, *, max_bytes: int = MAX_TASK_BYTES, advice: str = ""
 ) -> bytes:
     try:
         # Without O_NONBLOCK, opening a FIFO waits for its writer, perhaps forever.
         descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
         with os.fdopen(descriptor, "rb") as file:
             if not stat.S_ISREG(os.fstat(descriptor).st_mode):
-                raise InputFileError(f"{what} {path}: not a regular file")
+                raise InputFileError(f"{kind} {path}: not a regular file")
             data = file.read(max_bytes + 1)
     except OSError as exc:
         reason = exc.strerror or type(exc).__name__
-        raise InputFileError(f"{what} {path}: {reason}") from exc
+        raise InputFileError(f"{kind} {path}: {reason}") from exc
     if len(data) > max_bytes:
         raise InputFileError(
-            f"{what} {path}: larger than {max_bytes:,} bytes, which is the limit{advice}"
+            f"{kind} {path}: larger than the limit of {max_bytes:,} bytes{advice}"
         )
     return data
 
 
-def manifest_of(chosen: Mapping[str, object], module: bytes, *, path: Path) -> Manifest:
-    """Return the manifest for a module, with the fields that its requester has chosen.
+def manifest_of(
+    overrides: Mapping[str, object], module: bytes, *, path: Path
+) -> Manifest:
+    """Build the manifest for `module`, applying `overrides` to the defaults.
 
-    Args:
-        chosen: Fields to set; all others get what a submission has by default.
-        module: The module's bytes.
-        path: Where they are from, for the name.
+    The default name is derived from `path`.
 
     Raises:
-        ManifestError: With every problem of `chosen`.
+        ManifestError: `overrides` is invalid. Lists all problems.
     """
     fields: dict[str, object] = {
         "name": _name_of(path),
@@ -162,14 +161,14 @@ def manifest_of(chosen: Mapping[str, object], module: bytes, *, path: Path) -> M
         "price": DEFAULT_PRICE,
         "module_sha256": hashlib.sha256(module).hexdigest(),
     }
-    fields.update(chosen)
-    match chosen:
+    fields.update(overrides)
+    match overrides:
         case {"price": dict(price)}:
             fields["price"] = {**DEFAULT_PRICE, **price}
     match fields:
         case {"capabilities": list(capabilities)}:
             fields["capabilities"] = [
-                each.strip() if isinstance(each, str) else each for each in capabilities
+                name.strip() if isinstance(name, str) else name for name in capabilities
             ]
     try:
         data = json.dumps(fields).encode()
@@ -179,6 +178,6 @@ def manifest_of(chosen: Mapping[str, object], module: bytes, *, path: Path) -> M
 
 
 def _name_of(module_path: Path) -> str:
-    """Return a manifest's name for a module file, whatever the file is called."""
-    name = _NOT_IN_A_NAME.sub("-", module_path.stem.lower()).strip("-_.")
+    """Derive a valid manifest name from any file name."""
+    name = _INVALID_NAME_CHARS.sub("-", module_path.stem.lower()).strip("-_.")
     return name[:MAX_NAME_CHARS] or "module"

@@ -1,4 +1,4 @@
-"""A task's spans and trace, and which traces a node records."""
+"""Task spans, task-to-trace pinning, and the node's sampler."""
 
 from collections import OrderedDict
 from contextlib import AbstractContextManager
@@ -31,16 +31,18 @@ from zerostate.telemetry.sampling import (
 from zerostate.telemetry.spans import error_type
 
 MAX_PINNED_TASKS: Final = 10_000
-"""Tasks whose trace is remembered; the one pinned first is forgotten first."""
+"""Maximum number of pinned tasks; the oldest is evicted first."""
 
 BACKGROUND_NAMES: Final = (spans.GUILD_HEARTBEAT.name,)
-"""Spans that are background work whenever they are roots. Roots of other names are if
-they say so with ``zerostate.background``: regular health checks and the DHT's upkeep,
-whose names somebody's own call has too."""
+"""Names of root spans that always count as background work.
+
+Periodic health checks and DHT maintenance share their span names with user-initiated
+calls, so they set ``zerostate.background`` instead.
+"""
 
 
 class NodeTracer(LayerTracer):
-    """Opens ``task.*`` spans."""
+    """Tracer for ``task.*`` spans."""
 
     def __init__(self, provider: TracerProvider | None = None) -> None:
         super().__init__("node", provider)
@@ -48,9 +50,9 @@ class NodeTracer(LayerTracer):
     def trace_task(
         self, task_id: TaskId, *, within: TraceCarrier | None = None
     ) -> AbstractContextManager[Span]:
-        """Cover one task, from guild formation to payment: the root of its trace.
+        """Start the root span of a task, from guild formation to payment.
 
-        `within` is the span of a task that is run again after a restart.
+        For a task resumed after a restart, `within` is its original root span.
         """
         context = Context() if within is None else within.extract()
         return self.span(spans.TASK_RUN, {attr.TASK_ID: task_id}, context=context)
@@ -58,7 +60,7 @@ class NodeTracer(LayerTracer):
     def trace_result(
         self, task_id: TaskId, *, executor: PeerId
     ) -> AbstractContextManager[Span]:
-        """Cover the requester's wait for the result."""
+        """Start the span in which the requester waits for the result."""
         return self.span(
             spans.TASK_RESULT, {attr.TASK_ID: task_id, attr.PEER_ID: executor}
         )
@@ -66,30 +68,30 @@ class NodeTracer(LayerTracer):
 
 @final
 class TaskNotes:
-    """What becomes known of a task while it runs, said on its root span."""
+    """Records executor selection details on a task's root span."""
 
     def __init__(self, span: Span) -> None:
         self._span = span
 
     @property
     def are_recorded(self) -> bool:
-        """Whether the span, and so its trace, is recorded for others to see."""
+        """Whether the span is sampled."""
         return self._span.get_span_context().trace_flags.sampled
 
     def candidates(self, count: int) -> None:
-        """Say how many members of the guild offer all that the task needs."""
+        """Record the number of guild members with all required capabilities."""
         self._span.set_attribute(attr.TASK_CANDIDATES, count)
 
     def bids(self, count: int) -> None:
-        """Say how many bids were within the task's terms."""
+        """Record the number of bids within the task's terms."""
         self._span.set_attribute(attr.TASK_BIDS, count)
 
     def asked(self, count: int) -> None:
-        """Say how many bidders have been asked so far."""
+        """Record the number of bidders tried so far."""
         self._span.set_attribute(attr.TASK_ASKED, count)
 
     def declined(self, executor: PeerId, failure: Exception) -> None:
-        """Say that the bidder that was asked did not accept."""
+        """Record that a bidder did not accept the task."""
         self._span.add_event(
             attr.EVENT_TASK_DECLINED,
             {attr.PEER_ID: executor, attr.ERROR_TYPE: error_type(failure)},
@@ -98,10 +100,10 @@ class TaskNotes:
 
 @final
 class TaskTraces:
-    """The traces of the tasks that this peer runs or has run elsewhere.
+    """Binds each task that this peer requests or executes to a single trace.
 
-    Otherwise the sender of a later message for a task could draw this peer's work on it
-    into a trace of its choice, apart from the one that the receipt names.
+    Otherwise a later message could move this peer's work on the task into an arbitrary
+    trace, different from the one in the receipt.
     """
 
     def __init__(self, *, limit: int = MAX_PINNED_TASKS) -> None:
@@ -109,13 +111,10 @@ class TaskTraces:
         self._traces: OrderedDict[tuple[PeerId, str], str] = OrderedDict()
 
     def pin(self, requester: PeerId, task_id: str, trace_id: str) -> bool:
-        """Return whether the task belongs to that trace; the first one named is it.
+        """Bind a task to `trace_id` unless it is already bound; return whether the two match.
 
-        Args:
-            requester: Whose task it is: one peer's tasks do not bind another's.
-            task_id: Which task.
-            trace_id: 32 hex digits; empty, for a message that carries none, belongs to
-                any task and pins nothing.
+        Bindings are scoped by `requester`, so peers cannot affect each other's tasks.
+        An empty `trace_id` matches any task and binds nothing.
         """
         if not trace_id or (requester, task_id) in self._traces:
             return self.agrees(requester, task_id, trace_id)
@@ -125,16 +124,16 @@ class TaskTraces:
         return True
 
     def has_answer(self, requester: PeerId, message: Message) -> bool:
-        """Return whether what an executor sends is in the trace of `requester`'s task."""
+        """Return whether an executor's message is in the trace of `requester`'s task."""
         try:
-            # Every message that an executor sends begins with the task's id.
+            # The task id is field 1 of every executor message.
             task_id = pb.TaskAccept.FromString(message.body).task_id
         except DecodeError:
             return True
         return self.agrees(requester, task_id, message.carrier.trace_id)
 
     def agrees(self, requester: PeerId, task_id: str, trace_id: str) -> bool:
-        """Return whether nothing is known against the task's being in that trace."""
+        """Return False only if the task is bound to a different trace."""
         return not trace_id or self._traces.get((requester, task_id)) in (
             None,
             trace_id,
@@ -142,52 +141,49 @@ class TaskTraces:
 
 
 def node_sampler(sampling_rate: float | None, background_rate: float) -> Sampler:
-    """Return the sampler of a node.
-
-    A span with a parent follows it, unless the environment says otherwise.
+    """Build the node's sampler, which is parent-based unless the environment overrides it.
 
     Args:
-        sampling_rate: Share of the traces that start here; None takes
-            OTEL_TRACES_SAMPLER and its default.
-        background_rate: Share of background traces, if that is less.
+        sampling_rate: Rate for root spans; None defers to OTEL_TRACES_SAMPLER.
+        background_rate: Upper limit on the rate for background traces.
 
     Raises:
-        ValueError: A rate is not between 0 and 1.
+        ValueError: A rate is outside [0, 1].
     """
-    given = (
+    configured = (
         parent_based(sampling_rate) if sampling_rate is not None else usable_sampler()
     )
-    if isinstance(given, ParentBased):
-        return ParentBased(_roots(given.root, background_rate))
-    return _roots(given, background_rate)
+    if isinstance(configured, ParentBased):
+        return ParentBased(_roots(configured.root, background_rate))
+    return _roots(configured, background_rate)
 
 
 def _roots(others: Sampler, background_rate: float) -> Rules:
-    # All that the environment can name is composable; else nothing would be kept.
-    usual = others if isinstance(others, ComposableSampler) else AlwaysOff()
-    background = _Scarcer(usual, ConsistentProbability(background_rate))
+    # Every sampler that the environment can select is composable.
+    default = others if isinstance(others, ComposableSampler) else AlwaysOff()
+    background = _AllOf(default, ConsistentProbability(background_rate))
     marked = Rule(sampler=background, attributes={attr.BACKGROUND: True}, is_root=True)
     named = [
         Rule(sampler=background, name=name, is_root=True) for name in BACKGROUND_NAMES
     ]
-    return Rules([*named, marked], otherwise=usual)
+    return Rules([*named, marked], otherwise=default)
 
 
 @final
-class _Scarcer(ComposableSampler):
-    """Keeps what two samplers would both keep."""
+class _AllOf(ComposableSampler):
+    """Samples a trace only if both samplers do."""
 
-    def __init__(self, one: ComposableSampler, other: ComposableSampler) -> None:
-        self._both = (one, other)
+    def __init__(self, first: ComposableSampler, second: ComposableSampler) -> None:
+        self._both = (first, second)
 
     @override
     def intent(self, query: Query) -> Intent:
-        one, other = (sampler.intent(query) for sampler in self._both)
-        if one.threshold is None or other.threshold is None:
-            return one if one.threshold is None else other
-        return one if one.threshold >= other.threshold else other
+        first, second = (sampler.intent(query) for sampler in self._both)
+        if first.threshold is None or second.threshold is None:
+            return first if first.threshold is None else second
+        return first if first.threshold >= second.threshold else second
 
     @override
     def __repr__(self) -> str:
-        one, other = self._both
-        return f"the scarcer of {one!r} and {other!r}"
+        first, second = self._both
+        return f"the stricter of {first!r} and {second!r}"

@@ -1,1 +1,1 @@
-"""What a running node is asked on its control socket."""
+"""The control API of a running node."""

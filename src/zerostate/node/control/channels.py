@@ -1,4 +1,4 @@
-"""What may be asked of a running node about its channels, on its control socket."""
+"""Control API methods for payment channels."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import asdict
@@ -24,22 +24,21 @@ from zerostate.payment.model import ChannelView
 from zerostate.units import Minor
 
 LOOK_S: Final = 0.5
-"""Between two looks at a channel that is being closed, in seconds."""
+"""Interval for polling a channel that is closing."""
 
 
 @final
 class ChannelCommands:
-    """The control methods for one node's channels."""
+    """Handlers for the ``channel_*`` methods."""
 
     def __init__(
         self, channels: ChannelManager, trace_url: Callable[[str], str | None]
     ) -> None:
-        """Report `channels`, and where a trace can be seen by `trace_url`."""
+        """`trace_url` maps a trace id to its URL in the web UI."""
         self._channels: Final = channels
         self._trace_url: Final = trace_url
 
     def methods(self) -> dict[str, Method]:
-        """Return each method by its name."""
         return {
             "channel_list": self.list,
             "channel_show": self.show,
@@ -49,20 +48,20 @@ class ChannelCommands:
         }
 
     async def list(self, _params: Params, _progress: Progress) -> Mapping[str, object]:
-        """Report all channels, oldest first; see `ChannelView`."""
+        """Return all channels, oldest first; see `ChannelView`."""
         views = await self._channels.views()
         return {"channels": [self._as_json(view) for view in views]}
 
     async def show(self, params: Params, _progress: Progress) -> Mapping[str, object]:
-        """Report one channel."""
         return self._as_json(await self._channels.view(_channel_id(params)))
 
     async def close(self, params: Params, progress: Progress) -> Mapping[str, object]:
-        """End a channel and report it; each step is reported when it is seen.
+        """Close a channel, reporting each step as progress, and return its state.
 
-        With both signatures if the counterparty gives its own; else, or with ``force``,
-        alone: then ``wait`` says whether the window is waited for. Without it the
-        channel is left disputed, and the node settles it when the window is over.
+        The close is cooperative if the counterparty signs. Otherwise, or with
+        ``force``, it is unilateral, and ``wait`` selects whether to wait for the
+        challenge window. Without ``wait``, the channel stays disputed and the node
+        settles it when the window expires.
         """
         channel_id = _channel_id(params)
         force, wait = flag(params, "force"), flag(params, "wait")
@@ -79,7 +78,7 @@ class ChannelCommands:
 
         async with open_background() as nursery:
             start_clean(nursery, close)
-            # In this task, so that no line that is being written is ever cut off.
+            # Report from this task, so that cancellation never truncates a line.
             await self._report_steps(before, progress, ended)
         if failures:
             raise failures[0]
@@ -88,47 +87,47 @@ class ChannelCommands:
     async def dispute(
         self, params: Params, _progress: Progress
     ) -> Mapping[str, object]:
-        """Answer a close by an older state with our newest; ``tx`` is None if none is."""
+        """Challenge a stale close with the latest state; ``tx`` is None if there is none."""
         receipt = await self._channels.dispute(_channel_id(params))
         return {"tx": None if receipt is None else _transaction(receipt)}
 
     async def withdraw(
         self, params: Params, _progress: Progress
     ) -> Mapping[str, object]:
-        """Pay out ``to_payer`` and ``to_payee`` of an open channel, which stays open."""
-        parts = {
+        """Withdraw ``to_payer`` and ``to_payee`` from a channel without closing it."""
+        amounts = {
             name: Minor(whole_number(params, name, 0, MAX_AMOUNT, minimum=0))
             for name in ("to_payer", "to_payee")
         }
-        if not any(parts.values()):
-            raise InvalidQueryError("to_payer, to_payee: nothing is to be paid out")
-        receipt = await self._channels.withdraw(_channel_id(params), **parts)
+        if not any(amounts.values()):
+            raise InvalidQueryError("to_payer, to_payee: at least one must be > 0")
+        receipt = await self._channels.withdraw(_channel_id(params), **amounts)
         return {"tx": _transaction(receipt)}
 
     async def _report_steps(
-        self, before: ChannelView, progress: Progress, ended: trio.Event
+        self, previous: ChannelView, progress: Progress, ended: trio.Event
     ) -> None:
-        over = False
-        while not over:
-            # Looked at once more when it is over: what came last is reported, too.
-            over = ended.is_set()
-            now = await self._channels.view(before.channel_id)
-            if now.phase != before.phase:
-                await progress("channel.phase", f"the channel is {now.phase}")
-            if now.tx_hash != before.tx_hash and now.tx_hash:
-                await progress("channel.transaction", f"transaction {now.tx_hash}")
-            before = now
+        is_finished = False
+        while not is_finished:
+            # Poll once more after the close finishes, to report the final step.
+            is_finished = ended.is_set()
+            current = await self._channels.view(previous.channel_id)
+            if current.phase != previous.phase:
+                await progress("channel.phase", f"the channel is {current.phase}")
+            if current.tx_hash != previous.tx_hash and current.tx_hash:
+                await progress("channel.transaction", f"transaction {current.tx_hash}")
+            previous = current
             with trio.move_on_after(LOOK_S):
                 await ended.wait()
 
     def _as_json(self, view: ChannelView) -> Mapping[str, object]:
-        answer = asdict(view)
+        result = asdict(view)
         if view.settlement is not None:
             trace_id = view.settlement.trace_id
-            answer["settlement"]["trace_url"] = (
+            result["settlement"]["trace_url"] = (
                 self._trace_url(trace_id) if trace_id else None
             )
-        return answer
+        return result
 
 
 def _channel_id(params: Params) -> ChannelId:

@@ -1,4 +1,4 @@
-"""What may be asked of a running node about its guilds, on its control socket."""
+"""Control API methods for guilds."""
 
 from collections.abc import Mapping
 from dataclasses import asdict
@@ -17,19 +17,18 @@ from zerostate.node.control.server import (
 from zerostate.node.progress import Progress
 
 MAX_FORMING_S: Final = 600.0
-"""Longest that a caller may wait for a guild's members, in seconds."""
+"""Maximum ``timeout_s`` of ``guild_create``."""
 
 
 @final
 class GuildCommands:
-    """The control methods for one node's guilds."""
+    """Handlers for the ``guild_*`` methods."""
 
     def __init__(self, guilds: GuildService, me: PeerId) -> None:
         self._guilds = guilds
         self._me = me
 
     def methods(self) -> dict[str, Method]:
-        """Return each method by its name."""
         return {
             "guild_list": self.list,
             "guild_show": self.show,
@@ -38,29 +37,31 @@ class GuildCommands:
         }
 
     async def list(self, _params: Params, _progress: Progress) -> Mapping[str, object]:
-        """Report the open guilds and the last ended ones; see `GuildView`."""
+        """Return open and recently ended guilds; see `GuildView`."""
         return {"guilds": [asdict(view) for view in self._guilds.list()]}
 
     async def show(self, params: Params, _progress: Progress) -> Mapping[str, object]:
-        """Report one guild, open or recently ended."""
+        """Return one open or recently ended guild."""
         return asdict(self._guilds.show(_guild_id(params)))
 
     async def create(self, params: Params, _progress: Progress) -> Mapping[str, object]:
-        """Announce a guild and wait until enough have joined.
+        """Announce a guild and wait until enough peers have joined.
 
-        ``wanted``: capabilities of which each member offers one; ``members``: how many
-        to wait for; ``max_members``: its places, the creator's included, if not one for
-        each that is waited for (observers need a place too); ``ttl_s``: its life, in
-        seconds; ``timeout_s``: the longest wait.
+        Each member must offer one of the ``wanted`` capabilities. The call waits up to
+        ``timeout_s`` for ``members`` peers. ``max_members`` is the capacity, including
+        the creator and observers; by default it fits exactly the awaited members.
+        ``ttl_s`` is the guild's lifetime.
         """
-        ttl_s, places = params.get("ttl_s"), params.get("max_members")
+        ttl_s, max_members = params.get("ttl_s"), params.get("max_members")
         try:
             formed = await self._guilds.create(
                 wanted=_wanted(params),
                 members=whole_number(params, "members", 1),
                 ttl_s=None if ttl_s is None else number(params, "ttl_s"),
                 max_members=(
-                    None if places is None else whole_number(params, "max_members", 2)
+                    None
+                    if max_members is None
+                    else whole_number(params, "max_members", 2)
                 ),
                 timeout_s=number(params, "timeout_s", 10.0, MAX_FORMING_S),
             )
@@ -69,25 +70,26 @@ class GuildCommands:
         return asdict(self._guilds.show(formed.guild_id))
 
     async def leave(self, params: Params, _progress: Progress) -> Mapping[str, object]:
-        """Leave a guild; one of our own is dissolved.
+        """Leave a guild, or dissolve it if this peer created it.
 
-        It is over here in any case; ``untold`` says why others could not be notified.
+        The guild always ends locally. ``untold`` is the error, if any, from notifying
+        the other members.
         """
         guild_id = _guild_id(params)
         view = self._guilds.show(guild_id)
         if view.state == "ended":
-            raise GuildNotFoundError(f"{guild_id} is over already: {view.end_reason}")
+            raise GuildNotFoundError(f"{guild_id} has already ended: {view.end_reason}")
         is_own = view.creator == self._me
-        untold: str | None = None
+        notify_error: str | None = None
         try:
             if is_own:
                 await self._guilds.dissolve(guild_id)
             else:
                 await self._guilds.leave(guild_id)
         except P2PError as exc:
-            untold = str(exc)
-        done = "dissolved" if is_own else "left"
-        return {"guild_id": guild_id, "done": done, "untold": untold}
+            notify_error = str(exc)
+        action = "dissolved" if is_own else "left"
+        return {"guild_id": guild_id, "done": action, "untold": notify_error}
 
 
 def _guild_id(params: Params) -> GuildId:
@@ -97,7 +99,9 @@ def _guild_id(params: Params) -> GuildId:
 def _wanted(params: Params) -> tuple[str, ...]:
     wanted = params.get("wanted")
     if not isinstance(wanted, list) or not 0 < len(wanted) <= MAX_CAPABILITIES:
-        raise InvalidQueryError(f"wanted: not a list of 1 to {MAX_CAPABILITIES} names")
+        raise InvalidQueryError(
+            f"wanted: must be a list of 1 to {MAX_CAPABILITIES} names"
+        )
     for name in wanted:
         if not isinstance(name, str) or not 0 < len(name) <= MAX_CAPABILITY_CHARS:
             raise InvalidQueryError(

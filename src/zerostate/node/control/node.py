@@ -1,4 +1,4 @@
-"""What may be asked of a running node on its control socket: about itself, and all else."""
+"""The control API's method table, and its node-level methods."""
 
 import os
 from collections.abc import Mapping
@@ -18,7 +18,7 @@ from zerostate.node.progress import Progress
 from zerostate.telemetry import TelemetryHandle
 
 MAX_FLUSH_S: Final = 30.0
-"""Longest flush that a caller may ask for, in seconds."""
+"""Maximum ``timeout_s`` of ``flush``."""
 
 OUTLASTING: Final = frozenset(
     {
@@ -31,14 +31,16 @@ OUTLASTING: Final = frozenset(
         "channel_withdraw",
     }
 )
-"""Methods that continue when their caller is gone: an executor that works is to be paid, a
-guild's other members are to be notified that it was left, a ban is to be stored, and
-what was signed or sent to a chain cannot be taken back."""
+"""Methods that run to completion even if the client disconnects.
+
+A working executor must be paid, guild members must be notified of a departure, a ban
+must be persisted, and signatures and chain transactions cannot be revoked.
+"""
 
 
 @final
 class Commands:
-    """The control methods of one node."""
+    """All control methods of a node."""
 
     def __init__(
         self,
@@ -54,7 +56,6 @@ class Commands:
         self._telemetry = telemetry
 
     def methods(self) -> dict[str, Method]:
-        """Return each method by its name."""
         layers, trace_url = self._layers, self._telemetry.trace_url
         return {
             "info": self.info,
@@ -69,7 +70,7 @@ class Commands:
         }
 
     async def info(self, _params: Params, _progress: Progress) -> Mapping[str, object]:
-        """Report who this node is."""
+        """Return the node's peer id, addresses, service name and process id."""
         return {
             "peer_id": self._peers.peer_id,
             "addresses": list(self._peers.addresses),
@@ -88,11 +89,11 @@ class Commands:
             raise InvalidQueryError(f"address: {exc}") from exc
 
     async def flush(self, params: Params, _progress: Progress) -> Mapping[str, object]:
-        """Export the spans that have ended."""
+        """Export all finished spans."""
         timeout_s = number(params, "timeout_s", 5.0, MAX_FLUSH_S)
         flushed = await trio.to_thread.run_sync(self._telemetry.force_flush, timeout_s)
         return {"flushed": flushed}
 
     async def stats(self, _params: Params, _progress: Progress) -> Mapping[str, object]:
-        """Report the node's counters."""
+        """Return the node's counters."""
         return {**self._peers.stats(), **self._tasks.stats()}

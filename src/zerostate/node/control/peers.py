@@ -1,4 +1,4 @@
-"""What may be asked of a running node about other peers, on its control socket."""
+"""Control API methods for listing and banning peers."""
 
 import math
 from collections.abc import Mapping
@@ -13,22 +13,21 @@ from zerostate.node.storage.bans import Bans
 from zerostate.p2p import PeerNode
 
 MAX_BAN_S: Final = 10 * 365 * 86_400.0
-"""Longest ban with an end, in seconds: ten years."""
+"""Maximum duration of a temporary ban: ten years."""
 
 MAX_LISTED_PEERS: Final = 1000
-"""Connected peers in one answer, at most; some 300 KB."""
+"""Maximum number of connected peers in a response (about 300 KB)."""
 
 
 @final
 class PeerCommands:
-    """The control methods for the peers that one node has to do with."""
+    """Handlers for the ``peer_*`` methods."""
 
     def __init__(self, peers: PeerNode, bans: Bans) -> None:
         self._peers = peers
         self._bans = bans
 
     def methods(self) -> dict[str, Method]:
-        """Return each method by its name."""
         return {
             "peer_list": self.list,
             "peer_ban": self.ban,
@@ -36,11 +35,11 @@ class PeerCommands:
         }
 
     async def list(self, _params: Params, _progress: Progress) -> Mapping[str, object]:
-        """Report who is connected, and how, and who is banned until when."""
+        """Return connected peers with their connection details, and active bans."""
         connected = sorted(self._peers.connected())
         return {
             "count": len(connected),
-            "peers": [self._peer(one) for one in connected[:MAX_LISTED_PEERS]],
+            "peers": [self._peer(peer_id) for peer_id in connected[:MAX_LISTED_PEERS]],
             "bans": [
                 {"peer_id": peer_id, "until_unix_ns": until_unix_ns}
                 for peer_id, until_unix_ns in self._bans.ends().items()
@@ -48,9 +47,10 @@ class PeerCommands:
         }
 
     async def ban(self, params: Params, _progress: Progress) -> Mapping[str, object]:
-        """Ban a peer for ``for_s`` seconds; without it, forever.
+        """Ban a peer for ``for_s`` seconds, or permanently by default.
 
-        It holds immediately; ``unkept`` says why it would not outlast this process.
+        The ban takes effect immediately. ``unkept`` is the error, if any, from
+        persisting it.
         """
         peer_id = _peer_id(params)
         for_s = (
@@ -59,17 +59,21 @@ class PeerCommands:
             else number(params, "for_s", maximum=MAX_BAN_S)
         )
         try:
-            unkept = await self._bans.ban(peer_id, for_s)
+            persist_error = await self._bans.ban(peer_id, for_s)
         except ValueError as exc:
             raise InvalidQueryError(str(exc)) from exc
         until_unix_ns = self._bans.ends().get(peer_id)
-        return {"peer_id": peer_id, "until_unix_ns": until_unix_ns, "unkept": unkept}
+        return {
+            "peer_id": peer_id,
+            "until_unix_ns": until_unix_ns,
+            "unkept": persist_error,
+        }
 
     async def unban(self, params: Params, _progress: Progress) -> Mapping[str, object]:
-        """End a ban; ``was_banned`` says whether there was one."""
+        """Lift a ban; ``was_banned`` indicates whether one existed."""
         peer_id = _peer_id(params)
-        was_banned, unkept = await self._bans.unban(peer_id)
-        return {"peer_id": peer_id, "was_banned": was_banned, "unkept": unkept}
+        was_banned, persist_error = await self._bans.unban(peer_id)
+        return {"peer_id": peer_id, "was_banned": was_banned, "unkept": persist_error}
 
     def _peer(self, peer_id: PeerId) -> Mapping[str, object]:
         path = self._peers.path(peer_id)

@@ -1,4 +1,4 @@
-"""What a node reports of a task that was submitted to it; kept through a restart."""
+"""Status records of submitted tasks, persisted across restarts."""
 
 import json
 from collections import OrderedDict
@@ -15,14 +15,16 @@ from zerostate.node.storage.archive import RECORD_NAME, TaskArchive
 from zerostate.node.storage.disk import load_json
 
 MAX_STAGES: Final = 100
-"""Stages of one task that are remembered; there are about ten."""
+"""Maximum number of stages recorded per task; a typical task has about ten."""
 
 CANCELLED: Final = "cancelled"
-"""State of a task that its requester has cancelled, and code of its error."""
+"""State and error code of a task that its requester cancelled."""
 
 MAX_REMEMBERED: Final = 1_000
-"""Tasks that are reported from memory, a few KB each; the oldest that has ended goes first,
-and is reported from the archive."""
+"""Maximum number of records cached in memory, a few KB each.
+
+The oldest finished task is evicted first, and is then read from the archive.
+"""
 
 _VERSION: Final = 1
 
@@ -30,7 +32,7 @@ _VERSION: Final = 1
 @final
 @dataclass(frozen=True, slots=True)
 class Stage:
-    """One thing that has happened to a task."""
+    """A progress event in a task's lifecycle."""
 
     stage: str
     text: str
@@ -41,17 +43,17 @@ class Stage:
 @final
 @dataclass(slots=True)
 class TaskRecord:
-    """A task that is under way, or has ended, and what is known of it."""
+    """The stages and outcome of a running or finished task."""
 
     stages: list[Stage] = field(default_factory=list)
     result: Mapping[str, object] | None = None
-    """The whole report, once it has ended; without the output."""
+    """The final report, without the output; None while the task is running."""
     error: tuple[str, str] | None = None
-    """Code and message, once it has failed."""
+    """Error code and message, if the task failed."""
     hint: str | None = field(default=None, kw_only=True)
-    """The hint of that error."""
+    """Suggested remedy for `error`."""
     changed: trio.Event = field(default_factory=trio.Event)
-    """Set, and replaced, when anything changes."""
+    """Set and replaced on every change."""
 
     @property
     def state(self) -> str:
@@ -63,35 +65,34 @@ class TaskRecord:
         return CANCELLED if self.error[0] == CANCELLED else "failed"
 
     def wake(self) -> None:
-        """Notify those that wait for `changed`."""
+        """Wake all waiters on `changed`."""
         self.changed.set()
         self.changed = trio.Event()
 
     def reach(self, stage: Stage) -> None:
-        """Note a stage, unless there are `MAX_STAGES` already."""
+        """Append a stage, unless `MAX_STAGES` is reached."""
         if len(self.stages) < MAX_STAGES:
             self.stages.append(stage)
             self.wake()
 
     def end(self, result: Mapping[str, object], error: tuple[str, str] | None) -> None:
-        """Note the end, well or badly."""
+        """Record the task's outcome."""
         self.result, self.error = result, error
         self.wake()
 
     async def wait_stage(self, *, after: int = 0) -> None:
-        """Wait until there are more than `after` stages, or the end."""
+        """Wait until there are more than `after` stages or the task has finished."""
         while len(self.stages) <= after and self.result is None:
             await self.changed.wait()
 
     async def wait_ended(self) -> None:
-        """Wait for the end."""
         while self.result is None:
             await self.changed.wait()
 
     def as_bytes(
         self, result: Mapping[str, object], error: tuple[str, str] | None
     ) -> bytes:
-        """Return the record as it will be with that end, as JSON."""
+        """Serialise the record to JSON, with `result` and `error` as its outcome."""
         document = {
             "version": _VERSION,
             "stages": [asdict(stage) for stage in self.stages],
@@ -99,17 +100,17 @@ class TaskRecord:
             "error": error,
             "hint": self.hint,
         }
-        # A stage may contain anything; that must not cost the record.
+        # Stage data is arbitrary; an unserialisable value must not lose the record.
         return json.dumps(document, default=str).encode()
 
     @classmethod
     def from_bytes(cls, data: bytes) -> Self:
-        """Return the record of a task that had ended.
+        """Deserialise the record of a finished task.
 
         Raises:
-            StoreCorruptError: `as_bytes` has not written that.
+            StoreCorruptError: `data` is not a valid record.
         """
-        match load_json(data, "a task's record"):
+        match load_json(data, "task record"):
             case {
                 "version": 1,
                 "stages": list(stages),
@@ -125,16 +126,14 @@ class TaskRecord:
                     None if error is None else tuple(error),
                     hint=hint if isinstance(hint, str) else None,
                 )
-        raise StoreCorruptError("not a task's record, or not of version 1")
+        raise StoreCorruptError("corrupt task record: expected a version 1 document")
 
 
 @final
 class TaskRecords:
-    """The records of one node's tasks: those under way, and in the archive all others.
+    """Task records, cached in memory and persisted in the archive when a task finishes.
 
-    Args:
-        archive: Keeps the record of each task that has ended.
-        max_remembered: Most that are in memory, too, of tasks that have ended.
+    `max_remembered` limits the cache size. Records of running tasks are never evicted.
     """
 
     def __init__(self, archive: TaskArchive, max_remembered: int) -> None:
@@ -143,23 +142,27 @@ class TaskRecords:
         self._tasks: OrderedDict[TaskId, TaskRecord] = OrderedDict()
 
     def under_way(self) -> int:
-        """Return how many tasks have not ended."""
+        """Return the number of unfinished tasks."""
         return sum(task.result is None for task in self._tasks.values())
 
     def begin(self, task_id: TaskId) -> TaskRecord:
-        """Return the new record of a task."""
+        """Create the record of a new task."""
         task = self._tasks[task_id] = TaskRecord()
-        ended = [one for one, each in self._tasks.items() if each.result is not None]
-        for one in ended[: max(0, len(self._tasks) - self._max_remembered)]:
-            del self._tasks[one]
+        ended = [
+            other_id
+            for other_id, record in self._tasks.items()
+            if record.result is not None
+        ]
+        for other_id in ended[: max(0, len(self._tasks) - self._max_remembered)]:
+            del self._tasks[other_id]
         return task
 
     def forget(self, task_id: TaskId) -> None:
-        """Forget a task that was never begun."""
+        """Discard the record of a task that failed to start."""
         del self._tasks[task_id]
 
     def __getitem__(self, task_id: TaskId) -> TaskRecord:
-        """Return the record of a task that has not ended, or only just."""
+        """Return the record of a running or just finished task."""
         return self._tasks[task_id]
 
     def get(self, task_id: TaskId) -> TaskRecord | None:
@@ -170,7 +173,7 @@ class TaskRecords:
         """Return a task's record from memory or the archive; None if there is none.
 
         Raises:
-            TaskNotFoundError: What was kept cannot be read.
+            TaskNotFoundError: The archived record is unreadable.
         """
         if task_id in self._tasks:
             return self._tasks[task_id]
@@ -178,10 +181,12 @@ class TaskRecords:
             data = await self._archive.read(task_id, RECORD_NAME)
             return None if data is None else TaskRecord.from_bytes(data)
         except StoreError as exc:
-            raise TaskNotFoundError(f"what was kept of {task_id}: {exc}") from exc
+            raise TaskNotFoundError(
+                f"cannot read the record of {task_id}: {exc}"
+            ) from exc
 
     async def all(self) -> dict[TaskId, TaskRecord]:
-        """Return all records that can be read."""
+        """Return all readable records."""
         records = dict(self._tasks)
         for task_id in await self._archive.having(RECORD_NAME):
             if task_id not in records:
@@ -196,8 +201,8 @@ class TaskRecords:
         result: Mapping[str, object],
         error: tuple[str, str] | None,
     ) -> bool:
-        """Note a task's end, well or badly; return whether that is durable."""
-        # First to the disk: what was reported once is reported again after a restart.
+        """Record a task's outcome; return whether it was persisted."""
+        # Persist first, so that an outcome that a client has seen survives a restart.
         data = task.as_bytes(result, error)
         is_kept = bool(task.stages) and await self._archive.add(
             task_id, RECORD_NAME, data
@@ -215,4 +220,4 @@ def _stage(document: object) -> Stage:
             "at_unix_ns": int(at_unix_ns),
         }:
             return Stage(stage, text, data, at_unix_ns)
-    raise StoreCorruptError("not a stage in a task's record")
+    raise StoreCorruptError("corrupt task record: invalid stage")

@@ -1,4 +1,4 @@
-"""After a restart: what became of the tasks that had not ended."""
+"""Recovery of tasks that were pending when the node stopped."""
 
 import logging
 from functools import partial
@@ -18,47 +18,46 @@ from zerostate.node.task.transfer import reach
 from zerostate.units import NS_PER_S
 
 ANSWER_S: Final = 30.0
-"""How long an executor that is connected has for sending a result, in seconds; it looks
-for results that were not taken every few seconds."""
+"""Timeout for a connected executor to deliver a result; it retries every few seconds."""
 
 MAX_CONCURRENT: Final = 8
-"""Executors that are searched for at the same time."""
+"""Maximum number of concurrent executor lookups."""
 
 _logger: Final = logging.getLogger("zerostate.node")
 
 
 @final
 class Resumption:
-    """Finds out what became of each task, and says so if it cannot be known."""
+    """Resolves the outcome of each pending task, or fails the task as interrupted."""
 
     def __init__(self, layers: Layers, tasks: TaskCommands) -> None:
         self._layers: Final = layers
         self._tasks: Final = tasks
-        self._left: Final[dict[TaskId, Begun]] = {}
+        self._unresolved: Final[dict[TaskId, Begun]] = {}
         self._limiter: Final = trio.CapacityLimiter(MAX_CONCURRENT)
 
     async def take_up(self) -> None:
-        """Let all tasks that were begun before the start be known again."""
+        """Restore the records of tasks that were pending before the restart."""
         since_ns = self._layers.clock.wall_ns() - round(MAX_AGE_S * NS_PER_S)
         for task_id, begun in self._layers.begun.all().items():
-            may_come = await self._tasks.resume(task_id, begun)
-            if may_come and begun.since_unix_ns >= since_ns:
-                self._left[task_id] = begun
+            is_result_expected = await self._tasks.resume(task_id, begun)
+            if is_result_expected and begun.since_unix_ns >= since_ns:
+                self._unresolved[task_id] = begun
             else:
                 await self._layers.begun.end(task_id)
 
     async def run(self) -> None:
-        """Find out what became of each of them; then return.
+        """Resolve all restored tasks, then return.
 
-        Those that no executor had are in the queue again, in their order.
+        Unassigned tasks are requeued in their original order.
         """
         async with trio.open_nursery() as nursery:
-            for task_id, begun in self._left.items():
+            for task_id, begun in self._unresolved.items():
                 if begun.asked is None:
                     await self._tasks.run_again(task_id, begun)
                 else:
-                    find_out = partial(self._resume, task_id, begun.asked, begun)
-                    nursery.start_soon(self._layers.upkeep.run, task_id, find_out)
+                    resume = partial(self._resume, task_id, begun.asked, begun)
+                    nursery.start_soon(self._layers.upkeep.run, task_id, resume)
 
     async def _resume(self, task_id: TaskId, asked: ExpectedTask, begun: Begun) -> None:
         async with self._limiter:
@@ -66,7 +65,7 @@ class Resumption:
                 if await self._layers.requester.late.find(task_id):
                     return
             except StoreError as exc:
-                _logger.warning("what was kept of %s: %s", task_id, exc)
+                _logger.warning("cannot read the stored result of %s: %s", task_id, exc)
             await reach(self._layers.peers, asked.executor)
         if await self._tasks.has_ended(task_id, ANSWER_S):
             return
@@ -79,8 +78,8 @@ class Resumption:
         )
         report.fail(
             TaskInterruptedError(
-                f"the node ended while {asked.executor} had the task, and that has not"
-                " sent a result since; if it does, it is kept and paid"
+                f"the node stopped while {asked.executor} was running the task, and no result"
+                " has arrived since; a late result will still be stored and paid"
             )
         )
         await self._tasks.keep(report)

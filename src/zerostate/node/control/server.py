@@ -1,11 +1,12 @@
-"""The local control API of a running node: JSON lines on a Unix socket.
+"""The local control API of a running node: JSON lines over a Unix socket.
 
-A request is ``{"id", "method", "params"}``. Any number of ``{"id", "progress":
-{"stage", "text", "data"}}`` may follow, then one ``{"id", "result"}`` or ``{"id", "error":
-{"code", "message", "data"}}``, which may have a ``hint``.
-One request at a time on a connection; several
-connections concurrently. Users who may open the socket's directory may command the node. A
-request is cancelled when its caller disconnects, unless its method has to finish.
+A request is ``{"id", "method", "params"}``. The server sends any number of ``{"id",
+"progress": {"stage", "text", "data"}}`` lines, then either ``{"id", "result"}`` or
+``{"id", "error": {"code", "message", "data"}}``; an error may include a ``hint``.
+
+Each connection handles one request at a time, and connections are served concurrently.
+Access is controlled by the permissions of the socket's directory. A request is
+cancelled when its client disconnects, unless its method must run to completion.
 """
 
 import errno
@@ -42,24 +43,27 @@ if TYPE_CHECKING:
     from trio_typing import TaskStatus
 
 MAX_REQUEST_BYTES: Final = 1 << 20
-"""Longest request line; a longer one ends the connection."""
+"""Maximum length of a request line; a longer one closes the connection."""
 
 MAX_CONNECTIONS: Final = 256
-"""Connections served concurrently; further ones wait, not accepted, in the kernel's queue:
-beyond its `BACKLOG`, ``connect`` waits."""
+"""Maximum number of concurrent connections.
+
+Further connections wait in the listen queue; beyond `BACKLOG`, ``connect`` blocks.
+"""
 
 BACKLOG: Final = 128
-"""Connections that the kernel keeps waiting (Linux's usual ``somaxconn`` was 128)."""
+"""Length of the listen queue (the traditional ``somaxconn`` on Linux)."""
 
 ACCEPT_PAUSE_S: Final = 0.1
-"""Before the next try to accept when the process or the machine is out of files or
-memory, in seconds."""
+"""Delay before retrying ``accept`` after running out of file descriptors or memory."""
 
 RECHECK_S: Final = 0.5
-"""While a caller has sent more than is read yet, or will send no more, nothing but asking
-again shows whether it is gone; every so many seconds."""
+"""Interval for polling for a disconnect while the socket stays readable.
 
-_OUT_OF_ROOM: Final = frozenset(
+That is the case when the client has sent unread data or shut down its write side.
+"""
+
+_RESOURCE_ERRNOS: Final = frozenset(
     {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM}
 )
 _READ_BYTES: Final = 1 << 16
@@ -67,7 +71,7 @@ _SOCKET_MODE: Final = 0o600
 
 Params = Mapping[str, object]
 Method = Callable[[Params, Progress], Awaitable[Mapping[str, object]]]
-"""Answers one request; an error of ours becomes an error reply."""
+"""A request handler. A `ZeroStateError` that it raises becomes an error response."""
 
 _Id = TypeVar("_Id")
 
@@ -75,11 +79,11 @@ _logger: Final = logging.getLogger("zerostate.node.control")
 
 
 class CommandError(ZeroStateError):
-    """A method's failure together with what is known by then.
+    """A method failure that carries a partial result.
 
     Attributes:
-        reported_code: The code that the caller is to see.
-        data: What is known, as JSON.
+        reported_code: Error code sent to the client.
+        data: JSON-serialisable partial result.
     """
 
     code = "command"
@@ -108,13 +112,10 @@ class ControlServer:
         *,
         outlasting: Collection[str] = (),
     ) -> None:
-        """Serve from `serve` on.
+        """Configure the server; call `serve` to start it.
 
-        Args:
-            path: Where the socket is made.
-            methods: Each by its name.
-            outlasting: Names of those that continue when their caller is gone; its progress
-                is dropped then. All others are cancelled.
+        Methods named in `outlasting` continue after their client disconnects, and their
+        progress is discarded. All others are cancelled.
         """
         self._path = path
         self._methods = methods
@@ -123,21 +124,21 @@ class ControlServer:
     async def serve(
         self, *, task_status: "TaskStatus[None]" = trio.TASK_STATUS_IGNORED
     ) -> None:
-        """Serve until cancelled; the socket's file is removed then.
+        """Serve until cancelled; the socket file is removed on exit.
 
         Raises:
-            ConfigError: The socket cannot be made.
+            ConfigError: The socket cannot be created.
         """
         listener = await self._listen()
-        room = trio.Semaphore(MAX_CONNECTIONS)
+        slots = trio.Semaphore(MAX_CONNECTIONS)
         try:
             async with trio.open_nursery() as nursery:
                 task_status.started()
                 while True:
-                    # Before accepting: each connection accepted takes a file.
-                    await room.acquire()
+                    # Acquire first: every accepted connection uses a file descriptor.
+                    await slots.acquire()
                     stream = await self._accept(listener)
-                    nursery.start_soon(self._serve_connection, stream, room)
+                    nursery.start_soon(self._serve_connection, stream, slots)
         finally:
             listener.socket.close()
             self._path.unlink(missing_ok=True)
@@ -151,21 +152,23 @@ class ControlServer:
             sock.listen(BACKLOG)
         except OSError as exc:
             sock.close()
-            raise ConfigError(f"{self._path}: no control socket here ({exc})") from exc
+            raise ConfigError(
+                f"{self._path}: cannot create the control socket ({exc})"
+            ) from exc
         return trio.SocketListener(sock)
 
     async def _accept(self, listener: trio.SocketListener) -> trio.SocketStream:
-        """Return the next connection, however long there is no room for it."""
+        """Accept the next connection, retrying indefinitely while resources are exhausted."""
         is_logged = False
         while True:
             try:
                 return await listener.accept()
             except OSError as exc:
-                if exc.errno not in _OUT_OF_ROOM:
+                if exc.errno not in _RESOURCE_ERRNOS:
                     raise
                 if not is_logged:
                     _logger.warning(
-                        "%s: no control connection can be accepted (%s); trying again"
+                        "%s: cannot accept control connections (%s); retrying"
                         " every %s s",
                         self._path,
                         os.strerror(exc.errno),
@@ -175,18 +178,18 @@ class ControlServer:
             await trio.sleep(ACCEPT_PAUSE_S)
 
     async def _serve_connection(
-        self, stream: trio.SocketStream, room: trio.Semaphore
+        self, stream: trio.SocketStream, slots: trio.Semaphore
     ) -> None:
         try:
             async with stream, aclosing(_lines(stream)) as lines:
                 async for line in lines:
-                    await self._answer(stream, line)
+                    await self._handle_request(stream, line)
         except (trio.BrokenResourceError, trio.ClosedResourceError):
-            _logger.debug("the control client went away")
+            _logger.debug("control client disconnected")
         finally:
-            room.release()
+            slots.release()
 
-    async def _answer(self, stream: trio.SocketStream, line: bytes) -> None:
+    async def _handle_request(self, stream: trio.SocketStream, line: bytes) -> None:
         request_id: object = None
 
         async def send(reply: Mapping[str, object]) -> None:
@@ -204,17 +207,17 @@ class ControlServer:
         try:
             request_id, name, params = self._parse(line)
             if name in self._outlasting:
-                result = await self._methods[name](params, _unheard(progress))
+                result = await self._methods[name](params, _ignore_disconnect(progress))
             else:
                 call = partial(self._methods[name], params, progress)
-                result = await _while_awaited(stream, call)
+                result = await _cancel_on_disconnect(stream, call)
         except CommandError as exc:
             await send({"error": _error(exc.reported_code, exc, exc.data)})
         except ZeroStateError as exc:
             await send({"error": _error(exc.code, exc, {})})
         except (trio.BrokenResourceError, trio.ClosedResourceError):
             raise
-        except Exception as exc:  # top of a request: the node stays up
+        except Exception as exc:  # a failing request must not stop the node
             _logger.exception("a control method failed")
             await send({"error": _error(InternalError.code, exc, {})})
         else:
@@ -224,26 +227,28 @@ class ControlServer:
         try:
             request = json.loads(line)
         except (RecursionError, ValueError) as exc:
-            raise InvalidQueryError("a request is one line of JSON") from exc
+            raise InvalidQueryError("request must be a single line of JSON") from exc
         if not isinstance(request, dict):
-            raise InvalidQueryError("a request is a JSON object")
+            raise InvalidQueryError("request must be a JSON object")
         name = request.get("method")
         if not isinstance(name, str) or name not in self._methods:
             known = ", ".join(sorted(self._methods))
-            raise InvalidQueryError(f"method: {name!r} is none of {known}")
+            raise InvalidQueryError(
+                f"method: unknown method {name!r}; supported: {known}"
+            )
         params = request.get("params", {})
         if not isinstance(params, dict):
-            raise InvalidQueryError("params: not a JSON object")
+            raise InvalidQueryError("params: must be a JSON object")
         return request.get("id"), name, params
 
 
-async def _while_awaited(
+async def _cancel_on_disconnect(
     stream: trio.SocketStream, call: Callable[[], Awaitable[Mapping[str, object]]]
 ) -> Mapping[str, object]:
-    """Return what `call` does, or cancel it when the caller is gone.
+    """Return the result of `call`, cancelling it if the client disconnects.
 
     Raises:
-        trio.BrokenResourceError: The caller is gone.
+        trio.BrokenResourceError: The client disconnected.
     """
 
     async def watch() -> None:
@@ -253,11 +258,11 @@ async def _while_awaited(
     async with open_background() as nursery:
         start_clean(nursery, watch)
         return await call()
-    raise trio.BrokenResourceError("the caller is gone")
+    raise trio.BrokenResourceError("client disconnected")
 
 
-def _unheard(progress: Progress) -> Progress:
-    """Return `progress` for a method that continues when nobody hears it any more."""
+def _ignore_disconnect(progress: Progress) -> Progress:
+    """Wrap `progress` so that it discards updates after the client disconnects."""
 
     async def report(
         stage: str, text: str, data: Mapping[str, object] | None = None, /
@@ -288,42 +293,34 @@ async def _lines(stream: trio.SocketStream) -> AsyncGenerator[bytes, None]:
 
 
 async def wait_gone(sock: trio.socket.SocketType) -> None:
-    """Return when the caller has closed a Unix stream socket.
+    """Wait until the client closes a Unix stream socket, without reading from it.
 
-    Reads nothing. A caller that only will not send any more (``shutdown``) still waits
-    for its answer, and is not gone. Nobody else may wait for `sock` to be readable.
+    A half-close (``shutdown``) does not count, because the client still expects a
+    response. No other task may be waiting for `sock` to become readable.
     """
-    while not _is_gone(sock):
+    while not _is_disconnected(sock):
         await trio.lowlevel.wait_readable(sock.fileno())
-        if not _is_gone(sock):
+        if not _is_disconnected(sock):
             await trio.sleep(RECHECK_S)
 
 
-def _is_gone(sock: trio.socket.SocketType) -> bool:
+def _is_disconnected(sock: trio.socket.SocketType) -> bool:
     poller = select.poll()
-    # No events asked for: that the caller has hung up is reported in any case.
+    # POLLHUP is reported even with an empty event mask.
     poller.register(sock.fileno(), 0)
     return bool(poller.poll(0))
 
 
 def text(params: Params, name: str) -> str:
-    """Return a text that is not empty.
-
-    Raises:
-        InvalidQueryError: There is none under `name`.
-    """
+    """Return the non-empty string parameter `name`, or raise `InvalidQueryError`."""
     value = params.get(name)
     if not isinstance(value, str) or not value or "\0" in value:
-        raise InvalidQueryError(f"{name}: missing, or not a text")
+        raise InvalidQueryError(f"{name}: must be a non-empty string")
     return value
 
 
 def identifier(params: Params, name: str, parse: Callable[[str], _Id]) -> _Id:
-    """Return an id, as `parse` reads it.
-
-    Raises:
-        InvalidQueryError: There is none under `name`, or `parse` refuses it.
-    """
+    """Return the parameter `name` converted by `parse`, or raise `InvalidQueryError`."""
     try:
         return parse(text(params, name))
     except ValueError as exc:
@@ -336,18 +333,14 @@ def number(
     default: float | None = None,
     maximum: float = math.inf,
 ) -> float:
-    """Return a number above 0, up to `maximum`; `default` if there is none.
-
-    Raises:
-        InvalidQueryError: It is something else.
-    """
+    """Return the parameter `name` as a number in (0, `maximum`], or raise `InvalidQueryError`."""
     value = params.get(name, default)
     if isinstance(value, bool) or not isinstance(value, int | float):
-        raise InvalidQueryError(f"{name}: {value!r} is not a number")
+        raise InvalidQueryError(f"{name}: must be a number, got {value!r}")
     if not math.isfinite(value):
-        raise InvalidQueryError(f"{name}: {value!r} is not a number")
+        raise InvalidQueryError(f"{name}: must be a finite number, got {value!r}")
     if not 0 < value <= maximum:
-        raise InvalidQueryError(f"{name}: {value} is not above 0 and up to {maximum}")
+        raise InvalidQueryError(f"{name}: must be > 0 and <= {maximum}, got {value}")
     return float(value)
 
 
@@ -359,31 +352,23 @@ def whole_number(
     *,
     minimum: int = 1,
 ) -> int:
-    """Return a whole number from `minimum` on, up to `maximum`; `default` if none.
-
-    Raises:
-        InvalidQueryError: It is something else.
-    """
+    """Return the integer parameter `name` within inclusive bounds, or raise `InvalidQueryError`."""
     value = params.get(name, default)
-    bound = "on" if maximum is None else f"to {maximum}"
+    upper_bound = "" if maximum is None else f" and <= {maximum}"
     if (
         isinstance(value, bool)
         or not isinstance(value, int)
         or not minimum <= value <= (value if maximum is None else maximum)
     ):
         raise InvalidQueryError(
-            f"{name}: {value!r} is not an integer from {minimum} {bound}"
+            f"{name}: must be an integer >= {minimum}{upper_bound}, got {value!r}"
         )
     return value
 
 
 def flag(params: Params, name: str) -> bool:
-    """Return whether something is requested; it is not if nothing is said.
-
-    Raises:
-        InvalidQueryError: It is something else than true or false.
-    """
+    """Return the boolean parameter `name` (default false), or raise `InvalidQueryError`."""
     value = params.get(name, False)
     if not isinstance(value, bool):
-        raise InvalidQueryError(f"{name}: {value!r} is neither true nor false")
+        raise InvalidQueryError(f"{name}: must be true or false, got {value!r}")
     return value

@@ -1,4 +1,4 @@
-"""The task that a request on the control socket describes."""
+"""Parsing of task submissions from control API parameters."""
 
 from pathlib import Path
 from typing import Final
@@ -8,33 +8,29 @@ from zerostate.node.control.server import Params, number, text, whole_number
 from zerostate.node.submission import LONGEST_IN_QUEUE_S, TaskSubmission
 
 MAX_DEADLINE_S: Final = 3600.0
-"""Longest task that a caller may wait for, in seconds."""
+"""Maximum ``deadline_s`` of a task."""
 
 MAX_QUEUE_S: Final = 86_400.0
-"""Longest time that a task may wait for an executor that is free, in seconds."""
+"""Maximum ``queue_s`` of a task."""
 
 MAX_TASK_MEMBERS: Final = 49
-"""Most members that a task's guild may wait for."""
+"""Maximum ``members`` of a task."""
 
 
 def submission_of(params: Params) -> TaskSubmission:
-    """Return the task that a request describes.
+    """Build a `TaskSubmission` from request parameters.
 
-    ``module_path``; if given, ``input_path``, and ``files``: an object with the path of
-    each by the module's name for it; ``manifest``: fields of it to set;
-    ``members`` that its guild waits for; ``deadline_s`` from when an executor has taken
-    it; ``queue_s`` until then; ``output_path`` for standard output, ``output_dir``
-    for the files that the module writes.
+    Parameters are named after its fields, and only ``module_path`` is required.
 
     Raises:
-        InvalidQueryError: Something is missing, or not as it should be.
+        InvalidQueryError: A parameter is missing or invalid.
     """
     manifest = params.get("manifest") or {}
     if not isinstance(manifest, dict):
-        raise InvalidQueryError("manifest: not a JSON object")
+        raise InvalidQueryError("manifest: must be a JSON object")
     files = params.get("files") or {}
     if not isinstance(files, dict):
-        raise InvalidQueryError("files: not a JSON object")
+        raise InvalidQueryError("files: must be a JSON object")
     return TaskSubmission(
         module_path=Path(text(params, "module_path")),
         input_path=_path(params, "input_path"),

@@ -1,6 +1,6 @@
-"""What may be asked of a running node about its tasks, on its control socket.
+"""Control API methods for tasks.
 
-Tasks submitted here belong to the node: they continue when the caller goes away.
+Submitted tasks are owned by the node, and continue after the client disconnects.
 """
 
 import logging
@@ -47,17 +47,16 @@ from zerostate.p2p.background import start_clean
 from zerostate.semconv import attributes as attr
 
 MAX_UNDER_WAY: Final = 1_000
-"""Tasks that run or wait for an executor at the same time; one more is refused."""
+"""Maximum number of running and queued tasks; further submissions are rejected."""
 
 DEFAULT_LISTED: Final = 20
-"""Tasks that are listed unless the caller wants another number."""
+"""Default ``limit`` of ``task_list``."""
 
-NOW_S: Final = 1.0
-"""How often a transfer and a task's place in the queue are reported to the caller, in
-seconds."""
+STATUS_INTERVAL_S: Final = 1.0
+"""Interval for reporting a task's queue position or transfer progress to the client."""
 
 Run = Callable[[Progress, TaskReport, Keep], Awaitable[object]]
-"""Runs a task to its end."""
+"""Runs a task to completion."""
 
 _logger: Final = logging.getLogger("zerostate.node")
 
@@ -65,15 +64,13 @@ _logger: Final = logging.getLogger("zerostate.node")
 @final
 @dataclass(slots=True)
 class _Running:
-    """A task that has not ended."""
-
     report: TaskReport
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
 
 
 @final
 class TaskCommands:
-    """The control methods for one node's tasks."""
+    """Handlers for the ``task_*`` methods."""
 
     def __init__(
         self,
@@ -83,9 +80,9 @@ class TaskCommands:
         trace_url: Callable[[str], str | None] = lambda _: None,
         max_remembered: int = MAX_REMEMBERED,
     ) -> None:
-        """Tasks run in `nursery`, and end with it; the archive keeps what came of them.
+        """Run tasks in `nursery`, and persist their outcomes in the archive.
 
-        `trace_url` returns where a trace can be seen, if that is known.
+        `trace_url` maps a trace id to its URL in the web UI, if one is configured.
         """
         self._records = TaskRecords(layers.archive, max_remembered)
         self._requester = layers.requester
@@ -96,7 +93,6 @@ class TaskCommands:
         self._crashed = 0
 
     def methods(self) -> dict[str, Method]:
-        """Return each method by its name."""
         return {
             "task_submit": self.submit,
             "task_list": self.list_newest,
@@ -106,18 +102,18 @@ class TaskCommands:
         }
 
     def stats(self) -> dict[str, int]:
-        """Return how many tasks are under way, and how many a bug of ours has ended."""
+        """Return the numbers of tasks in progress and of tasks aborted by internal errors."""
         return {
             "tasks.under_way": self._records.under_way(),
             "tasks.crashed": self._crashed,
         }
 
     async def submit(self, params: Params, _progress: Progress) -> Mapping[str, object]:
-        """Begin a task and return its ids; see `submission_of`."""
+        """Start a task and return its ids; see `submission_of` for the parameters."""
         submission = submission_of(params)
         if self._records.under_way() >= MAX_UNDER_WAY:
             raise NoExecutorError(
-                f"{MAX_UNDER_WAY} tasks run or wait here, which is the limit; wait"
+                f"limit of {MAX_UNDER_WAY} running or queued tasks reached; retry later"
             )
         report = TaskReport(new_task_id())
         task = self._records.begin(report.task_id)
@@ -125,25 +121,26 @@ class TaskCommands:
         start_clean(self._nursery, self._run, run, report, task)
         await task.wait_stage()
         if not task.stages and task.error is not None:
-            # It was not even begun, and no restart would know its id.
+            # The task failed before it was persisted, so its id would not survive a
+            # restart.
             self._records.forget(report.task_id)
             raise CommandError(*task.error, task.result or {}, task.hint)
         return {"task_id": report.task_id, **self._trace_of(report)}
 
     async def run(self, params: Params, progress: Progress) -> Mapping[str, object]:
-        """Begin a task, report its stages and return its report; see `submission_of`."""
-        begun = await self.submit(params, progress)
-        task_id = TaskId(str(begun["task_id"]))
+        """Start a task, stream its stages and return its report; see `submission_of`."""
+        started = await self.submit(params, progress)
+        task_id = TaskId(str(started["task_id"]))
         task = self._records[task_id]
         await self._follow(task_id, task, progress)
-        return _ended(task)
+        return _result_or_raise(task)
 
     async def status(self, params: Params, _progress: Progress) -> Mapping[str, object]:
-        """Report how far a task is.
+        """Return a task's status.
 
-        Its state is ``queued``, ``running``, ``done``, ``failed`` or ``cancelled``. Of a
-        queued task ``tasks_ahead`` says how many others of this node come first, and
-        ``transfer`` how far a long input or output is on its way.
+        ``state`` is ``queued``, ``running``, ``done``, ``failed`` or ``cancelled``.
+        ``tasks_ahead`` is the task's position in this node's queue, and ``transfer`` is
+        the progress of a large input or output.
         """
         task_id, task = await self._find(params)
         ahead = self._requester.queue.ahead_of(task_id)
@@ -157,11 +154,11 @@ class TaskCommands:
             "transfer": self._requester.transfer(task_id),
             "stages": [
                 {
-                    "stage": one.stage,
-                    "text": one.text,
-                    "at_unix_ns": one.at_unix_ns,
+                    "stage": stage.stage,
+                    "text": stage.text,
+                    "at_unix_ns": stage.at_unix_ns,
                 }
-                for one in task.stages
+                for stage in task.stages
             ],
             "error": error,
         }
@@ -169,23 +166,23 @@ class TaskCommands:
     async def list_newest(
         self, params: Params, _progress: Progress
     ) -> Mapping[str, object]:
-        """Report the newest ``limit`` tasks, the newest first, also of earlier starts."""
+        """Return the latest ``limit`` tasks, newest first, including those from before a restart."""
         limit = whole_number(params, "limit", DEFAULT_LISTED, MAX_REMEMBERED)
         records = await self._records.all()
         newest = sorted(
             ((task_id, record) for task_id, record in records.items() if record.stages),
-            key=lambda each: each[1].stages[0].at_unix_ns,
+            key=lambda item: item[1].stages[0].at_unix_ns,
             reverse=True,
         )
-        return {"tasks": [self._summary(*each) for each in newest[:limit]]}
+        return {"tasks": [self._summary(*item) for item in newest[:limit]]}
 
     def _summary(self, task_id: TaskId, task: TaskRecord) -> Mapping[str, object]:
         running = self._running.get(task_id)
         result = task.result or {}
         known = {
-            "program": _of(result, "task", "program"),
-            "executor": _of(result, "task", "executor"),
-            "price": _of(result, "receipt", "price"),
+            "program": _report_field(result, "task", "program"),
+            "executor": _report_field(result, "task", "executor"),
+            "price": _report_field(result, "receipt", "price"),
         }
         is_queued = self._requester.queue.ahead_of(task_id) is not None
         return {
@@ -196,9 +193,10 @@ class TaskCommands:
         }
 
     async def result(self, params: Params, progress: Progress) -> Mapping[str, object]:
-        """Wait at most ``wait_s`` for a task's end, reporting its stages; return its report.
+        """Stream a task's stages for up to ``wait_s``, and return its report when it finishes.
 
-        Each stage comes with its ``at_unix_ns``. A failed task's report comes with the error.
+        Each stage includes ``at_unix_ns``. The report of a failed task is attached to
+        the error.
         """
         task_id, task = await self._find(params)
         wait_s = number(params, "wait_s", 60.0, MAX_DEADLINE_S)
@@ -206,33 +204,31 @@ class TaskCommands:
             await self._follow(task_id, task, progress)
         if task.result is None:
             raise TaskDeadlineError(
-                f"{task_id} has not ended within {wait_s:g} s; it continues"
+                f"{task_id} did not finish within {wait_s:g} s and is still running"
             )
-        return _ended(task)
+        return _result_or_raise(task)
 
     async def resume(self, task_id: TaskId, begun: Begun) -> bool:
-        """Report a task that may not have ended when the node did.
+        """Restore the record of a pending task; return whether a result may still arrive.
 
-        Returns:
-            Whether its result may still come. Unless it has failed before, it is reported
-            to be running.
+        The task is reported as running unless it had already failed.
         """
         with suppress(TaskNotFoundError):
-            known = await self._records.find(task_id)
-            if known is not None and known.result is not None:
-                is_over = known.result.get("receipt") is not None
-                return not is_over and begun.asked is not None
+            stored = await self._records.find(task_id)
+            if stored is not None and stored.result is not None:
+                has_receipt = stored.result.get("receipt") is not None
+                return not has_receipt and begun.asked is not None
         task = self._records.begin(task_id)
         ids = {"trace_id": begun.trace_id, "task_id": task_id}
-        text = f"{task_id} has begun"
+        text = f"{task_id} started"
         task.reach(Stage("task.started", text, ids, begun.since_unix_ns))
         if begun.asked is not None:
-            text = "the node was started again; looking for the result"
+            text = "node restarted; waiting for the result"
             task.reach(Stage("task.resumed", text, None, self._clock.wall_ns()))
         return True
 
     async def has_ended(self, task_id: TaskId, wait_s: float) -> bool:
-        """Wait at most `wait_s` for the end of a task; return whether it has one."""
+        """Wait up to `wait_s` for a task to finish; return whether it did."""
         task = self._records.get(task_id)
         if task is None:
             return True
@@ -241,12 +237,10 @@ class TaskCommands:
         return task.result is not None
 
     async def cancel(self, params: Params, _progress: Progress) -> Mapping[str, object]:
-        """Cancel a task; report its state, which is ``cancelled``.
-
-        Its executor stops, and it costs nothing.
+        """Cancel a task free of charge, stop its executor, and return the new state.
 
         Raises:
-            TaskEndedError: Its result has come already.
+            TaskEndedError: The task has already finished.
         """
         task_id, task = await self._find(params)
         running = self._running.get(task_id)
@@ -254,28 +248,28 @@ class TaskCommands:
             running.scope.cancel()
             await task.wait_ended()
         if task.state != CANCELLED:
-            how = "it has failed" if task.error else "its result has come"
-            raise TaskEndedError(f"{task_id} has ended; {how}")
+            outcome = "failed" if task.error else "completed"
+            raise TaskEndedError(f"cannot cancel {task_id}: it has already {outcome}")
         return {"task_id": task_id, "state": task.state}
 
     async def paid_later(self, task_id: TaskId, payment: PaymentReport) -> None:
-        """Note that a task was paid after its end; it is done now, if it went well.
+        """Record a deferred payment, and clear the payment error of a successful task.
 
         Raises:
-            StoreUnavailableError: That is not on disk; the caller must report it again.
+            StoreUnavailableError: The update was not persisted; the caller must retry.
         """
         try:
             task = await self._records.find(task_id)
         except TaskNotFoundError as exc:
-            _logger.warning("%s; it is paid now", exc)
+            _logger.warning("cannot record a deferred payment: %s", exc)
             return
         if task_id in self._running:
             raise StoreUnavailableError(
-                "it is paid, but its record is still being written"
+                "the task is paid, but its record is still being written"
             )
         if task is None or task.result is None:
-            return  # it was cut short by a crash: there is a receipt, and no report
-        if all(one.stage != "payment.done" for one in task.stages):
+            return  # interrupted by a crash: there is a receipt but no report
+        if all(stage.stage != "payment.done" for stage in task.stages):
             text = f"paid {payment.amount}"
             task.reach(Stage("payment.done", text, None, self._clock.wall_ns()))
         result = {**task.result, "payment": asdict(payment)}
@@ -285,12 +279,14 @@ class TaskCommands:
             case _:
                 error = task.error
         if not await self._records.end(task_id, task, result, error):
-            raise StoreUnavailableError("it is paid, but its record cannot be written")
+            raise StoreUnavailableError(
+                "the task is paid, but its record cannot be written"
+            )
 
     async def run_again(self, task_id: TaskId, begun: Begun) -> None:
-        """Run a task again that no executor had when the node ended; see `resume`.
+        """Requeue a task that was unassigned when the node stopped; see `resume`.
 
-        Returns when the task has its place in the queue, or has failed.
+        Returns once the task is queued or has failed.
         """
         task = self._records[task_id]
         stages = len(task.stages)
@@ -315,8 +311,8 @@ class TaskCommands:
                 report.error_message = "cancelled by its requester"
                 if await self.keep(report):
                     await self._requester.forget(report.task_id)
-        except Exception as exc:  # top of a task: the node stays up
-            _logger.exception("%s was ended by a bug", report.task_id)
+        except Exception as exc:  # a failing task must not stop the node
+            _logger.exception("%s aborted by an internal error", report.task_id)
             self._crashed += 1
             report.fail(InternalError(str(exc)))
             await self.keep(report)
@@ -324,19 +320,15 @@ class TaskCommands:
             del self._running[report.task_id]
 
     async def came(self, report: TaskReport) -> bool:
-        """Note a result that nobody waited for any more; see `keep`."""
+        """Record a late result; see `keep`."""
         task = self._records.get(report.task_id)
         if task is not None:
-            text = "the result has come after all"
+            text = "late result received"
             task.reach(Stage("result.late", text, None, self._clock.wall_ns()))
         return await self.keep(report)
 
     async def keep(self, report: TaskReport) -> bool:
-        """Note what came of a task, also of one that had failed before.
-
-        Returns:
-            Whether it is durable.
-        """
+        """Record a task's outcome, replacing any earlier one; return whether it was persisted."""
         task = None
         with suppress(TaskNotFoundError):
             task = await self._records.find(report.task_id)
@@ -350,30 +342,30 @@ class TaskCommands:
     async def _follow(
         self, task_id: TaskId, task: TaskRecord, progress: Progress
     ) -> None:
-        """Report a task's stages, also those that are over, until it has ended.
+        """Stream a task's past and future stages until it finishes.
 
-        ``task.now`` reports what happens meanwhile: how many tasks are ahead of it in the
-        queue, or how much of its input and output has been transferred.
+        Between stages, ``task.now`` reports the queue position or the transfer progress.
         """
         reported, last = 0, None
         while True:
             changed = task.changed
             while reported < len(task.stages):
-                one = task.stages[reported]
-                # A later caller gets all stages immediately.
-                data = {**(one.data or {}), "at_unix_ns": one.at_unix_ns}
-                await progress(one.stage, one.text, data)
+                stage = task.stages[reported]
+                # Include the timestamp, because a late client receives past stages in a
+                # burst.
+                data = {**(stage.data or {}), "at_unix_ns": stage.at_unix_ns}
+                await progress(stage.stage, stage.text, data)
                 reported += 1
             if task.result is not None:
                 return
             ahead = self._requester.queue.ahead_of(task_id)
-            now = self._requester.transfer(task_id)
+            status = self._requester.transfer(task_id)
             if ahead is not None:
-                now = place_in_words(ahead)
-            if now not in (None, last):
-                await progress("task.now", now, {"tasks_ahead": ahead})
-            last = now
-            with trio.move_on_after(NOW_S):
+                status = place_in_words(ahead)
+            if status not in (None, last):
+                await progress("task.now", status, {"tasks_ahead": ahead})
+            last = status
+            with trio.move_on_after(STATUS_INTERVAL_S):
                 await changed.wait()
 
     def _trace_of(self, report: TaskReport) -> dict[str, object]:
@@ -384,22 +376,18 @@ class TaskCommands:
         task_id = identifier(params, "task_id", parse_task_id)
         task = await self._records.find(task_id)
         if task is None:
-            raise TaskNotFoundError(f"no task {task_id} was submitted here recently")
+            raise TaskNotFoundError(f"task {task_id} not found on this node")
         return task_id, task
 
 
-def _ended(task: TaskRecord) -> Mapping[str, object]:
-    """Return what came of a task that has ended.
-
-    Raises:
-        CommandError: It has failed.
-    """
+def _result_or_raise(task: TaskRecord) -> Mapping[str, object]:
+    """Return the report of a finished task, or raise `CommandError` if it failed."""
     result = task.result or {}
     if task.error is not None:
         raise CommandError(*task.error, result, task.hint)
     return result
 
 
-def _of(result: Mapping[str, object], part: str, name: str) -> object:
-    found = result.get(part)
-    return found.get(name) if isinstance(found, dict) else None
+def _report_field(result: Mapping[str, object], part: str, name: str) -> object:
+    section = result.get(part)
+    return section.get(name) if isinstance(section, dict) else None

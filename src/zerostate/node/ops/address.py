@@ -1,4 +1,4 @@
-"""An address that the health and metrics server can listen on."""
+"""Listen address of the health and metrics server."""
 
 import ipaddress
 import socket
@@ -14,20 +14,20 @@ _MAX_PORT: Final = 65535
 
 @dataclass(frozen=True, slots=True)
 class ListenAddress:
-    """``127.0.0.1:8470``, ``[::1]:8470`` or ``localhost:8470``, parsed."""
+    """A parsed address such as ``127.0.0.1:8470``, ``[::1]:8470`` or ``localhost:8470``."""
 
     host: str
     """An IP address."""
 
     port: int
-    """0 takes any that is free."""
+    """0 selects a free port."""
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Return what `text` says.
+        """Parse ``host:port``.
 
         Raises:
-            ValueError: It is not an IP address, or localhost, with a port.
+            ValueError: The host is not an IP address or localhost, or the port is invalid.
         """
         host, separator, port = text.rpartition(":")
         host = host.removeprefix("[").removesuffix("]")
@@ -39,28 +39,25 @@ class ListenAddress:
             separator = ""
         if not separator or not port.isascii() or not port.isdecimal():
             raise ValueError(
-                f"{text!r} is not an IP address with a port: 127.0.0.1:8470"
+                f"invalid address {text!r}: expected an IP address and port, such as 127.0.0.1:8470"
             )
         if int(port) > _MAX_PORT:
-            raise ValueError(f"{text!r}: no port is above {_MAX_PORT}")
+            raise ValueError(f"invalid address {text!r}: port must be <= {_MAX_PORT}")
         return cls(host, int(port))
 
     @override
     def __str__(self) -> str:
-        """Return it as it is written."""
         return f"{self.url_host}:{self.port}"
 
     @property
     def url_host(self) -> str:
-        """The host as it stands in a URL."""
+        """The host in URL form, with brackets around an IPv6 address."""
         return f"[{self.host}]" if ":" in self.host else self.host
 
     @property
     def family(self) -> socket.AddressFamily:
-        """IPv4 or IPv6."""
         return socket.AF_INET6 if ":" in self.host else socket.AF_INET
 
     @property
     def is_loopback(self) -> bool:
-        """Whether only this machine can reach it."""
         return is_loopback(self.host)

@@ -1,4 +1,4 @@
-"""The answer of ``/health``: how each part of the node is, as JSON."""
+"""The JSON body of ``/health``: the status of each node component."""
 
 from typing import Final
 
@@ -9,11 +9,10 @@ from zerostate.telemetry.export.snapshot import LedgerSnapshot
 from zerostate.units import NS_PER_S
 
 MAX_LISTED_PEERS: Final = 256
-"""Peers that are listed, at most: those with the smallest ids."""
+"""Maximum number of peers listed, in order of peer id."""
 
 
 def health_report(ops: Ops) -> dict[str, object]:
-    """Return the report."""
     stuck, missing = ops.stuck(), ops.missing()
     pulse, vitals = ops.pulse, ops.vitals
     return {
@@ -91,11 +90,11 @@ def _telemetry(ledger: LedgerSnapshot) -> dict[str, object]:
         "sampled_out": ledger.sampled_out,
         "destinations": {
             name: {
-                "exported": at.exported,
-                "queued": at.queued,
-                "spooled": at.spooled,
-                "dropped": dict(at.dropped),
+                "exported": stats.exported,
+                "queued": stats.queued,
+                "spooled": stats.spooled,
+                "dropped": dict(stats.dropped),
             }
-            for name, at in ledger.destinations.items()
+            for name, stats in ledger.destinations.items()
         },
     }

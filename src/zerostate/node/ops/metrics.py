@@ -25,25 +25,24 @@ CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 """Prometheus's text exposition format."""
 
 MAX_PEER_SERIES: Final = 256
-"""Peers with series of their own, at most: those with the smallest ids. All are in the
-numbers without a peer."""
+"""Maximum number of peers with per-peer series, in order of id. Totals include all peers."""
 
 MAX_EVENT_SERIES: Final = 512
-"""Counters of one layer that become series, at most, the first by name."""
+"""Maximum number of event series per layer, in order of name."""
 
 
 def render_metrics(ops: Ops) -> bytes:
-    """Return all metrics; those of the layers are missing until the node listens."""
+    """Render all metrics. Layer metrics are absent until the node is listening."""
     telemetry = ops.telemetry.metrics()
     registry = CollectorRegistry()
     registry.register(
-        _Given([*_node(ops), *_layers(ops.vitals), *_telemetry(telemetry)])
+        _StaticCollector([*_node(ops), *_layers(ops.vitals), *_telemetry(telemetry)])
     )
     return generate_latest(registry)
 
 
-class _Given(Collector):
-    """Yields metrics that were collected before."""
+class _StaticCollector(Collector):
+    """A collector for precomputed metrics."""
 
     def __init__(self, metrics: Iterable[Metric]) -> None:
         self._metrics = tuple(metrics)
@@ -56,26 +55,26 @@ class _Given(Collector):
 def _node(ops: Ops) -> Iterator[Metric]:
     pulse = ops.pulse
     yield InfoMetricFamily(
-        "zerostate_node", "This node's program", {"version": zerostate.__version__}
+        "zerostate_node", "Node build information", {"version": zerostate.__version__}
     )
     yield GaugeMetricFamily(
         "zerostate_node_loop_lag_seconds",
-        "By how much the event loop's last tick was late",
+        "Delay of the most recent event loop tick",
         pulse.lag_s(),
     )
     yield GaugeMetricFamily(
         "zerostate_node_loop_worst_lag_seconds",
-        "By how much the latest of the last minute's ticks was late",
+        "Maximum event loop tick delay in the last minute",
         pulse.worst_lag_s(),
     )
     yield GaugeMetricFamily(
         "zerostate_node_loop_silence_seconds",
-        "For how long the event loop has not ticked",
+        "Time since the last event loop tick",
         pulse.silence_s(),
     )
     yield CounterMetricFamily(
         "zerostate_node_failed_ticks",
-        "Ticks at which the node's own numbers could not be taken",
+        "Ticks at which the status snapshot failed",
         ops.failed_ticks,
     )
 
@@ -85,44 +84,44 @@ def _layers(vitals: Vitals | None) -> Iterator[Metric]:
         return
     yield GaugeMetricFamily(
         "zerostate_node_snapshot_timestamp_seconds",
-        "When the numbers of p2p and guild were taken",
+        "Time of the last status snapshot",
         vitals.at_unix_ns / NS_PER_S,
     )
     yield GaugeMetricFamily(
-        "zerostate_p2p_connected_peers", "Peers connected", len(vitals.connected)
+        "zerostate_p2p_connected_peers", "Connected peers", len(vitals.connected)
     )
-    yield _events("zerostate_p2p_events", "What peers did", vitals.p2p_counts)
+    yield _events("zerostate_p2p_events", "Peer-to-peer events", vitals.p2p_counts)
     yield _round_trips(vitals)
     yield from _clocks(vitals)
     yield GaugeMetricFamily(
         "zerostate_guild_guilds", "Open guilds that this peer is in", vitals.guilds
     )
-    yield _events("zerostate_guild_events", "What guilds did", vitals.guild_counts)
+    yield _events("zerostate_guild_events", "Guild events", vitals.guild_counts)
     yield GaugeMetricFamily(
-        "zerostate_payment_debts", "Tasks done and still to be paid", vitals.debts
+        "zerostate_payment_debts",
+        "Completed tasks that this peer has yet to pay for",
+        vitals.debts,
     )
     if vitals.unpaid is not None:
         yield GaugeMetricFamily(
             "zerostate_payment_unpaid_tasks",
-            "Tasks done for others and not known to be paid",
+            "Executed tasks with no confirmed payment",
             vitals.unpaid.tasks,
         )
         yield GaugeMetricFamily(
             "zerostate_payment_unwanted_tasks",
-            "Tasks done for others who did not want the result any more",
+            "Executed tasks whose requester no longer wanted the result",
             vitals.unpaid.unwanted,
         )
     yield _events(
         "zerostate_payment_events",
-        "What became of money matters in the background",
+        "Background payment events",
         vitals.payment_counts,
     )
 
 
 def _events(name: str, text: str, counts: Mapping[str, int]) -> Metric:
-    family = CounterMetricFamily(
-        name, f"{text}, by the counter's name", labels=["event"]
-    )
+    family = CounterMetricFamily(name, f"{text}, by event name", labels=["event"])
     for event in sorted(counts)[:MAX_EVENT_SERIES]:
         family.add_metric([event], counts[event])
     return family
@@ -132,7 +131,7 @@ def _round_trips(vitals: Vitals) -> Metric:
     counts, sum_s = vitals.round_trips.counts, vitals.round_trips.sum_s
     return HistogramMetricFamily(
         "zerostate_p2p_round_trip_seconds",
-        "Pings of health checks that were answered",
+        "Round-trip time of successful health checks",
         _cumulative(ROUND_TRIP_BOUNDS_S, counts),
         sum_s,
     )
@@ -141,12 +140,12 @@ def _round_trips(vitals: Vitals) -> Metric:
 def _clocks(vitals: Vitals) -> Iterator[Metric]:
     offset = GaugeMetricFamily(
         "zerostate_p2p_clock_offset_seconds",
-        "A connected peer's clock minus ours, by what that peer says",
+        "Clock reported by a connected peer minus the local clock",
         labels=["peer_id"],
     )
     error = GaugeMetricFamily(
         "zerostate_p2p_clock_error_seconds",
-        "The true offset is within this of the measured one",
+        "Error bound of the measured clock offset",
         labels=["peer_id"],
     )
     for peer_id in sorted(vitals.health)[:MAX_PEER_SERIES]:
@@ -167,7 +166,7 @@ def _telemetry(points: Iterable[MetricPoint]) -> Iterator[Metric]:
 
 
 def _family(kind: MetricKind, points: list[MetricPoint]) -> Metric:
-    # Names as OpenTelemetry's Prometheus compatibility specification makes them.
+    # Names follow OpenTelemetry's Prometheus compatibility specification.
     name = kind.name.replace(".", "_") + ("_seconds" if kind.unit == "s" else "")
     keys = sorted({key for point in points for key in point.attributes})
     labels = [key.replace(".", "_") for key in keys]
@@ -178,8 +177,10 @@ def _family(kind: MetricKind, points: list[MetricPoint]) -> Metric:
                 buckets = _cumulative(point.value.bounds, point.value.counts)
                 histogram.add_metric(_values(point, keys), buckets, point.value.sum)
         return histogram
-    made = CounterMetricFamily if kind.instrument == "counter" else GaugeMetricFamily
-    family = made(name, kind.description, labels=labels)
+    family_type = (
+        CounterMetricFamily if kind.instrument == "counter" else GaugeMetricFamily
+    )
+    family = family_type(name, kind.description, labels=labels)
     for point in points:
         if isinstance(point.value, int):
             family.add_metric(_values(point, keys), point.value)

@@ -1,8 +1,8 @@
-"""How is this node? ``/healthz``, ``/readyz``, ``/health`` and ``/metrics`` over HTTP.
+"""HTTP server for ``/healthz``, ``/readyz``, ``/health`` and ``/metrics``.
 
-The server has a thread and an event loop of its own: it answers while the node's loop
-is stuck, which is when its answer is needed. It reads the `Vitals` that the loop leaves
-at each tick, and so says at most how things were half a second ago.
+The server runs its own event loop in a separate thread, so that it still responds when
+the node's loop is blocked. It reads the `Vitals` snapshot that the node publishes at
+each tick, every half second.
 """
 
 import asyncio
@@ -32,66 +32,62 @@ from zerostate.node.ops.metrics import CONTENT_TYPE, render_metrics
 from zerostate.node.ops.status_snapshot import Ops
 
 MAX_CONNECTIONS: Final = 32
-"""Connections kept open; for each further one, that which was silent longest is closed:
-nobody can keep others from asking how the node is."""
+"""Maximum number of open connections.
+
+Beyond it, the longest-idle connection is closed, so idle clients cannot block health
+checks.
+"""
 
 MAX_HEAD_BYTES: Final = 16 << 10
-"""Longest request head; a longer one is answered 400."""
+"""Maximum size of the request line and headers; larger requests get status 400."""
 
 KEEP_ALIVE_S: Final = 5
-"""How long an idle connection is kept, in seconds."""
+"""Idle timeout of a connection."""
 
 START_TIMEOUT_S: Final = 5.0
-"""Longest wait for the server's thread to serve, in seconds."""
+"""Timeout for the server thread to start."""
 
 STOP_TIMEOUT_S: Final = 2.0
-"""Longest wait for the server's thread to end, in seconds; then it is left behind."""
+"""Timeout for joining the server thread, after which it is abandoned."""
 
 _logger: Final = logging.getLogger("zerostate.node.ops")
 
 _FORBIDDEN_HOST: Final = (
-    "This server answers to localhost, 127.0.0.1 and [::1] only; ask under one of these"
-    " names, or set ops_listen to an address that others may reach.\n"
+    "Invalid Host header. Use localhost, 127.0.0.1 or [::1], or set ops_listen to a"
+    " non-loopback address.\n"
 )
-_FORBIDDEN_ORIGIN: Final = "Requests from web pages are refused.\n"
+_FORBIDDEN_ORIGIN: Final = "Cross-origin requests are not allowed.\n"
 
 
 class OpsGuard:
-    """Refuse requests that no program of the operator's would send.
+    """ASGI middleware that rejects requests made by web pages.
 
-    On loopback the danger is a page of somebody else's in the operator's own browser: one
-    whose name was re-pointed at 127.0.0.1 (DNS rebinding) is recognised by its ``Host``, any
-    other by its ``Origin``.
+    On loopback, the threat is a malicious page in the operator's browser. DNS rebinding
+    is detected by the ``Host`` header, and other cross-origin requests by ``Origin``.
     """
 
     def __init__(self, app: ASGIApp, *, is_loopback: bool) -> None:
-        """Stand before `app`.
-
-        Args:
-            app: Answers what is let through.
-            is_loopback: Whether it listens on loopback, so that ``Host`` must say so.
-        """
+        """Wrap `app`. With `is_loopback`, ``Host`` must be a loopback name or address."""
         self._app = app
         self._is_loopback = is_loopback
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer for the app, or let the request through to it."""
         if scope["type"] != "http":
             return
-        refusal = self._refuse(Headers(scope=scope))
-        await (refusal or self._app)(scope, receive, send)
+        rejection = self._check_headers(Headers(scope=scope))
+        await (rejection or self._app)(scope, receive, send)
 
-    def _refuse(self, headers: Headers) -> Response | None:
+    def _check_headers(self, headers: Headers) -> Response | None:
         hosts = headers.getlist("host")
-        if self._is_loopback and (len(hosts) != 1 or not _names_loopback(hosts[0])):
+        if self._is_loopback and (len(hosts) != 1 or not _is_loopback_host(hosts[0])):
             return PlainTextResponse(_FORBIDDEN_HOST, 403)
         if "origin" in headers:
             return PlainTextResponse(_FORBIDDEN_ORIGIN, 403)
         return None
 
 
-def _names_loopback(host: str) -> bool:
-    """Whether a request's ``Host`` is this machine, with or without a port."""
+def _is_loopback_host(host: str) -> bool:
+    """Return whether a ``Host`` header, with or without a port, refers to loopback."""
     try:
         parts = urlsplit(f"//{host}")
         _ = parts.port
@@ -102,29 +98,26 @@ def _names_loopback(host: str) -> bool:
 
 
 @final
-class _Answers:
-    """The four pages."""
-
+class _Endpoints:
     def __init__(self, ops: Ops) -> None:
         self._ops = ops
 
     async def healthz(self, _request: Request) -> Response:
-        """Is it alive?"""
-        why = self._ops.stuck()
-        return _verdict("stuck" if why else "ok", [why] if why else [])
+        """Serve the liveness probe."""
+        reason = self._ops.stuck()
+        return _probe_response("stuck" if reason else "ok", [reason] if reason else [])
 
     async def readyz(self, _request: Request) -> Response:
-        """Can it serve others?"""
+        """Serve the readiness probe."""
         missing = self._ops.missing()
-        return _verdict("not ready" if missing else "ok", missing)
+        return _probe_response("not ready" if missing else "ok", missing)
 
     async def health(self, _request: Request) -> Response:
-        """How is each part?"""
+        """Serve the detailed health report."""
         status = 503 if self._ops.stuck() else 200
         return JSONResponse(health_report(self._ops), status, headers=_NO_STORE)
 
     async def metrics(self, _request: Request) -> Response:
-        """The numbers."""
         text = render_metrics(self._ops)
         return Response(text, headers={**_NO_STORE, "Content-Type": CONTENT_TYPE})
 
@@ -132,7 +125,7 @@ class _Answers:
 _NO_STORE: Final = {"Cache-Control": "no-store"}
 
 
-def _verdict(status: str, reasons: list[str]) -> Response:
+def _probe_response(status: str, reasons: list[str]) -> Response:
     body: dict[str, object] = {"status": status}
     if reasons:
         body["reasons"] = reasons
@@ -141,22 +134,22 @@ def _verdict(status: str, reasons: list[str]) -> Response:
 
 @contextmanager
 def serve_ops(address: ListenAddress, ops: Ops) -> Iterator[str]:
-    """Serve `ops` from a thread as long as the block lasts.
+    """Serve `ops` from a background thread for the duration of the context.
 
     Yields:
-        The base URL, with the real port.
+        The base URL, with the bound port.
 
     Raises:
-        PortInUseError: Another program has the port.
-        ConfigError: The address is none of this machine's.
+        PortInUseError: The port is already in use.
+        ConfigError: The address cannot be bound.
     """
-    listening = _listen(address)
-    url = f"http://{address.url_host}:{listening.getsockname()[1]}"
+    sock = _listen(address)
+    url = f"http://{address.url_host}:{sock.getsockname()[1]}"
     if not address.is_loopback:
         _logger.warning(
-            "%s shows this node's health to everybody who can reach it", url
+            "%s exposes this node's health and metrics without authentication", url
         )
-    server = _Server(_application(address, ops), listening)
+    server = _Server(_application(address, ops), sock)
     thread = threading.Thread(target=server.run_in_thread, name="ops", daemon=True)
     thread.start()
     try:
@@ -168,60 +161,60 @@ def serve_ops(address: ListenAddress, ops: Ops) -> Iterator[str]:
 
 
 def _application(address: ListenAddress, ops: Ops) -> OpsGuard:
-    answers = _Answers(ops)
+    endpoints = _Endpoints(ops)
     routes = [
-        Route("/healthz", answers.healthz),
-        Route("/readyz", answers.readyz),
-        Route("/health", answers.health),
-        Route("/metrics", answers.metrics),
+        Route("/healthz", endpoints.healthz),
+        Route("/readyz", endpoints.readyz),
+        Route("/health", endpoints.health),
+        Route("/metrics", endpoints.metrics),
     ]
     return OpsGuard(Starlette(routes=routes), is_loopback=address.is_loopback)
 
 
 def _listen(address: ListenAddress) -> socket.socket:
-    listening = socket.socket(address.family, socket.SOCK_STREAM)
+    sock = socket.socket(address.family, socket.SOCK_STREAM)
     try:
-        listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        listening.bind((address.host, address.port))
-        listening.listen(MAX_CONNECTIONS)
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        sock.bind((address.host, address.port))
+        sock.listen(MAX_CONNECTIONS)
     except OSError as exc:
-        listening.close()
+        sock.close()
         if isinstance(exc, PermissionError) or address.port == 0:
             raise ConfigError(f"ops_listen: {address}: {exc.strerror}") from exc
         raise PortInUseError(
-            f"ops_listen: {address}: {exc.strerror}; choose another port (0 takes any"
-            " that is free)"
+            f"ops_listen: {address}: {exc.strerror}; choose another port (0 selects"
+            " a free port)"
         ) from exc
-    listening.setblocking(False)
-    return listening
+    sock.setblocking(False)
+    return sock
 
 
 @final
 class _Connection(H11Protocol):
-    """A connection that has another one closed if there are too many."""
+    """An HTTP connection that evicts the longest-idle one when the limit is exceeded."""
 
     @override
-    def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]  # as uvicorn has it
-        self.heard_s = self.loop.time()
+    def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]  # matches uvicorn
+        self.last_active_s = self.loop.time()
         super().connection_made(transport)
-        others = [each for each in self.connections if isinstance(each, _Connection)]
+        others = [peer for peer in self.connections if isinstance(peer, _Connection)]
         if len(others) > MAX_CONNECTIONS:
-            silent = min(others, key=lambda each: each.heard_s)
-            # Immediately: the loop reports its end only later.
-            self.connections.discard(silent)
-            silent.transport.abort()
+            idlest = min(others, key=lambda peer: peer.last_active_s)
+            # Discard it now, because `connection_lost` is only called later.
+            self.connections.discard(idlest)
+            idlest.transport.abort()
 
     @override
     def data_received(self, data: bytes) -> None:
-        self.heard_s = self.loop.time()
+        self.last_active_s = self.loop.time()
         super().data_received(data)
 
 
 @final
 class _Server(uvicorn.Server):
-    """uvicorn in a thread that leaves the process's signals alone."""
+    """A uvicorn server that runs in a thread and installs no signal handlers."""
 
-    def __init__(self, application: OpsGuard, listening: socket.socket) -> None:
+    def __init__(self, application: OpsGuard, sock: socket.socket) -> None:
         super().__init__(
             uvicorn.Config(
                 application,
@@ -230,38 +223,38 @@ class _Server(uvicorn.Server):
                 ws="none",
                 lifespan="off",
                 interface="asgi3",
-                # Logging is the node's business.
+                # The node configures logging.
                 log_config=None,
                 log_level="warning",
                 access_log=False,
-                # Nobody stands before us whose headers we would believe.
+                # There is no trusted reverse proxy.
                 proxy_headers=False,
                 server_header=False,
                 timeout_keep_alive=KEEP_ALIVE_S,
                 timeout_graceful_shutdown=1,
             )
         )
-        self._listening = listening
+        self._socket = sock
         self._serving = threading.Event()
 
     def run_in_thread(self) -> None:
-        """Serve until `should_exit`; a failure is logged, the node continues without."""
+        """Serve until `should_exit`. A failure is logged and does not stop the node."""
         try:
-            self.run(sockets=[self._listening])
-        except Exception:  # top of the thread
-            _logger.exception("the health and metrics server ended")
+            self.run(sockets=[self._socket])
+        except Exception:  # thread entry point
+            _logger.exception("the health and metrics server failed")
         finally:
             self._serving.set()
-            self._listening.close()
+            self._socket.close()
 
     def wait_started(self) -> None:
-        """Return when requests are answered, or the server has failed to start."""
+        """Block until the server is serving or has failed to start."""
         self._serving.wait(START_TIMEOUT_S)
 
     @override
     @contextmanager
     def capture_signals(self) -> Iterator[None]:
-        """Take no signals: they are the node's."""
+        """Leave signal handling to the node."""
         yield
 
     @override
@@ -272,7 +265,7 @@ class _Server(uvicorn.Server):
     @override
     async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
         await super().shutdown(sockets=sockets)
-        # Connections of the last moment would be left open.
+        # Abort connections accepted during shutdown, which would otherwise leak.
         for connection in list(self.server_state.connections):
             connection.transport.abort()
         await asyncio.sleep(0)

@@ -1,4 +1,4 @@
-"""What a node knows of itself, in a form that other threads may read."""
+"""Thread-safe status snapshots of a node, and event loop lag monitoring."""
 
 import logging
 import time
@@ -18,65 +18,53 @@ from zerostate.p2p.health import RoundTrips
 from zerostate.telemetry import TelemetryHandle
 
 TICK_S: Final = 0.5
-"""Between two ticks of the loop, in seconds."""
+"""Interval between event loop ticks."""
 
 LAG_WINDOW_TICKS: Final = 120
-"""Ticks over which the worst lag is remembered: a minute of them."""
+"""Number of ticks in the window for the maximum lag: one minute."""
 
 _logger: Final = logging.getLogger("zerostate.node.ops")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Vitals:
-    """Taken in the loop at each tick; never changed afterwards."""
+    """Immutable snapshot of the node's status, taken on the event loop at each tick."""
 
     at_unix_ns: int
-    """When it was taken, in nanoseconds since the Unix epoch."""
 
     peer_id: PeerId
-    """Our own peer id."""
 
     addresses: tuple[str, ...]
-    """Where others can dial us."""
 
     connected: frozenset[PeerId]
-    """Peers that are connected."""
 
     bootstrap: frozenset[PeerId]
-    """Peers that are configured to begin with."""
+    """Ids of the configured bootstrap peers."""
 
     health: Mapping[PeerId, HealthReport]
-    """The last report of each connected peer that has one."""
+    """Latest health report of each connected peer that has one."""
 
     round_trips: RoundTrips
-    """All round trips so far."""
+    """Cumulative round-trip time histogram."""
 
     p2p_counts: Mapping[str, int]
-    """Counters of the peer-to-peer layer."""
 
     guild_counts: Mapping[str, int]
-    """Counters of the guild layer."""
 
     guilds: int
-    """Guilds that this peer is in; none that have ended."""
+    """Number of open guilds that this peer belongs to."""
 
     payment_counts: Mapping[str, int]
-    """Counters of what was done, or failed, about money in the background."""
 
     debts: int
-    """Tasks that are done and still to be paid."""
+    """Number of completed tasks that this peer has yet to pay for."""
 
     unpaid: Unpaid | None
-    """What others owe for; None if this peer runs no tasks."""
+    """Executed tasks that are unpaid; None on a non-executor."""
 
 
 def take_vitals(bootstrap: Iterable[str], layers: Layers) -> Vitals:
-    """Return what is known now; to be called in the loop.
-
-    Args:
-        bootstrap: Addresses of the peers that are configured to begin with.
-        layers: The node's.
-    """
+    """Take a status snapshot. Must be called on the node's event loop."""
     peers = layers.peers
     connected = peers.connected()
     reports = peers.health.reports()
@@ -88,7 +76,7 @@ def take_vitals(bootstrap: Iterable[str], layers: Layers) -> Vitals:
         bootstrap=frozenset(
             parse_peer_address(address).peer_id for address in bootstrap
         ),
-        health={one: reports[one] for one in connected & reports.keys()},
+        health={peer_id: reports[peer_id] for peer_id in connected & reports.keys()},
         round_trips=peers.health.round_trips(),
         p2p_counts=peers.stats(),
         guild_counts=layers.guilds.stats(),
@@ -101,7 +89,7 @@ def take_vitals(bootstrap: Iterable[str], layers: Layers) -> Vitals:
 
 @final
 class Pulse:
-    """The loop ticks; any thread can see when it last did."""
+    """Event loop lag monitor, readable from any thread."""
 
     def __init__(self, monotonic_s: Callable[[], float] = time.monotonic) -> None:
         self._monotonic_s = monotonic_s
@@ -119,31 +107,26 @@ class Pulse:
             self._ticked_at_s = self._monotonic_s()
 
     def silence_s(self) -> float:
-        """Return for how long the loop has not ticked, in seconds."""
+        """Return the time since the last tick."""
         return self._monotonic_s() - self._ticked_at_s
 
     def lag_s(self) -> float:
-        """Return by how much the last tick was late, in seconds."""
+        """Return the delay of the last tick."""
         return self._lags_s[-1]
 
     def worst_lag_s(self) -> float:
-        """Return by how much the latest of a minute's ticks was late, in seconds."""
+        """Return the maximum tick delay in the last minute."""
         return max(self._lags_s.copy())
 
 
 @final
 class Ops:
-    """Written by the node's loop, read by other threads.
+    """Node status, written by the event loop and read by other threads.
 
-    Args:
-        telemetry: The node's.
-        stuck_after_s: Silence of the loop that counts as being stuck, in seconds.
-        pulse: Shows whether the loop turns; None makes one.
+    The loop is considered stuck when it has not ticked for `stuck_after_s`.
 
     Attributes:
-        pulse: Whether the loop turns.
-        telemetry: What became of the spans; safe to read from any thread.
-        failed_ticks: How often `vitals` could not be taken; each is logged.
+        failed_ticks: Number of failed snapshots; each failure is logged.
     """
 
     def __init__(
@@ -157,53 +140,52 @@ class Ops:
         self.telemetry: Final = telemetry
         self.failed_ticks = 0
         self._stuck_after_s = stuck_after_s
-        self._take: Callable[[], Vitals] | None = None
+        self._take_snapshot: Callable[[], Vitals] | None = None
         self._vitals: Vitals | None = None
         self._was_bootstrapped = False
 
     @property
     def vitals(self) -> Vitals | None:
-        """The last ones; None before the node listens."""
+        """The latest snapshot; None until the node is listening."""
         return self._vitals
 
     async def beat(self) -> None:
-        """Show that the loop turns, and what the node is like, until cancelled."""
-        await self.pulse.beat(self._look)
+        """Tick and refresh the snapshot until cancelled."""
+        await self.pulse.beat(self._refresh)
 
-    def observe(self, take: Callable[[], Vitals]) -> None:
-        """Call `take` at each tick from now on: the node listens."""
-        self._take = take
-        self._look()
+    def observe(self, take_snapshot: Callable[[], Vitals]) -> None:
+        """Call `take_snapshot` for a snapshot at each tick. This marks the node as listening."""
+        self._take_snapshot = take_snapshot
+        self._refresh()
 
-    def _look(self) -> None:
-        if self._take is None:
+    def _refresh(self) -> None:
+        if self._take_snapshot is None:
             return
         try:
-            self._vitals = self._take()
-        except (
-            Exception
-        ):  # the top of a tick: a node that cannot count itself continues
+            self._vitals = self._take_snapshot()
+        except Exception:  # a failed snapshot must not stop the node
             self.failed_ticks += 1
-            _logger.exception("the node's own numbers could not be taken")
+            _logger.exception("failed to take a status snapshot")
             return
         if self._vitals.bootstrap & self._vitals.connected:
             self._was_bootstrapped = True
 
     def stuck(self) -> str | None:
-        """Return why the node is not alive; None if it is."""
+        """Return the reason why the liveness check fails, or None."""
         silence_s = self.pulse.silence_s()
         if silence_s <= self._stuck_after_s:
             return None
-        return f"the event loop has not turned for {silence_s:.1f} s"
+        return f"the event loop has been blocked for {silence_s:.1f} s"
 
     def missing(self) -> list[str]:
-        """Return what is missing before the node can serve others.
+        """Return the reasons why the node is not ready.
 
-        A bootstrap peer need not stay: the node has met others through it.
+        Reaching a bootstrap peer once is enough, since other peers are discovered
+        through it.
         """
-        missing = [why for why in [self.stuck()] if why]
+        missing = [reason for reason in [self.stuck()] if reason]
         if self._vitals is None:
-            missing.append("the node does not listen yet")
+            missing.append("the node is not listening yet")
         elif self._vitals.bootstrap and not self._was_bootstrapped:
-            missing.append("none of the bootstrap peers was reached yet")
+            missing.append("no bootstrap peer has been reached yet")
         return missing

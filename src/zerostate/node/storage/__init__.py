@@ -1,1 +1,1 @@
-"""What a node keeps on disk."""
+"""Persistent state of a node."""

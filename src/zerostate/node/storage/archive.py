@@ -1,4 +1,4 @@
-"""Keeps what proves the tasks that this peer has asked for, and what came of them."""
+"""On-disk archive of the evidence and outcomes of submitted tasks."""
 
 import logging
 import os
@@ -23,69 +23,72 @@ from zerostate.node.storage.disk import (
 )
 
 MAX_TASKS: Final = 1_000
-"""Tasks that are kept; the oldest goes first, of those that are not still to be paid."""
+"""Maximum number of archived tasks. The oldest task without a debt is evicted first."""
 
 MAX_BYTES: Final = 1 << 30
-"""Most that all of them take, in bytes: an output has up to 64 MiB."""
+"""Maximum total size of the archive. A single output can be up to 64 MiB."""
 
 MAX_SPARE_BYTES: Final = 256 << 20
-"""Most of it that modules and inputs take, in bytes: a task has up to 64 MiB of them, so
-that the last four can be run again at least. The oldest go first, and always before
-any task's proof does."""
+"""The share of `MAX_BYTES` available for modules and inputs.
+
+A task has up to 64 MiB of them, so at least the last four tasks can be replayed. They
+are evicted oldest first, and before any evidence.
+"""
 
 RECEIPT_NAME: Final = "receipt"
-"""File with the executor's sealed receipt, as it came."""
+"""File with the executor's sealed receipt, as received."""
 
 MANIFEST_NAME: Final = "manifest"
-"""File with the sealed manifest, as the executor was sent it."""
+"""File with the sealed manifest, as sent to the executor."""
 
 OUTPUT_NAME: Final = "output"
-"""File with the output, as it came."""
+"""File with the output, as received."""
 
 STDERR_NAME: Final = "stderr"
-"""File with the end of the module's standard error, if it wrote any."""
+"""File with the tail of the module's standard error, if any."""
 
 STDOUT_NAME: Final = "stdout"
-"""File with what a module that failed had written to standard output, if anything."""
+"""File with the partial standard output of a failed module, if any."""
 
 WITNESS_NAME: Final = "witness"
-"""File with what a witness has signed about the receipt, as it came."""
+"""File with a witness's signed statement about the receipt, as received."""
 
 DEBT_NAME: Final = "debt"
-"""File that is there while a task's receipt has not been paid. Such a task makes room for
-others only when all have one: without its proof it cannot be paid."""
+"""File that marks a task as unpaid.
+
+Unpaid tasks are evicted last, because they cannot be paid without their evidence.
+"""
 
 SHARED_NAME: Final = "shared"
-"""Directory with each module and input once, beside those of the tasks."""
+"""Directory of deduplicated modules and inputs, next to the task directories."""
 
 RECORD_NAME: Final = "record"
-"""File with what the node reports of a task that was submitted to it."""
+"""File with the task's serialised `TaskRecord`."""
 
 MAX_FILE_BYTES: Final = 1 << 20
-"""Largest file that is read, in bytes: a record with a hundred stages takes some 20 KB,
-a manifest or a receipt at most as much."""
+"""Default read limit. A record with 100 stages is about 20 KB; manifests and receipts are no larger.
+"""
 
-_ASIDE: Final = ".old"
+_BACKUP_SUFFIX: Final = ".old"
 
 _logger: Final = logging.getLogger("zerostate.node")
 
 
 @final
 class TaskArchive:
-    """A directory for each task, of this user alone; bounded in tasks and bytes.
+    """A size-limited archive with one private directory per task.
 
-    Made in a trio task. A task's directory is there with all of its files or not at all,
-    also after a crash.
+    Must be created in a trio task. Task directories are created atomically, so a crash
+    never leaves a partial one.
 
     Args:
-        directory: Made if missing, mode 0700.
-        max_tasks: Most tasks.
-        max_bytes: Most bytes of all tasks together.
-        max_spare_bytes: Most bytes of those that are modules and inputs; each counts
-            once, however many tasks have it.
+        directory: Created with mode 0700 if missing.
+        max_tasks: Maximum number of tasks.
+        max_bytes: Maximum total size.
+        max_spare_bytes: Maximum total size of modules and inputs, after deduplication.
 
     Raises:
-        ConfigError: `directory` cannot be used.
+        ConfigError: `directory` is not accessible.
     """
 
     def __init__(
@@ -105,8 +108,8 @@ class TaskArchive:
         try:
             self._directory.mkdir(mode=DIRECTORY_MODE, parents=True, exist_ok=True)
             _remove_drafts(self._directory)
-            self._sizes = OrderedDict(_found(self._directory))
-            self._spare.restore(self._directory / one for one in self._sizes)
+            self._sizes = OrderedDict(_scan(self._directory))
+            self._spare.restore(self._directory / task_id for task_id in self._sizes)
         except OSError as exc:
             raise ConfigError(f"data_dir: {directory}: {exc.strerror}") from exc
         self._make_room(0)
@@ -117,43 +120,33 @@ class TaskArchive:
         files: Mapping[str, bytes],
         spare: Mapping[str, bytes] | None = None,
     ) -> Path | None:
-        """Write `files` for a task and return the directory that they are in.
+        """Archive a task's evidence; return its directory, or None after logging a failure.
 
-        Args:
-            task_id: The task.
-            files: What proves it.
-            spare: What it can be run again from, by its name in `SPARE_NAMES`. It is
-                left out if there is no room, and goes before any proof does.
-
-        Returns:
-            None if `files` cannot be kept; the log says why.
+        `spare` holds the files needed for a replay, keyed by `SPARE_NAMES`. They are
+        skipped if space is short, and evicted before any evidence.
         """
         return await trio.to_thread.run_sync(
-            self._keep, task_id, files, spare or {}, limiter=self._one_at_a_time
+            self._store, task_id, files, spare or {}, limiter=self._one_at_a_time
         )
 
     async def add(self, task_id: TaskId, name: str, data: bytes) -> bool:
-        """Write one more file of a task, in the place of one with that name.
-
-        Returns:
-            Whether it is kept; the log says why it is not.
-        """
+        """Add or replace one file of a task; return False after logging a failure."""
         return await trio.to_thread.run_sync(
             self._add, task_id, name, data, limiter=self._one_at_a_time
         )
 
     def place_of(self, task_id: TaskId) -> Path:
-        """Return the directory of a task that is kept."""
+        """Return the directory of an archived task."""
         return self._directory / task_id
 
     async def read(
         self, task_id: TaskId, name: str, *, max_bytes: int = MAX_FILE_BYTES
     ) -> bytes | None:
-        """Return a file of a task; None if it is not there.
+        """Return the contents of a task's file, or None if it does not exist.
 
         Raises:
-            StoreUnavailableError: It cannot be read.
-            StoreCorruptError: It is larger than `max_bytes`.
+            StoreUnavailableError: The file cannot be read.
+            StoreCorruptError: The file is larger than `max_bytes`.
         """
         path = self._directory / task_id / name
         return await trio.to_thread.run_sync(
@@ -161,22 +154,19 @@ class TaskArchive:
         )
 
     async def remove(self, task_id: TaskId, name: str) -> None:
-        """Delete a file of a task, if it is there.
-
-        If it cannot be deleted, the log says why.
-        """
+        """Delete a task's file if it exists. A failure is logged, not raised."""
         await trio.to_thread.run_sync(
             self._remove, task_id, name, limiter=self._one_at_a_time
         )
 
     async def having(self, name: str) -> tuple[TaskId, ...]:
-        """Return the tasks that have a file of that name, the oldest first."""
+        """Return the ids of the tasks that have a file called `name`, oldest first."""
         return await trio.to_thread.run_sync(
             self._having, name, limiter=self._one_at_a_time
         )
 
     def _having(self, name: str) -> tuple[TaskId, ...]:
-        return tuple(one for one in self._sizes if self._has(one, name))
+        return tuple(task_id for task_id in self._sizes if self._has(task_id, name))
 
     def _remove(self, task_id: TaskId, name: str) -> None:
         path = self._directory / task_id / name
@@ -184,35 +174,39 @@ class TaskArchive:
         try:
             path.unlink(missing_ok=True)
         except OSError as exc:
-            _logger.warning("%s of %s is still kept: %s", name, task_id, exc)
+            _logger.warning(
+                "failed to delete the %s file of %s: %s", name, task_id, exc
+            )
         else:
             if task_id in self._sizes:
                 self._sizes[task_id] -= size
 
     def _add(self, task_id: TaskId, name: str, data: bytes) -> bool:
         if task_id not in self._sizes:
-            return self._keep(task_id, {name: data}, {}) is not None
-        place = self._directory / task_id
-        # The youngest now, so that it does not make room for itself.
-        held = self._sizes.pop(task_id)
-        size = held - _size(place / name) + len(data)
+            return self._store(task_id, {name: data}, {}) is not None
+        task_dir = self._directory / task_id
+        # Remove the task from the index, so that it cannot evict itself.
+        old_size = self._sizes.pop(task_id)
+        size = old_size - _size(task_dir / name) + len(data)
         self._make_room(size)
         try:
-            write_over(place / name, data)
+            write_over(task_dir / name, data)
         except OSError as exc:
-            _logger.warning("%s of %s is not kept: %s", name, task_id, exc)
-            self._sizes[task_id] = held
+            _logger.warning(
+                "failed to archive the %s file of %s: %s", name, task_id, exc
+            )
+            self._sizes[task_id] = old_size
             return False
         self._sizes[task_id] = size
         return True
 
-    def _keep(
+    def _store(
         self, task_id: TaskId, files: Mapping[str, bytes], spare: Mapping[str, bytes]
     ) -> Path | None:
         size = sum(map(len, files.values()))
-        place = self._directory / task_id
+        task_dir = self._directory / task_id
         draft = self._directory / (task_id + DRAFT_SUFFIX)
-        aside = self._directory / (task_id + _ASIDE)
+        backup = self._directory / (task_id + _BACKUP_SUFFIX)
         has_room = self._make_room(size, spare)
         try:
             draft.mkdir(mode=DIRECTORY_MODE)
@@ -220,53 +214,59 @@ class TaskArchive:
                 write_new(draft / name, data)
             if has_room:
                 self._link(draft, spare, task_id)
-            if place.exists():
-                # A failure was noted there, and the result has come after all.
-                _check_new(files, place)
-                self._spare.release(place)
-                size += _link_others(place, draft)
-                place.rename(aside)
-            draft.rename(place)
+            if task_dir.exists():
+                # A failure was archived earlier, and a late result has now arrived.
+                _check_new(files, task_dir)
+                self._spare.release(task_dir)
+                size += _link_others(task_dir, draft)
+                task_dir.rename(backup)
+            draft.rename(task_dir)
         except OSError as exc:
-            _logger.warning("what proves %s is not kept: %s", task_id, exc)
+            _logger.warning("failed to archive the evidence of %s: %s", task_id, exc)
             shutil.rmtree(draft, ignore_errors=True)
-            if aside.exists():
-                aside.rename(place)
+            if backup.exists():
+                backup.rename(task_dir)
             return None
         else:
-            shutil.rmtree(aside, ignore_errors=True)
+            shutil.rmtree(backup, ignore_errors=True)
             self._sizes.pop(task_id, None)
             self._sizes[task_id] = size
-            self._spare.adopt(place)
-            return place
+            self._spare.adopt(task_dir)
+            return task_dir
         finally:
             self._spare.drop_unused()
 
     def _link(self, draft: Path, spare: Mapping[str, bytes], task_id: TaskId) -> None:
-        """Keep what a task can be run again from; its proof is worth more than that."""
+        """Store the replay files. A failure is only logged, so the evidence is still archived."""
         try:
             self._spare.link(draft, spare)
         except OSError as exc:
-            _logger.warning("module and input of %s are not kept: %s", task_id, exc)
+            _logger.warning(
+                "failed to archive the module and input of %s: %s", task_id, exc
+            )
 
     def _make_room(self, size: int, spare: Mapping[str, bytes] | None = None) -> bool:
-        """Return whether there is room for `spare`, too."""
+        """Evict tasks until `size` more bytes fit; return whether `spare` also fits."""
         while self._sizes and (
             len(self._sizes) >= self._max_tasks
             or sum(self._sizes.values()) + size > self._max_bytes
         ):
             self._evict_one()
-        left = self._max_bytes - sum(self._sizes.values()) - size
-        return self._spare.make_room(spare or {}, min(left, self._max_spare_bytes))
+        available_bytes = self._max_bytes - sum(self._sizes.values()) - size
+        return self._spare.make_room(
+            spare or {}, min(available_bytes, self._max_spare_bytes)
+        )
 
     def _evict_one(self) -> None:
-        paid = (one for one in self._sizes if not self._has(one, DEBT_NAME))
+        paid = (
+            candidate
+            for candidate in self._sizes
+            if not self._has(candidate, DEBT_NAME)
+        )
         task_id = next(paid, None)
         if task_id is None:
             task_id = next(iter(self._sizes))
-            _logger.warning(
-                "%s, which is not paid, makes room for newer tasks", task_id
-            )
+            _logger.warning("archive is full; evicting unpaid task %s", task_id)
         del self._sizes[task_id]
         self._spare.release(self._directory / task_id)
         shutil.rmtree(self._directory / task_id, ignore_errors=True)
@@ -276,7 +276,7 @@ class TaskArchive:
 
 
 def _size(path: Path) -> int:
-    """Return the bytes of a file; 0 if it is not there."""
+    """Return the size of a file, or 0 if it does not exist."""
     try:
         return path.stat().st_size
     except OSError:
@@ -296,48 +296,45 @@ def _read(path: Path, max_bytes: int) -> bytes | None:
     return data
 
 
-def _check_new(files: Mapping[str, bytes], place: Path) -> None:
-    """Check that a task has none of `files` yet: what proves it is never replaced.
-
-    Raises:
-        FileExistsError: It has one.
-    """
+def _check_new(files: Mapping[str, bytes], task_dir: Path) -> None:
+    """Raise `FileExistsError` if any of `files` exists: evidence is never overwritten."""
     for name in files:
-        if (place / name).exists():
-            raise FileExistsError(EEXIST, os.strerror(EEXIST), str(place / name))
+        if (task_dir / name).exists():
+            raise FileExistsError(EEXIST, os.strerror(EEXIST), str(task_dir / name))
 
 
-def _link_others(place: Path, draft: Path) -> int:
-    """Let a draft have the other files of its task, too; return their bytes."""
+def _link_others(task_dir: Path, draft: Path) -> int:
+    """Hard-link a task's existing files into `draft`; return their total size."""
     size = 0
-    for file in place.iterdir():
+    for file in task_dir.iterdir():
         (draft / file.name).hardlink_to(file)
         size += _size(file)
     return size
 
 
 def _remove_drafts(directory: Path) -> None:
-    for aside in directory.glob(f"*{_ASIDE}"):
-        # A crash came between moving it aside and putting the new one there.
-        if not aside.with_suffix("").exists():
-            aside.rename(aside.with_suffix(""))
-        shutil.rmtree(aside, ignore_errors=True)
+    for backup in directory.glob(f"*{_BACKUP_SUFFIX}"):
+        # Recover from a crash between moving the old directory aside and renaming the
+        # new one.
+        if not backup.with_suffix("").exists():
+            backup.rename(backup.with_suffix(""))
+        shutil.rmtree(backup, ignore_errors=True)
     for draft in directory.glob(f"*{DRAFT_SUFFIX}"):
         shutil.rmtree(draft, ignore_errors=True)
 
 
-def _found(directory: Path) -> Iterator[tuple[TaskId, int]]:
-    """Yield each task that is there and its bytes, the oldest first."""
+def _scan(directory: Path) -> Iterator[tuple[TaskId, int]]:
+    """Yield the id and size of each archived task, oldest first."""
     entries = []
-    for place in directory.iterdir():
-        # Whatever else somebody has put there is left alone.
+    for task_dir in directory.iterdir():
+        # Ignore unrelated entries.
         with suppress(ValueError, OSError):
-            task_id = parse_task_id(place.name)
+            task_id = parse_task_id(task_dir.name)
             size = sum(
                 file.stat().st_size
-                for file in place.iterdir()
+                for file in task_dir.iterdir()
                 if file.name not in SPARE_NAMES
             )
-            entries.append((place.stat().st_mtime_ns, task_id, size))
+            entries.append((task_dir.stat().st_mtime_ns, task_id, size))
     for _, task_id, size in sorted(entries):
         yield task_id, size

@@ -1,4 +1,4 @@
-"""Whom this peer's operator has banned: kept through a restart."""
+"""Operator-issued peer bans, persisted across restarts."""
 
 import json
 import math
@@ -17,20 +17,19 @@ from zerostate.p2p.trust import AccessList
 from zerostate.units import NS_PER_S
 
 MAX_FILE_BYTES: Final = 1 << 20
-"""Largest file that is read; as many bans as there can be have some 350 KB."""
+"""Read limit for the ban file. A full ban list is about 350 KB."""
 
 MAX_END_UNIX_NS: Final = (1 << 63) - 1
-"""Latest end of a ban that is read, in nanoseconds since the Unix epoch: in 2262. A later
-one, which only an editor writes, is as good as that, and no number to reckon with."""
+"""Latest supported expiry (year 2262). Later values, from manual edits, are clamped to it."""
 
 _VERSION: Final = 1
 
 
 @final
 class Bans:
-    """The bans of one peer, each with its end by the wall clock, in a file.
+    """File-backed ban list with wall-clock expiry times.
 
-    What could not be written is tried again with the next change.
+    A failed write is retried with the next change.
     """
 
     def __init__(
@@ -45,62 +44,59 @@ class Bans:
         self._access = access
         self._clock = clock
         self._write_file = write
-        self._one_at_a_time = trio.Lock()
+        self._lock = trio.Lock()
 
     def restore(self) -> None:
-        """Ban again whom the file names, for what is left of each ban.
+        """Reapply the stored bans for their remaining durations.
 
-        Reads the file in this thread: no banned peer is to be heard meanwhile.
+        The file is read synchronously, so that no message from a banned peer is handled
+        first.
 
         Raises:
-            StoreCorruptError: The file is none of ours, or damaged. Without it, peers
-                that were banned would be let in.
+            StoreCorruptError: The file is invalid. Ignoring it would admit banned peers.
         """
         now_ns = self._clock.wall_ns()
         try:
             for peer_id, until_unix_ns in self._read().items():
-                left_s = math.inf
+                remaining_s = math.inf
                 if until_unix_ns is not None:
-                    left_s = (until_unix_ns - now_ns) / NS_PER_S
-                if left_s > 0:
-                    self._access.ban(peer_id, left_s, "banned before the restart")
+                    remaining_s = (until_unix_ns - now_ns) / NS_PER_S
+                if remaining_s > 0:
+                    self._access.ban(peer_id, remaining_s, "banned before the restart")
         except (RecursionError, ValueError) as exc:
             raise StoreCorruptError(
-                f"{self._path}: not a list of bans ({exc}); repair it, or remove it to"
-                " begin without any"
+                f"{self._path}: invalid ban list ({exc}); repair it, or remove it to"
+                " clear all bans"
             ) from exc
 
     async def ban(self, peer_id: PeerId, for_s: float) -> str | None:
-        """Ban `peer_id`, see `AccessList.ban`, and keep that.
+        """Ban `peer_id` (see `AccessList.ban`) and persist the ban.
 
         Returns:
-            Why the ban, which holds, ends with this process; None: it is kept.
+            None, or the error message if the ban is in effect but was not persisted.
 
         Raises:
-            ValueError: It is our own peer id, or `for_s` is not above 0.
+            ValueError: `peer_id` is the local peer, or `for_s` is not positive.
         """
-        self._access.ban(peer_id, for_s, "asked for on the control socket")
-        return await self._keep()
+        self._access.ban(peer_id, for_s, "requested on the control socket")
+        return await self._persist()
 
     async def unban(self, peer_id: PeerId) -> tuple[bool, str | None]:
-        """End a ban.
-
-        Returns:
-            Whether there was one; and why it will be there again after a restart, None
-            if it will not.
-        """
-        return self._access.unban(peer_id), await self._keep()
+        """Lift a ban; return whether it existed, and the error from persisting the change, if any."""
+        return self._access.unban(peer_id), await self._persist()
 
     def ends(self) -> dict[PeerId, int | None]:
-        """Return when each ban ends, in nanoseconds since the Unix epoch; None: never."""
+        """Return each ban's expiry in Unix nanoseconds, or None for a permanent ban."""
         now_ns = self._clock.wall_ns()
         return {
-            peer_id: None if math.isinf(left_s) else now_ns + round(left_s * NS_PER_S)
-            for peer_id, left_s in self._access.bans().items()
+            peer_id: None
+            if math.isinf(remaining_s)
+            else now_ns + round(remaining_s * NS_PER_S)
+            for peer_id, remaining_s in self._access.bans().items()
         }
 
-    async def _keep(self) -> str | None:
-        async with self._one_at_a_time:
+    async def _persist(self) -> str | None:
+        async with self._lock:
             document = {"version": _VERSION, "bans": self.ends()}
             try:
                 await trio.to_thread.run_sync(
@@ -124,13 +120,16 @@ class Bans:
 def _parse(data: bytes) -> dict[PeerId, int | None]:
     match json.loads(data):
         case {"version": version, "bans": dict(bans)} if version == _VERSION:
-            return {parse_peer_id(who): _end(end) for who, end in bans.items()}
-    raise ValueError(f"not an object of version {_VERSION}")
+            return {
+                parse_peer_id(peer_id): _parse_expiry(end)
+                for peer_id, end in bans.items()
+            }
+    raise ValueError(f"expected an object with version {_VERSION}")
 
 
-def _end(value: object) -> int | None:
+def _parse_expiry(value: object) -> int | None:
     if value is None:
         return None
     if type(value) is not int:
-        raise ValueError(f"{value!r} is not a time")
+        raise ValueError(f"invalid expiry time {value!r}")
     return max(0, min(value, MAX_END_UNIX_NS))

@@ -1,4 +1,4 @@
-"""The directory that belongs to one running node."""
+"""Layout and locking of a node's data directory."""
 
 import fcntl
 import os
@@ -13,23 +13,23 @@ SOCKET_NAME: Final = "control.sock"
 """File name of the node's control socket."""
 
 IDENTITY_NAME: Final = "identity.key"
-"""File with the seed of the peer's own key."""
+"""File with the seed of the peer's private key."""
 
 LOCK_NAME: Final = "node.lock"
-"""File whose lock says that a node runs here; holds its process id, for people."""
+"""Lock file of the running node. It contains the process id, for error messages only."""
 
 _MAX_PID_BYTES: Final = 32
 
 
 @contextmanager
 def hold_data_dir(data_dir: Path) -> Iterator[None]:
-    """Make `data_dir` if it is missing, and keep other nodes out of it for the block.
+    """Create `data_dir` if necessary, and lock it for the duration of the context.
 
-    The kernel lets the lock go when the process ends, in whatever way.
+    The kernel releases the lock when the process exits, even after a crash.
 
     Raises:
-        StoreLockedError: Another node runs on it.
-        ConfigError: It cannot be made or written.
+        StoreLockedError: Another node holds the lock.
+        ConfigError: The directory cannot be created or written.
     """
     try:
         data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -44,8 +44,8 @@ def hold_data_dir(data_dir: Path) -> Iterator[None]:
         except OSError as exc:
             holder = os.read(lock, _MAX_PID_BYTES).decode("ascii", "replace").strip()
             raise StoreLockedError(
-                f"data_dir: another node runs in {data_dir} (process {holder or '?'}); end"
-                " it, or give this one a directory of its own"
+                f"data_dir: another node runs in {data_dir} (process {holder or '?'}); stop"
+                " it, or use a different directory"
             ) from exc
         os.ftruncate(lock, 0)
         os.pwrite(lock, f"{os.getpid()}\n".encode(), 0)

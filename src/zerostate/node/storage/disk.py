@@ -1,4 +1,4 @@
-"""What the stores of a node share: room on the disk, files, and modules and inputs."""
+"""Shared storage helpers: free-space checks, atomic writes and file deduplication."""
 
 import hashlib
 import json
@@ -16,47 +16,45 @@ MODULE_NAME: Final = "module"
 """File with the module that a task ran."""
 
 INPUT_NAME: Final = "input"
-"""File with the input that a task was given."""
+"""File with a task's input."""
 
 SPARE_NAMES: Final = (MODULE_NAME, INPUT_NAME)
-"""Files that a task's proof holds without."""
+"""Files that are needed to replay a task, but not to verify its evidence."""
 
 MIN_FREE_BYTES: Final = 64 << 20
-"""Least room on the disk with which a task is begun, in bytes: for what proves and pays it,
-many times over, since others write to the disk, too."""
+"""Free disk space required to start a task.
+
+This is far more than evidence and payment need, because other processes also write.
+"""
 
 DRAFT_SUFFIX: Final = ".new"
-"""Of a file or directory that is not complete yet."""
+"""Suffix of a temporary file or directory that is still being written."""
 
 DIRECTORY_MODE: Final = 0o700
-"""Only the node's user may look at what it keeps."""
+"""Node state is accessible only to its owner."""
 
-# A change to one task's file would change it for all others.
+# Read-only, because the file is hard-linked into several task directories.
 _SHARED_MODE: Final = 0o400
 
 
 def require_room(directory: Path, *, min_free_bytes: int = MIN_FREE_BYTES) -> None:
-    """Check that a task could be kept and paid.
-
-    Raises:
-        StoreUnavailableError: The disk is almost full.
-    """
+    """Raise `StoreUnavailableError` if the disk is too full to store and pay for a task."""
     try:
         free_bytes = shutil.disk_usage(directory).free
     except OSError as exc:
         raise StoreUnavailableError(f"{directory}: {exc.strerror}") from exc
     if free_bytes < min_free_bytes:
         raise StoreUnavailableError(
-            f"{directory}: {free_bytes >> 20} MiB are free on this disk, and tasks are "
-            f"only taken and submitted with {min_free_bytes >> 20} MiB"
+            f"{directory}: only {free_bytes >> 20} MiB of disk space is free; accepting or"
+            f" submitting tasks requires {min_free_bytes >> 20} MiB"
         )
 
 
 def replace_file(path: Path, data: bytes) -> None:
-    """Write `data` to the file `path`, which has either all of it or what it had.
+    """Atomically replace the contents of `path` with `data`.
 
     Raises:
-        StoreUnavailableError: It cannot be written; it has what it had.
+        StoreUnavailableError: The write failed; the file is unchanged.
     """
     try:
         write_over(path, data)
@@ -64,51 +62,44 @@ def replace_file(path: Path, data: bytes) -> None:
         raise StoreUnavailableError(f"{path}: {exc.strerror}") from exc
 
 
-def load_json(data: bytes, what: str) -> object:
-    """Return the JSON in a stored file; `what` it should be goes into the error.
-
-    Raises:
-        StoreCorruptError: It is no JSON.
-    """
+def load_json(data: bytes, kind: str) -> object:
+    """Parse a stored JSON file, or raise a `StoreCorruptError` that names its `kind`."""
     try:
         document: object = json.loads(data)
     except (ValueError, RecursionError) as exc:
-        raise StoreCorruptError(f"not {what}: {exc}") from exc
+        raise StoreCorruptError(f"corrupt {kind}: {exc}") from exc
     return document
 
 
 @final
 class SpareFiles:
-    """The modules and inputs of tasks, each once by its hash.
+    """Content-addressed store for task modules and inputs. Not thread-safe.
 
-    A task's directory has hard links to them, so that a crash leaves at most a file that
-    no task uses. In a copy of the directory that has broken the links, each task's file
-    counts by itself. Not for several threads.
-
-    Args:
-        directory: Where they are; made with the first one, mode 0700.
+    Task directories hard-link to the shared files, so a crash leaves at most an
+    unreferenced file. If copying the directory has broken the links, each copy is
+    counted separately. `directory` is created on first use, with mode 0700.
     """
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
         self._inodes: dict[str, int] = {}
         self._sizes: dict[int, int] = {}
-        self._users: Counter[int] = Counter()
+        self._refcounts: Counter[int] = Counter()
         self._tasks: OrderedDict[Path, list[tuple[Path, int]]] = OrderedDict()
 
     @property
     def total_bytes(self) -> int:
-        """What all of them take; a file that several tasks use counts once."""
+        """Total size, counting each shared file once."""
         return sum(self._sizes.values())
 
-    def restore(self, places: Iterable[Path]) -> None:
-        """Take up what earlier tasks have, the oldest first; delete what none has.
+    def restore(self, task_dirs: Iterable[Path]) -> None:
+        """Index existing task directories, given oldest first, and delete unreferenced files.
 
         Raises:
-            OSError: The directory cannot be used.
+            OSError: The directory is not accessible.
         """
-        for place in places:
-            self.adopt(place)
+        for task_dir in task_dirs:
+            self.adopt(task_dir)
         if not self._directory.exists():
             return
         for path in self._directory.iterdir():
@@ -116,21 +107,20 @@ class SpareFiles:
         self.drop_unused()
 
     def drop_unused(self) -> None:
-        """Delete what no task has."""
+        """Delete files that no task references."""
         for name, inode in tuple(self._inodes.items()):
-            if inode not in self._users:
+            if inode not in self._refcounts:
                 del self._inodes[name]
                 _unlink(self._directory / name)
 
     def make_room(self, files: Mapping[str, bytes], limit_bytes: int) -> bool:
-        """Take them from the oldest tasks until all, with `files`, fit the limit.
+        """Evict the oldest tasks' files until `files` fit in `limit_bytes`; return whether they do.
 
-        Returns:
-            Whether they fit. If they never could, they take nothing from others.
+        Nothing is evicted on behalf of `files` if they alone exceed the limit.
         """
         sizes = {_sha256(data): len(data) for data in files.values()}
-        is_hopeless = sum(sizes.values()) > limit_bytes
-        if is_hopeless:
+        is_oversized = sum(sizes.values()) > limit_bytes
+        if is_oversized:
             sizes = {}
 
         def needed_bytes() -> int:
@@ -139,14 +129,14 @@ class SpareFiles:
 
         while self._tasks and needed_bytes() > limit_bytes:
             self.release(next(iter(self._tasks)))
-        return not is_hopeless and needed_bytes() <= limit_bytes
+        return not is_oversized and needed_bytes() <= limit_bytes
 
-    def link(self, place: Path, files: Mapping[str, bytes]) -> None:
-        """Put `files` into a task's directory; `adopt` then counts them.
+    def link(self, task_dir: Path, files: Mapping[str, bytes]) -> None:
+        """Link `files` into a task directory. Call `adopt` afterwards to account for them.
 
         Raises:
-            OSError: Not all of them could be put there. `drop_unused` then has to be
-                called, and also if the directory goes.
+            OSError: Linking failed. The caller must then call `drop_unused`, as it must
+                after discarding the task directory.
         """
         if not files:
             return
@@ -159,31 +149,31 @@ class SpareFiles:
                 write_new(draft, data, mode=_SHARED_MODE)
                 draft.replace(shared)
             self._inodes[shared.name] = shared.stat().st_ino
-            (place / name).hardlink_to(shared)
+            (task_dir / name).hardlink_to(shared)
 
-    def adopt(self, place: Path) -> None:
-        """Count those in a task's directory; the task is the youngest now."""
+    def adopt(self, task_dir: Path) -> None:
+        """Account for the files in a task directory, as the newest task."""
         for name in SPARE_NAMES:
-            path = place / name
+            path = task_dir / name
             with suppress(FileNotFoundError):
-                found = path.stat()
-                self._tasks.setdefault(place, []).append((path, found.st_ino))
-                self._sizes[found.st_ino] = found.st_size
-                self._users[found.st_ino] += 1
+                file_stat = path.stat()
+                self._tasks.setdefault(task_dir, []).append((path, file_stat.st_ino))
+                self._sizes[file_stat.st_ino] = file_stat.st_size
+                self._refcounts[file_stat.st_ino] += 1
 
-    def release(self, place: Path) -> None:
-        """Take them out of a task's directory; delete those that no other task has."""
-        for path, inode in self._tasks.pop(place, ()):
+    def release(self, task_dir: Path) -> None:
+        """Unlink a task's files, and delete those that no other task references."""
+        for path, inode in self._tasks.pop(task_dir, ()):
             _unlink(path)
-            self._users[inode] -= 1
-            if self._users[inode]:
+            self._refcounts[inode] -= 1
+            if self._refcounts[inode]:
                 continue
-            del self._users[inode], self._sizes[inode]
+            del self._refcounts[inode], self._sizes[inode]
         self.drop_unused()
 
 
 def _unlink(path: Path) -> None:
-    # One that stays is counted again, or deleted, by the next start.
+    # A leftover file is indexed or deleted at the next startup.
     with suppress(OSError):
         path.unlink(missing_ok=True)
 

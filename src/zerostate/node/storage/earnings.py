@@ -1,8 +1,8 @@
-"""What this peer has earned by tasks: the payments that it accepts, also after a restart.
+"""Persistent ledger of the payments that an executor expects for completed tasks.
 
-A receipt is a claim only as long as its executor takes the payment. So what is earned is
-on disk before the receipt is sent. Whether it was paid, the channels know; it is noted
-here too, so that nobody asks them again.
+An executor must be able to accept payment for every receipt that it issues, so each
+entry is persisted before the receipt is sent. The channels are authoritative for
+whether a task is paid; the ledger caches that status to avoid repeated lookups.
 """
 
 import heapq
@@ -38,8 +38,10 @@ from zerostate.payment import ExpectedPayment
 from zerostate.units import NS_PER_S, Minor
 
 MAX_EARNINGS: Final = 10_000
-"""Tasks whose payment is accepted, paid ones among them; some 5 MB in memory and 3 MB on
-disk. The oldest is given up first."""
+"""Maximum number of entries, including paid ones; the oldest is evicted first.
+
+A full ledger takes about 5 MB of memory and 3 MB of disk.
+"""
 
 SCHEMA: Final = Schema(
     "store of earnings",
@@ -53,7 +55,7 @@ SCHEMA: Final = Schema(
             ) STRICT""",
         ),
         (
-            # Of what is older nobody knows whose it is: it counts against nobody.
+            # Existing rows have no requester, so they count against no credit limit.
             "ALTER TABLE earnings ADD COLUMN requester TEXT",
             "ALTER TABLE earnings ADD COLUMN ended_unix_ns INTEGER NOT NULL DEFAULT 0",
             """ALTER TABLE earnings ADD COLUMN paid INTEGER NOT NULL DEFAULT 0
@@ -65,28 +67,34 @@ SCHEMA: Final = Schema(
         ),
     ),
 )
-"""The store's layout."""
 
 MAX_AGE_S: Final = 7 * 86_400.0
-"""After this, in seconds, a requester gives up paying for a task: an executor that was not to
-be found for a week does not come back for one task's price."""
+"""Age at which a requester abandons a debt.
+
+An executor that has been unreachable for a week is unlikely to return for one payment.
+"""
 
 UNPAID_FOR_S: Final = MAX_AGE_S
-"""How long a task that is not paid counts against its requester, in seconds: as long as
-one tries to pay. A requester that never got its result could not."""
+"""How long an unpaid task counts against its requester's credit limit.
+
+This matches the period in which a requester retries payment. A requester that never
+received the result cannot pay at all.
+"""
 
 MAX_WORST: Final = 8
-"""Requesters that `Earnings.all_unpaid` names: enough to see who it is, few enough to read."""
+"""Number of top debtors that `Earnings.all_unpaid` lists."""
 
 LOOK_S: Final = 10.0
-"""Between two rounds that find out who has paid, in seconds."""
+"""Interval between rounds of payment checks."""
 
 LOOK_PAUSE_S: Final = 0.1
-"""Between two requesters in such a round, in seconds: peer ids cost nothing, and however
-many have left tasks unpaid, asking the channels takes a small part of the disk's time."""
+"""Delay between requesters within a round.
+
+Peer ids are free to create, so disk load must not grow with the number of debtors.
+"""
 
 IsPaid = Callable[[TaskId, str], Awaitable[bool]]
-"""Returns whether a task's receipt, by its hash in hex, was paid."""
+"""Returns whether the receipt with the given task id and hex digest has been paid."""
 
 _logger: Final = logging.getLogger("zerostate.node")
 
@@ -94,11 +102,11 @@ _logger: Final = logging.getLogger("zerostate.node")
 @final
 @dataclass(frozen=True, slots=True)
 class Earned:
-    """What a task has earned."""
+    """Ledger entry for one completed task."""
 
     payment: ExpectedPayment
     requester: PeerId | None
-    """The peer that owes it; None if noted by a version that did not ask."""
+    """The debtor; None in entries written before schema version 2."""
 
     ended_unix_ns: int
 
@@ -106,19 +114,19 @@ class Earned:
 @final
 @dataclass(frozen=True, slots=True)
 class Unpaid:
-    """What is done, and not known to be paid."""
+    """Summary of completed tasks with no confirmed payment."""
 
     tasks: int
     requesters: int
     worst: tuple[tuple[PeerId, int], ...]
-    """Up to `MAX_WORST` requesters with their unpaid tasks, the one with most first."""
+    """Up to `MAX_WORST` requesters with their unpaid task counts, highest first."""
     unwanted: int = 0
-    """Further tasks, which nobody owes for: see `Earnings.write_off`."""
+    """Number of written-off tasks, not included in `tasks`; see `Earnings.write_off`."""
 
 
 @final
 class Earnings:
-    """The payments that are accepted for `MAX_EARNINGS` tasks; see `open_earnings`."""
+    """Expected payments for up to `MAX_EARNINGS` tasks. Use `open_earnings`."""
 
     def __init__(
         self,
@@ -128,7 +136,7 @@ class Earnings:
         clock: Clock,
         max_earnings: int = MAX_EARNINGS,
     ) -> None:
-        """Read what `connection` has, which must be of `SCHEMA`."""
+        """Load the ledger from `connection`, which must use `SCHEMA`."""
         self._connection = connection
         self._is_paid = is_paid
         self._clock = clock
@@ -137,81 +145,83 @@ class Earnings:
         self._earned: OrderedDict[TaskId, Earned] = OrderedDict()
         self._unpaid: dict[PeerId, dict[TaskId, Earned]] = {}
         self._unwanted: dict[TaskId, Earned] = {}
-        for task_id, earned, is_known_paid, is_unwanted in _stored(connection):
+        for task_id, earned, is_known_paid, is_unwanted in _read_rows(connection):
             self._earned[task_id] = earned
             if is_unwanted:
                 self._unwanted[task_id] = earned
             elif not is_known_paid:
                 self._count(task_id, earned)
         self._not_written: dict[TaskId, Earned] = {}
-        """What the disk has refused so far."""
-        self._not_kept = 0
-        self._not_looked = 0
+        """Entries that have not been persisted yet."""
+        self._failed_writes = 0
+        self._failed_checks = 0
 
     def __len__(self) -> int:
-        """Return for how many tasks a payment is accepted."""
         return len(self._earned)
 
     def stats(self) -> Mapping[str, int]:
-        """Return what the disk has refused.
-
-        The next round of `run` repeats both failed writes and failed checks for payments.
-        """
+        """Return counters of failed writes and payment checks, both of which `run` retries."""
         return {
-            "earnings.not_kept": self._not_kept,
-            "earnings.not_looked": self._not_looked,
+            "earnings.not_kept": self._failed_writes,
+            "earnings.not_looked": self._failed_checks,
         }
 
     def of(self, task_id: TaskId) -> ExpectedPayment | None:
-        """Return what a task has earned; None if nothing, or it was given up."""
+        """Return the expected payment for a task; None if it is unknown, free or evicted."""
         earned = self._earned.get(task_id)
         return None if earned is None else earned.payment
 
     def unpaid(self, requester: PeerId) -> AbstractSet[TaskId]:
-        """Return the tasks of the last `UNPAID_FOR_S` of which no payment is known.
+        """Return a requester's unpaid tasks from the last `UNPAID_FOR_S`.
 
-        Some may have been paid since `note_payments` looked last.
+        Some may have been paid since the last call to `note_payments`.
         """
         tasks = self._unpaid.get(requester, {})
-        for task_id in self._old(tasks):
+        for task_id in self._expired(tasks):
             self._uncount(task_id, tasks[task_id])
         return tasks.keys()
 
     def all_unpaid(self) -> Unpaid:
-        """Return what all requesters together owe for; see `unpaid` and `run`."""
-        counts = [(len(self.unpaid(one)), one) for one in tuple(self._unpaid)]
-        owing = [(tasks, one) for tasks, one in counts if tasks]
-        worst = heapq.nsmallest(MAX_WORST, owing, key=lambda each: (-each[0], each[1]))
-        for task_id in self._old(self._unwanted):
+        """Summarise the unpaid tasks of all requesters; see `unpaid` and `run`."""
+        counts = [
+            (len(self.unpaid(requester)), requester)
+            for requester in tuple(self._unpaid)
+        ]
+        owing = [(tasks, requester) for tasks, requester in counts if tasks]
+        worst = heapq.nsmallest(MAX_WORST, owing, key=lambda item: (-item[0], item[1]))
+        for task_id in self._expired(self._unwanted):
             del self._unwanted[task_id]
         return Unpaid(
             tasks=sum(tasks for tasks, _ in owing),
             requesters=len(owing),
-            worst=tuple((one, tasks) for tasks, one in worst),
+            worst=tuple((requester, tasks) for tasks, requester in worst),
             unwanted=len(self._unwanted),
         )
 
     async def run(self) -> None:
-        """Find out who has paid, again and again, until cancelled.
+        """Periodically retry failed writes and check for payments, until cancelled.
 
-        Without it that is known only of requesters at their limit; see `Credit.look`.
+        Otherwise, payments are only checked for requesters at their limit; see
+        `Credit.look`.
         """
         while True:
             for task_id, earned in tuple(self._not_written.items()):
-                await self._keep(task_id, earned)
+                await self._persist(task_id, earned)
             for requester in tuple(self._unpaid):
                 try:
                     await self.note_payments(requester)
                 except StoreError as exc:
-                    self._not_looked += 1
-                    _logger.warning("not known whether %s has paid: %s", requester, exc)
+                    self._failed_checks += 1
+                    _logger.warning(
+                        "failed to check payments from %s: %s", requester, exc
+                    )
                 await trio.sleep(LOOK_PAUSE_S)
             await trio.sleep(LOOK_S)
 
     async def note_payments(self, requester: PeerId) -> None:
-        """Find out which of a requester's tasks have been paid.
+        """Check which of a requester's tasks are paid, and update the ledger.
 
-        If the disk does not take it, the next start finds it out again.
+        If the update cannot be persisted, the check is repeated after a restart.
 
         Raises:
             StoreError: The channels cannot be read.
@@ -232,23 +242,23 @@ class Earnings:
                 limiter=self._one_at_a_time,
             )
         except StoreUnavailableError as exc:
-            _logger.warning("not noted that %d tasks are paid: %s", len(paid), exc)
+            _logger.warning("failed to mark %d tasks as paid: %s", len(paid), exc)
 
     async def write_off(self, task_id: TaskId) -> None:
-        """Note that a task is not owed for: its requester did not want the result.
+        """Write off a task whose requester declined the result.
 
-        It had given the task to another executor, or cancelled it, and was sent nothing.
-        If it pays all the same, that is still accepted.
+        The requester had cancelled or reassigned the task, and received no output. A
+        payment is still accepted if it arrives.
 
         Raises:
-            StoreUnavailableError: The disk refused, and a restart will not know it.
+            StoreUnavailableError: The write-off was not persisted.
         """
         earned = self._earned.get(task_id)
         if earned is None or await self._is_paid(
             task_id, earned.payment.receipt_sha256
         ):
             return
-        _logger.info("the result of %s is not wanted, and not paid", task_id)
+        _logger.info("writing off %s: the requester declined the result", task_id)
         self._uncount(task_id, earned)
         self._unwanted[task_id] = earned
         await trio.to_thread.run_sync(
@@ -257,54 +267,58 @@ class Earnings:
         self._not_written.pop(task_id, None)
 
     def is_kept(self, task_id: TaskId) -> bool:
-        """Whether a restart will know what a task has earned, if anything."""
+        """Return whether the task's entry, if any, has been persisted."""
         return task_id not in self._not_written
 
     async def note(self, task_id: TaskId, earned: Earned) -> None:
-        """Accept a payment for a task from now on; durable when this returns.
+        """Add and persist an entry, so that payment for the task is accepted.
 
-        Nothing is noted of a task that costs nothing, nor a second time of the same. If
-        the disk refuses, it is logged and counted, and `run` tries again; see `is_kept`.
+        Free and duplicate tasks are ignored. A failed write is logged, counted and
+        retried by `run`; see `is_kept`.
         """
         if earned.payment.price <= 0 or task_id in self._earned:
             return
         self._earned[task_id] = earned
         self._count(task_id, earned)
-        given_up = []
+        evicted = []
         while len(self._earned) > self._max:
             oldest = self._earned.popitem(last=False)
             self._uncount(*oldest)
             self._unwanted.pop(oldest[0], None)
-            given_up.append(oldest[0])
-            _logger.info("a payment for %s is accepted no longer", given_up[-1])
-            self._not_written.pop(given_up[-1], None)
+            evicted.append(oldest[0])
+            _logger.info(
+                "ledger is full; no longer accepting payment for %s", evicted[-1]
+            )
+            self._not_written.pop(evicted[-1], None)
         self._not_written[task_id] = earned
-        await self._keep(task_id, earned, given_up)
+        await self._persist(task_id, earned, evicted)
 
-    async def _keep(
-        self, task_id: TaskId, earned: Earned, given_up: Iterable[TaskId] = ()
+    async def _persist(
+        self, task_id: TaskId, earned: Earned, evicted: Iterable[TaskId] = ()
     ) -> None:
         try:
             await trio.to_thread.run_sync(
-                self._write, task_id, earned, given_up, limiter=self._one_at_a_time
+                self._write, task_id, earned, evicted, limiter=self._one_at_a_time
             )
         except StoreUnavailableError as exc:
-            self._not_kept += 1
-            _logger.warning("not noted yet what %s earned: %s", task_id, exc)
+            self._failed_writes += 1
+            _logger.warning(
+                "failed to persist the earnings of %s, will retry: %s", task_id, exc
+            )
         else:
             self._not_written.pop(task_id, None)
 
     async def aclose(self) -> None:
-        """Close the file, once what is being written is there."""
+        """Close the database after pending writes have finished."""
         with trio.CancelScope(shield=True):
             await trio.to_thread.run_sync(
                 self._connection.close, limiter=self._one_at_a_time
             )
 
-    def _old(self, tasks: Mapping[TaskId, Earned]) -> list[TaskId]:
-        """Return those that ended more than `UNPAID_FOR_S` ago."""
+    def _expired(self, tasks: Mapping[TaskId, Earned]) -> list[TaskId]:
+        """Return the tasks that ended more than `UNPAID_FOR_S` ago."""
         since_ns = self._clock.wall_ns() - round(UNPAID_FOR_S * NS_PER_S)
-        return [one for one in tasks if tasks[one].ended_unix_ns < since_ns]
+        return [task_id for task_id in tasks if tasks[task_id].ended_unix_ns < since_ns]
 
     def _count(self, task_id: TaskId, earned: Earned) -> None:
         if earned.requester is not None:
@@ -322,7 +336,7 @@ class Earnings:
         with mapped_errors(SCHEMA.name), transaction(self._connection):
             self._connection.executemany(
                 "UPDATE earnings SET paid = 1 WHERE task_id = ?",
-                [(each,) for each in task_ids],
+                [(task_id,) for task_id in task_ids],
             )
 
     def _write_off(self, task_id: TaskId, earned: Earned) -> None:
@@ -333,11 +347,11 @@ class Earnings:
             )
 
     def _write(
-        self, task_id: TaskId, earned: Earned, given_up: Iterable[TaskId]
+        self, task_id: TaskId, earned: Earned, evicted: Iterable[TaskId]
     ) -> None:
         with mapped_errors(SCHEMA.name), transaction(self._connection):
             self._connection.execute(
-                # `run` may write the same once more while `note` does.
+                # `run` and `note` may insert the same entry concurrently.
                 "INSERT INTO earnings "
                 "(task_id, receipt_sha256, price, requester, ended_unix_ns) "
                 "VALUES (?, ?, ?, ?, ?) ON CONFLICT (task_id) DO NOTHING",
@@ -351,7 +365,7 @@ class Earnings:
             )
             self._connection.executemany(
                 "DELETE FROM earnings WHERE task_id = ?",
-                [(each,) for each in given_up],
+                [(evicted_id,) for evicted_id in evicted],
             )
 
 
@@ -359,20 +373,15 @@ class Earnings:
 async def open_earnings(
     path: Path, *, is_paid: IsPaid, clock: Clock
 ) -> AsyncIterator[Earnings]:
-    """Give the earnings in the file `path`, which is made if missing and then locked.
+    """Open and lock the ledger at `path`, creating it if necessary.
 
-    A file of an older version is copied beside itself and migrated.
-
-    Args:
-        path: The file.
-        is_paid: Asked when it is not known whether a task was paid.
-        clock: Shows how long ago a task ended.
+    A database with an older schema is backed up next to `path` and migrated.
 
     Raises:
-        ConfigError: Written by a newer version of this program.
+        ConfigError: The database was written by a newer version.
         StoreLockedError: Another process has it open.
-        StoreCorruptError: Not such a file.
-        StoreUnavailableError: The disk refused.
+        StoreCorruptError: The file is not an earnings database.
+        StoreUnavailableError: An I/O error occurred.
     """
     earnings = await trio.to_thread.run_sync(_open, path, is_paid, clock)
     try:
@@ -391,10 +400,10 @@ def _open(path: Path, is_paid: IsPaid, clock: Clock) -> Earnings:
         raise
 
 
-def _stored(
+def _read_rows(
     connection: sqlite3.Connection,
 ) -> Iterator[tuple[TaskId, Earned, bool, bool]]:
-    """Yield each task, what it earned, and whether that is known to be paid, or unwanted."""
+    """Yield ``(task_id, entry, is_paid, is_written_off)`` for each row, oldest first."""
     rows = connection.execute(
         "SELECT task_id, receipt_sha256, price, requester, ended_unix_ns, paid, "
         "unwanted FROM earnings ORDER BY number"

@@ -1,4 +1,4 @@
-"""How well the executors of this peer's tasks did: kept through a restart."""
+"""Persistent track record of the executors that this peer has used."""
 
 import json
 import logging
@@ -19,27 +19,25 @@ from zerostate.node.storage.disk import replace_file
 from zerostate.p2p.background import open_background, start_clean
 
 MAX_EXECUTORS: Final = 1024
-"""Executors that are remembered; the least recently used is forgotten first."""
+"""Maximum number of executors tracked; the least recently used is evicted first."""
 
 MAX_COUNTED_TASKS: Final = 128
-"""Tasks of one executor that count in full. With more, all its counts are halved, so
-that what it did lately says more than what it did long ago."""
+"""Task count at which an executor's counters are halved, so that recent outcomes weigh more."""
 
 MAX_FILE_BYTES: Final = 1 << 20
-"""Largest file that is read; `MAX_EXECUTORS` have some 140 KB."""
+"""Read limit for the history file. A full history is about 140 KB."""
 
 WRITE_PAUSE_S: Final = 1.0
-"""What changes within this, in seconds, is written together: a busy requester would wait
-for the disk all the time. A peer that is killed forgets as much."""
+"""Minimum interval between writes, to limit disk I/O. A crash loses this much history."""
 
 Ending = Literal["completed", "failed", "lost", "late", "declined"]
-"""How a task ended for which an executor was asked:
+"""The outcome of assigning a task to an executor:
 
-* ``completed``: a receipt proves what came of it, be it good or bad;
-* ``failed``: it ended without proof, or because the executor's own machinery did;
-* ``lost``: the executor did not answer, or went away;
-* ``late``: there was no result in time;
-* ``declined``: the executor had bid for the task, and did not want it when asked.
+* ``completed``: the executor returned a valid receipt, even if the module failed;
+* ``failed``: there was no valid receipt, or the executor itself failed;
+* ``lost``: the executor did not respond, or disconnected;
+* ``late``: the deadline expired;
+* ``declined``: the executor bid on the task, but then declined it.
 """
 
 ENDINGS: Final[tuple[Ending, ...]] = get_args(Ending)
@@ -52,7 +50,7 @@ _logger: Final = logging.getLogger("zerostate.node")
 @final
 @dataclass(frozen=True, slots=True)
 class Record:
-    """How many tasks of one executor ended how."""
+    """Outcome counts of one executor."""
 
     completed: int = 0
     failed: int = 0
@@ -62,19 +60,19 @@ class Record:
 
     @property
     def tasks(self) -> int:
-        """How many there were."""
+        """Total number of tasks."""
         return self.completed + self.failed + self.lost + self.late + self.declined
 
     @property
     def reliability(self) -> Fraction:
-        """Share of tasks to be expected as completed, by Laplace's rule of succession.
+        """Estimated completion probability, by Laplace's rule of succession.
 
-        A half for an executor that was never asked; never 0 and never 1.
+        It is 1/2 for an unknown executor, and always strictly between 0 and 1.
         """
         return Fraction(self.completed + 1, self.tasks + 2)
 
     def plus(self, ending: Ending) -> Self:
-        """Return the record with one task more."""
+        """Return a copy with one more task counted under `ending`."""
         counts = {name: getattr(self, name) for name in ENDINGS}
         if self.tasks >= MAX_COUNTED_TASKS:
             counts = {name: count // 2 for name, count in counts.items()}
@@ -84,27 +82,26 @@ class Record:
 
 @final
 class ExecutorHistory:
-    """The records of `MAX_EXECUTORS` executors at most; see `open_history`."""
+    """Records of up to `MAX_EXECUTORS` executors. Use `open_history`."""
 
     def __init__(self, records: Mapping[PeerId, Record] | None = None) -> None:
         self._records = OrderedDict(records or {})
         self.changed = trio.Event()
-        """Set, and replaced, when a task is noted."""
+        """Set and replaced on every change."""
 
     def __len__(self) -> int:
-        """Return how many executors are remembered."""
         return len(self._records)
 
     def of(self, executor: PeerId) -> Record:
-        """Return an executor's record; an empty one if it is not remembered."""
+        """Return an executor's record, or an empty record if it is unknown."""
         return self._records.get(executor, Record())
 
     def reliability(self, executor: PeerId) -> Fraction:
-        """Return what to expect of an executor; see `Record.reliability`."""
+        """Return an executor's `Record.reliability`."""
         return self.of(executor).reliability
 
     def note(self, executor: PeerId, ending: Ending) -> None:
-        """Remember how a task ended for which `executor` was asked."""
+        """Record the outcome of a task assigned to `executor`."""
         self._records[executor] = self.of(executor).plus(ending)
         self._records.move_to_end(executor)
         if len(self._records) > MAX_EXECUTORS:
@@ -113,17 +110,13 @@ class ExecutorHistory:
         self.changed = trio.Event()
 
     def as_bytes(self) -> bytes:
-        """Return all records as JSON, the least recently used first."""
+        """Serialise all records to JSON, least recently used first."""
         executors = {peer: asdict(record) for peer, record in self._records.items()}
         return json.dumps({"version": _VERSION, "executors": executors}).encode()
 
     @classmethod
     def from_bytes(cls, data: bytes) -> Self:
-        """Return what `as_bytes` has written.
-
-        Raises:
-            StoreCorruptError: It has not.
-        """
+        """Deserialise the output of `as_bytes`, or raise `StoreCorruptError`."""
         try:
             document = json.loads(data)
             version = document["version"]
@@ -138,11 +131,11 @@ class ExecutorHistory:
             TypeError,
             ValueError,
         ) as exc:
-            raise StoreCorruptError(f"not a history of executors: {exc}") from exc
+            raise StoreCorruptError(f"corrupt executor history: {exc}") from exc
         if version != _VERSION or len(records) > MAX_EXECUTORS:
             raise StoreCorruptError(
-                f"version {version!r} with {len(records)} executors; it is {_VERSION},"
-                f" with at most {MAX_EXECUTORS}"
+                f"unsupported executor history: version {version!r} with {len(records)}"
+                f" executors; expected version {_VERSION} with at most {MAX_EXECUTORS}"
             )
         return cls(records)
 
@@ -151,28 +144,25 @@ class ExecutorHistory:
 async def open_history(
     path: Path, *, write: Callable[[Path, bytes], None] | None = None
 ) -> AsyncIterator[ExecutorHistory]:
-    """Give the history in the file `path`, and keep the file as the history changes.
+    """Load the history from `path`, and write changes back in the background.
 
-    Where nothing can be read, it begins anew; where nothing can be written, it is kept
-    in memory only. Both are logged: work continues without it.
-
-    Args:
-        path: The file.
-        write: Writes it, in a thread, and never twice concurrently; None takes `replace_file`.
+    An unreadable file yields an empty history, and write failures leave it in memory
+    only. Both are logged. `write` (default `replace_file`) runs in a thread, never
+    concurrently.
     """
     history = await trio.to_thread.run_sync(_load, path)
-    keeper = _Keeper(path, history, write or replace_file)
+    writer = _HistoryWriter(path, history, write or replace_file)
     try:
         async with open_background() as nursery:
-            start_clean(nursery, keeper.run)
+            start_clean(nursery, writer.run)
             yield history
     finally:
-        # Not before the keeper is gone: both would write the same draft.
-        keeper.finish()
+        # Only after the writer task has exited: both use the same temporary file.
+        writer.finish()
 
 
-class _Keeper:
-    """Writes a history to its file."""
+class _HistoryWriter:
+    """Background writer for an `ExecutorHistory`."""
 
     def __init__(
         self,
@@ -183,28 +173,28 @@ class _Keeper:
         self._path = path
         self._history = history
         self._write_file = write
-        self._tried = history.as_bytes()
+        self._last_attempted = history.as_bytes()
 
     async def run(self) -> None:
         while True:
             changed, data = self._history.changed, self._history.as_bytes()
-            if data != self._tried:
+            if data != self._last_attempted:
                 await trio.to_thread.run_sync(self._write, data)
             await changed.wait()
             await trio.sleep(WRITE_PAUSE_S)
 
     def finish(self) -> None:
-        """Write what is new, immediately."""
+        """Write any pending changes synchronously."""
         data = self._history.as_bytes()
-        if data != self._tried:
+        if data != self._last_attempted:
             self._write(data)
 
     def _write(self, data: bytes) -> None:
-        self._tried = data
+        self._last_attempted = data
         try:
             self._write_file(self._path, data)
         except StoreUnavailableError as exc:
-            _logger.warning("how executors did is not kept: %s", exc)
+            _logger.warning("failed to save the executor history: %s", exc)
 
 
 def _load(path: Path) -> ExecutorHistory:
@@ -213,7 +203,7 @@ def _load(path: Path) -> ExecutorHistory:
     except FileNotFoundError:
         return ExecutorHistory()
     except (OSError, StoreCorruptError) as exc:
-        _logger.warning("%s: %s; what is known of executors begins anew", path, exc)
+        _logger.warning("%s: %s; starting with an empty executor history", path, exc)
         return ExecutorHistory()
 
 
@@ -226,12 +216,12 @@ def _read(path: Path) -> bytes:
 
 
 def _record(counts: Mapping[str, object]) -> Record:
-    # A file of a node that did not count declined tasks is one without any.
+    # Files from older versions have no "declined" count.
     known = {"declined": 0, **counts}
     return Record(**{ending: _count(known[ending]) for ending in ENDINGS})
 
 
 def _count(value: object) -> int:
     if type(value) is not int or value < 0:
-        raise ValueError(f"{value!r} is not a count")
+        raise ValueError(f"invalid count {value!r}")
     return value

@@ -1,4 +1,4 @@
-"""A peer's identity in a file."""
+"""Storage of a peer's identity key."""
 
 from contextlib import suppress
 from pathlib import Path
@@ -9,19 +9,19 @@ from zerostate.errors import ConfigError
 from zerostate.evidence.identity import SEED_BYTES, Identity
 
 _MAX_FILE_BYTES: Final = 2 * SEED_BYTES + 64
-"""Longest file that is looked at, in bytes: the seed, and what an editor may add."""
+"""Read limit: the hex seed, plus whitespace that an editor may add."""
 
 
 def load_or_create(path: Path) -> Identity:
-    """Return the identity kept in `path`; make a random one if there is no file.
+    """Load the identity from `path`, or generate one if the file does not exist.
 
-    The file holds the secret seed, 64 hex digits, with mode 0600. Its directory must
-    exist. A new file is complete and on the disk before it has its name; of two
-    processes that start concurrently both get the same identity.
+    The file contains the secret seed as 64 hex digits, and has mode 0600. Its directory
+    must exist. Creation is atomic and durable, so two processes that race get the same
+    identity.
 
     Raises:
-        ConfigError: The file cannot be read or made, others may read it, or it does
-            not hold a seed. An existing file is never changed.
+        ConfigError: The file cannot be read or created, is readable by other users, or
+            does not contain a seed. An existing file is never modified.
     """
     try:
         return _load(path)
@@ -32,7 +32,7 @@ def load_or_create(path: Path) -> Identity:
         with suppress(FileExistsError):
             create_private(path, f"{Identity.generate().seed.hex()}\n".encode())
     except OSError as exc:
-        raise ConfigError(f"{path}: an identity cannot be kept here ({exc})") from exc
+        raise ConfigError(f"{path}: cannot create the identity file ({exc})") from exc
     return _load(path)
 
 
@@ -40,13 +40,13 @@ def _load(path: Path) -> Identity:
     try:
         content = read_private(path, max_bytes=_MAX_FILE_BYTES, holds="it")
     except ConfigError as exc:
-        raise ConfigError(f"cannot be read as an identity: {exc}") from exc
+        raise ConfigError(f"cannot read the identity file: {exc}") from exc
     try:
         seed = bytes.fromhex(content.decode("ascii").strip())
     except ValueError:
         seed = b""
     if len(seed) != SEED_BYTES or len(content) > _MAX_FILE_BYTES:
         raise ConfigError(
-            f"{path}: not an identity: expected {SEED_BYTES * 2} hex digits"
+            f"{path}: invalid identity file: expected {SEED_BYTES * 2} hex digits"
         )
     return Identity(seed)

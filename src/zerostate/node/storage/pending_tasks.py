@@ -1,4 +1,4 @@
-"""Tasks that this peer has begun, and that have not ended for it: also after a crash."""
+"""Crash-safe store of the submitted tasks that have not finished yet."""
 
 import base64
 import json
@@ -35,11 +35,13 @@ from zerostate.node.storage.disk import (
 from zerostate.node.submission import TaskFiles, TaskSubmission
 
 MAX_BEGUN: Final = 1_000
-"""Tasks that are kept, some KB each, almost all of them manifest. The oldest goes first:
-its executor has not sent a result for as long as a thousand later ones took."""
+"""Maximum number of pending tasks, a few KB each (mostly the manifest).
+
+The oldest is evicted first, since its result is overdue by a thousand later tasks.
+"""
 
 SUBMISSIONS_NAME: Final = "orders"
-"""Directory beside them: what those consist of that no executor has."""
+"""Subdirectory that stores the submissions of unassigned tasks."""
 
 _VERSION: Final = 1
 _SUBMISSION_VERSION: Final = 1
@@ -51,7 +53,7 @@ _logger: Final = logging.getLogger("zerostate.node")
 
 @dataclass(frozen=True, slots=True)
 class ExpectedTask:
-    """What the requester knows of its own task, from its own bytes."""
+    """The values that a receipt must match, computed by the requester from its own data."""
 
     task_id: TaskId
     trace_id: str
@@ -59,34 +61,34 @@ class ExpectedTask:
     requester: PeerId
     executor: PeerId
     manifest: bytes
-    """Sealed, as the executor was sent it."""
+    """The sealed manifest, as sent to the executor."""
     input_sha256: str
-    """In hex."""
+    """Hex digest."""
     input_bytes: int | None = None
-    """Its length; None for tasks that were begun by an older version."""
+    """None for tasks started by an older version."""
 
 
 @final
 @dataclass(frozen=True, slots=True)
 class Begun:
-    """What is known of a task before its result is there."""
+    """Persistent state of a task that has no result yet."""
 
     since_unix_ns: int
     trace_id: str
     traceparent: str
-    """Of the task's root span; empty if it has none."""
+    """Context of the task's root span; empty if there is none."""
 
     asked: ExpectedTask | None = None
-    """What its result has to prove; None as long as nobody was asked to run it."""
+    """Expected values of the receipt; None until an executor has accepted the task."""
 
     @property
     def is_recorded(self) -> bool:
-        """Whether its trace is, and can be looked at."""
+        """Whether the task's trace is sampled."""
         # The last bit of `traceparent` (W3C Trace Context section 3.2.2.5.1).
         return self.traceparent.endswith(("1", "3", "5", "7", "9", "b", "d", "f"))
 
     def as_bytes(self) -> bytes:
-        """Return it as JSON."""
+        """Serialise the task to JSON."""
         asked = None
         if self.asked is not None:
             manifest = base64.b64encode(self.asked.manifest).decode()
@@ -96,12 +98,8 @@ class Begun:
 
     @classmethod
     def from_bytes(cls, data: bytes) -> Self:
-        """Return what `as_bytes` has written.
-
-        Raises:
-            StoreCorruptError: It has not written that.
-        """
-        match load_json(data, "a begun task"):
+        """Deserialise the output of `as_bytes`, or raise `StoreCorruptError`."""
+        match load_json(data, "pending task"):
             case {
                 "version": 1,
                 "since_unix_ns": int(since_unix_ns),
@@ -109,20 +107,20 @@ class Begun:
                 "traceparent": str(traceparent),
                 "asked": None | dict() as asked,
             }:
-                return cls(since_unix_ns, trace_id, traceparent, _asked(asked))
-        raise StoreCorruptError("not a begun task, or not of version 1")
+                return cls(since_unix_ns, trace_id, traceparent, _parse_expected(asked))
+        raise StoreCorruptError("corrupt pending task: expected a version 1 document")
 
 
 @final
 class BegunTasks:
-    """A file for each task, of this user alone. Made once for a node.
+    """A node's pending tasks, stored as one private file each.
 
     Args:
-        directory: Made if missing, mode 0700.
-        min_free_bytes: Room on the disk without which no task is begun.
+        directory: Created with mode 0700 if missing.
+        min_free_bytes: Free disk space required to start a task.
 
     Raises:
-        ConfigError: `directory` cannot be used.
+        ConfigError: `directory` is not accessible.
     """
 
     def __init__(
@@ -133,7 +131,7 @@ class BegunTasks:
         self._one_at_a_time: Final = trio.CapacityLimiter(1)
         try:
             directory.mkdir(mode=DIRECTORY_MODE, parents=True, exist_ok=True)
-            self._tasks: Final = _found(directory)
+            self._tasks: Final = _load_all(directory)
             self._submissions: Final = Submissions(
                 directory / SUBMISSIONS_NAME, self._tasks
             )
@@ -141,15 +139,13 @@ class BegunTasks:
             raise ConfigError(f"data_dir: {directory}: {exc.strerror}") from exc
 
     def __len__(self) -> int:
-        """Return how many there are."""
         return len(self._tasks)
 
     def get(self, task_id: TaskId) -> Begun | None:
-        """Return what is known of a task that has not ended."""
         return self._tasks.get(task_id)
 
     def all(self) -> Mapping[TaskId, Begun]:
-        """Return those that have not ended, the oldest first."""
+        """Return all pending tasks, oldest first."""
         return dict(self._tasks)
 
     async def keep(
@@ -158,19 +154,16 @@ class BegunTasks:
         begun: Begun,
         submitted: tuple[TaskSubmission, TaskFiles] | None = None,
     ) -> None:
-        """Make durable what is known of a task now.
+        """Persist the current state of a task.
 
-        Args:
-            task_id: The task.
-            begun: What is known.
-            submitted: What it consists of, for `submission`: kept if there is room, until
-                somebody has been asked to run it.
+        `submitted` is stored for `submission`, space permitting, until the task is
+        assigned.
 
         Raises:
-            StoreUnavailableError: The disk refused; what was known before stays.
+            StoreUnavailableError: The write failed; the previous state is unchanged.
         """
         await trio.to_thread.run_sync(
-            self._keep, task_id, begun, submitted, limiter=self._one_at_a_time
+            self._persist, task_id, begun, submitted, limiter=self._one_at_a_time
         )
         self._tasks[task_id] = begun
         while len(self._tasks) > MAX_BEGUN:
@@ -179,29 +172,29 @@ class BegunTasks:
     async def submission(
         self, task_id: TaskId
     ) -> tuple[TaskSubmission, TaskFiles] | None:
-        """Return what a task consists of; None if it is not kept.
+        """Return a task's stored submission and files, or None.
 
         Raises:
-            StoreError: It cannot be read.
+            StoreError: The submission is unreadable.
         """
         return await trio.to_thread.run_sync(
             self._submissions.read, task_id, limiter=self._one_at_a_time
         )
 
     def cancel(self, task_id: TaskId) -> None:
-        """Forget, until a restart, which executor was asked to run a task."""
+        """Clear a task's executor assignment, in memory only."""
         begun = self._tasks.get(task_id)
         if begun is not None:
             self._tasks[task_id] = replace(begun, asked=None)
 
     async def end(self, task_id: TaskId) -> None:
-        """Forget a task: what came of it is kept elsewhere."""
+        """Remove a task whose outcome has been persisted elsewhere."""
         self._tasks.pop(task_id, None)
         await trio.to_thread.run_sync(
             self._remove, task_id, limiter=self._one_at_a_time
         )
 
-    def _keep(
+    def _persist(
         self,
         task_id: TaskId,
         begun: Begun,
@@ -217,7 +210,7 @@ class BegunTasks:
             if submitted is not None:
                 self._submissions.drop(task_id)
             raise StoreUnavailableError(
-                f"{self._directory}: {exc.strerror}; no task can be begun"
+                f"{self._directory}: {exc.strerror}; cannot start tasks"
             ) from exc
         if begun.asked is not None:
             self._submissions.drop(task_id)
@@ -227,10 +220,14 @@ class BegunTasks:
         try:
             (self._directory / task_id).unlink(missing_ok=True)
         except OSError as exc:
-            _logger.warning("%s is looked for again after a restart: %s", task_id, exc)
+            _logger.warning(
+                "failed to remove pending task %s; a restart will recover it again: %s",
+                task_id,
+                exc,
+            )
 
 
-def _asked(document: Mapping[str, object] | None) -> ExpectedTask | None:
+def _parse_expected(document: Mapping[str, object] | None) -> ExpectedTask | None:
     match document:
         case None:
             return None
@@ -253,60 +250,57 @@ def _asked(document: Mapping[str, object] | None) -> ExpectedTask | None:
                 input_sha256=input_sha256,
                 input_bytes=_length(document.get("input_bytes")),
             )
-    raise StoreCorruptError("not what an executor was asked")
+    raise StoreCorruptError("corrupt pending task: invalid field 'asked'")
 
 
 def _length(value: object) -> int | None:
     return value if isinstance(value, int) else None
 
 
-def _found(directory: Path) -> OrderedDict[TaskId, Begun]:
+def _load_all(directory: Path) -> OrderedDict[TaskId, Begun]:
     tasks = []
     for path in directory.iterdir():
-        # Drafts, and whatever else somebody has put there, are left alone.
+        # Ignore temporary and unrelated files.
         with suppress(ValueError):
             task_id = parse_task_id(path.name)
             try:
                 tasks.append((task_id, Begun.from_bytes(path.read_bytes())))
             except StoreCorruptError as exc:
-                _logger.warning("%s is given up: %s", path, exc)
-    tasks.sort(key=lambda each: each[1].since_unix_ns)
+                _logger.warning("skipping pending task %s: %s", path, exc)
+    tasks.sort(key=lambda item: item[1].since_unix_ns)
     return OrderedDict(tasks)
 
 
 @final
 class Submissions:
-    """A directory for each task; modules and inputs that several have, once.
+    """Stored submissions, one directory per task, with deduplicated modules and inputs.
 
-    Not for several threads.
+    Not thread-safe.
 
     Args:
-        directory: Made if missing, mode 0700.
-        known: The tasks that there are; what is kept of others is deleted.
+        directory: Created with mode 0700 if missing.
+        known: Ids of the pending tasks; all other submissions are deleted.
 
     Raises:
-        OSError: `directory` cannot be used.
+        OSError: `directory` is not accessible.
     """
 
     def __init__(self, directory: Path, known: Container[str]) -> None:
         self._directory: Final = directory
         self._shared: Final = SpareFiles(directory / _SHARED_NAME)
         directory.mkdir(mode=DIRECTORY_MODE, parents=True, exist_ok=True)
-        places = [one for one in directory.iterdir() if one.name != _SHARED_NAME]
-        for place in places:
-            if place.name not in known:
-                shutil.rmtree(place, ignore_errors=True)
-        self._shared.restore(one for one in places if one.name in known)
+        task_dirs = [path for path in directory.iterdir() if path.name != _SHARED_NAME]
+        for task_dir in task_dirs:
+            if task_dir.name not in known:
+                shutil.rmtree(task_dir, ignore_errors=True)
+        self._shared.restore(path for path in task_dirs if path.name in known)
 
     def keep(
         self, task_id: TaskId, submission: TaskSubmission, files: TaskFiles
     ) -> None:
-        """Keep a task, if there is room.
-
-        Without it, the task can be run all the same, and the log says why it is not kept.
-        """
+        """Store a submission. On failure, log a warning: the task runs but is not recoverable."""
         draft = self._directory / (task_id + DRAFT_SUFFIX)
-        place = self._directory / task_id
+        task_dir = self._directory / task_id
         try:
             needed_bytes = MIN_FREE_BYTES + files.size_bytes
             require_room(self._directory, min_free_bytes=needed_bytes)
@@ -314,45 +308,47 @@ class Submissions:
             write_new(draft / _SUBMISSION_NAME, _submission_document(submission, files))
             parts = {MODULE_NAME: files.module, INPUT_NAME: files.input}
             self._shared.link(draft, parts)
-            draft.rename(place)
-            self._shared.adopt(place)
+            draft.rename(task_dir)
+            self._shared.adopt(task_dir)
         except (OSError, StoreUnavailableError) as exc:
-            _logger.warning("a restart would end %s: %s", task_id, exc)
+            _logger.warning(
+                "failed to store %s; it will not survive a restart: %s", task_id, exc
+            )
             shutil.rmtree(draft, ignore_errors=True)
             self._shared.drop_unused()
 
     def read(self, task_id: TaskId) -> tuple[TaskSubmission, TaskFiles] | None:
-        """Return a task as it was submitted; None if it is not kept.
+        """Return a stored submission and its files, or None.
 
         Raises:
-            StoreCorruptError: It is not what `keep` has written.
-            StoreUnavailableError: It cannot be read.
+            StoreCorruptError: The stored submission is invalid.
+            StoreUnavailableError: An I/O error occurred.
         """
-        place = self._directory / task_id
+        task_dir = self._directory / task_id
         try:
-            document = (place / _SUBMISSION_NAME).read_bytes()
-            module = (place / MODULE_NAME).read_bytes()
-            task_input = (place / INPUT_NAME).read_bytes()
+            document = (task_dir / _SUBMISSION_NAME).read_bytes()
+            module = (task_dir / MODULE_NAME).read_bytes()
+            task_input = (task_dir / INPUT_NAME).read_bytes()
         except FileNotFoundError:
             return None
         except OSError as exc:
-            raise StoreUnavailableError(f"{place}: {exc.strerror}") from exc
+            raise StoreUnavailableError(f"{task_dir}: {exc.strerror}") from exc
         try:
             return _parse_submission(document, module, task_input)
         except (ManifestError, ValueError, RecursionError) as exc:
-            raise StoreCorruptError(f"{place}: {exc}") from exc
+            raise StoreCorruptError(f"{task_dir}: {exc}") from exc
 
     def drop(self, task_id: TaskId) -> None:
-        """Forget a task; does nothing if it is not kept."""
-        place = self._directory / task_id
-        if place.exists():
-            self._shared.release(place)
-            shutil.rmtree(place, ignore_errors=True)
+        """Delete a stored submission, if it exists."""
+        task_dir = self._directory / task_id
+        if task_dir.exists():
+            self._shared.release(task_dir)
+            shutil.rmtree(task_dir, ignore_errors=True)
 
 
 def _submission_document(submission: TaskSubmission, files: TaskFiles) -> bytes:
     paths = (submission.output_path, submission.output_dir)
-    output_path, output_dir = (None if one is None else str(one) for one in paths)
+    output_path, output_dir = (None if path is None else str(path) for path in paths)
     document = {
         "version": _SUBMISSION_VERSION,
         "manifest": files.manifest.model_dump(mode="json"),
@@ -390,4 +386,4 @@ def _parse_submission(
             )
             parsed = load_manifest(json.dumps(manifest).encode())
             return submission, TaskFiles(module, task_input, parsed)
-    raise ValueError("not a submission, or not of version 1")
+    raise ValueError("corrupt submission: expected a version 1 document")

@@ -1,4 +1,4 @@
-"""One task, from its submission to its payment: the requester's side and the executor's."""
+"""The task lifecycle from submission to payment, on the requester and the executor."""
 
 from zerostate.node.task.requester import Requester as Requester
 

@@ -1,4 +1,4 @@
-"""Which tasks an executor takes: by its terms, what their requester owes, and whose turn it is."""
+"""Executor admission control: resource and price terms, credit limits and fair queueing."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -15,101 +15,95 @@ from zerostate.node.task.bids import BidTerms, Price
 from zerostate.payment import ExpectedStream
 
 GONE_AFTER_S: Final = 15.0
-"""A requester that has not asked again for this long, in seconds, loses its place.
-Requesters ask every ten seconds, and need some time to form a guild."""
+"""A requester that has not retried for this long is dropped from the queue.
+
+Requesters retry every ten seconds, and need additional time to form a guild.
+"""
 
 OFFERED_S: Final = 3.0
-"""How long there is room for the first in line before the next one gets it, in seconds."""
+"""How long a free worker is reserved for the requester at the head of the queue."""
 
 MAX_WAITING: Final = 1_024
-"""Requesters that are remembered; of more, the latest have no place in the line."""
+"""Maximum number of queued requesters; further ones are not queued."""
 
 
 @final
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ExecutorTerms:
-    """Which tasks an executor takes, and at which price."""
+    """The limits and price under which an executor accepts tasks."""
 
     capabilities: tuple[str, ...]
     price: Price | None
-    """None: whatever the task's terms offer."""
+    """None accepts the price that each task offers."""
 
     max_module_bytes: int
     max_input_bytes: int
     max_wall_s: float
-    """Longest run that a manifest may allow, in seconds."""
+    """Maximum wall time that a manifest may request."""
 
     max_memory_bytes: int
-    """Most memory that a manifest may allow."""
+    """Maximum memory that a manifest may request."""
 
     workers: int
-    """Tasks that run concurrently."""
+    """Number of tasks that run concurrently."""
 
     capacity: int
-    """Tasks that run or wait here at the same time; one more is declined."""
+    """Maximum number of running and waiting tasks."""
 
     max_unpaid_tasks: int
-    """Tasks of one requester under way, or done and not paid; one more is declined."""
+    """Maximum number of in-progress or unpaid tasks per requester."""
 
     def check(
         self, manifest: Manifest, *, module_bytes: int, input_bytes: int
     ) -> BidTerms:
-        """Return what is asked for a task.
+        """Validate a task against these terms, and return the asking price.
 
         Raises:
-            ManifestError: Such a task is not taken; lists every problem.
-            PriceError: The task's terms do not give as much as is asked.
+            ManifestError: The task exceeds a limit or needs a missing capability. Lists
+                all problems.
+            PriceError: The task offers less than the asking price.
         """
         problems = [
-            f"capabilities: {each!r} is not offered here"
-            for each in manifest.capabilities
-            if each not in self.capabilities
+            f"capabilities: {capability!r} is not offered here"
+            for capability in manifest.capabilities
+            if capability not in self.capabilities
         ]
         problems += [
-            f"{name}: {size:,} bytes; this executor's max_{name}_bytes is {most:,}"
-            for name, size, most in (
+            f"{name}: {size:,} bytes; this executor's max_{name}_bytes is {maximum:,}"
+            for name, size, maximum in (
                 ("module", module_bytes, self.max_module_bytes),
                 ("input", input_bytes, self.max_input_bytes),
             )
-            if size > most
+            if size > maximum
         ]
         limits = manifest.limits
         problems += [
-            f"limits.{name}: {asked:,}; this executor's max_task_{name} is {most:,}"
-            for name, asked, most in (
+            f"limits.{name}: {requested:,}; this executor's max_task_{name} is {maximum:,}"
+            for name, requested, maximum in (
                 ("wall_s", limits.wall_s, self.max_wall_s),
                 ("memory_bytes", limits.memory_bytes, self.max_memory_bytes),
             )
-            if asked > most
+            if requested > maximum
         ]
         if problems:
             raise ManifestError(*problems)
         return self.check_price(manifest)
 
     def check_price(self, manifest: Manifest) -> BidTerms:
-        """Return what is asked for a task.
-
-        Raises:
-            PriceError: The task's terms do not give as much.
-        """
+        """Return the asking price for a task, or raise `PriceError` if the task offers less."""
         asked, offered = BidTerms.asked(self.price, manifest), manifest.price
         if not asked.is_within(offered):
             raise PriceError(
-                f"asked are {asked.base} and {asked.per_gigafuel} a gigafuel,"
-                f" {asked.max_total} at most; the task offers {offered.base} and"
-                f" {offered.per_gigafuel}, {offered.max_total} at most"
+                f"the executor charges {asked.base} plus {asked.per_gigafuel} per gigafuel,"
+                f" up to {asked.max_total}; the task offers {offered.base} plus"
+                f" {offered.per_gigafuel}, up to {offered.max_total}"
             )
         return asked
 
 
 @final
 class Credit:
-    """Counts each requester's tasks that are under way, or done and not paid.
-
-    Args:
-        earnings: What is done, and whether it is paid.
-        max_tasks: Most tasks of one requester at the same time.
-    """
+    """Limits each requester to `max_tasks` in-progress or unpaid tasks."""
 
     def __init__(self, earnings: Earnings, *, max_tasks: int) -> None:
         self._earnings = earnings
@@ -117,7 +111,7 @@ class Credit:
         self._under_way: dict[TaskId, PeerId] = {}
 
     async def look(self, requester: PeerId) -> None:
-        """Find out what a requester has paid meanwhile, if it may matter for `check`.
+        """Refresh the payment status of a requester that is at its limit.
 
         Raises:
             StoreError: The channels cannot be read.
@@ -126,28 +120,22 @@ class Credit:
             await self._earnings.note_payments(requester)
 
     def check(self, requester: PeerId) -> None:
-        """Refuse a requester's next task if too many are not paid; see `look`.
-
-        Raises:
-            UnpaidTasksError: They are.
-        """
+        """Raise `UnpaidTasksError` if the requester is at its limit. Call `look` first."""
         used = self._used(requester)
         if used >= self._max:
             raise UnpaidTasksError(
-                f"{used} tasks of yours are under way or not paid, and {self._max} are"
-                " the most here: pay for what is done, then ask again"
+                f"credit limit reached: {used} tasks are in progress or unpaid (limit"
+                f" {self._max}); pay for completed tasks, then retry"
             )
 
     @contextmanager
     def given(
         self, requester: PeerId, task_id: TaskId, stream: ExpectedStream | None
     ) -> Iterator[None]:
-        """Count a task while it is under way, unless it is sure to cost nothing.
+        """Count a task against the requester's credit for the duration of the context.
 
-        Args:
-            requester: The peer that is to pay.
-            task_id: The task.
-            stream: What it may cost; None if its manifest cannot be read.
+        Free tasks are not counted, nor are tasks with an unreadable manifest (`stream`
+        is None).
         """
         if stream is not None and stream.max_total > 0:
             self._under_way[task_id] = requester
@@ -157,54 +145,48 @@ class Credit:
             self._under_way.pop(task_id, None)
 
     def _used(self, requester: PeerId) -> int:
-        under_way = {
-            one for one, owner in self._under_way.items() if owner == requester
+        in_progress = {
+            task_id for task_id, owner in self._under_way.items() if owner == requester
         }
-        # A task whose receipt is signed and not yet sent is in both.
-        return len(under_way | self._earnings.unpaid(requester))
+        # A task whose receipt is signed but not yet sent is in both sets.
+        return len(in_progress | self._earnings.unpaid(requester))
 
 
 @final
 @dataclass(slots=True)
 class _Waiting:
-    """A requester that was asked to try again."""
+    """Queue entry of a requester that was declined because no worker was free."""
 
     task_id: str
-    """What it asked for last."""
+    """The most recently requested task."""
 
-    asked_s: float
-    """When it did."""
+    requested_s: float
+    """Time of the most recent request."""
 
     offered_s: float | None = None
-    """When there was room for it first."""
+    """Time at which a worker was first reserved for the requester."""
 
 
 @final
 class Turns:
-    """The line of requesters: the one that has waited longest comes first.
-
-    Each has one place, however many tasks it has.
-    """
+    """FIFO queue of requesters, with one entry each regardless of their number of tasks."""
 
     def __init__(self) -> None:
-        self._line: dict[PeerId, _Waiting] = {}
+        self._queue: dict[PeerId, _Waiting] = {}
 
     def ahead_of(self, requester: PeerId, task_id: str, *, free: int) -> int:
-        """Return how many requesters come before one that asks now.
+        """Enqueue `requester` if necessary, and return the number of requesters ahead of it.
 
-        Args:
-            requester: The one that asks. It has a place in the line from now on.
-            task_id: For which task.
-            free: How many tasks could begin now.
+        `free` is the number of idle workers.
         """
-        self._forget()
+        self._expire()
         now_s = trio.current_time()
-        if requester not in self._line and len(self._line) < MAX_WAITING:
-            self._line[requester] = _Waiting(task_id, now_s)
+        if requester not in self._queue and len(self._queue) < MAX_WAITING:
+            self._queue[requester] = _Waiting(task_id, now_s)
         ahead = 0
-        for one, waiting in self._line.items():
-            if one == requester:
-                waiting.task_id, waiting.asked_s = task_id, now_s
+        for peer_id, waiting in self._queue.items():
+            if peer_id == requester:
+                waiting.task_id, waiting.requested_s = task_id, now_s
                 if ahead < free and waiting.offered_s is None:
                     waiting.offered_s = now_s
                 break
@@ -212,24 +194,24 @@ class Turns:
         return ahead
 
     def begin(self, requester: PeerId) -> None:
-        """Note that a task of `requester` begins: its next one goes to the end."""
-        self._line.pop(requester, None)
+        """Dequeue a requester whose task is starting; its next task joins the back."""
+        self._queue.pop(requester, None)
 
     def offer(self) -> tuple[PeerId, str] | None:
-        """Return the next requester and its task, now that there is room; or None."""
-        self._forget()
-        for requester, waiting in self._line.items():
+        """Reserve a free worker for the next requester; return it and its task id, or None."""
+        self._expire()
+        for requester, waiting in self._queue.items():
             if waiting.offered_s is None:
                 waiting.offered_s = trio.current_time()
                 return requester, waiting.task_id
         return None
 
-    def _forget(self) -> None:
-        """Remove requesters that do not ask again, or do not take their turn."""
+    def _expire(self) -> None:
+        """Drop requesters that stopped retrying or let their reservation expire."""
         now_s = trio.current_time()
-        self._line = {
-            one: waiting
-            for one, waiting in self._line.items()
-            if now_s - waiting.asked_s < GONE_AFTER_S
+        self._queue = {
+            peer_id: waiting
+            for peer_id, waiting in self._queue.items()
+            if now_s - waiting.requested_s < GONE_AFTER_S
             and (waiting.offered_s is None or now_s - waiting.offered_s < OFFERED_S)
         }

@@ -1,4 +1,4 @@
-"""Asking bidders to run a task until one accepts, and waiting for its result."""
+"""Task assignment: request bidders in order until one accepts, then await its result."""
 
 import logging
 from collections.abc import Awaitable, Callable
@@ -33,20 +33,20 @@ from zerostate.p2p import Message
 from zerostate.units import NS_PER_S
 
 MAX_ASSIGNED: Final = 64
-"""Tasks that a requester has under way concurrently; others wait."""
+"""Maximum number of concurrently assigned tasks; further tasks are queued."""
 
 MAX_UNANSWERED: Final = 3
-"""Bidders that one task's requester waits for in vain, one after the other: each costs
-some four seconds."""
+"""Maximum number of unresponsive bidders tried per task. Each costs about four seconds."""
 
 MAX_ASKING_S: Final = 12.0
-"""After this, in seconds, no further bidder is asked to run a task: as long as
-`MAX_UNANSWERED` take. A bidder that declines immediately costs next to nothing, and so nobody can use up
-the places of those behind it."""
+"""Time budget for trying bidders, equal to `MAX_UNANSWERED` timeouts.
 
-TakeLate = Callable[[pb.TaskResult, PeerId], Awaitable[bool]]
-"""Takes a result that nobody waits for any more, from its sender; returns whether it is
-new."""
+The budget is in time rather than attempts, so bidders that decline immediately cannot
+crowd out those ranked after them.
+"""
+
+LateResultHandler = Callable[[pb.TaskResult, PeerId], Awaitable[bool]]
+"""Handles a late result from the given sender; returns whether it was new."""
 
 _logger: Final = logging.getLogger("zerostate.node")
 
@@ -54,88 +54,85 @@ _logger: Final = logging.getLogger("zerostate.node")
 @final
 @dataclass(slots=True)
 class Assignment:
-    """A task that one executor was asked to run, and whose result has not come yet."""
+    """State of a task between its request to one executor and the arrival of the result."""
 
     files: TaskFiles
-    """At the terms that were agreed on."""
+    """The task, with the agreed price in its manifest."""
 
     asked: ExpectedTask
-    """What its result has to prove."""
+    """The values that the receipt must match."""
 
     is_accepted: bool = False
     is_being_accepted: bool = False
-    """Whether the executor has accepted, and that is on its way to the disk."""
-    not_begun: StoreUnavailableError | None = None
-    """Why the executor did not get the task although it has accepted."""
+    """Whether an acceptance has arrived, even if it is not persisted yet."""
+    persist_error: StoreUnavailableError | None = None
+    """The error that prevented persisting the acceptance, so that no input was sent."""
 
     answered: trio.Event = field(default_factory=trio.Event)
     """Set when the executor accepts or declines."""
 
     returned: trio.Event = field(default_factory=trio.Event)
-    """Set when an executor that went away begins to send its result."""
+    """Set when a disconnected executor returns and starts sending its result."""
 
     ended: trio.Event = field(default_factory=trio.Event)
     result: pb.TaskResult | None = None
 
     is_kept: bool = True
-    """Whether a restart will know the result; else it has to be sent again."""
+    """Whether the result was persisted. If not, the executor must resend it."""
 
     taken: trio.Event = field(default_factory=trio.Event)
-    """Set when the result is kept, or nothing more is expected."""
+    """Set when the result has been processed or the assignment is released."""
 
     is_lost: bool = False
-    """Whether the executor went away after it had accepted."""
+    """Whether the executor disconnected after accepting."""
 
     @property
     def executor(self) -> PeerId:
-        """The executor that was asked."""
         return self.asked.executor
 
     @property
     def manifest(self) -> bytes:
-        """The manifest as the executor is sent it, signed."""
+        """The signed manifest, as sent to the executor."""
         return self.asked.manifest
 
     output: OutputPieces = field(init=False)
-    """What is here of a long output."""
+    """Output chunks received so far."""
 
     sent_bytes: int = 0
-    """How much of module and input the executor has asked for, if it takes pieces."""
+    """Bytes of module and input that the executor has fetched in chunks."""
 
-    moved_at_s: float = 0.0
-    """When a piece of input or output has moved last."""
+    last_progress_s: float = 0.0
+    """Time at which the last input or output chunk was transferred."""
 
     def __post_init__(self) -> None:
         self.output = OutputPieces(self.files.manifest.limits.output_bytes)
 
     @property
-    def is_moving(self) -> bool:
-        """Whether a part of the input or of the output has arrived, and not all of it."""
+    def is_transferring(self) -> bool:
+        """Whether a chunked transfer of the input or output is in progress."""
         is_sending = 0 < self.sent_bytes < self.files.size_bytes
         return is_sending or self.output.size_bytes > 0
 
     def transfer(self) -> str | None:
-        """Return how much has moved, if it takes long enough to be reported."""
+        """Describe the progress of a chunked transfer, if there is one."""
         total_bytes = self.files.size_bytes
         if self.output.size_bytes:
-            return (
-                f"{self.output.size_bytes / (1 << 20):.0f} MiB of the output are here"
-            )
+            return f"{self.output.size_bytes / (1 << 20):.0f} MiB of output received"
         if not 0 < self.sent_bytes < total_bytes:
             return None
-        return f"{self.sent_bytes >> 20} of {total_bytes >> 20} MiB are sent"
+        return f"{self.sent_bytes >> 20} of {total_bytes >> 20} MiB sent"
 
 
 @final
 class Assignments:
-    """The tasks that others run for one requester. Made once for a node."""
+    """A requester's active assignments, and the handlers for messages from executors."""
 
-    def __init__(self, parts: Parts, late: TakeLate) -> None:
-        """Results that come later than they are waited for go to `late`."""
+    def __init__(self, parts: Parts, late: LateResultHandler) -> None:
+        """Register the handlers. Results without an active assignment are passed to `late`."""
         self._parts = parts
         self._late = late
         self._assigned: dict[TaskId, Assignment] = {}
-        self._away: dict[TaskId, Assignment] = {}
+        self._lost_assignments: dict[TaskId, Assignment] = {}
         peers, continues = parts.peers, parts.continues
         peers.handle("task_accept", self._on_accept, continues=continues)
         peers.handle("task_result", self._on_result, continues=continues)
@@ -150,51 +147,51 @@ class Assignments:
         notes: TaskNotes,
         progress: Progress,
     ) -> Assignment:
-        """Ask bidders, the best first, until one has accepted. `release` it in the end.
+        """Try bidders in rank order until one accepts. The caller must call `release`.
 
-        No further one is asked after `MAX_UNANSWERED` did not answer, or `MAX_ASKING_S`
-        have passed. Each that does not accept is reported in `progress` and `notes`; one that
-        does not answer, or declines what it has bid for, goes into the history, too. Once
-        the next one is asked, the one before can no longer accept.
+        Stops after `MAX_UNANSWERED` timeouts or `MAX_ASKING_S`. Each failed attempt is
+        reported to `progress` and `notes`; timeouts and declined bids also count in the
+        executor history. Once the next bidder is tried, the previous one can no longer
+        accept.
 
         Raises:
-            ExecutorBusyError: `MAX_ASSIGNED` tasks are under way.
+            ExecutorBusyError: `MAX_ASSIGNED` tasks are already assigned.
             NoExecutorError: All bids have expired.
-            ZeroStateError: Why the last bidder that was asked did not accept.
+            ZeroStateError: The error from the last bidder tried.
         """
         if len(self._assigned) >= MAX_ASSIGNED:
-            raise ExecutorBusyError(f"{MAX_ASSIGNED} tasks are under way")
-        declined: ZeroStateError = NoExecutorError("all bids have expired")
-        asked = unanswered = 0
+            raise ExecutorBusyError(f"{MAX_ASSIGNED} tasks are already in progress")
+        last_error: ZeroStateError = NoExecutorError("all bids have expired")
+        attempts = timeouts = 0
         until_ns = self._parts.clock.monotonic_ns() + round(MAX_ASKING_S * NS_PER_S)
         for bid in choice.ranked:
             now_ns = self._parts.clock.monotonic_ns()
-            if unanswered == MAX_UNANSWERED or (asked and now_ns >= until_ns):
+            if timeouts == MAX_UNANSWERED or (attempts and now_ns >= until_ns):
                 break
             if not bid.stands(now_ns):
                 continue
-            if asked:
-                text = f"{report.executor} did not accept ({declined}); asking the next"
+            if attempts:
+                text = f"{report.executor} did not accept ({last_error}); trying the next bidder"
                 await progress("task.declined", text)
-            asked += 1
+            attempts += 1
             report.executor = bid.executor
-            notes.asked(asked)
+            notes.asked(attempts)
             try:
-                return await self._ask(guild_id, files, bid, report)
+                return await self._send_request(guild_id, files, bid, report)
             except (
                 P2PError,
                 NotAMemberError,
                 ExecutorBusyError,
-                ManifestError,  # not within that one's limits
+                ManifestError,  # exceeds this executor's limits
             ) as exc:
-                declined = exc
-                unanswered += is_silence(exc)
-                self._note_declined(bid, report.task_id, exc)
+                last_error = exc
+                timeouts += is_silence(exc)
+                self._record_declined(bid, report.task_id, exc)
                 notes.declined(bid.executor, exc)
-        raise declined
+        raise last_error
 
     def release(self, task_id: TaskId, guild_id: GuildId) -> PeerId | None:
-        """Expect nothing more in that guild; return an executor that may still work."""
+        """End the task's assignment in a guild; return its executor if it may still be working."""
         assignment = self._assigned.get(task_id)
         if assignment is None or assignment.asked.guild_id != guild_id:
             return None
@@ -203,45 +200,45 @@ class Assignments:
         return None if assignment.result is not None else assignment.executor
 
     def expect_back(self, lost: Assignment) -> Assignment:
-        """Take the result of an executor that went away, until another has accepted.
+        """Continue to accept a result from a lost executor until another one accepts the task.
 
         Returns:
-            What has `returned` when the result begins to come.
+            An assignment whose `returned` event is set when the result starts to arrive.
         """
-        again = Assignment(lost.files, lost.asked, is_accepted=True)
-        self._away[lost.asked.task_id] = again
-        return again
+        resumed = Assignment(lost.files, lost.asked, is_accepted=True)
+        self._lost_assignments[lost.asked.task_id] = resumed
+        return resumed
 
-    def expect_no_more(self, again: Assignment) -> None:
-        """Undo `expect_back`; an executor that has returned stays."""
-        if self._away.get(again.asked.task_id) is again:
-            del self._away[again.asked.task_id]
+    def expect_no_more(self, resumed: Assignment) -> None:
+        """Undo `expect_back`. An executor that has already returned stays assigned."""
+        if self._lost_assignments.get(resumed.asked.task_id) is resumed:
+            del self._lost_assignments[resumed.asked.task_id]
 
     def transfer(self, task_id: TaskId) -> str | None:
-        """Return how far a task's input or output is on its way, if that takes long."""
+        """Describe the progress of a task's chunked transfer, if there is one."""
         assignment = self._assigned.get(task_id)
         return None if assignment is None else assignment.transfer()
 
     async def wait_for_result(
         self, assignment: Assignment, deadline_s: float
     ) -> pb.TaskResult:
-        """Return the result as it came, with its whole output.
+        """Wait for the result, and return it unverified with its output reassembled.
 
-        The deadline starts anew whenever a piece of input or output has arrived. An
-        executor that goes away in the middle of them may come back and continue.
+        The deadline restarts with every input or output chunk. An executor that
+        disconnects during a transfer may reconnect and resume.
 
         Raises:
-            PeerLostError: The executor went away.
-            TaskDeadlineError: Time is up.
+            PeerLostError: The executor disconnected.
+            TaskDeadlineError: The deadline expired.
         """
         is_lost = False
-        assignment.moved_at_s = trio.current_time()
+        assignment.last_progress_s = trio.current_time()
         async with trio.open_nursery() as nursery:
 
             async def watch() -> None:
                 nonlocal is_lost
                 await self._parts.peers.wait_lost(assignment.executor)
-                while assignment.is_moving and await is_back(
+                while assignment.is_transferring and await is_back(
                     self._parts.peers, assignment.executor
                 ):
                     await self._parts.peers.wait_lost(assignment.executor)
@@ -250,7 +247,7 @@ class Assignments:
 
             nursery.start_soon(watch)
             while not assignment.ended.is_set():
-                until_s = assignment.moved_at_s + deadline_s
+                until_s = assignment.last_progress_s + deadline_s
                 if trio.current_time() >= until_s:
                     break
                 with trio.move_on_at(until_s):
@@ -260,31 +257,31 @@ class Assignments:
             return assignment.result
         if is_lost:
             raise PeerLostError(
-                f"executor {assignment.executor} went away during the task"
+                f"executor {assignment.executor} disconnected during the task"
             )
         raise TaskDeadlineError(f"no result within {deadline_s:.0f} s").with_hint(
             "the executor accepted the task, but did not respond in time;"
-            " --deadline allows more"
+            " increase --deadline"
         )
 
-    async def _ask(
+    async def _send_request(
         self, guild_id: GuildId, files: TaskFiles, bid: Bid, report: TaskReport
     ) -> Assignment:
-        back = self._assigned.get(report.task_id)
-        if back is not None and back.returned.is_set():
-            raise NoExecutorError(f"{back.executor} is back with the result")
-        at_its_price = replace(files, manifest=agreed(bid, files.manifest))
+        previous = self._assigned.get(report.task_id)
+        if previous is not None and previous.returned.is_set():
+            raise NoExecutorError(f"{previous.executor} reconnected with the result")
+        priced_files = replace(files, manifest=agreed(bid, files.manifest))
         asked = ExpectedTask(
             task_id=report.task_id,
             trace_id=report.trace_id,
             guild_id=guild_id,
             requester=self._parts.peers.peer_id,
             executor=bid.executor,
-            manifest=seal_manifest(self._parts.identity, at_its_price.manifest),
+            manifest=seal_manifest(self._parts.identity, priced_files.manifest),
             input_sha256=files.input_sha256.hex(),
             input_bytes=len(files.input),
         )
-        assignment = Assignment(at_its_price, asked)
+        assignment = Assignment(priced_files, asked)
         self._assigned[report.task_id] = assignment
         request = _request(guild_id, assignment, report)
         try:
@@ -298,15 +295,15 @@ class Assignments:
         except P2PError:
             if not assignment.is_being_accepted:
                 raise
-            # It may be at work, so `wait_for_result` decides what becomes of it.
+            # The executor may already be running it, so let `wait_for_result` decide.
             await assignment.answered.wait()
-        if assignment.not_begun is not None:
-            raise assignment.not_begun
+        if assignment.persist_error is not None:
+            raise assignment.persist_error
         if not assignment.is_accepted and assignment.result is not None:
             raise failure_of(assignment.result)
         return assignment
 
-    def _note_declined(
+    def _record_declined(
         self, bid: Bid, task_id: TaskId, failure: ZeroStateError
     ) -> None:
         _logger.warning("%s did not accept %s: %s", bid.executor, task_id, failure)
@@ -317,37 +314,38 @@ class Assignments:
 
     async def _on_accept(self, message: Message) -> bytes:
         accept = parse(pb.TaskAccept, message.body)
-        assignment = self._of(accept.task_id, message.author)
-        # Of two that have the task, the first to bring the result would be paid.
-        self._away.pop(assignment.asked.task_id, None)
+        assignment = self._assignment_for(accept.task_id, message.author)
+        # Stop accepting the lost executor's result, or the two would race for payment.
+        self._lost_assignments.pop(assignment.asked.task_id, None)
         assignment.is_being_accepted = True
         begun = self._parts.begun.get(assignment.asked.task_id)
         if begun is not None and not assignment.is_accepted:
             try:
-                # Before it can run the task: what it then earns, a restart has to know.
+                # Persist before sending the input, so that the debt survives a restart.
                 await self._parts.begun.keep(
                     assignment.asked.task_id, replace(begun, asked=assignment.asked)
                 )
             except StoreUnavailableError as exc:
-                assignment.not_begun = exc
+                assignment.persist_error = exc
                 assignment.answered.set()
                 raise
         assignment.is_accepted = True
         assignment.answered.set()
         piece = input_for(accept, assignment.files)
         if accept.offset >= assignment.sent_bytes and piece.piece:
-            # Asking for the same again must not keep the requester waiting.
+            # Repeated requests for the same chunk must not extend the deadline.
             assignment.sent_bytes = accept.offset + len(piece.piece)
-            assignment.moved_at_s = trio.current_time()
+            assignment.last_progress_s = trio.current_time()
         return piece.SerializeToString()
 
     async def _on_result(self, message: Message) -> bytes:
         result = parse(pb.TaskResult, message.body)
         assignment = self._awaiting(result, message.author)
         if assignment is None:
-            away = self._away.get(TaskId(result.task_id))
-            if away is not None and away.executor == message.author:
-                # It says that it has given up, and another one is looked for.
+            lost = self._lost_assignments.get(TaskId(result.task_id))
+            if lost is not None and lost.executor == message.author:
+                # The lost executor reports that it aborted; a replacement is being
+                # sought.
                 return pb.Ack().SerializeToString()
             is_new = await self._late(result, message.author)
             return pb.Ack(duplicate=not is_new).SerializeToString()
@@ -355,42 +353,43 @@ class Assignments:
         if result.is_piece:
             is_duplicate = is_duplicate or not assignment.output.add(result)
             if not is_duplicate:
-                assignment.moved_at_s = trio.current_time()
+                assignment.last_progress_s = trio.current_time()
         elif not is_duplicate:
             assignment.output.complete(result)
             assignment.result = result
             assignment.answered.set()
             assignment.ended.set()
-        if self._away.get(assignment.asked.task_id) is assignment:
-            # From now on nobody else can accept the task: this executor is the one to pay.
+        if self._lost_assignments.get(assignment.asked.task_id) is assignment:
+            # No other executor can accept the task now; this one will be paid.
             self._assigned[assignment.asked.task_id] = assignment
             self.expect_no_more(assignment)
             assignment.returned.set()
         if assignment.is_accepted and not result.is_piece:
-            # The executor forgets the result once we answer, so it must be stored first.
+            # The executor deletes the result once it is acknowledged, so persist it
+            # first.
             await assignment.taken.wait()
             if not assignment.is_kept:
-                raise StoreUnavailableError("the result is not kept; send it again")
+                raise StoreUnavailableError("failed to store the result; resend it")
         return pb.Ack(duplicate=is_duplicate).SerializeToString()
 
     def _awaiting(self, result: pb.TaskResult, author: PeerId) -> Assignment | None:
-        """Return whose result `author` sends; None if nobody waits for one.
+        """Return the assignment that a result belongs to, or None if the result is late.
 
         Raises:
-            NotAMemberError: Another one has the task.
+            NotAMemberError: The task is assigned to a different executor.
         """
-        away = self._away.get(TaskId(result.task_id))
+        lost = self._lost_assignments.get(TaskId(result.task_id))
         is_done = result.is_piece or result.receipt
-        if away is not None and away.executor == author and is_done:
-            return away
+        if lost is not None and lost.executor == author and is_done:
+            return lost
         if result.task_id not in self._assigned:
             return None
-        return self._of(result.task_id, author)
+        return self._assignment_for(result.task_id, author)
 
-    def _of(self, task_id: str, author: PeerId) -> Assignment:
+    def _assignment_for(self, task_id: str, author: PeerId) -> Assignment:
         assignment = self._assigned.get(TaskId(task_id))
         if assignment is None or assignment.executor != author:
-            raise NotAMemberError(f"{author} does not execute {task_id[:80]!r}")
+            raise NotAMemberError(f"{author} is not the executor of {task_id[:80]!r}")
         return assignment
 
 

@@ -1,4 +1,4 @@
-"""The requester's side of finding an executor: offer a task, gather bids, choose."""
+"""Requester side of the auction: broadcast a task offer, collect bids and rank them."""
 
 import json
 import logging
@@ -39,21 +39,22 @@ from zerostate.p2p import Message, Published
 from zerostate.units import NS_PER_MS
 
 BID_WINDOW_S: Final = 1.5
-"""Longest wait for further bids once there is one, in seconds."""
+"""How long to wait for further bids after the first."""
 
 LONGEST_WINDOW_S: Final = 4.0
-"""Longest wait for the first bid, in seconds: as long as one executor is given to accept
-a task, on both ways."""
+"""Timeout for the first bid. It matches the timeout for an executor to accept a task."""
 
 RESEND_S: Final = 1.0
-"""After this, in seconds, the offer is also sent directly to those that have not bid:
-gossip is best effort. A bid over gossip takes some milliseconds."""
+"""Delay before resending the offer directly to candidates that have not responded.
+
+Gossip is best effort, and normally yields a bid within milliseconds.
+"""
 
 MAX_OFFERS: Final = 256
-"""Offers that are remembered, for bids that come late; the oldest is forgotten first."""
+"""Number of offers retained for late bids; the oldest is evicted first."""
 
 MAX_REASON_CHARS: Final = 200
-"""Most of an executor's own words that an error repeats, in characters."""
+"""Maximum length of an executor's message when quoted in an error."""
 
 _logger: Final = logging.getLogger("zerostate.node")
 
@@ -61,16 +62,16 @@ _logger: Final = logging.getLogger("zerostate.node")
 @final
 @dataclass(slots=True)
 class _Offer:
-    """A task on offer."""
+    """The responses to one task offer."""
 
     candidates: dict[PeerId, Member]
     bids: dict[PeerId, Bid] = field(default_factory=dict)
     refusals: dict[PeerId, str] = field(default_factory=dict)
-    """Executors that decline the task, each with the code of its reason."""
+    """Error code of each executor that declined."""
 
-    is_over: bool = False
-    heard: trio.Event = field(default_factory=trio.Event)
-    """Set, and replaced, when somebody answers."""
+    is_closed: bool = False
+    changed: trio.Event = field(default_factory=trio.Event)
+    """Set and replaced on every response."""
 
     def waits_for(self, executor: PeerId) -> bool:
         return executor not in self.bids and executor not in self.refusals
@@ -80,10 +81,10 @@ class _Offer:
         return not any(map(self.waits_for, self.candidates))
 
     def wake(self) -> None:
-        self.heard.set()
-        self.heard = trio.Event()
+        self.changed.set()
+        self.changed = trio.Event()
 
-    def refuse(self, executor: PeerId, code: str) -> None:
+    def record_refusal(self, executor: PeerId, code: str) -> None:
         if self.waits_for(executor):
             self.refusals[executor] = code
             self.wake()
@@ -91,7 +92,7 @@ class _Offer:
 
 @final
 class Market:
-    """Finds executors for one requester's tasks. Made once for a node."""
+    """Runs the auctions for a requester's tasks."""
 
     def __init__(
         self,
@@ -100,10 +101,7 @@ class Market:
         has_room: Callable[[TaskId], None],
         limit: int = MAX_OFFERS,
     ) -> None:
-        """Offer tasks from `choose` on.
-
-        `has_room` is called when an executor that has refused a task could begin it.
-        """
+        """`has_room` is called when an executor that declined a task has a free worker."""
         self._parts = parts
         self._limit = limit
         self._has_room = has_room
@@ -119,23 +117,25 @@ class Market:
         task_id: TaskId,
         refused: Collection[tuple[Member, ZeroStateError]] = (),
     ) -> Choice:
-        """Return the acceptable bids, the best first; at least one.
+        """Return the acceptable bids, best first. There is always at least one.
 
-        The only candidate's bid is what it asked when it joined; nothing is sent. Several
-        are made an offer, and have `BID_WINDOW_S` from the first bid on.
+        A sole candidate is not contacted: the price with which it joined the guild is
+        its bid. Otherwise the offer is broadcast, and bidding closes `BID_WINDOW_S`
+        after the first bid.
 
         Args:
-            guild: Of which all candidates are members.
-            candidates: Members who offer all that the task needs.
-            files: The task.
-            task_id: Its id.
-            refused: Who has refused it in other guilds, and why; an error says that, too.
+            guild: The task's guild.
+            candidates: Members that offer all required capabilities.
+            files: The task's contents.
+            task_id: The task's id.
+            refused: Rejections from earlier guilds, to include in error messages.
 
         Raises:
-            NoExecutorError: There are no candidates, or none that bids within the terms.
-            ExecutorBusyError: The same, and some may bid later.
-            UnpaidTasksError: The same, and some would if they were paid.
-            ManifestError: The manifest is larger than any executor would take.
+            NoExecutorError: There is no candidate or no acceptable bid.
+            ExecutorBusyError: There is no acceptable bid, but some candidates are only
+                busy.
+            UnpaidTasksError: There is no acceptable bid, but some candidates await payment.
+            ManifestError: The manifest exceeds the size limit.
             GuildError: The guild has ended.
             P2PError: The offer could not be published.
         """
@@ -152,17 +152,22 @@ class Market:
             now_ns=now_ns,
         )
         if not choice.ranked:
-            everybody = (*(one for one, _ in refused), *candidates)
-            # A refusal names no amounts, so they are those that its author joined with.
-            asked = _standing_bids(everybody, files.manifest) | bids
+            all_candidates = (*(member for member, _ in refused), *candidates)
+            # A rejection carries no price, so use the price with which the member
+            # joined.
+            prices = _standing_bids(all_candidates, files.manifest) | bids
             earlier = {
-                one.peer_id: _reason(why, asked[one.peer_id], files.manifest)
-                for one, why in refused
+                member.peer_id: _reason(reason, prices[member.peer_id], files.manifest)
+                for member, reason in refused
             }
             reasons = {**earlier, **refusals, **choice.faults}
-            too_high = [asked[one] for one, why in reasons.items() if why == "price"]
-            raise _kind_of(reasons.values())(
-                _why_nobody(guild, everybody, files, reasons)
+            too_high = [
+                prices[peer_id]
+                for peer_id, reason in reasons.items()
+                if reason == "price"
+            ]
+            raise _error_type_for(reasons.values())(
+                _no_executor_message(guild, all_candidates, files, reasons)
                 + _lowest_price(too_high, files.manifest)
             )
         return choice
@@ -174,7 +179,7 @@ class Market:
         files: TaskFiles,
         task_id: TaskId,
     ) -> _Offer:
-        offer = _Offer({one.peer_id: one for one in candidates})
+        offer = _Offer({member.peer_id: member for member in candidates})
         self._offers[task_id] = offer
         if len(self._offers) > self._limit:
             self._offers.popitem(last=False)
@@ -193,34 +198,34 @@ class Market:
             )
             await self._gather(offer, published)
         finally:
-            offer.is_over = True
+            offer.is_closed = True
         return offer
 
     async def _gather(self, offer: _Offer, published: Published) -> None:
-        """Wait for bids until all have answered, or time is up."""
+        """Wait until all candidates have responded or the bidding window closes."""
         async with trio.open_nursery() as nursery:
             for executor in offer.candidates:
-                nursery.start_soon(self._remind, offer, published, executor)
+                nursery.start_soon(self._resend_offer, offer, published, executor)
             with trio.move_on_after(LONGEST_WINDOW_S):
                 while not offer.bids and not offer.is_complete:
-                    await offer.heard.wait()
+                    await offer.changed.wait()
             with trio.move_on_after(BID_WINDOW_S):
                 while offer.bids and not offer.is_complete:
-                    await offer.heard.wait()
+                    await offer.changed.wait()
             nursery.cancel_scope.cancel()
 
-    async def _remind(
+    async def _resend_offer(
         self, offer: _Offer, published: Published, executor: PeerId
     ) -> None:
-        """Send the offer to a candidate directly, if it has not answered by then."""
+        """Resend the offer directly to a candidate that has not responded within `RESEND_S`."""
         await trio.sleep(RESEND_S)
         if not offer.waits_for(executor):
             return
-        _logger.info("%s has not bid; sending the offer direct", executor)
+        _logger.info("%s has not bid; resending the offer directly", executor)
         try:
             await self._parts.peers.deliver_direct(published, executor)
         except P2PError as exc:
-            offer.refuse(executor, exc.code)
+            offer.record_refusal(executor, exc.code)
 
     async def _on_bid(self, message: Message) -> bytes:
         body = _parse_bid(message)
@@ -234,9 +239,9 @@ class Market:
                 f"{message.author} was not offered {body.task_id[:80]!r}"
             )
         is_duplicate = not offer.waits_for(message.author)
-        if not offer.is_over and not is_duplicate:
+        if not offer.is_closed and not is_duplicate:
             if body.refusal:
-                offer.refuse(message.author, known_code(body.refusal))
+                offer.record_refusal(message.author, known_code(body.refusal))
             else:
                 expires_ns = (
                     self._parts.clock.monotonic_ns() + body.valid_ms * NS_PER_MS
@@ -249,7 +254,9 @@ class Market:
 def _parse_bid(message: Message) -> pb.TaskBid:
     body = parse(pb.TaskBid, message.body)
     if not body.price_base <= body.price_max_total <= MAX_AMOUNT:
-        raise WireError("the bid's base is above its maximum, or that above 2**63 - 1")
+        raise WireError(
+            "invalid bid: expected price_base <= price_max_total <= 2**63 - 1"
+        )
     return body
 
 
@@ -264,11 +271,11 @@ def _bid(member: Member, body: pb.TaskBid, expires_ns: int) -> Bid:
 
 
 def _standing_bids(members: Iterable[Member], manifest: Manifest) -> dict[PeerId, Bid]:
-    return {one.peer_id: standing_bid(one, manifest) for one in members}
+    return {member.peer_id: standing_bid(member, manifest) for member in members}
 
 
 def _reason(refusal: ZeroStateError, standing: Bid, manifest: Manifest) -> str:
-    """Return in short why one executor of an earlier guild did not take the task."""
+    """Return a short reason why an executor in an earlier guild declined the task."""
     if not standing.terms.is_within(manifest.price):
         return "price"
     if isinstance(refusal, NoExecutorError):
@@ -276,13 +283,13 @@ def _reason(refusal: ZeroStateError, standing: Bid, manifest: Manifest) -> str:
     return f'"{shorten(str(refusal), MAX_REASON_CHARS, placeholder=" …")}"'
 
 
-def _kind_of(reasons: Collection[str]) -> type[ZeroStateError]:
-    """Return the error for reasons not to bid: the one that passes most easily."""
+def _error_type_for(reasons: Collection[str]) -> type[ZeroStateError]:
+    """Return the most easily recoverable error type among the rejection `reasons`."""
     kinds = (ExecutorBusyError, UnpaidTasksError)
-    return next((one for one in kinds if one.code in reasons), NoExecutorError)
+    return next((kind for kind in kinds if kind.code in reasons), NoExecutorError)
 
 
-def _why_nobody(
+def _no_executor_message(
     guild: Membership,
     candidates: tuple[Member, ...],
     files: TaskFiles,
@@ -292,18 +299,18 @@ def _why_nobody(
         needed = ", ".join(files.manifest.capabilities)
         return f"no member of {guild.guild_id} offers {needed}; add a peer that does"
     counts = Counter(reasons.values())
-    counts["no answer"] = len(candidates) - len(reasons)
+    counts["no response"] = len(candidates) - len(reasons)
     if len(candidates) == 1:
-        ((why, _),) = counts.most_common(1)
-        return f"the only executor does not take the task at its terms: {why}"
+        ((reason, _),) = counts.most_common(1)
+        return f"the only executor declined the task: {reason}"
     summary = ", ".join(
-        f"{why} ({count})" for why, count in sorted(counts.items()) if count
+        f"{reason} ({count})" for reason, count in sorted(counts.items()) if count
     )
-    return f"none of {len(candidates)} executors takes the task at its terms: {summary}"
+    return f"none of {len(candidates)} executors accepted the task's terms: {summary}"
 
 
 def _lowest_price(bids: list[Bid], manifest: Manifest) -> str:
-    """Return the end of a message: what the cheapest of `bids` needs in the manifest."""
+    """Return an error message suffix with the manifest price that the cheapest bid requires."""
     lowest = min(
         (bid.terms for bid in bids if not bid.terms.is_within(manifest.price)),
         key=lambda terms: terms.cost(manifest.limits.fuel),
@@ -311,4 +318,4 @@ def _lowest_price(bids: list[Bid], manifest: Manifest) -> str:
     )
     if lowest is None:
         return ""
-    return f"; the cheapest asks for {json.dumps({'price': asdict(lowest)})}"
+    return f"; the cheapest requires {json.dumps({'price': asdict(lowest)})}"

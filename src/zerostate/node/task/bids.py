@@ -1,4 +1,4 @@
-"""Prices, bids, and the order in which a requester prefers them. Pure."""
+"""Prices, bids and bid ranking. This module performs no I/O."""
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
@@ -10,44 +10,46 @@ from zerostate.guild import Member
 from zerostate.ids import PeerId
 
 Fault = Literal["capability", "price", "expired"]
-"""Why a bid cannot have the task."""
+"""The reason why a bid is ineligible."""
 
 CHEAPEST_SHARE: Final = Fraction(1, 4)
-"""A bid below this share of what the task offers, for its whole fuel, is compared as if
-it asked so much: a bidder that asks nothing would come first however seldom it delivers."""
+"""Price floor for ranking, as a fraction of the task's offer at its fuel limit.
+
+Without it, a bid of zero would win however unreliable the bidder is.
+"""
 
 Reliability = Callable[[PeerId], Fraction]
-"""Returns the share of tasks that a peer is expected to complete, above 0, up to 1."""
+"""Returns a peer's estimated completion probability, in (0, 1]."""
 
 
 @final
 @dataclass(frozen=True, slots=True)
 class Price:
-    """What an executor asks of everybody for a good result, in the smallest unit."""
+    """An executor's list price for a successful task, in minor units."""
 
     base: int
     per_gigafuel: int
-    """For each thousand million units of fuel, and pro rata."""
+    """Price per billion units of fuel, charged pro rata."""
 
     @classmethod
     def if_named(cls, base: int | None, per_gigafuel: int | None) -> Self | None:
-        """Return the price; None unless both of its parts are named."""
+        """Return a price if both components are set, otherwise None."""
         return None if base is None or per_gigafuel is None else cls(base, per_gigafuel)
 
 
 @final
 @dataclass(frozen=True, slots=True)
 class BidTerms:
-    """What is asked for one task, in the smallest unit."""
+    """The asking price for one task, in minor units."""
 
     base: int
     per_gigafuel: int
     max_total: int
-    """Most that is asked, however much fuel is used."""
+    """Price cap, regardless of the fuel used."""
 
     @classmethod
     def asked(cls, price: Price | None, manifest: Manifest) -> Self:
-        """Return what `price` comes to for a task; None takes what the task offers."""
+        """Return the terms that `price` implies for a task; None accepts the task's own offer."""
         if price is None:
             offered = manifest.price
             return cls(offered.base, offered.per_gigafuel, offered.max_total)
@@ -55,7 +57,7 @@ class BidTerms:
         return cls(price.base, price.per_gigafuel, price.base + for_fuel)
 
     def is_within(self, terms: PriceTerms) -> bool:
-        """Whether `terms` give as much, at any use of fuel."""
+        """Return whether `terms` pay at least as much at every fuel usage."""
         return (
             self.base <= terms.base
             and self.per_gigafuel <= terms.per_gigafuel
@@ -63,7 +65,7 @@ class BidTerms:
         )
 
     def cost(self, fuel: int) -> int:
-        """Return what is to be paid if all of `fuel` is used."""
+        """Return the price of a run that consumes `fuel`."""
         for_fuel = -(-self.per_gigafuel * fuel // GIGAFUEL)
         return min(self.base + for_fuel, self.max_total)
 
@@ -71,46 +73,45 @@ class BidTerms:
 @final
 @dataclass(frozen=True, slots=True)
 class Bid:
-    """What one executor asks for one task."""
+    """One executor's bid for one task."""
 
     executor: PeerId
     terms: BidTerms
     capabilities: tuple[str, ...]
-    """As the executor signed them when it joined."""
+    """The capabilities that the executor signed when it joined the guild."""
 
     tasks_ahead: int = 0
-    """Tasks under way there, as it says."""
+    """Self-reported number of tasks in progress."""
 
     expires_ns: int | None = None
-    """From then on, by the requester's monotonic clock, the bid does not stand; None: it
-    does as long as the guild."""
+    """Expiry on the requester's monotonic clock; None if valid for the guild's lifetime."""
 
     @property
     def is_for_the_task(self) -> bool:
-        """Whether the bidder was offered the task, and did not only join at a price."""
+        """Whether this is a response to the task's offer rather than a standing bid."""
         return self.expires_ns is not None
 
     def stands(self, now_ns: int) -> bool:
-        """Whether it does at `now_ns`."""
+        """Return whether the bid is still valid at `now_ns`."""
         return self.expires_ns is None or now_ns < self.expires_ns
 
 
 @final
 @dataclass(frozen=True, slots=True)
 class Choice:
-    """What came of comparing bids."""
+    """The result of ranking bids."""
 
     ranked: tuple[Bid, ...]
-    """Acceptable bids, the best first."""
+    """Eligible bids, best first."""
 
     faults: Mapping[PeerId, Fault]
-    """The other bidders, and why their bids are not acceptable."""
+    """The reason for each ineligible bid, by bidder."""
 
 
 def standing_bid(member: Member, manifest: Manifest) -> Bid:
-    """Return what `member` asked when it joined the guild, as its bid for a task.
+    """Derive a bid from the price with which `member` joined the guild.
 
-    A member that named no price takes what the task offers.
+    A member without a price accepts the task's offer.
     """
     price = Price.if_named(member.price_base, member.price_per_gigafuel)
     terms = BidTerms.asked(price, manifest)
@@ -124,37 +125,36 @@ def choose(
     *,
     now_ns: int,
 ) -> Choice:
-    """Return which bids may have a task, in the order of preference.
+    """Filter and rank the bids for a task.
 
-    A bid may not that lacks one of the capabilities, asks for more than the requester's
-    terms give, or has expired. Of the others come first
+    A bid is ineligible if it lacks a required capability, exceeds the requester's terms
+    or has expired. Eligible bids are ordered by:
 
-    1. the cheapest: by what the whole fuel would cost, at least `CHEAPEST_SHARE` of what
-       the task offers for it, divided by the bidder's reliability, so that one that
-       completes every second task has to ask half as much;
-    2. the more reliable;
-    3. the lower price for the whole fuel;
-    4. the lower terms: base, then fuel, then maximum;
-    5. the bidder with fewer tasks ahead;
-    6. the lower peer id.
+    1. lowest expected cost: the price at the fuel limit, floored at `CHEAPEST_SHARE` of
+       the task's offer, divided by the bidder's reliability;
+    2. highest reliability;
+    3. lowest price at the fuel limit;
+    4. lowest terms: base, then per gigafuel, then cap;
+    5. fewest tasks ahead;
+    6. lowest peer id.
 
-    So a bid that is higher, or whose bidder is less reliable, or busier, never comes
-    before one that is the same in all else.
+    The order is monotonic: a higher price, lower reliability or longer queue never
+    improves a bid's rank.
 
     Args:
-        bids: At most one of each executor.
-        reliability: What to expect of each.
-        manifest: The task, at the requester's terms.
-        now_ns: The time, by the monotonic clock.
+        bids: At most one per executor.
+        reliability: Estimated completion probability of each bidder.
+        manifest: The task, with the requester's terms.
+        now_ns: Current monotonic time.
     """
     fuel = manifest.limits.fuel
-    cheapest = CHEAPEST_SHARE * manifest.price.price(fuel)
+    price_floor = CHEAPEST_SHARE * manifest.price.price(fuel)
     faults: dict[PeerId, Fault] = {}
-    good: list[Bid] = []
+    eligible: list[Bid] = []
     for bid in bids:
         fault = _fault(bid, manifest, now_ns)
         if fault is None:
-            good.append(bid)
+            eligible.append(bid)
         else:
             faults[bid.executor] = fault
 
@@ -164,7 +164,7 @@ def choose(
         share, terms = reliability(bid.executor), bid.terms
         cost = terms.cost(fuel)
         return (
-            max(Fraction(cost), cheapest) / share,
+            max(Fraction(cost), price_floor) / share,
             -share,
             cost,
             terms.base,
@@ -174,13 +174,13 @@ def choose(
             bid.executor,
         )
 
-    return Choice(tuple(sorted(good, key=preference)), faults)
+    return Choice(tuple(sorted(eligible, key=preference)), faults)
 
 
 def agreed(bid: Bid, manifest: Manifest) -> Manifest:
     """Return `manifest` with the bid's terms, which must be within its own.
 
-    Which failures are paid is not bid for: that stays as the requester offers it.
+    The ``on_failure`` policy is not negotiated, and keeps the requester's value.
     """
     terms = PriceTerms(
         base=bid.terms.base,

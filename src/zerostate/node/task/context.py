@@ -1,4 +1,4 @@
-"""What a requester and an executor work with."""
+"""Dependency containers for the requester and the executor."""
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -21,7 +21,7 @@ from zerostate.p2p import Message, PeerNode
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Parts:
-    """The surroundings of one requester."""
+    """The dependencies of a requester."""
 
     peers: PeerNode
     guilds: GuildService
@@ -35,17 +35,16 @@ class Parts:
     tracer: NodeTracer
 
     traces: TaskTraces = field(default_factory=TaskTraces)
-    """To which trace each of its tasks belongs."""
 
     @property
     def continues(self) -> Callable[[Message], bool]:
-        """Returns whether an executor's message is in the trace that its task belongs to."""
+        """Predicate that checks whether an executor's message is in its task's trace."""
         return partial(self.traces.has_answer, self.peers.peer_id)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ExecutorParts:
-    """The surroundings of one executor."""
+    """The dependencies of an executor."""
 
     peers: PeerNode
     guilds: GuildService
@@ -53,7 +52,5 @@ class ExecutorParts:
     terms: ExecutorTerms
 
     earnings: Earnings
-    """What its tasks have earned."""
 
     results: Results
-    """What they came to, until their requesters have taken it."""

@@ -1,4 +1,4 @@
-"""The other side of a task: bid, accept the request, run it, answer with a receipt."""
+"""Executor side of a task: bid, accept, execute, and return the result with a receipt."""
 
 import hashlib
 import logging
@@ -41,18 +41,19 @@ from zerostate.semconv import attributes as attr
 from zerostate.units import Minor
 
 BID_TIMEOUT_S: Final = 4.0
-"""Longest wait until a bid is taken, in seconds; later the requester has chosen."""
+"""Timeout for delivering a bid; by then the requester has closed the auction."""
 
 BID_VALID_S: Final = 30.0
-"""How long a bid stands, in seconds: the requester may ask others first."""
+"""Validity period of a bid, long enough for the requester to try other bidders first."""
 
-CALL_TIMEOUT_S: Final = 1.0
-"""Longest that the result of a task waits until the next requester is called, in
-seconds."""
+NOTIFY_TIMEOUT_S: Final = 1.0
+"""Timeout for notifying the next requester of a free worker, which delays the result."""
 
 MAX_ENDED: Final = 1_024
-"""Tasks that have ended for which what was paid meanwhile may still arrive; the oldest is
-forgotten first. Many times what runs concurrently."""
+"""Number of finished tasks for which in-flight streaming payments are still accepted.
+
+The oldest is evicted first. The limit is far above the number of concurrent tasks.
+"""
 
 _Task = TypeVar("_Task", pb.TaskOffer, pb.TaskRequest)
 
@@ -61,17 +62,17 @@ _logger: Final = logging.getLogger("zerostate.node")
 
 @final
 class Executor:
-    """Runs the tasks that members of this peer's guilds ask for."""
+    """Executes tasks requested by members of this peer's guilds."""
 
     def __init__(self, parts: ExecutorParts) -> None:
         self._parts = parts
         guilds, terms = parts.guilds, parts.terms
-        self._under_way: dict[TaskId, ExpectedStream | None] = {}
+        self._in_progress: dict[TaskId, ExpectedStream | None] = {}
         self._ended: OrderedDict[TaskId, ExpectedStream] = OrderedDict()
         self._credit = Credit(parts.earnings, max_tasks=terms.max_unpaid_tasks)
         self._traces = TaskTraces()
         self._turns = Turns()
-        guilds.join_last_if(lambda: len(self._under_way) >= terms.workers)
+        guilds.join_last_if(lambda: len(self._in_progress) >= terms.workers)
         guilds.on_message(
             "task_offer", self._on_offer, continues=self._is_offered_in_its_trace
         )
@@ -80,12 +81,11 @@ class Executor:
         )
 
     def streams(self, task_id: TaskId) -> ExpectedStream | None:
-        """Return what may be paid for a task before there is a receipt; None: nothing.
+        """Return the streaming payment expected for a task before its receipt, if any.
 
-        Also of one that has just ended: what its requester signed before it knew may
-        still arrive.
+        Recently finished tasks are included, because payments may still be in flight.
         """
-        return self._under_way.get(task_id) or self._ended.get(task_id)
+        return self._in_progress.get(task_id) or self._ended.get(task_id)
 
     async def _on_offer(self, guild_id: GuildId, message: Message) -> None:
         offer = _parse_task(pb.TaskOffer, message, guild_id)
@@ -107,7 +107,7 @@ class Executor:
                 module_bytes=offer.module_bytes,
                 input_bytes=offer.input_bytes,
             )
-            # The last check: a requester in line is refused for nothing else.
+            # Check capacity last, so that only otherwise acceptable tasks are queued.
             self._check_capacity(requester, offer.task_id, asks_again=offer.asks_again)
         except (
             ExecutionError,
@@ -122,7 +122,7 @@ class Executor:
             price_base=terms.base,
             price_per_gigafuel=terms.per_gigafuel,
             price_max_total=terms.max_total,
-            tasks_ahead=len(self._under_way),
+            tasks_ahead=len(self._in_progress),
             valid_ms=round(BID_VALID_S * 1000),
         )
 
@@ -130,7 +130,8 @@ class Executor:
         request = _parse_request(message, guild_id)
         requester = message.author
         task_id = parse_task_id(request.task_id)
-        # Before all checks: from them until the task is under way nothing may wait.
+        # Await this first: there must be no checkpoint between the checks and the
+        # start.
         await self._credit.look(requester)
         if not self._traces.pin(requester, task_id, request.trace_id):
             raise EvidenceError(f"{task_id} belongs to the trace of its first request")
@@ -139,7 +140,7 @@ class Executor:
             self._parts.results.require_room()
             self._credit.check(requester)
             stream = self._check_terms(request, requester)
-            # The last check: a requester in line is refused for nothing else.
+            # Check capacity last, so that only otherwise acceptable tasks are queued.
             self._check_capacity(requester, task_id, asks_again=request.asks_again)
         except (
             ExecutorBusyError,
@@ -153,13 +154,13 @@ class Executor:
         else:
             with self._credit.given(requester, task_id, stream):
                 result = await self._accept(request, guild_id, requester, stream)
-            await self._call_next()
+            await self._notify_next()
         if result is None:
-            _logger.info("%s was given up by its requester", task_id)
+            _logger.info("%s was abandoned by its requester", task_id)
             return
         if not result.receipt:
-            # A result may be kept under the same id, from a request before this one. That
-            # a refusal has arrived says nothing about it.
+            # An earlier request may have stored a result under the same id. Delivering
+            # this rejection must not mark that result as delivered.
             await bring(self._parts.peers, requester, result)
             return
         with self._parts.results.sending(task_id):
@@ -172,36 +173,38 @@ class Executor:
             await self._parts.results.end(task_id, is_wanted=is_wanted)
 
     def _check_new(self, task_id: TaskId) -> None:
-        """Refuse what was asked for before: one payment at most is accepted for an id.
+        """Reject a duplicate request, because each task id can be paid only once.
 
-        Its requester may have lost us in between. Then the result is on its way, or we
-        are about to notice, and it may ask again.
+        Duplicates occur after a disconnect. Either the result is already being
+        delivered, or the first run is about to be aborted and the requester can retry.
         """
-        if task_id in self._under_way or self._parts.earnings.of(task_id) is not None:
-            raise ExecutorBusyError(f"{task_id} was asked for before")
+        if task_id in self._in_progress or self._parts.earnings.of(task_id) is not None:
+            raise ExecutorBusyError(f"{task_id} was already requested")
 
     def _check_capacity(
         self, requester: PeerId, task_id: str, *, asks_again: bool
     ) -> None:
-        """Refuse what there is no room for.
+        """Raise `ExecutorBusyError` if there is no capacity for the task.
 
-        Tasks that will not be offered again wait here, if there is room; others wait with
-        their requester, which can then take the executor that is free first.
+        Tasks that will not be retried wait here, up to the capacity. All others wait at
+        their requester, which can then use whichever executor is free first.
         """
-        under_way = len(self._under_way)
+        in_progress = len(self._in_progress)
         if not asks_again:
-            if under_way >= self._parts.terms.capacity:
-                raise ExecutorBusyError(f"{under_way} tasks are under way already")
+            if in_progress >= self._parts.terms.capacity:
+                raise ExecutorBusyError(f"{in_progress} tasks are already in progress")
             return
-        free = self._parts.terms.workers - under_way
+        free = self._parts.terms.workers - in_progress
         ahead = self._turns.ahead_of(requester, task_id, free=free)
         if ahead >= free:
-            others = f", and requesters that come first: {ahead}" if ahead else ""
-            raise ExecutorBusyError(f"no worker is free; at work: {under_way}{others}")
+            others = f", requesters ahead: {ahead}" if ahead else ""
+            raise ExecutorBusyError(
+                f"no worker is free; running: {in_progress}{others}"
+            )
 
-    async def _call_next(self) -> None:
-        """Notify the next requester in line that there is room for its task."""
-        if len(self._under_way) >= self._parts.terms.workers:
+    async def _notify_next(self) -> None:
+        """Notify the next queued requester that a worker is free."""
+        if len(self._in_progress) >= self._parts.terms.workers:
             return
         offered = self._turns.offer()
         if offered is None:
@@ -210,25 +213,26 @@ class Executor:
         body = pb.TaskBid(task_id=task_id, has_room=True).SerializeToString()
         try:
             await self._parts.peers.request(
-                requester, "task_bid", body, timeout_s=CALL_TIMEOUT_S
+                requester, "task_bid", body, timeout_s=NOTIFY_TIMEOUT_S
             )
         except P2PError as exc:
-            # It asks again by itself.
-            _logger.info("%s was not notified that there is room: %s", requester, exc)
+            # The requester retries anyway.
+            _logger.info("failed to notify %s of a free worker: %s", requester, exc)
 
     def _check_terms(
         self, request: pb.TaskRequest, requester: PeerId
     ) -> ExpectedStream | None:
-        """Return what may be paid while the task runs, if such a task is taken.
+        """Validate a request against the executor's terms; return its expected payment stream.
 
-        A guild's only executor is not asked for a bid, so the terms may be unchecked so far.
+        A guild's sole executor receives no offer, so the terms may not have been
+        checked yet.
         """
         try:
             manifest = open_manifest(request.manifest, requester=requester)
         except ManifestError:
-            # The runner says so, in the task's own span.
+            # The runner reports this error, in the task's span.
             return None
-        # The sizes as the requester gives them; the runner measures what really comes.
+        # These are the declared sizes; the runner checks the actual ones.
         self._parts.terms.check(
             manifest,
             module_bytes=request.module_bytes,
@@ -244,39 +248,39 @@ class Executor:
         requester: PeerId,
         stream: ExpectedStream | None,
     ) -> pb.TaskResult | None:
-        """Take a task and run it; see `_run`."""
+        """Accept a task, fetch its input and run it; see `_run`."""
         task_id = TaskId(request.task_id)
-        _logger.info("taken from %s", requester, extra={attr.TASK_ID: task_id})
-        self._under_way[task_id] = stream
+        _logger.info("accepted task from %s", requester, extra={attr.TASK_ID: task_id})
+        self._in_progress[task_id] = stream
         self._turns.begin(requester)
         try:
             files = await fetch_input(self._parts.peers, requester, request)
             return await self._run(request, guild_id, requester, files)
         finally:
-            del self._under_way[task_id]
-            self._note_ended(task_id, stream)
+            del self._in_progress[task_id]
+            self._record_finished(task_id, stream)
 
-    def _note_ended(self, task_id: TaskId, stream: ExpectedStream | None) -> None:
+    def _record_finished(self, task_id: TaskId, stream: ExpectedStream | None) -> None:
         if stream is not None:
             self._ended[task_id] = stream
         while len(self._ended) > MAX_ENDED:
             self._ended.popitem(last=False)
 
     def _is_offered_in_its_trace(self, _guild_id: GuildId, message: Message) -> bool:
-        """Whether nothing is known against the offered task's being in that trace."""
+        """Return False only if the offered task is pinned to a different trace."""
         try:
             task_id = parse_task_id(pb.TaskOffer.FromString(message.body).task_id)
         except (DecodeError, ValueError):
-            # Refused when it is acted on.
+            # The message handler rejects it.
             return True
         return self._traces.agrees(message.author, task_id, message.carrier.trace_id)
 
     def _is_in_its_trace(self, _guild_id: GuildId, message: Message) -> bool:
-        """Whether the request's trace is its task's, which the first request decides."""
+        """Return whether the request is in its task's trace, which the first request pins."""
         try:
             task_id = parse_task_id(pb.TaskRequest.FromString(message.body).task_id)
         except (DecodeError, ValueError):
-            # Refused when it is acted on.
+            # The message handler rejects it.
             return True
         return self._traces.pin(message.author, task_id, message.carrier.trace_id)
 
@@ -287,15 +291,17 @@ class Executor:
         requester: PeerId,
         files: tuple[bytes, bytes],
     ) -> pb.TaskResult | None:
-        """Execute; a failure becomes a result, because the requester waits for one.
+        """Execute a task, converting any failure into a result for the requester.
 
-        None if it does not: it has given the task up, and nothing is signed.
+        Returns None if the requester abandoned the task and no receipt was signed.
         """
         task_id = TaskId(request.task_id)
         try:
             module, task_input = files
             if hashlib.sha256(task_input).digest() != request.input_sha256:
-                raise EvidenceError("the input is not the one that the request names")
+                raise EvidenceError(
+                    "the input does not match the request's input_sha256"
+                )
             execution = await self._execute_in_guild(
                 TaskOrder(
                     task_id=task_id,
@@ -309,7 +315,7 @@ class Executor:
             )
         except ZeroStateError as exc:
             result = _failure(task_id, exc)
-            if not result.receipt and self._is_given_up(guild_id, requester):
+            if not result.receipt and self._is_abandoned(guild_id, requester):
                 return None
             _logger.warning("task %s failed: %s: %s", task_id, exc.code, exc)
         else:
@@ -321,17 +327,17 @@ class Executor:
                 stderr=execution.stderr,
             )
         if result.receipt:
-            # Before anybody else has the receipt.
+            # Persist the result before the receipt is sent.
             await self._parts.results.keep(result)
         return result
 
     async def _execute_in_guild(self, order: TaskOrder) -> TaskExecution:
-        """Execute, while the guild lasts and the requester is there: else nobody pays.
+        """Execute a task, aborting when it can no longer be paid.
 
         Raises:
-            GuildEndedError: The guild came to its end first.
-            PeerLostError: The requester went away first.
-            ExecutionError: As `TaskRunner.execute`.
+            GuildEndedError: The guild ended first.
+            PeerLostError: The requester disconnected first.
+            ExecutionError: See `TaskRunner.execute`.
         """
         execution: TaskExecution | None = None
         failure: ZeroStateError | None = None
@@ -345,7 +351,9 @@ class Executor:
             async def stop_with_requester() -> None:
                 nonlocal failure
                 await self._parts.peers.wait_lost(order.requester)
-                failure = PeerLostError(f"{order.requester} went away during its task")
+                failure = PeerLostError(
+                    f"{order.requester} disconnected during its task"
+                )
                 nursery.cancel_scope.cancel()
 
             nursery.start_soon(stop_with_guild)
@@ -360,8 +368,8 @@ class Executor:
             return execution
         raise failure or InternalError("a task ended without an outcome")
 
-    def _is_given_up(self, guild_id: GuildId, requester: PeerId) -> bool:
-        """Whether a requester waits no longer for the task of that guild."""
+    def _is_abandoned(self, guild_id: GuildId, requester: PeerId) -> bool:
+        """Return whether the requester has disconnected or dissolved the task's guild."""
         try:
             is_dissolved = self._parts.guilds.show(guild_id).end_reason == "dissolved"
         except GuildNotFoundError:
@@ -369,7 +377,7 @@ class Executor:
         return is_dissolved or requester not in self._parts.peers.connected()
 
     async def _end_reason(self, guild_id: GuildId) -> str:
-        """Return why the guild has ended, when it has."""
+        """Wait for the guild to end, and return the reason."""
         try:
             view = self._parts.guilds.show(guild_id)
             while view.state == "open":
@@ -396,7 +404,9 @@ def _parse_task(kind: type[_Task], message: Message, guild_id: GuildId) -> _Task
     except ValueError as exc:
         raise WireError(f"not a {kind.__name__} message") from exc
     if task.guild_id != guild_id:
-        raise WireError(f"names guild {task.guild_id[:80]!r}, came on {guild_id}")
+        raise WireError(
+            f"message for guild {task.guild_id[:80]!r} was received on {guild_id}"
+        )
     return task
 
 
@@ -404,5 +414,5 @@ def _parse_request(message: Message, guild_id: GuildId) -> pb.TaskRequest:
     request = _parse_task(pb.TaskRequest, message, guild_id)
     carried = message.carrier.trace_id
     if carried and carried != request.trace_id:
-        raise EvidenceError("names another trace than the one that it came in")
+        raise EvidenceError("the request's trace_id does not match its trace context")
     return request

@@ -1,4 +1,4 @@
-"""Finding an executor for a task, and another one if the first refuses or goes away."""
+"""Executor selection, with failover when an executor declines or disconnects."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
@@ -30,27 +30,31 @@ from zerostate.node.task.report import TaskReport
 from zerostate.node.tracing import TaskNotes
 
 WANTED: Final = (EXECUTES, WITNESSES)
-"""Capabilities that a requester asks its guild for, beside those of the task."""
+"""Capabilities that a task's guild recruits in addition to the task's own."""
 
 FORMING_S: Final = 10.0
-"""Longest wait for a task's guild to form, in seconds."""
+"""Timeout for forming a task's guild."""
 
 FORMING_AFTER_REFUSAL_S: Final = 5.0
-"""The same after a refusal, which is reported if nobody else joins, in seconds: long
-enough for two announcements."""
+"""Formation timeout after a rejection, long enough for two announcements.
+
+If no other peer joins, the rejection is reported.
+"""
 
 MAX_REFUSALS: Final = 16
-"""Guilds that may refuse one task before it fails. New peer ids cost nothing, so there
-could always be one more."""
+"""Number of guilds that may reject a task before it fails.
+
+Peer ids are free to create, so the supply of candidates is unbounded.
+"""
 
 _REFUSALS: Final = (ManifestError, NoExecutorError, RemoteError, UnpaidTasksError)
-"""Errors that say something about the executors that were asked, and not about others."""
+"""Errors specific to the executors that were tried; other executors may still accept."""
 
 
 @final
 @dataclass(frozen=True, slots=True)
 class Task:
-    """One task from its submission to its end."""
+    """Requester-side state of one task."""
 
     submission: TaskSubmission
     files: TaskFiles
@@ -58,13 +62,13 @@ class Task:
     report: TaskReport
     notes: TaskNotes
     patience_s: float = 0.0
-    """How long it also waits for executors that are not connected, in seconds."""
+    """Grace period during which the task also waits for disconnected executors."""
 
 
 @final
 @dataclass(frozen=True, slots=True)
 class Hired:
-    """The executor that has accepted a task, and the guild in which it did."""
+    """An assignment that an executor accepted, and its guild."""
 
     guild: Membership
     assignment: Assignment
@@ -73,14 +77,14 @@ class Hired:
 @final
 @dataclass(slots=True)
 class _Search:
-    """Who has refused one task so far, and why."""
+    """The rejections that one task has received so far."""
 
     refused: dict[PeerId, tuple[Member, ZeroStateError]] = field(default_factory=dict)
-    met: set[PeerId] = field(default_factory=set)
-    """These, and the other members of their guilds."""
+    seen: set[PeerId] = field(default_factory=set)
+    """Members of all guilds tried so far."""
 
     guilds: int = 0
-    """How many guilds they were in."""
+    """Number of guilds tried so far."""
 
     last_refusal: ZeroStateError | None = None
 
@@ -89,28 +93,29 @@ class _Search:
     ) -> None:
         self.last_refusal = refusal
         self.refused |= {
-            one.peer_id: (one, refusal) for one in self.candidates(guild, files)
+            member.peer_id: (member, refusal)
+            for member in self.candidates(guild, files)
         }
-        self.met |= {one.peer_id for one in guild.members}
+        self.seen |= {member.peer_id for member in guild.members}
         self.guilds += 1
 
-    def may_go_on(self, connected: Iterable[PeerId]) -> bool:
-        """Whether one more guild may have somebody who was in none so far."""
-        return self.guilds < MAX_REFUSALS and not self.met.issuperset(connected)
+    def can_retry(self, connected: Iterable[PeerId]) -> bool:
+        """Return whether the retry limit allows another guild and an untried peer is connected."""
+        return self.guilds < MAX_REFUSALS and not self.seen.issuperset(connected)
 
     def candidates(self, guild: Membership, files: TaskFiles) -> tuple[Member, ...]:
-        """Return the members who offer all that the task needs, and have not refused it."""
+        """Return the members that offer all required capabilities and have not declined."""
         needed = set(files.manifest.capabilities)
         return tuple(
-            one
-            for one in guild.members
-            if needed <= set(one.capabilities) and one.peer_id not in self.refused
+            member
+            for member in guild.members
+            if needed <= set(member.capabilities) and member.peer_id not in self.refused
         )
 
 
 @final
 class Withheld:
-    """Stages that are reported only if what they are about goes well."""
+    """Progress callback that buffers stages, to be reported only if the attempt succeeds."""
 
     def __init__(self) -> None:
         self._stages: list[tuple[str, str, Mapping[str, object] | None]] = []
@@ -118,21 +123,20 @@ class Withheld:
     async def __call__(
         self, stage: str, text: str, data: Mapping[str, object] | None = None, /
     ) -> None:
-        """Keep a stage."""
         self._stages.append((stage, text, data))
 
     async def report(self, progress: Progress) -> None:
-        """Report all stages."""
+        """Replay the buffered stages to `progress`."""
         for stage in self._stages:
             await progress(*stage)
 
 
 @final
 class Hiring:
-    """Finds executors for one requester's tasks. Made once for a node.
+    """Finds executors for a requester's tasks.
 
     Attributes:
-        queue: The tasks that wait until an executor has room.
+        queue: Tasks waiting for a free executor.
     """
 
     def __init__(self, parts: Parts, assignments: Assignments) -> None:
@@ -145,18 +149,15 @@ class Hiring:
         self._market: Final = Market(parts, has_room=self.queue.call_for)
 
     async def find(self, task: Task, *, is_first: bool = False) -> Hired:
-        """Return the executor that accepts the task; wait in the queue until one does.
+        """Return an executor that has accepted the task, queueing until one is free.
 
-        Nothing is left of a guild whose executors had no time: a task that waits costs
-        them nothing. A guild takes whoever joins first, so if those refuse the task, the
-        next guild keeps a place for somebody else.
-
-        Args:
-            task: The task.
-            is_first: Whether it goes before all others in the queue.
+        A guild whose executors are busy is dissolved, so a queued task uses none of
+        their resources. Guilds admit peers in order of arrival, so after a rejection
+        the next guild reserves a slot for a different peer. `is_first` puts the task at
+        the head of the queue.
 
         Raises:
-            ZeroStateError: Why nobody has accepted it.
+            ZeroStateError: No executor accepted the task.
         """
         with self.queue.place(
             task.report.task_id,
@@ -168,22 +169,26 @@ class Hiring:
         ) as place:
             return await self._find_from(place, task)
 
-    async def find_another(self, task: Task, lost: Hired, why: ZeroStateError) -> Hired:
-        """Return an executor for a task whose executor went away.
+    async def find_another(
+        self, task: Task, lost: Hired, cause: ZeroStateError
+    ) -> Hired:
+        """Find a replacement for an executor that disconnected.
 
-        That can be the same one, if it begins to send the result before another one has
-        accepted the task. From then on, its result is not taken, and not paid.
+        The original executor is returned if it starts sending its result before another
+        one accepts. After that, its result is rejected and not paid.
 
         Raises:
-            PeerLostError: `why`, and why nobody else has accepted it.
+            PeerLostError: No replacement was found. The message includes `cause`.
         """
         assignment = self._assignments.expect_back(lost.assignment)
-        gone = assignment.executor
-        # Without its creator and the executor that went away.
-        left = max(1, len(lost.guild.members) - 2)
-        again = replace(task, submission=replace(task.submission, members=left))
-        await task.progress("task.lost", f"{gone} went away; looking for another one")
-        found: Hired | None = None
+        lost_executor = assignment.executor
+        # Exclude the creator and the lost executor.
+        members = max(1, len(lost.guild.members) - 2)
+        retry = replace(task, submission=replace(task.submission, members=members))
+        await task.progress(
+            "task.lost", f"{lost_executor} disconnected; searching for another executor"
+        )
+        replacement: Hired | None = None
         failure: ZeroStateError | None = None
         try:
             async with trio.open_nursery() as nursery:
@@ -194,23 +199,25 @@ class Hiring:
 
                 nursery.start_soon(wait_for_return)
                 try:
-                    found = await self.find(again, is_first=True)
+                    replacement = await self.find(retry, is_first=True)
                 except ZeroStateError as exc:
                     failure = exc
                 nursery.cancel_scope.cancel()
         finally:
             self._assignments.expect_no_more(assignment)
         if assignment.returned.is_set():
-            task.report.executor = gone
-            await task.progress("task.returned", f"{gone} is back with the result")
+            task.report.executor = lost_executor
+            await task.progress(
+                "task.returned", f"{lost_executor} reconnected with the result"
+            )
             return Hired(lost.guild, assignment)
-        if found is not None:
-            return found
-        raise PeerLostError(f"{why}, and nobody else has taken it: {failure}")
+        if replacement is not None:
+            return replacement
+        raise PeerLostError(f"{cause}, and no other executor accepted it: {failure}")
 
     @contextmanager
     def at_work(self, hired: Hired, task: Task) -> Iterator[None]:
-        """End a task's guild after the block, in which its executor is at work."""
+        """Mark the executor as working within the context, and dissolve the guild on exit."""
         self._at_work.append(hired.assignment.executor)
         try:
             yield
@@ -222,9 +229,9 @@ class Hiring:
         search, executor = _Search(), task.report.executor
         while True:
             await place.turn()
-            # Of all further attempts only the one that succeeds is worth reporting.
-            withheld = Withheld()
-            attempt = replace(task, progress=withheld) if place.has_waited else task
+            # Of the retries, report only the one that succeeds.
+            buffered = Withheld()
+            attempt = replace(task, progress=buffered) if place.has_waited else task
             guild: Membership | None = None
             try:
                 guild = await self._form(task, search)
@@ -237,24 +244,27 @@ class Hiring:
                 if guild is None or not isinstance(exc, _REFUSALS):
                     raise
                 search.note(exc, guild, task.files)
-                if not search.may_go_on(self._peers.connected()):
+                if not search.can_retry(self._peers.connected()):
                     raise
                 task.report.executor = executor
-                await attempt.progress("task.declined", f"{exc}; looking for others")
+                await attempt.progress(
+                    "task.declined", f"{exc}; searching for other executors"
+                )
             else:
-                await withheld.report(task.progress)
+                await buffered.report(task.progress)
                 return Hired(guild, assignment)
 
     async def _form(self, task: Task, search: _Search) -> Membership:
-        """Return a guild with an executor that has not refused the task.
+        """Form a guild that includes an executor that has not declined the task.
 
         Raises:
-            ZeroStateError: The last refusal, if there seems to be no such executor.
+            ZeroStateError: The last rejection, if no such executor joins.
         """
         needs = task.files.manifest.capabilities
-        # An executor that works for us exists, however late it joins.
-        is_one_left = any(one not in search.refused for one in self._at_work)
-        refusal = None if is_one_left else search.last_refusal
+        # An executor that is running another of our tasks exists, even if it joins
+        # late.
+        has_candidate = any(peer_id not in search.refused for peer_id in self._at_work)
+        refusal = None if has_candidate else search.last_refusal
         try:
             return await self._guilds.create(
                 wanted=tuple(dict.fromkeys((*WANTED, *needs))),
@@ -285,17 +295,17 @@ class Hiring:
         return assignment
 
     def _leave(self, guild: Membership, task: Task) -> None:
-        """End a task's guild; an executor that is at work on the task learns that it is not to."""
+        """Dissolve a task's guild, which stops any executor that is still running the task."""
         at_work = self._assignments.release(task.report.task_id, guild.guild_id)
         self._guilds.dissolve_soon(guild.guild_id, at_work=at_work)
 
     async def _assign(
         self, guild: Membership, task: Task, search: _Search
     ) -> Assignment:
-        """Return the assignment of the first bidder who accepts the task."""
+        """Assign the task to the best bidder that accepts it."""
         report = task.report
         choice = await self._choose(guild, task, search)
-        # Whom we cannot pay must not work for us.
+        # Do not assign work that cannot be paid for.
         best = choice.ranked[0].executor
         await self._payments.require_means(best, task.files.manifest.price)
         assignment = await self._assignments.assign(

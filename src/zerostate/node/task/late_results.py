@@ -1,7 +1,7 @@
-"""Results that nobody waits for any more: they are kept and paid all the same.
+"""Handling of results that arrive after the requester has stopped waiting.
 
-A requester may be restarted, lose the executor or give up at its deadline after the
-executor has done the task. What is done is owed for.
+The requester may restart, lose the connection or time out after the executor has done
+the work. Such results are still stored and paid.
 """
 
 import logging
@@ -36,25 +36,27 @@ from zerostate.node.task.transfer import OutputPieces
 from zerostate.telemetry import TraceCarrier
 
 MAX_IN_PIECES: Final = 4
-"""Long outputs that may come at the same time, in memory until they are whole. The oldest
-makes room, and is sent again from its beginning."""
+"""Maximum number of chunked outputs buffered in memory concurrently.
 
-Came = Callable[[TaskReport], Awaitable[bool]]
-"""Is notified of what came of a task after all; returns whether that is durable."""
+The oldest is evicted, and its executor resends it from the start.
+"""
+
+LateResultCallback = Callable[[TaskReport], Awaitable[bool]]
+"""Callback for the report of a late result; returns whether the report was persisted."""
 
 _logger: Final = logging.getLogger("zerostate.node")
 
 
-async def _nobody_asks(_report: TaskReport) -> bool:
+async def _ignore_report(_report: TaskReport) -> bool:
     return True
 
 
 @final
 class LateResults:
-    """Takes them for one requester. Made once for a node.
+    """Verifies, archives and schedules payment for a requester's late results.
 
     Attributes:
-        came: Called with what came of each such task, before its payment.
+        came: Called with each task's report, before payment.
     """
 
     def __init__(
@@ -64,41 +66,43 @@ class LateResults:
         proofs: TaskProofs,
         debts: Debts,
     ) -> None:
-        self.came: Came = _nobody_asks
+        self.came: LateResultCallback = _ignore_report
         self._begun: Final = begun
         self._archive: Final = archive
         self._proofs: Final = proofs
         self._debts: Final = debts
-        self._one_at_a_time: Final = trio.Lock()
+        self._lock: Final = trio.Lock()
         self._pieces: Final[dict[TaskId, OutputPieces]] = {}
 
     async def take(self, result: pb.TaskResult, author: PeerId) -> bool:
-        """Keep a result and have it paid; durable when this returns.
+        """Persist a late result and schedule its payment.
 
         Returns:
-            Whether it is new; one that was taken before stays as it is.
+            Whether the result is new. A duplicate changes nothing.
 
         Raises:
-            WireError: A piece of its output is missing.
-            NotAMemberError: `author` was not asked for it, or another one was after it, or
-                the task was cancelled: it will not be paid.
-            StoreUnavailableError: It is not kept; it may be sent again.
+            WireError: An output chunk is missing.
+            NotAMemberError: `author` is not the task's current executor, or the task
+                was cancelled. The result will not be paid.
+            StoreUnavailableError: The result was not persisted and may be resent.
         """
         task_id = TaskId(result.task_id)
-        async with self._one_at_a_time:
+        async with self._lock:
             begun = self._begun.get(task_id)
             asked = begun.asked if begun else None
-            if begun is None and await self._was_taken(task_id, author):
+            if begun is None and await self._has_receipt(task_id, author):
                 return False
             if begun is None or asked is None or asked.executor != author:
-                raise NotAMemberError(f"{author} does not execute {task_id[:80]!r}")
+                raise NotAMemberError(
+                    f"{author} is not the executor of {task_id[:80]!r}"
+                )
             if result.is_piece:
                 if task_id not in self._pieces and len(self._pieces) == MAX_IN_PIECES:
                     del self._pieces[next(iter(self._pieces))]
                 self._pieces.setdefault(task_id, OutputPieces()).add(result)
                 return True
             self._pieces.pop(task_id, OutputPieces()).complete(result)
-            if await self._find(task_id, begun):
+            if await self._recover(task_id, begun):
                 return False
             report = _report_of(task_id, begun)
             within = TraceCarrier(begun.traceparent)
@@ -107,15 +111,13 @@ class LateResults:
             except ZeroStateError as exc:
                 report.fail(exc)
             if result.receipt and report.kept_in is None:
-                raise StoreUnavailableError(
-                    "the result cannot be kept now; send it again"
-                )
-            _logger.info("%s has ended after all: %s", task_id, report.outcome)
+                raise StoreUnavailableError("failed to store the result; resend it")
+            _logger.info("received a late result for %s: %s", task_id, report.outcome)
             await self._end(report)
             return True
 
-    async def _was_taken(self, task_id: TaskId, author: PeerId) -> bool:
-        """Whether there is a receipt of `author` for a task that has ended."""
+    async def _has_receipt(self, task_id: TaskId, author: PeerId) -> bool:
+        """Return whether the archive has a receipt from `author` for the task."""
         try:
             receipt = await self._archive.read(parse_task_id(task_id), RECEIPT_NAME)
             return receipt is not None and open_receipt(receipt).executor == author
@@ -123,16 +125,16 @@ class LateResults:
             return False
 
     async def find(self, task_id: TaskId) -> bool:
-        """Take up a result that was kept when the node ended; return whether there is one.
+        """Recover a result archived before the node stopped; return whether one exists.
 
         Raises:
-            StoreError: What was kept cannot be read.
+            StoreError: The archived result is unreadable.
         """
-        async with self._one_at_a_time:
+        async with self._lock:
             begun = self._begun.get(task_id)
-            return begun is not None and await self._find(task_id, begun)
+            return begun is not None and await self._recover(task_id, begun)
 
-    async def _find(self, task_id: TaskId, begun: Begun) -> bool:
+    async def _recover(self, task_id: TaskId, begun: Begun) -> bool:
         receipt = await self._archive.read(task_id, RECEIPT_NAME)
         if begun.asked is None or receipt is None:
             return False
@@ -141,23 +143,23 @@ class LateResults:
         result = pb.TaskResult(
             task_id=task_id,
             outcome=open_receipt(receipt).outcome,
-            output=await self._kept(task_id, OUTPUT_NAME),
+            output=await self._read_archived(task_id, OUTPUT_NAME),
             receipt=receipt,
-            stderr=await self._kept(task_id, STDERR_NAME),
-            stdout=await self._kept(task_id, STDOUT_NAME),
+            stderr=await self._read_archived(task_id, STDERR_NAME),
+            stdout=await self._read_archived(task_id, STDOUT_NAME),
         )
         try:
             judge(result, begun.asked, report)
         except ZeroStateError as exc:
             report.fail(exc)
         if report.owed is not None:
-            # It may have been paid before: then this finds the payment.
+            # If it was already paid, the payment attempt detects that.
             within = TraceCarrier(begun.traceparent)
             await self._debts.renew(report.owed, within)
         await self._end(report)
         return True
 
-    async def _kept(self, task_id: TaskId, name: str) -> bytes:
+    async def _read_archived(self, task_id: TaskId, name: str) -> bytes:
         return await self._archive.read(task_id, name, max_bytes=MAX_BYTES) or b""
 
     async def _end(self, report: TaskReport) -> None:

@@ -1,4 +1,4 @@
-"""Paying for a task what its receipt asks for: immediately, or as soon as it is possible."""
+"""Payment for completed tasks, with persistent debts and retries."""
 
 import json
 import logging
@@ -38,50 +38,55 @@ from zerostate.telemetry import TraceCarrier
 from zerostate.units import NS_PER_S, Minor
 
 LOOK_S: Final = 5.0
-"""Between two looks for a debt whose time has come, in seconds."""
+"""Interval for polling for debts that are due for a retry."""
 
 FIRST_PAUSE_S: Final = 15.0
-"""From a payment that failed to the next attempt, in seconds; it doubles each time."""
+"""Initial backoff after a failed payment; it doubles with each attempt."""
 
 MAX_PAUSE_S: Final = 900.0
-"""Longest pause between two attempts, in seconds."""
+"""Maximum backoff."""
 
 MAX_CONCURRENT: Final = 4
-"""Debts that are tried at the same time: an executor that is searched for in vain holds up
-none of the others, and a node that comes back does not search for all of them concurrently."""
+"""Maximum number of concurrent retries.
 
-FINAL: Final = (EvidenceError, ManifestError, PriceError, SignatureError)
-"""What does not get better by waiting."""
+One unreachable executor does not block the others, and a restart causes no burst of
+lookups.
+"""
 
-COUNTED: Final = ("debts.failed", "debts.given_up", "debts.paid_later")
-"""What became of attempts to pay later."""
+PERMANENT_ERRORS: Final = (EvidenceError, ManifestError, PriceError, SignatureError)
+"""Errors that are not retried."""
+
+COUNTER_NAMES: Final = ("debts.failed", "debts.given_up", "debts.paid_later")
+"""Names of the counters for deferred payments."""
 
 _VERSION: Final = 1
 
 _logger: Final = logging.getLogger("zerostate.node")
 
 PaidLater = Callable[[TaskId, PaymentReport], Awaitable[None]]
-"""Is notified of a payment that was made after its task had ended. If it raises, the debt
-is kept, and it is notified again; the task is not paid twice."""
+"""Callback for a deferred payment.
+
+If it raises, the debt is retained and the callback is retried; the task is not paid twice.
+"""
 
 
 @final
 class TaskPayments:
-    """The payments of one requester. Made once for a node."""
+    """Pays for a requester's tasks over payment channels."""
 
     def __init__(
         self, channels: ChannelManager, *, tracer: PaymentTracer, deposit: Minor
     ) -> None:
-        """Channels are opened with `deposit`, or more where a task may cost more."""
+        """New channels are funded with `deposit`, or with a task's maximum price if higher."""
         self._channels: Final = channels
         self._tracer: Final = tracer
         self._deposit: Final = deposit
 
     async def require_means(self, executor: PeerId, terms: PriceTerms) -> None:
-        """Check that `executor` could be paid, before it begins to work.
+        """Check that `executor` could be paid, before it starts working.
 
         Raises:
-            PaymentError: There is no money, no room or no chain for a channel.
+            PaymentError: Funds or channel capacity are insufficient, or the chain is unreachable.
         """
         max_total = Minor(terms.max_total)
         if max_total:
@@ -96,19 +101,17 @@ class TaskPayments:
         *,
         within: TraceCarrier | None = None,
     ) -> None:
-        """Pay what is owed.
-
-        Safe to call again: what is paid is not paid twice.
+        """Pay for a task. Idempotent.
 
         Args:
-            owed: For which task, and how much.
-            on_paid: Called with the payment, also with one that is then found wrong.
-            within: The trace that it belongs to; None: the current one.
+            owed: The task and the amount due.
+            on_paid: Called with the payment, even if it then fails verification.
+            within: Parent trace context; defaults to the current one.
 
         Raises:
-            PaymentError: No channel, or the executor does not take the payment.
-            P2PError: No answer; it may or may not have been accepted.
-            SignatureError: Payment and receipt do not fit together.
+            PaymentError: No channel is available, or the executor rejected the payment.
+            P2PError: There was no response; the payment may have been accepted.
+            SignatureError: The payment does not match the receipt.
         """
         with self._tracer.trace_payment_flow(
             owed.task_id, owed.executor, within=within
@@ -130,28 +133,28 @@ class TaskPayments:
                 price=owed.due,
             )
             verified = verdict.receipt_verified and verdict.payment_verified
-            # What was begun on another channel, unit by unit, is finished there.
+            # A streaming payment that started on another channel is completed there.
             paid_on = payment.channel_id
             on_paid(PaymentReport(paid_on, owed.due, payment.nonce, verified))
             if not verified:
                 raise SignatureError("; ".join(verdict.problems))
 
 
-async def _nobody_asks(_task_id: TaskId, _payment: PaymentReport) -> None:
+async def _ignore_payment(_task_id: TaskId, _payment: PaymentReport) -> None:
     pass
 
 
 @final
 @dataclass(frozen=True, slots=True)
 class Debt:
-    """That a task is to be paid, beside its receipt and its manifest."""
+    """Marker for an unpaid task, archived next to its receipt and manifest."""
 
     since_unix_ns: int
     traceparent: str
-    """Of the task's trace; empty if it has none."""
+    """The task's trace context; empty if there is none."""
 
     def as_bytes(self) -> bytes:
-        """Return it as JSON."""
+        """Serialise the debt to JSON."""
         document = {
             "version": _VERSION,
             "since_unix_ns": self.since_unix_ns,
@@ -161,37 +164,33 @@ class Debt:
 
     @classmethod
     def from_bytes(cls, data: bytes) -> Self:
-        """Return what `as_bytes` has written.
-
-        Raises:
-            StoreCorruptError: It has not written that.
-        """
-        match load_json(data, "a task's debt"):
+        """Deserialise the output of `as_bytes`, or raise `StoreCorruptError`."""
+        match load_json(data, "debt record"):
             case {
                 "version": 1,
                 "since_unix_ns": int(since_unix_ns),
                 "traceparent": str(traceparent),
             }:
                 return cls(since_unix_ns, traceparent)
-        raise StoreCorruptError("not a task's debt, or not of version 1")
+        raise StoreCorruptError("corrupt debt record: expected a version 1 document")
 
 
 @dataclass(slots=True)
-class _Attempts:
+class _RetryState:
     at_s: float = 0.0
-    """When the next one is, in trio's time; infinite while one is under way."""
+    """Time of the next attempt on the trio clock; infinite while one is in progress."""
 
-    pause_s: float = FIRST_PAUSE_S
+    backoff_s: float = FIRST_PAUSE_S
 
 
 @final
 class Debts:
-    """What one requester still has to pay. Made once for a node.
+    """A requester's outstanding payments.
 
-    A debt comes to the disk together with its receipt, and stays until it is paid.
+    A debt is persisted atomically with its receipt, and removed when it is paid.
 
     Attributes:
-        paid_later: Called with each payment that `run` has made.
+        paid_later: Called for each payment that `run` makes.
     """
 
     def __init__(
@@ -201,36 +200,32 @@ class Debts:
         peers: PeerNode,
         clock: Clock,
     ) -> None:
-        self.paid_later: PaidLater = _nobody_asks
+        self.paid_later: PaidLater = _ignore_payment
         self._payments: Final = payments
         self._archive: Final = archive
         self._peers: Final = peers
         self._clock: Final = clock
-        self._waiting: dict[TaskId, _Attempts] = {}
+        self._waiting: dict[TaskId, _RetryState] = {}
         self._is_due = trio.Event()
-        self._counts = Counter(dict.fromkeys(COUNTED, 0))
+        self._counts = Counter(dict.fromkeys(COUNTER_NAMES, 0))
 
     def stats(self) -> Mapping[str, int]:
-        """Return what became of debts since the start."""
+        """Return the deferred payment counters since startup."""
         return self._counts
 
     def __len__(self) -> int:
-        """Return how many tasks are still to be paid."""
+        """Return the number of unpaid tasks."""
         return len(self._waiting)
 
     def has_one_for(self, task_id: TaskId) -> bool:
-        """Whether a task's payment is tried again."""
+        """Return whether a retry is scheduled for the task's payment."""
         return task_id in self._waiting
 
     def file_for(self, owed: Owed, within: TraceCarrier) -> Mapping[str, bytes]:
-        """Return what says that a task is to be paid; nothing if it costs nothing.
+        """Return the archive file that records a debt, or no files if the task is free.
 
-        To be kept in one step with the receipt: in between, a crash would leave a task
-        that nobody knows to be unpaid.
-
-        Args:
-            owed: What it costs.
-            within: The trace that the payment belongs to.
+        It must be archived atomically with the receipt, or a crash could lose the debt.
+        `within` is the trace context for the payment.
         """
         if not owed.due:
             return {}
@@ -238,41 +233,38 @@ class Debts:
         return {DEBT_NAME: debt.as_bytes()}
 
     async def pay(self, owed: Owed, on_paid: Callable[[PaymentReport], None]) -> None:
-        """Pay what `file_for` was kept for, or have it paid later.
-
-        Args:
-            owed: What is to be paid.
-            on_paid: As for `TaskPayments.pay`.
+        """Pay a debt that was archived with `file_for`; see `TaskPayments.pay`.
 
         Raises:
-            ZeroStateError: It was not paid. `run` tries again, unless that is useless.
+            ZeroStateError: The payment failed. `run` retries it unless the error is
+                permanent.
         """
         try:
             await self._payments.pay(owed, on_paid)
-        except FINAL:
+        except PERMANENT_ERRORS:
             await self._forget(owed.task_id)
             raise
         except ZeroStateError:
             at_s = trio.current_time() + FIRST_PAUSE_S
-            self._waiting[owed.task_id] = _Attempts(at_s)
+            self._waiting[owed.task_id] = _RetryState(at_s)
             raise
         await self._forget(owed.task_id)
 
     async def renew(self, owed: Owed, within: TraceCarrier) -> None:
-        """Note again that a task is to be paid whose receipt is kept."""
+        """Recreate the debt file of a task whose receipt is archived."""
         for name, data in self.file_for(owed, within).items():
             await self._archive.add(owed.task_id, name, data)
 
     async def pay_soon(self, task_id: TaskId) -> None:
-        """Have `run` pay a task, if its debt was kept."""
+        """Schedule an immediate payment attempt, if the task has an archived debt."""
         if await self._archive.read(task_id, DEBT_NAME) is not None:
-            self._waiting.setdefault(task_id, _Attempts())
+            self._waiting.setdefault(task_id, _RetryState())
             self._is_due.set()
 
     async def run(self) -> None:
-        """Pay what could not be paid before, until cancelled."""
+        """Retry outstanding payments with exponential backoff, until cancelled."""
         for task_id in await self._archive.having(DEBT_NAME):
-            self._waiting.setdefault(task_id, _Attempts())
+            self._waiting.setdefault(task_id, _RetryState())
         limiter = trio.CapacityLimiter(MAX_CONCURRENT)
         async with trio.open_nursery() as nursery:
             while True:
@@ -280,49 +272,49 @@ class Debts:
                 for task_id, attempts in self._waiting.items():
                     if attempts.at_s <= now_s:
                         attempts.at_s = math.inf
-                        nursery.start_soon(self._try, task_id, attempts, limiter)
+                        nursery.start_soon(self._retry, task_id, attempts, limiter)
                 with trio.move_on_after(LOOK_S):
                     await self._is_due.wait()
                 self._is_due = trio.Event()
 
-    async def _try(
-        self, task_id: TaskId, attempts: _Attempts, limiter: trio.CapacityLimiter
+    async def _retry(
+        self, task_id: TaskId, attempts: _RetryState, limiter: trio.CapacityLimiter
     ) -> None:
         async with limiter:
             if self._waiting.get(task_id) is attempts:
-                await self._try_now(task_id, attempts.pause_s)
-        attempts.at_s = trio.current_time() + attempts.pause_s
-        attempts.pause_s = min(2 * attempts.pause_s, MAX_PAUSE_S)
+                await self._attempt(task_id, attempts.backoff_s)
+        attempts.at_s = trio.current_time() + attempts.backoff_s
+        attempts.backoff_s = min(2 * attempts.backoff_s, MAX_PAUSE_S)
 
-    async def _try_now(self, task_id: TaskId, pause_s: float) -> None:
+    async def _attempt(self, task_id: TaskId, backoff_s: float) -> None:
         try:
             await self._pay_later(task_id)
             self._counts["debts.paid_later"] += 1
             await self._forget(task_id)
-        except (*FINAL, StoreCorruptError) as exc:
+        except (*PERMANENT_ERRORS, StoreCorruptError) as exc:
             self._counts["debts.given_up"] += 1
-            _logger.warning("%s will not be paid: %s", task_id, exc)
+            _logger.warning("abandoning the payment for %s: %s", task_id, exc)
             await self._forget(task_id)
         except ZeroStateError as exc:
             self._counts["debts.failed"] += 1
             _logger.warning(
-                "the payment of %s is tried again in %.0f s: %s",
+                "payment for %s failed, retrying in %.0f s: %s",
                 task_id,
-                pause_s,
+                backoff_s,
                 exc,
             )
-        except Exception:  # the top of a background task; the node stays up
+        except Exception:  # a background failure must not stop the node
             self._counts["debts.failed"] += 1
-            _logger.exception("%s is not paid yet", task_id)
+            _logger.exception("unexpected error while paying for %s", task_id)
 
     async def _pay_later(self, task_id: TaskId) -> None:
-        found = [
+        contents = [
             await self._archive.read(task_id, name)
             for name in (DEBT_NAME, RECEIPT_NAME, MANIFEST_NAME)
         ]
-        data, receipt, sealed = found
+        data, receipt, sealed = contents
         if data is None or receipt is None or sealed is None:
-            raise StoreCorruptError("its proof has made room for newer tasks")
+            raise StoreCorruptError("the task's evidence was evicted from the archive")
         debt = Debt.from_bytes(data)
         manifest = open_manifest(sealed, requester=self._peers.peer_id)
         owed = Owed.by(receipt, manifest.price)
@@ -330,10 +322,10 @@ class Debts:
         if age_s > MAX_AGE_S:
             raise PriceError(f"{owed.due} to {owed.executor} could not be paid in time")
         await reach(self._peers, owed.executor)
-        made: list[PaymentReport] = []
+        payments: list[PaymentReport] = []
         within = TraceCarrier(debt.traceparent)
-        await self._payments.pay(owed, made.append, within=within)
-        await self.paid_later(task_id, *made)
+        await self._payments.pay(owed, payments.append, within=within)
+        await self.paid_later(task_id, *payments)
         _logger.info("%s is paid now", task_id)
 
     async def _forget(self, task_id: TaskId) -> None:

@@ -1,4 +1,4 @@
-"""What proves a task: its receipt, checked against what came with it, and witnesses of that."""
+"""Task evidence: receipt verification, archiving and witnessing."""
 
 import logging
 from collections import OrderedDict
@@ -37,27 +37,26 @@ from zerostate.node.task.transfer import parse
 from zerostate.p2p import Message, PeerNode
 from zerostate.telemetry import TraceCarrier
 
-_NOTHING: Final[Mapping[str, bytes]] = {}
+_NO_FILES: Final[Mapping[str, bytes]] = {}
 
 WITNESSES: Final = "witness"
-"""Capability of a peer that signs the hashes of receipts that it is shown."""
+"""Capability of a peer that countersigns receipt hashes."""
 
 MAX_SEEN: Final = 10_000
-"""Receipts that a witness remembers, some 3 MB; the oldest is forgotten first."""
+"""Number of receipts that a witness remembers (about 3 MB); the oldest is evicted first."""
 
 MAX_ASKED: Final = 2
-"""Witnesses that are asked about one receipt, one after the other."""
+"""Maximum number of witnesses tried, in sequence, per receipt."""
 
 WITNESS_TIMEOUT_S: Final = 2.0
-"""Longest wait for one of them, in seconds: a signature takes under a millisecond, and
-the task is not over before."""
+"""Timeout per witness. Signing takes under a millisecond, and the wait delays the task."""
 
 _logger: Final = logging.getLogger("zerostate.node")
 
 
 @final
 class TaskProofs:
-    """Takes the results of one requester's tasks. Made once for a node."""
+    """Verifies and archives the results of a requester's tasks."""
 
     def __init__(self, archive: TaskArchive, debts: Debts) -> None:
         self._archive: Final = archive
@@ -70,30 +69,30 @@ class TaskProofs:
         report: TaskReport,
         *,
         within: TraceCarrier,
-        again: Mapping[str, bytes] = _NOTHING,
+        again: Mapping[str, bytes] = _NO_FILES,
     ) -> None:
-        """Judge a result and keep what came, and that it is to be paid, in one step.
+        """Verify a result, and archive it atomically together with its debt.
 
-        A receipt that is wrong is kept too, since it proves that; it is no debt.
+        An invalid receipt is also archived, as evidence, but creates no debt.
 
         Args:
-            result: As it came.
-            expected: What it has to prove.
-            report: Receives what is found, also if the task failed.
-            within: The trace that the payment belongs to.
-            again: What the task can be run again from; see `TaskArchive.keep`.
+            result: The result as received.
+            expected: The values that the receipt must match.
+            report: Updated with the findings, even if the task failed.
+            within: Trace context for the payment.
+            again: Files needed to replay the task; see `TaskArchive.keep`.
 
         Raises:
-            EvidenceError: The receipt does not prove the task.
-            SignatureError: There is none, though the task is said to have gone well.
-            ZeroStateError: The task failed; the error is the executor's.
+            EvidenceError: The receipt does not match the task.
+            SignatureError: The executor reported success without a receipt.
+            ZeroStateError: The task failed with this error on the executor.
         """
         try:
             judge(result, expected, report)
         finally:
-            await self._keep(result, expected, report, within, again)
+            await self._archive_result(result, expected, report, within, again)
 
-    async def _keep(
+    async def _archive_result(
         self,
         result: pb.TaskResult,
         expected: ExpectedTask,
@@ -115,7 +114,7 @@ class TaskProofs:
 
 
 def judge(result: pb.TaskResult, expected: ExpectedTask, report: TaskReport) -> None:
-    """Verify the receipt, then let a failed task fail here too; see `TaskProofs.take`."""
+    """Verify the receipt, and raise the executor's error if any; see `TaskProofs.take`."""
     report.outcome = result.outcome
     manifest = manifest_of(expected)
     report.program = manifest.name
@@ -135,7 +134,7 @@ def judge(result: pb.TaskResult, expected: ExpectedTask, report: TaskReport) -> 
 
 
 def printed_in(result: pb.TaskResult, manifest: Manifest) -> Printed:
-    """Return what an executor says was printed, cut to what can have been."""
+    """Return the stderr and stdout that the executor reported, truncated to their limits."""
     has_failed = result.outcome != OUTCOME_OK
     return Printed(
         stderr=result.stderr[-MAX_STDERR_BYTES:],
@@ -144,27 +143,21 @@ def printed_in(result: pb.TaskResult, manifest: Manifest) -> Printed:
 
 
 def manifest_of(expected: ExpectedTask) -> Manifest:
-    """Return the manifest that an executor was sent."""
+    """Verify and return the manifest that was sent to the executor."""
     return open_manifest(expected.manifest, requester=expected.requester)
 
 
 def check_receipt(
     data: bytes, expected: ExpectedTask, *, outcome: str, output: bytes
 ) -> Receipt:
-    """Verify `data` on its signed bytes against everything that the requester knows.
+    """Verify the sealed receipt `data` against the task and the received result.
 
-    Args:
-        data: The sealed receipt as received.
-        expected: The task.
-        outcome: What the executor said beside the receipt.
-        output: The output as received.
-
-    Returns:
-        The receipt, signed by the executor and bound to task, trace, guild and bytes.
+    The returned receipt is signed by the executor, and matches the task, trace, guild,
+    input, `outcome` and `output`.
 
     Raises:
-        EvidenceError: With every difference.
-        EnvelopeError: Not a signed envelope, or a wrong signature.
+        EvidenceError: The receipt does not match. Lists all mismatches.
+        EnvelopeError: The envelope is malformed or its signature is invalid.
     """
     check = check_against_manifest(data, manifest=expected.manifest, output=output)
     receipt = check.receipt
@@ -194,9 +187,9 @@ def check_receipt(
 
 @final
 class Witness:
-    """Signs the hashes of receipts that members of this peer's guilds show to it.
+    """Countersigns receipt hashes for members of this peer's guilds.
 
-    Of one executor's receipts for one task it signs one only.
+    It signs at most one receipt per executor and task.
     """
 
     def __init__(
@@ -220,7 +213,9 @@ class Witness:
         receipt = open_receipt(sealed)
         self._check_guild(receipt.guild_id, message.author)
         if message.author != receipt.requester:
-            raise EvidenceError(f"the receipt is {receipt.requester}'s to show")
+            raise EvidenceError(
+                f"only the requester {receipt.requester} may present this receipt"
+            )
         known = self._seen.setdefault(
             (receipt.executor, receipt.task_id), receipt_sha256(sealed)
         )
@@ -240,38 +235,42 @@ class Witness:
         try:
             view = self._guilds.show(guild_id)
         except GuildNotFoundError as exc:
-            raise NotAMemberError(f"no member of {guild_id}") from exc
+            raise NotAMemberError(f"the witness is not a member of {guild_id}") from exc
         if all(member.peer_id != author for member in view.members):
-            raise NotAMemberError(f"{author} is no member of {guild_id}")
+            raise NotAMemberError(f"{author} is not a member of {guild_id}")
 
 
 async def ask_witnesses(
-    peers: PeerNode, guild: Membership, receipt: bytes, said: Receipt
+    peers: PeerNode, guild: Membership, receipt: bytes, opened: Receipt
 ) -> tuple[bytes, ReceiptWitness] | None:
-    """Return what a witness in `guild` signs about the sealed `receipt`, which says `said`.
+    """Obtain a statement about the sealed `receipt` from a witness in `guild`.
 
-    A witness that does not answer as it must is logged, and the next one asked: up to
-    `MAX_ASKED`, each for `WITNESS_TIMEOUT_S`. None: there is none that signs.
+    Tries up to `MAX_ASKED` witnesses, for `WITNESS_TIMEOUT_S` each, and logs failures.
+    Returns None if none signs.
     """
-    parties = {said.executor, said.requester}
+    parties = {opened.executor, opened.requester}
     body = pb.ReceiptShown(receipt=receipt).SerializeToString()
-    able = [m.peer_id for m in guild.offering(WITNESSES) if m.peer_id not in parties]
-    for witness in able[:MAX_ASKED]:
+    witnesses = [
+        m.peer_id for m in guild.offering(WITNESSES) if m.peer_id not in parties
+    ]
+    for witness in witnesses[:MAX_ASKED]:
         try:
-            return await _ask(peers, witness, body, receipt, said)
+            return await _request_statement(peers, witness, body, receipt, opened)
         except ZeroStateError as exc:
-            _logger.warning("%s does not witness: %s", witness, exc)
+            _logger.warning("witness %s failed: %s", witness, exc)
     return None
 
 
-async def _ask(
-    peers: PeerNode, witness: PeerId, body: bytes, receipt: bytes, said: Receipt
+async def _request_statement(
+    peers: PeerNode, witness: PeerId, body: bytes, receipt: bytes, opened: Receipt
 ) -> tuple[bytes, ReceiptWitness]:
     reply = await peers.request(
         witness, "receipt_witness", body, timeout_s=WITNESS_TIMEOUT_S
     )
     statement = parse(pb.ReceiptSeen, reply).statement
-    found = open_witness(statement, receipt=receipt, opened=said)
-    if found.witness != witness:
-        raise EvidenceError(f"{witness} answers with a statement of {found.witness}")
-    return statement, found
+    parsed = open_witness(statement, receipt=receipt, opened=opened)
+    if parsed.witness != witness:
+        raise EvidenceError(
+            f"{witness} responded with a statement signed by {parsed.witness}"
+        )
+    return statement, parsed

@@ -1,6 +1,6 @@
-"""The tasks of one requester that wait until an executor is free for them.
+"""Requester-side queue of tasks waiting for a free executor.
 
-Tasks that need the same capabilities stand in one line, the oldest first.
+There is one FIFO line per set of required capabilities.
 """
 
 from collections.abc import Callable, Iterator
@@ -24,126 +24,126 @@ from zerostate.node.progress import Progress
 from zerostate.node.task.report import is_silence
 
 MAX_LOOKING: Final = 4
-"""Tasks of one line that look for an executor concurrently. Each forms a guild to do so."""
+"""Maximum number of tasks per line that search concurrently. Each search forms a guild."""
 
 SHORTEST_PAUSE_S: Final = 0.1
-"""Shortest pause between two attempts of one task, in seconds."""
+"""Minimum delay between two attempts of a task."""
 
 FIRST_PAUSE_S: Final = 0.25
-"""Pause of the first in line after nobody was free, in seconds; the next one is twice as
-long. It is cut short when a task of ours ends, or an executor has room."""
+"""Initial backoff when no executor is free; it doubles with each attempt.
+
+The wait ends early when one of our tasks finishes or an executor reports a free worker.
+"""
 
 LONGEST_PAUSE_S: Final = 10.0
-"""Longest such pause, in seconds."""
+"""Maximum backoff."""
 
 MAX_HELD_BYTES: Final = 1 << 30
-"""Most bytes that modules and inputs of all tasks have together that have not ended."""
+"""Maximum total size of the modules and inputs of all unfinished tasks."""
 
 
 @final
 class _Line:
-    """Tasks that need the same."""
+    """The queued tasks that require the same capabilities."""
 
     def __init__(self) -> None:
         self.places: dict[Place, None] = {}
         self.width = MAX_LOOKING
-        """How many may look for an executor: the first only once nobody is free, and one
-        more after each that finds somebody."""
+        """Number of tasks allowed to search: 1 after a busy response, plus 1 per success."""
 
-    def looking(self) -> Iterator["Place"]:
-        """Return those that may look for an executor."""
+    def active(self) -> Iterator["Place"]:
+        """Return the entries that are allowed to search for an executor."""
         return islice(self.places, self.width)
 
     def call(self) -> None:
-        for place in self.looking():
-            place.called.set()
+        for place in self.active():
+            place.woken.set()
 
 
 @final
 class Place:
-    """One task's place in its line."""
+    """One task's entry in a line."""
 
     def __init__(
         self,
         line: _Line,
         deadline_s: float,
         progress: Progress,
-        may_hope: Callable[[], bool],
+        expects_executor: Callable[[], bool],
     ) -> None:
         self._line = line
         self._deadline_s = deadline_s
         self._progress = progress
-        self._may_hope = may_hope
-        self._pause_s = FIRST_PAUSE_S
-        self._declined: ZeroStateError | None = None
-        self.called = trio.Event()
-        """Set when the task may look for an executor, or look again."""
+        self._expects_executor = expects_executor
+        self._backoff_s = FIRST_PAUSE_S
+        self._last_error: ZeroStateError | None = None
+        self.woken = trio.Event()
+        """Set to wake the task for another attempt."""
         self.has_waited: bool = False
-        """Whether there was no executor for it immediately."""
+        """Whether the task had to wait for an executor."""
 
     @property
     def ahead(self) -> int:
-        """How many tasks are ahead of this one."""
+        """Number of tasks ahead of this one."""
         return next(n for n, place in enumerate(self._line.places) if place is self)
 
-    def call_line(self) -> None:
-        """Have the first in the line ask again."""
+    def wake_line(self) -> None:
+        """Wake the tasks at the head of this entry's line."""
         self._line.call()
 
     async def turn(self) -> None:
-        """Wait until the task may look for an executor.
+        """Wait until the task is allowed to search for an executor.
 
         Raises:
-            ZeroStateError: Its time is over: why it was declined last, if it was.
+            ZeroStateError: The queue timeout expired. This is the last rejection, if any.
         """
-        while self not in self._line.looking():
-            self.called = trio.Event()
-            await self._report_queued("others come first")
-            await self._wait_called(self._deadline_s)
-        # What is called out while it looks counts, too: it may have been refused before.
-        self.called = trio.Event()
+        while self not in self._line.active():
+            self.woken = trio.Event()
+            await self._report_queued("waiting for earlier tasks")
+            await self._wait_woken(self._deadline_s)
+        # Reset now, so that a wake-up during a failed attempt is not lost.
+        self.woken = trio.Event()
 
-    def can_outwait(self, why: ZeroStateError) -> bool:
-        """Whether an executor may take the task later, although none does for `why`."""
-        return _can_pass(why, may_hope=self._may_hope())
+    def can_outwait(self, error: ZeroStateError) -> bool:
+        """Return whether `error` is transient, so that the task should stay queued."""
+        return _is_transient(error, expects_executor=self._expects_executor())
 
-    async def decline(self, why: ZeroStateError) -> None:
-        """Wait a moment after nobody took the task.
+    async def decline(self, error: ZeroStateError) -> None:
+        """Back off after a failed attempt.
 
         Raises:
-            ZeroStateError: `why`, if it does not pass by waiting, or the time is over.
+            ZeroStateError: `error`, if it is permanent or the queue timeout has expired.
         """
-        if not self.can_outwait(why):
-            raise why
-        self._declined = why
+        if not self.can_outwait(error):
+            raise error
+        self._last_error = error
         self._line.width = 1
-        await self._report_queued(str(why))
-        # However often others say that they have room.
+        await self._report_queued(str(error))
+        # Rate-limit retries, however often executors report a free worker.
         await trio.sleep(SHORTEST_PAUSE_S)
-        await self._wait_called(trio.current_time() + self._pause_s)
-        self._pause_s = min(2 * self._pause_s, LONGEST_PAUSE_S)
+        await self._wait_woken(trio.current_time() + self._backoff_s)
+        self._backoff_s = min(2 * self._backoff_s, LONGEST_PAUSE_S)
 
-    async def _report_queued(self, why: str) -> None:
+    async def _report_queued(self, reason: str) -> None:
         if not self.has_waited:
             self.has_waited = True
-            text = f"{place_in_words(self.ahead)}: {why}"
+            text = f"{place_in_words(self.ahead)}: {reason}"
             await self._progress("task.queued", text)
 
-    async def _wait_called(self, until_s: float) -> None:
+    async def _wait_woken(self, until_s: float) -> None:
         with trio.move_on_at(min(until_s, self._deadline_s)):
-            await self.called.wait()
+            await self.woken.wait()
         if trio.current_time() >= self._deadline_s:
-            raise self._declined or ExecutorBusyError(
-                "the tasks ahead of it in the queue have taken too long"
+            raise self._last_error or ExecutorBusyError(
+                "timed out in the queue behind earlier tasks"
             )
 
 
 @final
 class TaskQueue:
-    """All lines of one requester.
+    """The queue of one requester.
 
-    Args:
-        is_at_work: Whether an executor is at work for the requester now.
+    `is_at_work` returns whether any executor is currently running one of its tasks.
     """
 
     def __init__(self, is_at_work: Callable[[], bool]) -> None:
@@ -154,15 +154,15 @@ class TaskQueue:
 
     @contextmanager
     def holding(self, size_bytes: int) -> Iterator[None]:
-        """Hold a task's module and input in memory inside the block.
+        """Reserve memory for a task's module and input for the duration of the context.
 
         Raises:
-            NoExecutorError: No room.
+            NoExecutorError: `MAX_HELD_BYTES` would be exceeded.
         """
         if self._held_bytes + size_bytes > MAX_HELD_BYTES:
             raise NoExecutorError(
-                f"the tasks under way have {self._held_bytes >> 20} MiB together, and the"
-                f" limit is {MAX_HELD_BYTES >> 20} MiB; wait until some have ended"
+                f"unfinished tasks already use {self._held_bytes >> 20} MiB of the"
+                f" {MAX_HELD_BYTES >> 20} MiB limit; retry when some have finished"
             )
         self._held_bytes += size_bytes
         try:
@@ -181,24 +181,24 @@ class TaskQueue:
         is_first: bool = False,
         patience_s: float = 0.0,
     ) -> Iterator[Place]:
-        """Stand in line inside the block; leave it when an executor has the task.
+        """Enqueue a task for the duration of the context, which should end on assignment.
 
         Args:
-            task_id: The task.
-            needs: Its capabilities.
-            longest_s: How long it may wait, in seconds.
-            progress: Notified if it has to wait.
-            is_first: Whether it goes before all others.
-            patience_s: How long it also waits for executors that are not there.
+            task_id: The task's id.
+            needs: Required capabilities.
+            longest_s: Queue timeout.
+            progress: Notified if the task has to wait.
+            is_first: Whether to insert the task at the head of its line.
+            patience_s: Grace period during which it also waits for absent executors.
         """
-        hopes_until_s = trio.current_time() + patience_s
+        grace_until_s = trio.current_time() + patience_s
 
-        def may_hope() -> bool:
-            return self._is_at_work() or trio.current_time() < hopes_until_s
+        def expects_executor() -> bool:
+            return self._is_at_work() or trio.current_time() < grace_until_s
 
         line = self._lines.setdefault(needs, _Line())
         deadline_s = trio.current_time() + longest_s
-        place = Place(line, deadline_s, progress, may_hope)
+        place = Place(line, deadline_s, progress, expects_executor)
         line.places = (
             {place: None, **line.places} if is_first else {**line.places, place: None}
         )
@@ -213,36 +213,37 @@ class TaskQueue:
             line.call()
 
     def ahead_of(self, task_id: TaskId) -> int | None:
-        """Return how many tasks are ahead of one that waits; None if it does not."""
+        """Return the number of tasks ahead of a task, or None if it is not waiting."""
         place = self._places.get(task_id)
         return place.ahead if place is not None and place.has_waited else None
 
     def call_for(self, task_id: TaskId) -> None:
-        """Have the first in the line of a task ask again, if the task waits."""
+        """Wake the head of a task's line, if the task is queued."""
         place = self._places.get(task_id)
         if place is not None:
-            place.call_line()
+            place.wake_line()
 
     def call(self) -> None:
-        """Have the first in each line ask again: an executor may be free now."""
+        """Wake the head of every line, because an executor may have become free."""
         for line in self._lines.values():
             line.call()
 
 
-def _can_pass(why: ZeroStateError, *, may_hope: bool) -> bool:
-    """Whether an executor may take the task later, although none does now.
+def _is_transient(error: ZeroStateError, *, expects_executor: bool) -> bool:
+    """Return whether an executor may accept the task later despite `error`.
 
-    One that works for us may be too busy to answer, and is not paid yet. One that is away
-    may come back.
+    Timeouts and credit limits are transient only if `expects_executor` is set: an
+    executor that is running one of our tasks may be too busy to respond or not yet
+    paid, and an absent one may return.
     """
-    code = why.remote_code if isinstance(why, RemoteError) else why.code
+    code = error.remote_code if isinstance(error, RemoteError) else error.code
     if code in {ExecutorBusyError.code, OverloadedError.code}:
         return True
-    return may_hope and (
-        code in {UnpaidTasksError.code, GuildNotFormedError.code} or is_silence(why)
+    return expects_executor and (
+        code in {UnpaidTasksError.code, GuildNotFormedError.code} or is_silence(error)
     )
 
 
 def place_in_words(ahead: int) -> str:
-    """Return a place in the queue in words, for its requester."""
+    """Return a human-readable queue position."""
     return f"queued behind {ahead} of your tasks" if ahead else "next in the queue"

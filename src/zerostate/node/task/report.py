@@ -1,4 +1,4 @@
-"""What a requester knows of a task, and what an executor's answer means for it."""
+"""Requester-side task reports, and classification of executor failures."""
 
 import hashlib
 from contextlib import suppress
@@ -29,12 +29,12 @@ from zerostate.node.storage.history import Ending
 from zerostate.units import Minor
 
 PREVIEW_BYTES: Final = 256
-"""How much of the output a report shows, in bytes."""
+"""Length of the output preview in a report."""
 
-_SILENCE: Final = (PeerLostError, PeerUnreachableError, RequestTimeoutError)
+_NO_RESPONSE_ERRORS: Final = (PeerLostError, PeerUnreachableError, RequestTimeoutError)
 
-_OWN_FAULT: Final = (ExecutorBusyError, WorkerLostError)
-"""Failures that an executor signs for although the module is not to blame."""
+_EXECUTOR_FAULTS: Final = (ExecutorBusyError, WorkerLostError)
+"""Failures that have a receipt but are caused by the executor, not the module."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,65 +50,62 @@ class PaymentReport:
 @final
 @dataclass(frozen=True, slots=True)
 class Owed:
-    """What a task costs that was done."""
+    """The amount due for a completed task."""
 
     task_id: TaskId
     executor: PeerId
     receipt: bytes
-    """Sealed, as it came."""
+    """The sealed receipt, as received."""
 
     said: Receipt
-    """What the receipt says."""
+    """The parsed receipt."""
 
     due: Minor
-    """By the terms, for what the receipt says."""
+    """Price under the agreed terms for the receipt's fuel and outcome."""
 
     max_total: Minor
-    """Most that the task may cost."""
+    """The task's price cap."""
 
     @classmethod
     def by(cls, receipt: bytes, terms: PriceTerms, said: Receipt | None = None) -> Self:
-        """Return what a task costs.
+        """Compute the amount due for an already verified sealed `receipt` under `terms`.
 
-        Args:
-            receipt: Sealed, and found to prove its task: it is not judged again.
-            terms: What the task costs by.
-            said: What the receipt says, if it was opened before.
+        Pass the parsed receipt, if available, to avoid opening it again.
 
         Raises:
-            EvidenceError: It is no receipt, or nobody has signed it.
+            EvidenceError: The receipt is malformed or unsigned.
         """
         said = said or open_receipt(receipt)
         due = terms.price(said.fuel_used, said.outcome)
-        most = Minor(terms.max_total)
-        return cls(said.task_id, said.executor, receipt, said, due, most)
+        max_total = Minor(terms.max_total)
+        return cls(said.task_id, said.executor, receipt, said, due, max_total)
 
 
 @dataclass(slots=True)
 class TaskReport:
-    """Filled in while a task is under way; what is not known stays None."""
+    """The state of a task, filled in as it progresses. Unknown fields are None."""
 
     task_id: TaskId
     trace_id: str = ""
     is_recorded: bool = False
-    """Whether the trace is, and can be looked at."""
+    """Whether the trace is sampled."""
     outcome: str | None = None
-    """``ok``, or the code of the error."""
+    """``ok`` or an error code."""
     executor: PeerId | None = None
     program: str | None = None
-    """Name of the module, as the manifest has it."""
+    """Module name from the manifest."""
     output: bytes | None = None
     has_files: bool = False
     """Whether the output is a bundle of standard output and files."""
     receipt: Receipt | None = None
     receipt_verified: bool = False
-    """Whether the receipt proves this very task, recomputed from its signed bytes."""
+    """Whether the signed receipt was verified against this task."""
     owed: Owed | None = None
-    """What its executor is to be paid; None as long as no receipt proves the task."""
+    """The amount due to the executor; None until a receipt is verified."""
     witness: PeerId | None = None
-    """A peer without a part in the task that has signed that it saw the receipt."""
+    """The third-party peer that countersigned the receipt."""
     kept_in: Path | None = None
-    """Where receipt, manifest and output are; see `zerostate.node.storage.archive`."""
+    """The task's directory in the archive; see `zerostate.node.storage.archive`."""
     printed: Printed = NOTHING_PRINTED
     payment: PaymentReport | None = None
     is_outstanding: bool = False
@@ -118,13 +115,13 @@ class TaskReport:
     error_hint: str | None = None
 
     def fail(self, failure: ZeroStateError) -> None:
-        """Say why the task failed."""
+        """Record the error that failed the task."""
         self.error_code = getattr(failure, "remote_code", failure.code)
         self.error_message = str(failure)
         self.error_hint = failure.hint
 
     def in_short(self) -> dict[str, object]:
-        """Return what a list of tasks shows of it."""
+        """Return the summary fields for the task list."""
         return {
             "program": self.program,
             "executor": self.executor,
@@ -132,7 +129,7 @@ class TaskReport:
         }
 
     def as_json(self) -> dict[str, object]:
-        """Return the report as the control API gives it."""
+        """Return the report in the control API's format."""
         output, stream, files = self.output, self.output, None
         if self.has_files and output is not None:
             with suppress(BundleError):
@@ -178,7 +175,7 @@ def _preview(output: bytes | None) -> str | None:
 
 
 def failure_of(result: pb.TaskResult) -> ZeroStateError:
-    """Return the error of our own tree that the executor named."""
+    """Convert an executor's failure result to the corresponding exception."""
     cls = next(
         (sub for sub in ExecutionError.__subclasses__() if sub.code == result.outcome),
         None,
@@ -191,33 +188,31 @@ def failure_of(result: pb.TaskResult) -> ZeroStateError:
 
 
 def known_code(code: str) -> str:
-    """Return `code`, which becomes an attribute's value, if it is one of ours."""
+    """Map unknown error codes to a generic one, since the code becomes a span attribute."""
     return code if code in ERROR_CODES else RemoteError.code
 
 
 def ending_of(failure: ZeroStateError | None, *, is_proved: bool) -> Ending:
-    """Return how a task ended that an executor had accepted.
+    """Classify the outcome of an accepted task for the executor history.
 
-    Args:
-        failure: Why it did not end well, None if it did.
-        is_proved: Whether a receipt proves what came of it.
+    `failure` is None on success, and `is_proved` is whether a receipt was verified.
     """
-    if isinstance(failure, _SILENCE):
+    if isinstance(failure, _NO_RESPONSE_ERRORS):
         return "lost"
     if isinstance(failure, TaskDeadlineError):
         return "late"
-    if not is_proved or isinstance(failure, _OWN_FAULT):
+    if not is_proved or isinstance(failure, _EXECUTOR_FAULTS):
         return "failed"
     return "completed"
 
 
 def is_silence(failure: ZeroStateError) -> bool:
-    """Whether `failure` is that nobody answered, not that somebody declined."""
-    return isinstance(failure, _SILENCE)
+    """Return whether `failure` is a missing response rather than an explicit rejection."""
+    return isinstance(failure, _NO_RESPONSE_ERRORS)
 
 
 def went_away(failure: ZeroStateError) -> bool:
-    """Whether an executor that had accepted a task is gone, or takes us for gone."""
+    """Return whether the connection to an executor was lost, as detected by either side."""
     if isinstance(failure, RemoteError):
         return failure.remote_code == PeerLostError.code
     return is_silence(failure)

@@ -1,7 +1,6 @@
-"""One task's story, as its requester lives it: request → execute → receipt → pay.
+"""Requester side of a task: request → execute → receipt → pay.
 
-Read `Requester.run` from top to bottom; the other side of the wire is
-`zerostate.node.task.executor`.
+Start reading at `Requester.run`. The other side is `zerostate.node.task.executor`.
 """
 
 import logging
@@ -30,9 +29,9 @@ from zerostate.node.tracing import TaskNotes
 from zerostate.telemetry import TraceCarrier
 
 UNPAID_YET: Final = (
-    "done, and not paid yet; the node continues to try (see /health, payments.debts)"
+    "completed but not paid yet; the node will retry (see /health, payments.debts)"
 )
-"""How the message begins of what kept a task that went well from being paid immediately."""
+"""Error message prefix for a successful task whose payment was deferred."""
 
 _UNPAID_HINT: Final = (
     "nothing is lost: receipt and output are in tasks/ of the node's data directory,"
@@ -40,29 +39,27 @@ _UNPAID_HINT: Final = (
 )
 
 MAX_EXECUTORS: Final = 3
-"""Executors that run one task, one after the other, if each goes away: a module that
-brings them down must not go round all."""
+"""Maximum number of executors tried in turn, so that a module cannot crash them all."""
 
 RETURN_S: Final = 60.0
-"""How long after a start, in seconds, a task also waits for executors that are not here yet:
-they come back one by one."""
+"""Grace period after a restart in which resumed tasks wait for executors to reconnect."""
 
 Keep = Callable[[TaskReport], Awaitable[bool]]
-"""Makes durable what came of a task; returns whether it could."""
+"""Persists a task's final report; returns whether it succeeded."""
 
 _logger: Final = logging.getLogger("zerostate.node")
 
 
-async def _nobody_asks(_report: TaskReport) -> bool:
+async def _ignore_report(_report: TaskReport) -> bool:
     return True
 
 
 @final
 class Requester:
-    """Submits tasks and waits for them. Made once for a node.
+    """Submits tasks and drives them to completion. A node has one instance.
 
     Attributes:
-        late: Takes the results that nobody waits for any more.
+        late: Handler for results that arrive after their task has stopped waiting.
     """
 
     def __init__(self, parts: Parts) -> None:
@@ -72,32 +69,32 @@ class Requester:
             parts.begun, parts.archive, self._proofs, parts.debts
         )
         self._assignments = Assignments(parts, self.late.take)
-        self._hiring = Hiring(parts, self._assignments)
-        self.queue: Final = self._hiring.queue
+        self._selector = Hiring(parts, self._assignments)
+        self.queue: Final = self._selector.queue
 
     async def run(
         self,
         submission: TaskSubmission,
         progress: Progress,
         report: TaskReport | None = None,
-        keep: Keep = _nobody_asks,
+        keep: Keep = _ignore_report,
     ) -> TaskReport:
-        """Run one task to its end, well or badly.
+        """Run one task to completion, in a trace whose root span is ``task.run``.
 
-        Never raises an error of ours: what went wrong stands in the report, beside
-        all that is known by then. The whole is one trace with the root ``task.run``.
+        Never raises `ZeroStateError`: a failure is recorded in the report, along with
+        any partial results.
 
         Args:
-            submission: The task.
-            progress: Notified of each stage.
-            report: Of a new task; None makes one.
-            keep: Called at the end. Until it has kept the report, a restart finds the
-                task among those that have not ended.
+            submission: The task to run.
+            progress: Called for each stage.
+            report: Report to fill in; by default a new one is created.
+            keep: Called to persist the final report. Until it succeeds, the task stays
+                pending and is recovered after a restart.
         """
         report = report or TaskReport(new_task_id())
 
         async def begin() -> tuple[TaskSubmission, TaskFiles]:
-            # Before anybody knows its id: they may change or delete the files then.
+            # Read the files before publishing the id; the client may then modify them.
             files = await read_files(submission)
             carrier = TraceCarrier.inject()
             begun = Begun(
@@ -105,37 +102,37 @@ class Requester:
             )
             await self._parts.begun.keep(report.task_id, begun, (submission, files))
             ids = {"trace_id": report.trace_id, "task_id": report.task_id}
-            await progress("task.started", f"{report.task_id} has begun", ids)
+            await progress("task.started", f"{report.task_id} started", ids)
             return submission, files
 
-        await self._run_whole(begin, progress, report, keep)
+        await self._run_traced(begin, progress, report, keep)
         return report
 
     async def run_again(
         self, progress: Progress, report: TaskReport, keep: Keep
     ) -> None:
-        """Run a task that no executor had when the node ended, as `run` does.
+        """Resume a task that was unassigned when the node stopped; see `run`.
 
-        Its trace continues: below the span that the node had for it.
+        The new spans are children of the task's original root span.
         """
         begun = self._parts.begun.get(report.task_id)
 
-        async def take_up() -> tuple[TaskSubmission, TaskFiles]:
+        async def resume() -> tuple[TaskSubmission, TaskFiles]:
             submitted = await self._parts.begun.submission(report.task_id)
             if submitted is None:
                 raise TaskInterruptedError(
-                    "the node ended before anybody was asked to run the task; it costs"
-                    " nothing, and can be submitted again"
+                    "the node stopped before the task was assigned; nothing was charged,"
+                    " and the task can be submitted again"
                 )
-            await progress("task.resumed", "the node was started again; in the queue")
+            await progress("task.resumed", "node restarted; task requeued")
             return submitted
 
         within = None if begun is None else TraceCarrier(begun.traceparent)
-        await self._run_whole(
-            take_up, progress, report, keep, within=within, patience_s=RETURN_S
+        await self._run_traced(
+            resume, progress, report, keep, within=within, patience_s=RETURN_S
         )
 
-    async def _run_whole(
+    async def _run_traced(
         self,
         begin: Callable[[], Awaitable[tuple[TaskSubmission, TaskFiles]]],
         progress: Progress,
@@ -165,52 +162,52 @@ class Requester:
             await self._parts.begun.end(report.task_id)
 
     def cancel(self, task_id: TaskId) -> None:
-        """Take no result of a task any more."""
+        """Stop accepting results for a task."""
         self._parts.begun.cancel(task_id)
 
     async def forget(self, task_id: TaskId) -> None:
-        """Forget a task that was cancelled, once that is kept."""
+        """Remove a cancelled task from the pending store, after its report is persisted."""
         await self._parts.begun.end(task_id)
 
     def transfer(self, task_id: TaskId) -> str | None:
-        """Return how far a task's input or output is on its way, if that takes long."""
+        """Describe the progress of a task's chunked transfer, if there is one."""
         return self._assignments.transfer(task_id)
 
     async def _run(self, task: Task) -> None:
-        """See that the task is done and paid, by another executor if one goes away."""
-        hired = await self._hiring.find(task)
-        for left in reversed(range(MAX_EXECUTORS)):
+        """Execute and pay for a task, failing over if its executor disconnects."""
+        accepted = await self._selector.find(task)
+        for retries_left in reversed(range(MAX_EXECUTORS)):
             try:
-                with self._hiring.at_work(hired, task):
-                    await self._run_by(hired, task)
+                with self._selector.at_work(accepted, task):
+                    await self._run_by(accepted, task)
             except ZeroStateError as exc:
-                if not hired.assignment.is_lost or not left:
+                if not accepted.assignment.is_lost or not retries_left:
                     raise
-                hired = await self._hiring.find_another(task, hired, exc)
+                accepted = await self._selector.find_another(task, accepted, exc)
             else:
                 return
 
-    async def _run_by(self, hired: Hired, task: Task) -> None:
-        progress, assignment = task.progress, hired.assignment
+    async def _run_by(self, accepted: Hired, task: Task) -> None:
+        progress, assignment = task.progress, accepted.assignment
         try:
-            await self._result(assignment, task)
+            await self._receive_result(assignment, task)
         except ExecutionError:
             await self._pay_for_failure(task)
-            await self._have_witnessed(hired.guild, task)
+            await self._obtain_witness(accepted.guild, task)
             raise
         finally:
-            # The executor of this task may take the next one.
+            # The executor is now free for the next task.
             self.queue.call()
         await progress("receipt.verified", "the receipt proves the task")
         try:
             await self._pay(task)
         finally:
-            # Neither has to wait for the other to go well: the work is done.
+            # The work is done, so save the output even if the payment failed.
             await self._save_output(task.submission, task.report)
-        await self._have_witnessed(hired.guild, task)
+        await self._obtain_witness(accepted.guild, task)
 
-    async def _result(self, assignment: Assignment, task: Task) -> None:
-        """Wait for a good result with its proof, and remember how the executor did."""
+    async def _receive_result(self, assignment: Assignment, task: Task) -> None:
+        """Wait for the result, verify it, and update the executor's history."""
         report, executor = task.report, assignment.executor
         within = TraceCarrier.inject()
         try:
@@ -250,17 +247,19 @@ class Requester:
         await trio.to_thread.run_sync(save, report.output or b"")
 
     async def _pay_for_failure(self, task: Task) -> None:
-        """Pay what a failed task costs by its terms; that it failed counts for more."""
+        """Pay for a failed task. A payment error is only logged, so as not to mask the failure."""
         if task.report.owed is None:
             return
         await task.progress("receipt.verified", "the receipt proves how it failed")
         try:
             await self._pay(task)
         except ZeroStateError as exc:
-            _logger.warning("%s failed, and is not paid: %s", task.report.task_id, exc)
+            _logger.warning(
+                "could not pay for failed task %s: %s", task.report.task_id, exc
+            )
 
     async def _pay(self, task: Task) -> None:
-        """Pay for a task by its verified receipt; nothing if it is free."""
+        """Pay the amount due for a verified receipt, if any."""
         owed = task.report.owed
         if owed is None or not owed.due:
             return
@@ -271,28 +270,31 @@ class Requester:
         try:
             await self._parts.debts.pay(owed, report_payment)
         except ZeroStateError as exc:
-            later = self._parts.debts.has_one_for(owed.task_id)
-            text = "not paid yet, and tried again" if later else "not paid"
+            will_retry = self._parts.debts.has_one_for(owed.task_id)
+            text = "not paid yet, will retry" if will_retry else "not paid"
             await task.progress("payment.failed", f"{text}: {exc}")
             if task.report.outcome == "ok":
-                # Only the message: code, type and what else it carries say what failed.
-                exc.args = (f"{UNPAID_YET if later else 'done, and not paid'}: {exc}",)
-                if later:
+                # Change only the message; the type, code and data still identify the
+                # cause.
+                exc.args = (
+                    f"{UNPAID_YET if will_retry else 'completed but not paid'}: {exc}",
+                )
+                if will_retry:
                     exc.hint = _UNPAID_HINT
             raise
         await task.progress("payment.done", f"paid {owed.due}")
 
-    async def _have_witnessed(self, guild: Membership, task: Task) -> None:
-        """Keep a witness's signature of the receipt, if there is a witness that signs."""
+    async def _obtain_witness(self, guild: Membership, task: Task) -> None:
+        """Obtain and archive a witness's signature on the receipt, if one is available."""
         report = task.report
         if report.owed is None:
             return
-        seen = await ask_witnesses(
+        witnessed = await ask_witnesses(
             self._parts.peers, guild, report.owed.receipt, report.owed.said
         )
-        if seen is None:
+        if witnessed is None:
             return
-        statement, found = seen
-        report.witness = found.witness
+        statement, parsed = witnessed
+        report.witness = parsed.witness
         await self._parts.archive.add(report.task_id, WITNESS_NAME, statement)
-        await task.progress("receipt.witnessed", f"{found.witness} saw the receipt")
+        await task.progress("receipt.witnessed", f"{parsed.witness} saw the receipt")

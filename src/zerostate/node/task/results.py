@@ -1,4 +1,4 @@
-"""What a peer's tasks came to: kept until its requester has taken it, and sent."""
+"""Executor-side outbox: persists task results and retries until they are acknowledged."""
 
 import logging
 from collections import OrderedDict
@@ -36,51 +36,48 @@ from zerostate.payment import ExpectedPayment
 from zerostate.units import NS_PER_S
 
 MAX_BYTES: Final = 512 << 20
-"""Most that all results take, in bytes; the oldest goes first."""
+"""Maximum total size of stored results; the oldest is evicted first."""
 
 LOOK_S: Final = 5.0
-"""Between two looks for requesters that are back, in seconds."""
+"""Interval for checking whether requesters have reconnected."""
 
 FIRST_PAUSE_S: Final = 10.0
-"""From a result that was not taken to the next attempt, in seconds; it doubles each time."""
+"""Initial backoff after a failed delivery; it doubles with each attempt."""
 
 MAX_PAUSE_S: Final = 600.0
-"""Longest pause between two attempts, in seconds."""
+"""Maximum backoff."""
 
 WRITE_PAUSE_S: Final = 1.0
-"""Between two attempts to write a result to a disk that is full, in seconds."""
+"""Delay between attempts to write a result to a full disk."""
 
 RESULT_ATTEMPTS: Final = 3
-"""How often a result is sent until it is taken: a peer that is overloaded or frozen for
-a moment does not cost a finished task."""
+"""Attempts per delivery, so that a briefly overloaded requester does not lose a result."""
 
 RESULT_TIMEOUT_S: Final = 36.0
-"""Longest that all attempts take together, in seconds, and that one waits for a requester
-that went away."""
+"""Total timeout for those attempts, and for a disconnected requester to return."""
 
 
 Send = Callable[[PeerId, pb.TaskResult], Awaitable[bool]]
-"""Sends a result until its requester has taken it; returns whether it was wanted, and
-gives nothing of it away if not."""
+"""Delivers a result. Returns False, having sent no output, if the requester declines it."""
 
 _logger: Final = logging.getLogger("zerostate.node")
 
 
 @final
 class Results:
-    """A file for each result that was not taken yet. Made once for a node.
+    """Store of undelivered results, one file each.
 
-    A result is on the disk before what it earns, so that a crash leaves no earnings
-    whose receipt is lost; `restore` finds those that it cut short.
+    A result is persisted before its earnings, so a crash cannot leave earnings without
+    a receipt. `restore` completes interrupted entries.
 
     Args:
-        directory: Made if missing, mode 0700.
-        earnings: Where it is noted what the results earn.
-        clock: Shows how old a result is.
-        min_free_bytes: Room on the disk without which no task is taken.
+        directory: Created with mode 0700 if missing.
+        earnings: Ledger in which the results' prices are recorded.
+        clock: Used to expire old results.
+        min_free_bytes: Free disk space required to accept a task.
 
     Raises:
-        ConfigError: `directory` cannot be used.
+        ConfigError: `directory` is not accessible.
     """
 
     def __init__(
@@ -100,27 +97,24 @@ class Results:
         self._not_before_s: Final[dict[TaskId, tuple[float, float]]] = {}
         try:
             directory.mkdir(mode=DIRECTORY_MODE, parents=True, exist_ok=True)
-            self._sizes: Final = _found(directory)
+            self._sizes: Final = _scan(directory)
         except OSError as exc:
             raise ConfigError(f"data_dir: {directory}: {exc.strerror}") from exc
 
     def __len__(self) -> int:
-        """Return how many results were not taken yet."""
+        """Return the number of undelivered results."""
         return len(self._sizes)
 
     def require_room(self) -> None:
-        """Check that what one more task comes to could be kept.
-
-        Raises:
-            StoreUnavailableError: The disk is almost full.
-        """
+        """Raise `StoreUnavailableError` if the disk is too full for another result."""
         require_room(self._directory, min_free_bytes=self._min_free_bytes)
 
     async def keep(self, result: pb.TaskResult) -> None:
-        """Keep a result with a receipt, and accept its payment from now on.
+        """Persist a result that has a receipt, and start accepting payment for it.
 
-        Waits as long as the disk refuses it: sent before, it would be paid for, and after
-        a crash its payment refused, which holds up all others on the channel.
+        Retries until the write succeeds. If the result were sent first, a crash would
+        make this peer reject its payment, which blocks all later payments on the
+        channel.
         """
         task_id = TaskId(result.task_id)
         data = result.SerializeToString()
@@ -133,14 +127,16 @@ class Results:
                 )
                 break
             except OSError as exc:
-                _logger.warning("the result of %s is not kept yet: %s", task_id, exc)
+                _logger.warning(
+                    "failed to store the result of %s, will retry: %s", task_id, exc
+                )
                 await trio.sleep(WRITE_PAUSE_S)
         self._sizes[task_id] = len(data)
-        await self._earn(result)
+        await self._record_earnings(result)
 
     @contextmanager
     def sending(self, task_id: TaskId) -> Iterator[None]:
-        """Leave a result alone in the block: somebody sends it."""
+        """Exclude a result from background retries while the caller is sending it."""
         self._sending.add(task_id)
         try:
             yield
@@ -148,10 +144,11 @@ class Results:
             self._sending.discard(task_id)
 
     async def end(self, task_id: TaskId, *, is_wanted: bool) -> None:
-        """Forget a result: its requester has it, or does not want it and will not pay.
+        """Delete a result that its requester has acknowledged or declined.
 
-        One whose earnings are not on the disk stays: the next start notes them by it. So
-        does one of which the disk does not take that it is unwanted: it is asked again.
+        The file is retained if its earnings are not persisted, so that `restore` can
+        recover them. It is also retained, and offered again, if the write-off cannot be
+        persisted.
         """
         if task_id not in self._sizes:
             return
@@ -161,20 +158,20 @@ class Results:
             await self._remove(task_id)
 
     async def restore(self) -> None:
-        """Note again what kept results earn, where a crash or a full disk prevented it."""
+        """Recover earnings lost to a crash or a full disk, and delete expired results."""
         oldest_ns = self._clock.wall_ns() - round(UNPAID_FOR_S * NS_PER_S)
         for task_id in tuple(self._sizes):
             try:
                 result = await self._read(task_id)
                 if open_receipt(result.receipt).ended_unix_ns >= oldest_ns:
-                    await self._earn(result)
+                    await self._record_earnings(result)
                     continue
             except (EvidenceError, StoreUnavailableError, WireError) as exc:
-                _logger.warning("the result of %s is given up: %s", task_id, exc)
+                _logger.warning("discarding the result of %s: %s", task_id, exc)
             await self._remove(task_id)
 
     async def run(self, connected: Callable[[], frozenset[PeerId]], send: Send) -> None:
-        """Send results to requesters that are back, until cancelled."""
+        """Deliver results to reconnected requesters until cancelled."""
         while True:
             await self.send_due(connected, send)
             await trio.sleep(LOOK_S)
@@ -182,14 +179,14 @@ class Results:
     async def send_due(
         self, connected: Callable[[], frozenset[PeerId]], send: Send
     ) -> None:
-        """Send each result once whose time has come and whose requester is back."""
+        """Make one delivery attempt for each due result whose requester is connected."""
         for task_id in tuple(self._sizes):
             at_s, _ = self._not_before_s.get(task_id, (0.0, 0.0))
             if task_id not in self._sending and trio.current_time() >= at_s:
                 with self.sending(task_id):
-                    await self._send_again(task_id, connected(), send)
+                    await self._resend(task_id, connected(), send)
 
-    async def _send_again(
+    async def _resend(
         self, task_id: TaskId, connected: frozenset[PeerId], send: Send
     ) -> None:
         try:
@@ -201,15 +198,18 @@ class Results:
             await self.end(task_id, is_wanted=is_wanted)
         except ZeroStateError as exc:
             if getattr(exc, "remote_code", None) != NotAMemberError.code:
-                _, pause_s = self._not_before_s.get(task_id, (0.0, FIRST_PAUSE_S))
-                at_s = trio.current_time() + pause_s
-                self._not_before_s[task_id] = at_s, min(2 * pause_s, MAX_PAUSE_S)
-                _logger.info("%s is not taken yet: %s", task_id, exc)
+                _, backoff_s = self._not_before_s.get(task_id, (0.0, FIRST_PAUSE_S))
+                at_s = trio.current_time() + backoff_s
+                self._not_before_s[task_id] = at_s, min(2 * backoff_s, MAX_PAUSE_S)
+                _logger.info(
+                    "failed to deliver the result of %s, will retry: %s", task_id, exc
+                )
                 return
-            # It has got the result, and has cancelled the task just now.
+            # The requester received the output, but cancelled the task at the same
+            # time.
             await self.end(task_id, is_wanted=True)
 
-    async def _earn(self, result: pb.TaskResult) -> None:
+    async def _record_earnings(self, result: pb.TaskResult) -> None:
         receipt = open_receipt(result.receipt)
         payment = ExpectedPayment(receipt_sha256(result.receipt), receipt.price)
         earned = Earned(payment, receipt.requester, receipt.ended_unix_ns)
@@ -227,38 +227,38 @@ class Results:
     async def _remove(self, task_id: TaskId) -> None:
         self._sizes.pop(task_id, None)
         self._not_before_s.pop(task_id, None)
-        with suppress(OSError):  # the next start finds it again
+        with suppress(OSError):  # the next startup picks it up again
             await trio.Path(self._directory / task_id).unlink()
 
     def _write(self, task_id: TaskId, data: bytes) -> None:
         write_over(self._directory / task_id, data)
 
 
-def _found(directory: Path) -> OrderedDict[TaskId, int]:
-    """Return the bytes of each result that is there, the oldest first."""
-    found = []
+def _scan(directory: Path) -> OrderedDict[TaskId, int]:
+    """Return the size of each stored result, oldest first."""
+    entries = []
     for path in directory.iterdir():
-        # Drafts, and whatever else somebody has put there, are left alone.
+        # Ignore temporary and unrelated files.
         with suppress(ValueError):
-            task_id, about = parse_task_id(path.name), path.stat()
-            found.append((about.st_mtime_ns, task_id, about.st_size))
-    return OrderedDict((task_id, size) for _, task_id, size in sorted(found))
+            task_id, file_stat = parse_task_id(path.name), path.stat()
+            entries.append((file_stat.st_mtime_ns, task_id, file_stat.st_size))
+    return OrderedDict((task_id, size) for _, task_id, size in sorted(entries))
 
 
 async def bring(peers: PeerNode, requester: PeerId, result: pb.TaskResult) -> bool:
-    """Send a result that is ready now, until it is taken; return whether it was wanted.
+    """Deliver a fresh result; return whether the requester wanted it.
 
-    If the requester goes away meanwhile, this continues as `bring_late`.
+    Falls back to `bring_late` if the requester disconnects.
 
     Raises:
-        P2PError: It is not taken now. A `RemoteError` with the code ``not_a_member`` says
-            that the requester has got it, and refuses it all the same.
+        P2PError: Delivery failed. A `RemoteError` with code ``not_a_member`` means that
+            the requester received the result but rejected it.
     """
     if not result.receipt:
-        # Nothing was done that somebody would have to pay for.
+        # There is no receipt, so no payment is at stake.
         await _send(peers, requester, result)
         return True
-    if requester in peers.connected() and await _send_while_here(
+    if requester in peers.connected() and await _send_while_connected(
         peers, requester, result
     ):
         return True
@@ -268,17 +268,17 @@ async def bring(peers: PeerNode, requester: PeerId, result: pb.TaskResult) -> bo
 
 
 async def bring_late(peers: PeerNode, requester: PeerId, result: pb.TaskResult) -> bool:
-    """Send a result to a requester that went away; return whether it was wanted.
+    """Deliver a result to a requester that had disconnected; return whether it was wanted.
 
-    It may have given the task to another executor. So it is asked first, with a piece of
-    output that has no bytes: a requester that does not pay for the work gets nothing of it.
+    The task may have been reassigned. An empty chunk is sent first as a probe, so that
+    a requester that will not pay receives no output.
 
     Raises:
-        P2PError: As `bring`.
+        P2PError: See `bring`.
     """
-    question = pb.TaskResult(task_id=result.task_id, is_piece=True)
+    probe = pb.TaskResult(task_id=result.task_id, is_piece=True)
     try:
-        await _send(peers, requester, question)
+        await _send(peers, requester, probe)
     except RemoteError as exc:
         if exc.remote_code != NotAMemberError.code:
             raise
@@ -287,11 +287,11 @@ async def bring_late(peers: PeerNode, requester: PeerId, result: pb.TaskResult) 
     return True
 
 
-async def _send_while_here(
+async def _send_while_connected(
     peers: PeerNode, requester: PeerId, result: pb.TaskResult
 ) -> bool:
-    """Send a result; return whether it was taken before the requester went away."""
-    is_taken = False
+    """Send a result; return whether it was acknowledged before the requester disconnected."""
+    is_delivered = False
     failure: ZeroStateError | None = None
     async with trio.open_nursery() as nursery:
 
@@ -302,13 +302,13 @@ async def _send_while_here(
         nursery.start_soon(stop_when_lost)
         try:
             await _send(peers, requester, result)
-            is_taken = True
+            is_delivered = True
         except ZeroStateError as exc:
             failure = exc
         nursery.cancel_scope.cancel()
     if failure is not None:
         raise failure
-    return is_taken
+    return is_delivered
 
 
 async def _send(peers: PeerNode, requester: PeerId, result: pb.TaskResult) -> None:

@@ -1,8 +1,8 @@
-"""What a task takes and gives, in pieces that each fit into one message.
+"""Chunked transfer of task input and output.
 
-The executor asks for the next piece of the input, and sends the next one of the output,
-when the one before has arrived: a slow peer holds up nobody else, and only what has
-arrived takes memory. Peers that do not know pieces send and get all in one message.
+The executor requests the next input chunk, or sends the next output chunk, only after
+the previous one has arrived. A slow peer therefore blocks no others, and only received
+data uses memory. Peers without chunking support exchange everything in one message.
 """
 
 import logging
@@ -26,30 +26,31 @@ from zerostate.node.submission import MAX_TASK_BYTES, TaskFiles
 from zerostate.p2p import PeerNode
 
 PIECE_BYTES: Final = 1 << 20
-"""Largest piece, in bytes (1 MiB). Behind it on the same connection wait pings."""
+"""Maximum chunk size. Pings on the same connection queue behind a chunk."""
 
 PIECE_TIMEOUT_S: Final = 30.0
-"""Longest wait for one piece, in seconds: 1 MiB at 0.3 Mbit/s."""
+"""Timeout per chunk: 1 MiB at 0.3 Mbit/s."""
 
 MAX_WHOLE_BYTES: Final = 15 << 20
-"""Most that a peer without pieces gets, in bytes: a message has at most 16 MiB."""
+"""Maximum payload for a peer without chunking support; messages are limited to 16 MiB."""
 
 MAX_UNSPLIT_BYTES: Final = 8 << 20
-"""Largest output that is sent in one message, in bytes: the most that the first peers let a task
-put out."""
+"""Maximum output sent in a single message: the output limit of the first release."""
 
 MAX_NAMES_BYTES: Final = 16 << 20
-"""Most that a bundle of files has beside their contents, in bytes."""
+"""Maximum overhead of a file bundle, excluding file contents."""
 
 GONE_AFTER_S: Final = 1.0
-"""From a broken stream until it is known that its peer is gone, in seconds."""
+"""Delay between a broken stream and the detection of its peer's disconnect."""
 
 REACH_S: Final = 20.0
-"""Longest search for a peer that is not connected, in seconds."""
+"""Timeout for locating and dialling a disconnected peer."""
 
 RETURN_S: Final = 30.0
-"""How long the rest of a transfer waits for a peer that went away, in seconds: a connection
-that breaks is there again within a few, and a peer that has ended does not come back."""
+"""How long an interrupted transfer waits for its peer to reconnect.
+
+A dropped connection recovers within seconds, whereas a terminated peer never returns.
+"""
 
 _Body = TypeVar("_Body", bound=ProtobufMessage)
 
@@ -57,11 +58,7 @@ _logger: Final = logging.getLogger("zerostate.node")
 
 
 def parse(kind: type[_Body], data: bytes) -> _Body:
-    """Return what a peer has sent as a message of that kind.
-
-    Raises:
-        WireError: It is no such message.
-    """
+    """Parse a protobuf message of type `kind`, or raise `WireError`."""
     try:
         return kind.FromString(data)
     except DecodeError as exc:
@@ -69,11 +66,11 @@ def parse(kind: type[_Body], data: bytes) -> _Body:
 
 
 def input_for(accept: pb.TaskAccept, files: TaskFiles) -> pb.TaskInput:
-    """Return what an executor gets that asks for module and input, or for a piece.
+    """Build the response to ``task_accept``: the entire module and input, or one chunk.
 
     Raises:
-        MessageTooLargeError: It knows no pieces, and this takes some.
-        WireError: There is no such piece.
+        MessageTooLargeError: The task needs chunking, which the executor does not support.
+        WireError: The offset is out of range.
     """
     module, task_input, offset = files.module, files.input, accept.offset
     total_bytes = len(module) + len(task_input)
@@ -85,8 +82,10 @@ def input_for(accept: pb.TaskAccept, files: TaskFiles) -> pb.TaskInput:
             f" {MAX_WHOLE_BYTES}"
         )
     if offset >= total_bytes:
-        raise WireError(f"no piece begins at {offset} of {total_bytes} bytes")
-    # A piece has bytes of one of the two, so that neither has to be copied out of both.
+        raise WireError(
+            f"chunk offset {offset} is out of range for {total_bytes} bytes"
+        )
+    # A chunk never spans the module and the input, which avoids concatenating them.
     data = module if offset < len(module) else task_input
     start = offset if data is module else offset - len(module)
     return pb.TaskInput(piece=data[start : start + PIECE_BYTES])
@@ -95,55 +94,61 @@ def input_for(accept: pb.TaskAccept, files: TaskFiles) -> pb.TaskInput:
 async def fetch_input(
     peers: PeerNode, requester: PeerId, request: pb.TaskRequest
 ) -> tuple[bytes, bytes]:
-    """Accept a task; return its module and input. Their hashes are not checked.
+    """Accept a task, and return its module and input without verifying their hashes.
 
     Raises:
-        P2PError: The requester does not answer, or does not want the task any more.
-        WireError: It sends something else.
+        P2PError: The requester did not respond, or withdrew the task.
+        WireError: The response is invalid.
     """
     total_bytes = request.module_bytes + request.input_bytes
-    ask = _ask_patiently if total_bytes > PIECE_BYTES else _ask
-    first = await ask(peers, requester, request.task_id, 0)
+    fetch = _fetch_with_retry if total_bytes > PIECE_BYTES else _fetch
+    first = await fetch(peers, requester, request.task_id, 0)
     if not first.piece:
         return first.module, first.input
     if total_bytes > MAX_TASK_BYTES + MAX_NAMES_BYTES:
-        raise WireError(f"a task of {total_bytes} bytes; the limit is {MAX_TASK_BYTES}")
+        raise WireError(
+            f"task is too large: {total_bytes} bytes; the limit is {MAX_TASK_BYTES}"
+        )
     _logger.info("%s: fetching %d MiB", request.task_id, total_bytes >> 20)
     piece, offset = first.piece, 0
-    whole: list[bytes] = []
+    payloads: list[bytes] = []
     for size_bytes in (request.module_bytes, request.input_bytes):
         pieces: list[bytes] = []
         end = offset + size_bytes
         while offset < end:
             if not piece:
-                reply = await _ask_patiently(peers, requester, request.task_id, offset)
+                reply = await _fetch_with_retry(
+                    peers, requester, request.task_id, offset
+                )
                 piece = reply.piece
             if not 0 < len(piece) <= end - offset:
-                raise WireError(f"a piece of {len(piece)} bytes at {offset} of {end}")
+                raise WireError(
+                    f"invalid chunk size {len(piece)} at offset {offset} of {end}"
+                )
             pieces.append(piece)
             offset += len(piece)
             piece = b""
-        whole.append(b"".join(pieces))
-    _logger.info("%s: all %d MiB are here", request.task_id, total_bytes >> 20)
-    module, task_input = whole
+        payloads.append(b"".join(pieces))
+    _logger.info("%s: received all %d MiB", request.task_id, total_bytes >> 20)
+    module, task_input = payloads
     return module, task_input
 
 
-async def _ask_patiently(
+async def _fetch_with_retry(
     peers: PeerNode, requester: PeerId, task_id: str, offset: int
 ) -> pb.TaskInput:
-    """Ask for a piece, again if the connection breaks and comes back."""
+    """Request a chunk, retrying if the peer disconnects and reconnects."""
     while True:
         try:
-            return await _ask(peers, requester, task_id, offset)
+            return await _fetch(peers, requester, task_id, offset)
         except (PeerLostError, PeerUnreachableError):
-            # A stream breaks a moment before its peer is gone.
+            # The stream breaks shortly before the disconnect is detected.
             await trio.sleep(GONE_AFTER_S)
             if not await is_back(peers, requester):
                 raise
 
 
-async def _ask(
+async def _fetch(
     peers: PeerNode, requester: PeerId, task_id: str, offset: int
 ) -> pb.TaskInput:
     accept = pb.TaskAccept(task_id=task_id, in_pieces=True, offset=offset)
@@ -157,10 +162,11 @@ async def _ask(
 
 
 def split_result(result: pb.TaskResult) -> list[pb.TaskResult]:
-    """Return the messages that bring `result`: pieces of its output, and then the rest.
+    """Split `result` into output chunks, followed by a final message with the other fields.
 
-    The output is `output` or, of a task that failed, `stdout`. Up to `MAX_UNSPLIT_BYTES`
-    of it there is one message, as peers without pieces expect.
+    The chunked field is `output`, or `stdout` for a failed task. Up to
+    `MAX_UNSPLIT_BYTES`, a single message is used, for compatibility with peers without
+    chunking support.
     """
     name = "output" if result.outcome == "ok" else "stdout"
     data: bytes = getattr(result, name)
@@ -190,41 +196,39 @@ def split_result(result: pb.TaskResult) -> list[pb.TaskResult]:
 
 @final
 class OutputPieces:
-    """Puts the output together again."""
+    """Reassembles a chunked output."""
 
     def __init__(self, max_bytes: int = MAX_OUTPUT_BYTES) -> None:
         self._max_bytes = max_bytes + MAX_NAMES_BYTES
         self._pieces: list[bytes] = []
         self.size_bytes: int = 0
-        """What is here so far."""
+        """Bytes received so far."""
 
     def add(self, piece: pb.TaskResult) -> bool:
-        """Take the next piece; return whether it was new.
+        """Append a chunk; return False if it is a duplicate.
 
         Raises:
-            WireError: It is not the next one, or more than the task may put out.
+            WireError: The chunk is out of order, or exceeds the output limit.
         """
         if piece.offset < self.size_bytes:
             return False
         data = piece.output
         if piece.offset > self.size_bytes:
             raise WireError(
-                f"a piece at {piece.offset}; {self.size_bytes} bytes are here"
+                f"unexpected chunk offset {piece.offset}; expected {self.size_bytes}"
             )
         if self.size_bytes + len(data) > self._max_bytes:
-            raise WireError(f"more output than the {self._max_bytes} bytes allowed")
+            raise WireError(f"output exceeds the limit of {self._max_bytes} bytes")
         self._pieces.append(data)
         self.size_bytes += len(data)
         return True
 
     def complete(self, result: pb.TaskResult) -> None:
-        """Put the pieces before the part of the output that `result` has.
-
-        Raises:
-            WireError: A piece is missing.
-        """
+        """Prepend the chunks to the output in `result`, or raise `WireError` if any is missing."""
         if result.offset != self.size_bytes:
-            raise WireError(f"{self.size_bytes} of {result.offset} bytes are here")
+            raise WireError(
+                f"incomplete output: received {self.size_bytes} of {result.offset} bytes"
+            )
         if self._pieces:
             name = "output" if result.outcome == "ok" else "stdout"
             self._pieces.append(getattr(result, name))
@@ -233,29 +237,26 @@ class OutputPieces:
 
 
 async def reach(peers: PeerNode, peer_id: PeerId) -> None:
-    """Connect with a peer if it can be found; the next request to it fails if not."""
+    """Try to locate and dial a peer. A failure only surfaces at the next request."""
     if peer_id in peers.connected():
         return
     with trio.move_on_after(REACH_S):
         try:
             addresses = await peers.dht.find_peer(peer_id)
         except ZeroStateError as exc:
-            _logger.debug("%s is not found: %s", peer_id, exc)
+            _logger.debug("lookup of %s failed: %s", peer_id, exc)
             return
         for address in addresses:
             try:
                 await peers.connect(address)
             except (ZeroStateError, ValueError) as exc:
-                _logger.debug("%s is not at %s: %s", peer_id, address, exc)
+                _logger.debug("failed to dial %s at %s: %s", peer_id, address, exc)
             else:
                 return
 
 
 async def is_back(peers: PeerNode, peer_id: PeerId) -> bool:
-    """Look for a peer that went away in the middle of a transfer; return whether it is back.
-
-    Takes at most `RETURN_S`.
-    """
+    """Try to reconnect to a peer for up to `RETURN_S`; return whether it is connected."""
     with trio.move_on_after(RETURN_S):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(reach, peers, peer_id)
