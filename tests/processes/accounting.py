@@ -1,4 +1,4 @@
-"""Whether every message and every task is accounted for in what was stored."""
+"""Assertions that the stored traces account for every message and task."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
@@ -7,7 +7,7 @@ from processes.network_of_processes import TaskResult
 from processes.stored_traces import StoredSpan, StoredTrace, StoredTraces
 
 ANNOUNCE_TOPIC = "zerostate/guilds/1"
-"""Every peer takes part in it, so that each publication concerns all the others."""
+"""Every peer subscribes to this topic, so each publication should reach all others."""
 
 _REPORTS_OF_LOSS = ("gossip.missed", "gossip.not_taken", "gossip.dropped.")
 
@@ -20,14 +20,13 @@ EXECUTION = (
     "execution.resources.measure",
     "execution.receipt.generate",
 )
-"""What one task's execution leaves, once each."""
+"""Spans that each task execution emits exactly once."""
 
 
 def assert_requests_arrived(stored: StoredTraces) -> None:
-    """Assert that each request was handled once, or its sender says that it failed.
+    """Assert that each request was handled once, or failed on the sender's side.
 
-    A request that is sent again, or also went by gossip, is handled once; one that went
-    to several by gossip, once by each.
+    Retried and gossiped requests count too: each recipient handles them at most once.
     """
     handled = _by_message(
         span
@@ -38,10 +37,14 @@ def assert_requests_arrived(stored: StoredTraces) -> None:
     for span in stored.spans:
         if not span.name.startswith("p2p.message.") or span.kind != "client":
             continue
-        by = [one.service for one in handled[span.tags["messaging.message.id"]]]
-        assert len(by) == len(set(by)), f"{span.service}: {span.name} handled by {by}"
-        assert by or span.is_error, (
-            f"{span.service}: {span.name} was lost, and nobody said so\n"
+        handlers = [
+            other.service for other in handled[span.tags["messaging.message.id"]]
+        ]
+        assert len(handlers) == len(set(handlers)), (
+            f"{span.service}: {span.name} handled by {handlers}"
+        )
+        assert handlers or span.is_error, (
+            f"{span.service}: {span.name} was lost, but not reported as failed\n"
             f"{stored[span.trace_id].drawn()}"
         )
 
@@ -49,7 +52,7 @@ def assert_requests_arrived(stored: StoredTraces) -> None:
 def assert_gossip_arrived(
     stored: StoredTraces, stats: Mapping[str, Mapping[str, int]]
 ) -> None:
-    """Assert that what was announced to all reached all, or was counted as lost."""
+    """Assert that each announcement reached every peer or was counted as lost."""
     delivered = _by_message(
         span for span in stored.spans if span.name == "p2p.gossip.deliver"
     )
@@ -57,9 +60,11 @@ def assert_gossip_arrived(
     for span in stored.spans:
         if span.name != "p2p.gossip.publish" or _topic(span) != ANNOUNCE_TOPIC:
             continue
-        heard = [one.service for one in delivered[span.tags["messaging.message.id"]]]
-        assert len(heard) == len(set(heard)), f"delivered twice: {heard}"
-        lost += [name for name in stats if name not in {*heard, span.service}]
+        recipients = [
+            other.service for other in delivered[span.tags["messaging.message.id"]]
+        ]
+        assert len(recipients) == len(set(recipients)), f"delivered twice: {recipients}"
+        lost += [name for name in stats if name not in {*recipients, span.service}]
     reported = sum(
         count
         for counts in stats.values()
@@ -72,43 +77,39 @@ def assert_gossip_arrived(
 def assert_report_agrees(
     result: TaskResult, trace: StoredTrace, names: Mapping[str, str], *, members: int
 ) -> None:
-    """Assert that a trace holds just what its requester reported.
+    """Assert that `trace` matches the requester's report.
 
-    Args:
-        result: The report.
-        trace: The trace that it names.
-        names: The name of each peer by its id.
-        members: How many were asked to join.
+    `names` maps peer ids to names, and `members` is the requested guild size.
     """
-    told = trace.drawn()
+    tree = trace.drawn()
     [root] = trace.roots
-    assert (root.name, root.service) == ("task.run", result.requester), told
+    assert (root.name, root.service) == ("task.run", result.requester), tree
     assert root.tags["task.id"] == result.report["task"]["id"]
-    assert not root.is_error, told
+    assert not root.is_error, tree
     executor = names[result.report["task"]["executor"]]
     for name in EXECUTION:
         [span] = trace.named(name)
-        assert span.service == executor, told
-        assert root.start_us <= span.start_us <= span.end_us <= root.end_us, told
+        assert span.service == executor, tree
+        assert root.start_us <= span.start_us <= span.end_us <= root.end_us, tree
     assert len(trace.named("payment.flow")) == (result.report["payment"] is not None)
     accepted = [span.kind for span in trace.named("p2p.message.task_accept")]
-    assert sorted(accepted) == ["client", "server"], told
+    assert sorted(accepted) == ["client", "server"], tree
     joined = members_of(guilds_of(trace)[-1], trace)
-    assert len(joined) == members, told
-    assert executor in joined, told
+    assert len(joined) == members, tree
+    assert executor in joined, tree
 
 
 def guilds_of(trace: StoredTrace) -> list[str]:
-    """Return the ids of the guilds that were formed for a task; the last one did it.
+    """Return the ids of the guilds formed for a task; the last one executed it.
 
-    While all executors are busy, each guild is dissolved, and another one formed later.
+    While all executors are busy, the requester keeps dissolving and re-forming its guild.
     """
     created = sorted(trace.named("guild.create"), key=lambda span: span.start_us)
     return [span.tags["guild.id"] for span in created]
 
 
 def members_of(guild_id: str, *traces: StoredTrace) -> set[str]:
-    """Return the names of the peers whose way into a guild stands in `traces`."""
+    """Return the names of the peers that joined a guild according to `traces`."""
     return {
         span.service
         for trace in traces
@@ -118,7 +119,7 @@ def members_of(guild_id: str, *traces: StoredTrace) -> set[str]:
 
 
 def assert_reported_well(results: Sequence[TaskResult]) -> None:
-    """Assert that every task was done, proved and paid."""
+    """Assert that every task was completed, verified and paid."""
     for result in results:
         assert result.error_code is None, result.error_message
         assert result.report["receipt"]["verified"]
@@ -127,10 +128,10 @@ def assert_reported_well(results: Sequence[TaskResult]) -> None:
 
 
 def _by_message(spans: Iterable[StoredSpan]) -> dict[str, list[StoredSpan]]:
-    found = defaultdict(list)
+    by_id = defaultdict(list)
     for span in spans:
-        found[span.tags["messaging.message.id"]].append(span)
-    return found
+        by_id[span.tags["messaging.message.id"]].append(span)
+    return by_id
 
 
 def _topic(span: StoredSpan) -> str:

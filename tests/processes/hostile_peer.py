@@ -1,7 +1,7 @@
-"""A peer that breaks the rules: ``python hostile_peer.py ADDRESS ATTACK=COUNT …``.
+"""A peer that violates the protocol: ``python hostile_peer.py ADDRESS ATTACK=COUNT …``.
 
-Speaks py-libp2p without our layers, as an attacker would. Prints one JSON object: how
-many replies each attack got, and with which error codes.
+It uses py-libp2p directly, bypassing ZeroState's layers, and prints a JSON object with
+the number of replies per attack and error code.
 """
 
 import json
@@ -41,10 +41,10 @@ LIFE_NS = 60 * 10**9
 REPLY_TIMEOUT_S = 5.0
 ANNOUNCE_TIMEOUT_S = 60.0
 HOSTILE = "hostile"
-"""What the attacker offers to guilds."""
+"""The capability that the attacker offers to guilds."""
 
 IN_FLIGHT = 32
-"""Joins that wait for their refusal at once."""
+"""Maximum number of requests awaiting a reply."""
 
 Ask = Callable[[bytes], Awaitable[None]]
 
@@ -67,67 +67,71 @@ class Hostile:
         """Run the attack `name`, `count` times."""
         await getattr(self, name)(count)
 
-    # What is refused with the stream that it came on
+    # Rejected by closing the stream
 
     async def garbage(self, count: int) -> None:
         for _ in range(count):
-            await self._send_alone(_framed(secrets.token_bytes(200)))
+            await self._send_on_new_stream(_framed(secrets.token_bytes(200)))
 
     async def oversized(self, count: int) -> None:
         for _ in range(count):
-            await self._send_alone((1 << 30).to_bytes(4, "big") + b"x")
+            await self._send_on_new_stream((1 << 30).to_bytes(4, "big") + b"x")
 
     async def wrong_signature(self, count: int) -> None:
         for _ in range(count):
             data = bytearray(self._message())
             data[-1] ^= 1
-            await self._send_alone(_framed(bytes(data)))
+            await self._send_on_new_stream(_framed(bytes(data)))
 
     async def foreign_author(self, count: int) -> None:
         other = Identity.generate()
         for _ in range(count):
-            await self._send_alone(_framed(self._message(signer=other)))
+            await self._send_on_new_stream(_framed(self._message(signer=other)))
 
     async def not_addressed(self, count: int) -> None:
         for _ in range(count):
             other = Identity.generate().peer_id
-            await self._send_alone(_framed(self._message(to=other)))
+            await self._send_on_new_stream(_framed(self._message(to=other)))
 
     async def unknown_type(self, count: int) -> None:
         for _ in range(count):
-            await self._send_alone(_framed(self._message(type="make_me_admin")))
+            await self._send_on_new_stream(_framed(self._message(type="make_me_admin")))
 
-    # What is refused with a reply
+    # Rejected with an error reply
 
     async def expired(self, count: int) -> None:
         past_ns = time.time_ns() - 10**9
-        await self._ask_each(
+        await self._request_each(
             self._message(expires_unix_ns=past_ns) for _ in range(count)
         )
 
     async def from_another_time(self, count: int) -> None:
         sent_ns = time.time_ns() - 3600 * 10**9
-        await self._ask_each(self._message(sent_unix_ns=sent_ns) for _ in range(count))
+        await self._request_each(
+            self._message(sent_unix_ns=sent_ns) for _ in range(count)
+        )
 
     async def replayed(self, count: int) -> None:
         same = self._message()
-        await self._ask_each(same for _ in range(count + 1))
+        await self._request_each(same for _ in range(count + 1))
 
     async def joins(self, count: int) -> None:
         def join() -> bytes:
             body = guild_pb.Join(guild_id=new_guild_id(), request=b"let me in")
             return self._message(body=body.SerializeToString())
 
-        await self._ask_each(join() for _ in range(count))
+        await self._request_each(join() for _ in range(count))
 
-    # What a member of the victim's guild may not do
+    # Violations by a member of the victim's guild
 
     async def old_epoch(self, count: int) -> None:
-        """Join the victim's next guild, and seal with a key that was rotated away."""
+        """Join the victim's next guild, and send messages sealed with an outdated epoch key."""
         guild_id, key = await self._join_next()
-        await self._join(guild_id)  # with another key: the guild's is rotated
+        await self._join(
+            guild_id
+        )  # rejoining with a new member key rotates the guild key
         await trio.sleep(GRACE_S + 1)
-        await self._ask_each(
+        await self._request_each(
             self._message(
                 type="task_request",
                 topic=topic_of(guild_id),
@@ -137,7 +141,7 @@ class Hostile:
         )
 
     async def _join_next(self) -> tuple[GuildId, EpochKey]:
-        """Join the first announced guild that is not over by then."""
+        """Join the first announced guild that is still open."""
         while True:
             guild_id = await self._next_guild()
             with suppress(GuildNotFoundError):
@@ -152,7 +156,7 @@ class Hostile:
                     return GuildId(body.guild_id)
 
     async def _join(self, guild_id: GuildId) -> EpochKey:
-        """Join or join anew; return the key of the guild from then on."""
+        """Join or rejoin a guild; return its new epoch key."""
         member_key = new_member_key()
         request = JoinRequest(
             guild_id=guild_id,
@@ -187,17 +191,17 @@ class Hostile:
             carrier=TraceCarrier(),
         )
 
-    # What is answered, but whose trace is not gone on with
+    # Handled, but without continuing the trace
 
     async def malformed_trace_header(self, count: int) -> None:
         headers = {"traceparent": "00-zz-zz-zz"}
-        await self._ask_each(self._message(headers=headers) for _ in range(count))
+        await self._request_each(self._message(headers=headers) for _ in range(count))
 
     async def strange_trace(self, count: int) -> None:
         headers = {"traceparent": f"00-{'ab' * 16}-{'cd' * 8}-01"}
-        await self._ask_each(self._message(headers=headers) for _ in range(count))
+        await self._request_each(self._message(headers=headers) for _ in range(count))
 
-    # What comes by gossip
+    # Gossip
 
     async def gossip_garbage(self, count: int) -> None:
         for _ in range(count):
@@ -229,21 +233,21 @@ class Hostile:
         payload = pb.Message(**(wire | fields)).SerializeToString(deterministic=True)
         return seal(identity, domain=DOMAIN, payload_type=PAYLOAD_TYPE, payload=payload)
 
-    async def _send_alone(self, data: bytes) -> None:
-        """Send on a stream of its own, until the victim ends it."""
+    async def _send_on_new_stream(self, data: bytes) -> None:
+        """Send `data` on a dedicated stream, and wait for the victim to close it."""
         stream = await self._open()
         with suppress(BaseLibp2pError):
             await stream.write(data)
             with trio.move_on_after(REPLY_TIMEOUT_S):
                 while await stream.read(1 << 16):
-                    """A reply would be a surprise; the end is what we wait for."""
+                    """No reply is expected; read until the stream closes."""
         with suppress(BaseLibp2pError):
             await stream.reset()
 
-    async def _ask_each(self, messages) -> None:
+    async def _request_each(self, messages) -> None:
         """Send requests on one stream, and count their replies by error code."""
         stream = await self._open()
-        room = trio.Semaphore(IN_FLIGHT)
+        slots = trio.Semaphore(IN_FLIGHT)
 
         async with trio.open_nursery() as nursery:
 
@@ -251,15 +255,15 @@ class Hostile:
                 while True:
                     reply = _opened(await _read_frame(stream))
                     self.replies[reply.error_code or "ok"] += 1
-                    room.release()
+                    slots.release()
 
             nursery.start_soon(read)
             for data in messages:
-                await room.acquire()
+                await slots.acquire()
                 await stream.write(_framed(data))
             with trio.fail_after(REPLY_TIMEOUT_S):
                 for _ in range(IN_FLIGHT):
-                    await room.acquire()
+                    await slots.acquire()
             nursery.cancel_scope.cancel()
         with suppress(BaseLibp2pError):
             await stream.reset()
@@ -312,19 +316,19 @@ async def connected_with(address: str):
 
 
 async def _run(address: str, attacks: dict[str, int]) -> None:
-    """Run all attacks, one after another, and tell what came back."""
-    told = {}
+    """Run the attacks in sequence, and print the reply counts."""
+    replies_by_attack = {}
     async with connected_with(address) as hostile:
         for name, count in attacks.items():
             hostile.replies.clear()
             await hostile.attack(name, count)
-            told[name] = dict(hostile.replies)
-        sys.stdout.write(json.dumps(told) + "\n")
+            replies_by_attack[name] = dict(hostile.replies)
+        sys.stdout.write(json.dumps(replies_by_attack) + "\n")
         sys.stdout.flush()
 
 
 def main() -> None:
-    """Attack the peer at the first argument as often as the others say."""
-    logging.disable()  # libp2p reports at ERROR what an attacker expects
+    """Attack the address in the first argument with the ``ATTACK=COUNT`` pairs that follow."""
+    logging.disable()  # libp2p logs the expected failures at ERROR
     wanted = (argument.partition("=") for argument in sys.argv[2:])
     trio.run(_run, sys.argv[1], {name: int(count) for name, _, count in wanted})

@@ -1,4 +1,4 @@
-"""Many peers as many processes, and a stack that takes their spans."""
+"""A multi-process peer network, with a stack that receives its spans."""
 
 import operator
 import time
@@ -26,7 +26,7 @@ from processes.stored_traces import StoredTraces, assert_books_balance
 from zerostate.node.storage.identity import load_or_create
 
 SettingsOf = Callable[[int, Sequence[PeerProcess]], Mapping[str, Any]]
-"""Returns settings of the peer with that number among all peers."""
+"""Returns extra settings for the peer at the given index."""
 
 Topology = Literal["full", "ring", "star", "none"]
 
@@ -36,36 +36,35 @@ LOOP = TASKS / "loop.wasm"
 """Runs until it is stopped."""
 
 STARTING_AT_ONCE = 4
-"""More at once only get in the way of each other, and of the watchdogs of those that
-run."""
+"""Starting more peers concurrently starves them, and the watchdogs of running peers."""
 
 EXPORT_DELAY_S = 0.2
-"""As in the demo: what a killed peer has not exported by then is lost."""
+"""As in the demo. A killed peer loses the spans that it has not exported yet."""
 
 QUIET_S = 30.0
-"""Longest wait until nothing is under way any more."""
+"""Timeout for the network to become idle."""
 
 QUIET_POLL_S = 1.0
 
 FLUSH_TIMEOUT_S = 10.0
-"""Longest wait for the answer to one request to export; the peer itself takes 5 s at most."""
+"""Timeout for one flush request; the peer's own timeout is 5 s."""
 
 CONNECT_TIMEOUT_S = 30.0
-"""Longest that two peers may take to connect on a busy machine."""
+"""Timeout for two peers to connect on a busy host."""
 
 WATCHDOG_TIMEOUT_S = 40.0
-"""Longest that a peer which gets too little of a core may take to miss a silent one."""
+"""Timeout for a CPU-starved peer to detect an unresponsive one."""
 
 REDIAL_CAP_S = 2.0
-"""Longest pause between two dials of a peer that stays connected by itself."""
+"""Maximum redial backoff."""
 
 POLL_S = 0.05
-"""Between two looks for something that another process is about to do."""
+"""Interval for polling other processes."""
 
 
 @dataclass(frozen=True)
 class TaskResult:
-    """What one task came to, as its requester reported it."""
+    """The outcome of a task, as reported by its requester."""
 
     requester: str
     report: Mapping[str, Any]
@@ -79,7 +78,7 @@ class TaskResult:
 
 
 class ProcessNetwork:
-    """The peers that run. Made by `network_of`."""
+    """The running peers. Use `network_of`."""
 
     def __init__(
         self,
@@ -97,7 +96,6 @@ class ProcessNetwork:
 
     @property
     def stack(self) -> StackProcess:
-        """The stack."""
         assert self._stack is not None, "this network was started without a stack"
         return self._stack
 
@@ -105,7 +103,7 @@ class ProcessNetwork:
         return next(peer for peer in self.peers if peer.name == name)
 
     def start(self, *peers: PeerProcess) -> None:
-        """Start peers that do not run, `STARTING_AT_ONCE` at once, and wait for them."""
+        """Start stopped peers in batches of `STARTING_AT_ONCE`, and wait until they are ready."""
         for first in range(0, len(peers), STARTING_AT_ONCE):
             wave = peers[first : first + STARTING_AT_ONCE]
             for peer in wave:
@@ -114,7 +112,7 @@ class ProcessNetwork:
                 peer.wait_ready()
 
     def make_whole(self) -> None:
-        """Start whoever was killed, let go on who is frozen, wait for all connections.
+        """Restart killed peers, resume frozen ones, and wait for all connections.
 
         Only for peers that were started with ``kept``.
         """
@@ -127,7 +125,7 @@ class ProcessNetwork:
     def wait_connected(
         self, peers: Sequence[PeerProcess], *, timeout_s: float = 20.0
     ) -> float:
-        """Wait until each of `peers` has as many connections as it has others."""
+        """Wait until `peers` are fully connected."""
         return wait_until(
             lambda: all(peer.connected() == len(peers) - 1 for peer in peers),
             f"{[peer.name for peer in peers]} connected",
@@ -136,7 +134,7 @@ class ProcessNetwork:
 
     @contextmanager
     def watchdogs_within(self, within_s: float, *peers: PeerProcess) -> Iterator[None]:
-        """Assert how long the block takes, less the time that watchdogs could not run."""
+        """Assert a time limit on the block, discounting delays of the peers' watchdogs."""
 
         def late_s() -> list[float]:
             return [peer.stats().get("ping.late_ms", 0) / 1000 for peer in peers]
@@ -147,10 +145,9 @@ class ProcessNetwork:
         assert took_s - max(map(operator.sub, late_s(), before_s)) <= within_s
 
     def connect(self, topology: Topology) -> None:
-        """Have peers dial each other: all pairs, in a circle, or all to the first.
+        """Connect the peers in the given topology.
 
-        Again and again, if need be: while many start, a handshake can take longer than
-        a peer waits for it.
+        Dials are retried, because handshakes can time out while many peers are starting.
         """
         for dialer, listener in _edges(self.peers, topology):
             wait_until(
@@ -169,7 +166,7 @@ class ProcessNetwork:
         manifest: Mapping[str, Any] = MappingProxyType({}),
         tell: Tell = tell_nobody,
     ) -> TaskResult:
-        """Run one task; a failure is a result too."""
+        """Run one task; a failure is returned, not raised."""
         started_s = time.monotonic()
         code, message = None, ""
         try:
@@ -197,7 +194,7 @@ class ProcessNetwork:
     def submit_many(
         self, requesters: Sequence[PeerProcess], count: int, *, members: int
     ) -> list[TaskResult]:
-        """Run `count` tasks: all requesters at once, each one task at a time."""
+        """Run `count` tasks, concurrently across requesters and sequentially within each."""
 
         def work(requester: PeerProcess, share: int) -> list[TaskResult]:
             return [self.submit(requester, members=members) for _ in range(share)]
@@ -210,7 +207,7 @@ class ProcessNetwork:
             self._workers.submit(work, requester, share)
             for requester, share in zip(requesters, shares, strict=True)
         ]
-        return [result for each in working for result in each.result()]
+        return [result for future in working for result in future.result()]
 
     @property
     def names(self) -> dict[str, str]:
@@ -223,12 +220,11 @@ class ProcessNetwork:
         return {peer.peer_id: peer.name for peer in self.peers if peer.was_killed}
 
     def stored_traces(self) -> StoredTraces:
-        """Read all that the stack has stored, once nothing is under way any more.
+        """Read all stored traces once the network is idle.
 
-        What members do after a task has ended, such as leaving its guild, and the
-        loops in the background go on: a span may be stored before its parent has
-        ended. So this looks again until no parent is missing but those that killed
-        peers had, or gives up.
+        Background work continues after a task, so a span may be stored before its
+        parent ends. This polls until the only missing parents belong to killed peers,
+        or `QUIET_S` passes.
         """
         lost = self.killed
         deadline_s = time.monotonic() + QUIET_S
@@ -236,36 +232,36 @@ class ProcessNetwork:
             self.flush()
             before = self.stack.get("/api/zs/ledger")["storedSpans"]
             stored = StoredTraces.read(self.stack)
-            books = self.stack.get("/api/zs/ledger")
-            quiet = before == books["storedSpans"]
+            ledger = self.stack.get("/api/zs/ledger")
+            quiet = before == ledger["storedSpans"]
             late = time.monotonic() > deadline_s
-            whole = not any(trace.unexplained_orphans(lost) for trace in stored)
-            if late or (quiet and whole):
+            is_complete = not any(trace.unexplained_orphans(lost) for trace in stored)
+            if late or (quiet and is_complete):
                 if quiet:
-                    assert_books_balance(books, stored)
+                    assert_books_balance(ledger, stored)
                 return stored
             time.sleep(QUIET_POLL_S)
 
     def stats(self) -> dict[str, dict[str, int]]:
-        """Return the counters of each peer that runs."""
+        """Return the counters of each running peer."""
         return {peer.name: peer.stats() for peer in self.peers if peer.is_running}
 
     def totals(self) -> Counter[str]:
-        """Return the counters of all peers, added up."""
+        """Return the counters summed over all peers."""
         return sum(map(Counter, self.stats().values()), Counter())
 
     def rss_bytes(self) -> dict[str, int]:
-        """Return the memory of each peer."""
+        """Return the resident memory of each running peer."""
         return {peer.name: peer.rss_bytes() for peer in self.peers if peer.is_running}
 
     def flush(self) -> None:
-        """Have every peer that runs export what it has."""
+        """Flush the spans of every running peer."""
         running = [peer for peer in self.peers if peer.is_running]
         for flushed in [self._workers.submit(flush, peer) for peer in running]:
             flushed.result()
 
     def close(self) -> None:
-        """End every peer."""
+        """Stop every peer."""
         for peer in self.peers:
             peer.tell_to_end()
         for peer in self.peers:
@@ -274,7 +270,7 @@ class ProcessNetwork:
 
 
 def flush(peer: PeerProcess) -> None:
-    """Have a peer export what it has, which a busy machine may let take a while."""
+    """Flush a peer's spans, retrying for up to `QUIET_S` on a busy host."""
     deadline_s = time.monotonic() + QUIET_S
     while not peer.call("flush", timeout_s=FLUSH_TIMEOUT_S)["flushed"]:
         assert time.monotonic() < deadline_s, f"{peer.name} could not export its spans"
@@ -291,19 +287,18 @@ def network_of(
     kept: bool = False,
     settings_of: SettingsOf | None = None,
 ) -> Iterator[ProcessNetwork]:
-    """Start peers and stack, connect the peers, and end everything.
+    """Start a stack and peers, connect the peers, and stop everything on exit.
 
     Args:
-        plans: One a peer.
-        directory: For configurations, identities, logs and traces; its path must be
-            short enough for a Unix socket's.
-        with_stack: Start a stack that takes the spans.
-        all_known: Whether each peer's ``known`` names all others.
-        topology: Who dials whom at first.
-        kept: Have the peers stay connected by themselves, each dialling those that
-            stand before it in `plans`, instead of `topology`; each then keeps its port
-            and tells how it is.
-        settings_of: Further settings of a peer, for which all peer ids must be known.
+        plans: One per peer.
+        directory: Holds configurations, identities, logs and traces. Its path must be
+            short enough for a Unix socket.
+        with_stack: Whether to start a stack that receives the spans.
+        all_known: Whether each peer's ``known`` lists all others.
+        topology: The initial connections.
+        kept: Instead of `topology`, give each peer a fixed port, a health server, and
+            all earlier peers as bootstrap peers, so that it reconnects automatically.
+        settings_of: Extra per-peer settings that depend on the peer ids.
     """
     with (
         _maybe_stack(directory, wanted=with_stack) as stack,
@@ -312,7 +307,9 @@ def network_of(
         peers = [_prepare(plan, directory) for plan in plans]
         endpoint = stack.ready["otlp_http"] if stack else NOBODY
         settings = (
-            dict(_kept(peers, ports)) if kept else {peer.name: {} for peer in peers}
+            dict(_persistent_settings(peers, ports))
+            if kept
+            else {peer.name: {} for peer in peers}
         )
         configs = {
             peer.name: {
@@ -346,13 +343,15 @@ def network_of(
 
 
 def wait_until(
-    is_so: Callable[[], object], what: str, *, timeout_s: float = 10.0
+    condition: Callable[[], object], description: str, *, timeout_s: float = 10.0
 ) -> float:
-    """Wait for what other processes bring about; return after how many seconds."""
+    """Poll until `condition` is true; return the elapsed seconds."""
     started_s = time.monotonic()
-    while not is_so():
+    while not condition():
         if time.monotonic() - started_s > timeout_s:
-            raise AssertionError(f"not within {timeout_s:g} s: {what}")
+            raise AssertionError(
+                f"timed out after {timeout_s:g} s waiting for: {description}"
+            )
         time.sleep(POLL_S)
     return time.monotonic() - started_s
 
@@ -368,12 +367,14 @@ def _reaches(dialer: PeerProcess, listener: PeerProcess) -> bool:
 
 
 def _prepare(plan: PeerPlan, directory: Path) -> PeerProcess:
-    own = directory / plan.name
-    own.mkdir(mode=0o700)
-    return PeerProcess(plan, load_or_create(own / "identity.key").peer_id, own)
+    data_dir = directory / plan.name
+    data_dir.mkdir(mode=0o700)
+    return PeerProcess(
+        plan, load_or_create(data_dir / "identity.key").peer_id, data_dir
+    )
 
 
-def _kept(
+def _persistent_settings(
     peers: Sequence[PeerProcess], ports: Sequence[int]
 ) -> Iterator[tuple[str, dict[str, Any]]]:
     listen = [f"/ip4/127.0.0.1/tcp/{port}" for port in ports]

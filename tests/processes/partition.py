@@ -1,4 +1,4 @@
-"""Two halves of a network that can be parted, and joined again."""
+"""TCP proxies that partition a network into two halves, and heal it."""
 
 import selectors
 import socket
@@ -14,14 +14,14 @@ _POLL_S: Final = 0.05
 
 
 class Halves:
-    """How peers of two halves reach each other: what crosses goes through proxies of ours."""
+    """Routes traffic between the two halves through proxies."""
 
     def __init__(self, held: ExitStack) -> None:
         self._held = held
         self._proxies: dict[int, Proxy] = {}
 
     def endpoint(self, half: Half, target: Half, port: int) -> tuple[str, int]:
-        """Return where a peer of `half` reaches a `port` of a peer of `target`."""
+        """Return the address at which a peer in `half` reaches `port` in `target`."""
         if half == target:
             return "127.0.0.1", port
         if port not in self._proxies:
@@ -29,64 +29,67 @@ class Halves:
         return "127.0.0.1", self._proxies[port].port
 
     def part(self) -> None:
-        """Let nothing through any more, without a word to either side."""
+        """Silently stop forwarding traffic."""
         for proxy in self._proxies.values():
-            proxy.passes.clear()
+            proxy.forwarding.clear()
 
     def join(self) -> None:
-        """Let everything through again."""
+        """Resume forwarding."""
         for proxy in self._proxies.values():
-            proxy.passes.set()
+            proxy.forwarding.set()
 
 
 class Proxy:
-    """Hands on what comes on a port of its own; while it does not, it holds it."""
+    """A TCP proxy that can be paused; pending data is delayed, not dropped."""
 
     def __init__(self, target_port: int) -> None:
         self._target_port = target_port
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.port = self._listener.getsockname()[1]
-        self.passes = threading.Event()
-        self.passes.set()
+        self.forwarding = threading.Event()
+        self.forwarding.set()
         self.ending = threading.Event()
 
     def run(self) -> None:
-        """Hand on until `ending` is set."""
-        with selectors.DefaultSelector() as ready, self._listener:
-            ready.register(self._listener, selectors.EVENT_READ)
+        """Forward traffic until `ending` is set."""
+        with selectors.DefaultSelector() as selector, self._listener:
+            selector.register(self._listener, selectors.EVENT_READ)
             while not self.ending.is_set():
-                if not self.passes.wait(_POLL_S):
+                if not self.forwarding.wait(_POLL_S):
                     continue
-                for key, _ in ready.select(_POLL_S):
+                for key, _ in selector.select(_POLL_S):
                     if key.fileobj is self._listener:
-                        self._accept(ready)
+                        self._accept(selector)
                     elif isinstance(key.fileobj, socket.socket):
-                        self._pass(ready, key.fileobj, key.data)
-            for key in list(ready.get_map().values()):
+                        self._forward(selector, key.fileobj, key.data)
+            for key in list(selector.get_map().values()):
                 if isinstance(key.fileobj, socket.socket):
                     key.fileobj.close()
 
-    def _accept(self, ready: selectors.BaseSelector) -> None:
-        one, _ = self._listener.accept()
+    def _accept(self, selector: selectors.BaseSelector) -> None:
+        inbound, _ = self._listener.accept()
         try:
-            other = socket.create_connection(("127.0.0.1", self._target_port))
+            outbound = socket.create_connection(("127.0.0.1", self._target_port))
         except OSError:
-            one.close()
+            inbound.close()
             return
-        ready.register(one, selectors.EVENT_READ, other)
-        ready.register(other, selectors.EVENT_READ, one)
+        selector.register(inbound, selectors.EVENT_READ, outbound)
+        selector.register(outbound, selectors.EVENT_READ, inbound)
 
-    def _pass(
-        self, ready: selectors.BaseSelector, source: socket.socket, sink: socket.socket
+    def _forward(
+        self,
+        selector: selectors.BaseSelector,
+        source: socket.socket,
+        sink: socket.socket,
     ) -> None:
         with suppress(OSError):
             if data := source.recv(_READ_BYTES):
                 sink.sendall(data)
                 return
-        for each in (source, sink):
+        for sock in (source, sink):
             with suppress(KeyError, ValueError):
-                ready.unregister(each)
-            each.close()
+                selector.unregister(sock)
+            sock.close()
 
 
 @contextmanager
@@ -104,6 +107,6 @@ def running_proxy(target_port: int) -> Iterator[Proxy]:
 
 @contextmanager
 def halves_of_a_network() -> Iterator[Halves]:
-    """Make proxies as they are asked for."""
+    """Yield a `Halves` that creates proxies on demand."""
     with ExitStack() as held:
         yield Halves(held)

@@ -1,4 +1,4 @@
-"""One peer as a process of its own: started, commanded, frozen, killed, ended."""
+"""A peer subprocess that tests can start, call, freeze, kill and stop."""
 
 import json
 import os
@@ -19,27 +19,26 @@ from zerostate.ids import PeerId
 from zerostate.node.__main__ import main
 
 START_TIMEOUT_S = 60.0
-"""The first one may have to wait until our code is loaded."""
+"""The first start also waits for the fork server to import the code."""
 
 CALL_TIMEOUT_S = 30.0
-"""Longest wait for an answer on a control socket, unless the call says otherwise."""
+"""Default timeout of a control request."""
 
 END_TIMEOUT_S = 10.0
-"""A node that was told to end has ended after this (its own limit is 5 s)."""
+"""Timeout for a node to exit after SIGTERM; its own deadline is 5 s."""
 
 _PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
 
 Tell = Callable[[str, str], None]
-"""Takes stage and text of a progress."""
+"""Progress callback that receives the stage and its text."""
 
 
-def tell_nobody(_stage: str, _text: str) -> None:
-    """Take a progress that nobody wants."""
+def tell_nobody(_stage: str, _text: str) -> None: ...
 
 
 class RefusedError(Exception):
-    """The node answered with an error."""
+    """An error response from the node."""
 
     def __init__(self, code: str, message: str, data: Mapping[str, Any]) -> None:
         super().__init__(f"{code}: {message}")
@@ -49,7 +48,7 @@ class RefusedError(Exception):
 
 @dataclass(frozen=True)
 class PeerPlan:
-    """What to start."""
+    """The name and configuration of a peer to start."""
 
     name: str
     capabilities: tuple[str, ...] = ()
@@ -58,7 +57,7 @@ class PeerPlan:
 
 
 class PeerProcess:
-    """``python -m zerostate.node``; whoever makes one calls `end` in a ``finally``."""
+    """A ``python -m zerostate.node`` process. The owner must call `end`."""
 
     def __init__(self, plan: PeerPlan, peer_id: PeerId, directory: Path) -> None:
         self.plan = plan
@@ -69,28 +68,26 @@ class PeerProcess:
         self.directory = directory
         self._control = directory / "control.sock"
         self._process: ForkedProcess | None = None
-        self._is_told = False
+        self._is_terminating = False
         self._resources = ExitStack()
         self.was_killed = False
-        """Whether spans may be missing because a process could not export them."""
+        """Whether unexported spans may have been lost."""
 
     @property
     def log(self) -> Path:
-        """Where its standard error goes."""
+        """The file that receives its standard error."""
         return self.directory / "log"
 
     @property
     def pid(self) -> int:
-        """Its process id."""
         return self._running().pid
 
     @property
     def is_running(self) -> bool:
-        """Whether it has been started and has not ended."""
         return self._process is not None and self._process.poll() is None
 
     def start(self, config: Mapping[str, Any]) -> None:
-        """Start it; `wait_ready` waits."""
+        """Start the process without waiting; see `wait_ready`."""
         self._resources.close()
         path = self.directory / "config.json"
         path.write_text(json.dumps(config))
@@ -98,10 +95,10 @@ class PeerProcess:
             self._process = self._resources.enter_context(
                 ForkedProcess(main, "--config", str(path), stderr=log)
             )
-        self._is_told = False
+        self._is_terminating = False
 
     def wait_ready(self) -> None:
-        """Wait until it listens and its control socket answers."""
+        """Wait for the node's ready line."""
         out = self._running().stdout
         assert out is not None
         readable, _, _ = select.select([out], [], [], START_TIMEOUT_S)
@@ -116,7 +113,7 @@ class PeerProcess:
     def call(
         self, method: str, *, timeout_s: float = CALL_TIMEOUT_S, **params: object
     ) -> dict[str, Any]:
-        """Return the result of a control method; one connection a call."""
+        """Call a control method on a new connection, and return its result."""
         return self.call_telling(method, tell_nobody, timeout_s, **params)
 
     def call_telling(
@@ -126,7 +123,7 @@ class PeerProcess:
         timeout_s: float = CALL_TIMEOUT_S,
         **params: object,
     ) -> dict[str, Any]:
-        """As `call`; `tell` is given stage and text of each progress."""
+        """Like `call`, but pass each progress update to the callback."""
         deadline_s = time.monotonic() + timeout_s
         with socket.socket(socket.AF_UNIX) as connection:
             connection.settimeout(timeout_s)
@@ -134,15 +131,15 @@ class PeerProcess:
             request = {"id": 1, "method": method, "params": params}
             connection.sendall(json.dumps(request).encode() + b"\n")
             for line in connection.makefile("rb"):
-                answer = json.loads(line)
-                if "progress" in answer:
-                    tell(answer["progress"]["stage"], answer["progress"]["text"])
+                response = json.loads(line)
+                if "progress" in response:
+                    tell(response["progress"]["stage"], response["progress"]["text"])
                     connection.settimeout(max(0.01, deadline_s - time.monotonic()))
                     continue
-                if "error" in answer:
-                    error = answer["error"]
+                if "error" in response:
+                    error = response["error"]
                     raise RefusedError(error["code"], error["message"], error["data"])
-                return answer["result"]
+                return response["result"]
         raise RefusedError("no_answer", f"{self.name} closed its control socket", {})
 
     def stats(self) -> dict[str, int]:
@@ -150,19 +147,18 @@ class PeerProcess:
         return self.call("stats")
 
     def health(self) -> dict[str, Any]:
-        """Return its answer to ``/health``, at most half a second old.
+        """Return the body of ``/health``, which is at most half a second old.
 
-        With status 503 too: of a node that was frozen, or that had no processor for
-        seconds, and has not turned since.
+        Status 503 is accepted: it occurs after the node was frozen or starved of CPU.
         """
-        assert self._ops_url is not None, f"{self.name} was not told to listen for it"
+        assert self._ops_url is not None, f"{self.name} has no ops_listen"
         address = self._ops_url.removeprefix("http://")
         with closing(HTTPConnection(address, timeout=CALL_TIMEOUT_S)) as ops:
             ops.request("GET", "/health")
             return json.load(ops.getresponse())
 
     def connected(self) -> int:
-        """Return how many peers are connected with it."""
+        """Return the number of connected peers."""
         peers = self.health()["peers"]
         return 0 if peers is None else peers["connected"]
 
@@ -176,33 +172,33 @@ class PeerProcess:
         return int(pages) * _PAGE_BYTES
 
     def freeze(self) -> None:
-        """SIGSTOP: it keeps its connections and answers nobody."""
+        """Send SIGSTOP: connections stay open, but the peer stops responding."""
         self._running().send_signal(signal.SIGSTOP)
 
     def thaw(self) -> None:
-        """SIGCONT."""
+        """Send SIGCONT."""
         self._running().send_signal(signal.SIGCONT)
 
     def kill(self) -> None:
-        """SIGKILL, and wait until the kernel has taken it away."""
+        """Send SIGKILL and reap the process."""
         self.was_killed = True
         process = self._running()
         process.kill()
         process.wait(END_TIMEOUT_S)
 
     def tell_to_end(self) -> None:
-        """SIGTERM, also to a frozen process; `end` waits."""
+        """Send SIGTERM, resuming a frozen process first; see `end`."""
         if self._process is None:
             return
-        if not self.is_running and not self._is_told:
-            self._tell_of_its_end(self._process)
-        self._is_told = True
+        if not self.is_running and not self._is_terminating:
+            self._log_unexpected_exit(self._process)
+        self._is_terminating = True
         if self.is_running:
             self._process.send_signal(signal.SIGCONT)
             self._process.terminate()
 
     def end(self) -> None:
-        """End it in every case, by its pid; may be called again."""
+        """Stop the process, killing it if necessary. Idempotent."""
         process = self._process
         if process is None:
             return
@@ -215,19 +211,21 @@ class PeerProcess:
         self._resources.close()
 
     def log_tail(self, lines: int = 40) -> str:
-        """Return the end of its log."""
+        """Return the last lines of the log."""
         try:
             text = self.log.read_text(errors="replace")
         except OSError:
             return ""
         return "\n".join(text.splitlines()[-lines:])
 
-    def _tell_of_its_end(self, process: ForkedProcess) -> None:
-        """Write to its log how a process has ended that nobody told or killed."""
+    def _log_unexpected_exit(self, process: ForkedProcess) -> None:
+        """Append an unexpected exit to the peer's log."""
         if process.returncode != -signal.SIGKILL:
-            said = process.stdout.read() if process.stdout else ""
+            stdout = process.stdout.read() if process.stdout else ""
             with self.log.open("a") as log:
-                log.write(f"ended by itself: {process.returncode}, saying {said!r}\n")
+                log.write(
+                    f"exited unexpectedly: {process.returncode}, stdout {stdout!r}\n"
+                )
 
     def _running(self) -> ForkedProcess:
         assert self._process is not None, f"{self.name} was not started"

@@ -1,4 +1,4 @@
-"""The traces that a stack has stored, and what must hold of them."""
+"""Reads a stack's stored traces, and checks their invariants."""
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -12,7 +12,7 @@ import httpx
 from kit.processes.stack import StackProcess
 
 PAGE_TRACES = 1_500
-"""Most traces that the stack gives in one answer."""
+"""Maximum number of traces in one search response."""
 
 ALL_TIME_US = (0, (1 << 62) // 1_000)
 """Start and end of the search for every trace, in microseconds."""
@@ -22,7 +22,7 @@ READ_TIMEOUT_S = 60.0
 
 @dataclass(frozen=True)
 class StoredSpan:
-    """One span, as Jaeger's legacy API gives it."""
+    """A span in the format of Jaeger's legacy API."""
 
     service: str
     raw: dict[str, Any]
@@ -81,8 +81,6 @@ class StoredSpan:
 
 @dataclass(frozen=True)
 class StoredTrace:
-    """One trace."""
-
     trace_id: str
     spans: tuple[StoredSpan, ...]
 
@@ -98,12 +96,10 @@ class StoredTrace:
         return [span for span in self.spans if span.parent_id not in {None, *ids}]
 
     def unexplained_orphans(self, lost: Mapping[str, str]) -> list[StoredSpan]:
-        """Return the spans whose parent is not stored, though no killed peer had it.
+        """Return the orphaned spans that killed peers do not account for.
 
-        Args:
-            lost: The names of the killed peers by their ids. A parent of theirs that
-                had not been exported is no more: it was a parent of their own spans,
-                and of what others did with their messages.
+        `lost` maps the ids of killed peers to their names. Their unexported spans may
+        have been parents of their own spans, or of spans that handled their messages.
         """
         return [
             span
@@ -141,20 +137,20 @@ class StoredTrace:
 
 
 class StoredTraces:
-    """Everything that a stack has stored, read by its API."""
+    """All traces in a stack, read through its API."""
 
     def __init__(self, traces: Iterable[StoredTrace]) -> None:
         self.traces = {trace.trace_id: trace for trace in traces}
 
     @classmethod
     def read(cls, stack: StackProcess) -> "StoredTraces":
-        """Read all traces; their spans are as many as the stack's books say."""
-        found: dict[str, StoredTrace] = {}
+        """Read the traces of every service."""
+        traces: dict[str, StoredTrace] = {}
         with httpx.Client(base_url=stack.ready["ui"], timeout=READ_TIMEOUT_S) as client:
             for service in client.get("/api/services").json()["data"]:
                 for raw in _search(client, service, *ALL_TIME_US):
-                    found[raw["traceID"]] = _trace(raw)
-        return cls(found.values())
+                    traces[raw["traceID"]] = _trace(raw)
+        return cls(traces.values())
 
     def __getitem__(self, trace_id: str) -> StoredTrace:
         return self.traces[trace_id]
@@ -167,7 +163,7 @@ class StoredTraces:
         return [span for trace in self for span in trace.spans]
 
     def names(self) -> Counter[str]:
-        """Return how many spans of each name there are."""
+        """Return the span count per name."""
         return Counter(span.name for span in self.spans)
 
     def linked_to(self, trace_id: str) -> list[StoredTrace]:
@@ -176,18 +172,16 @@ class StoredTraces:
 
     @cached_property
     def _linking(self) -> dict[str, list[StoredTrace]]:
-        found: dict[str, list[StoredTrace]] = {}
+        traces: dict[str, list[StoredTrace]] = {}
         for trace in self:
-            for other in {one for span in trace.spans for one in span.linked_traces}:
-                found.setdefault(other, []).append(trace)
-        return found
+            for other in {
+                trace_id for span in trace.spans for trace_id in span.linked_traces
+            }:
+                traces.setdefault(other, []).append(trace)
+        return traces
 
     def assert_whole(self, lost: Mapping[str, str] = MappingProxyType({})) -> None:
-        """Assert that no span lacks its parent and each trace has one root.
-
-        Args:
-            lost: See `StoredTrace.unexplained_orphans`.
-        """
+        """Assert that each trace has one root and no `StoredTrace.unexplained_orphans`."""
         for trace in self:
             unexplained = trace.unexplained_orphans(lost)
             assert not unexplained, (
@@ -199,24 +193,24 @@ class StoredTraces:
                 assert len(trace.roots) == 1, f"{trace.trace_id}\n{trace.drawn()}"
 
 
-def assert_books_balance(books: Mapping[str, Any], stored: StoredTraces) -> None:
-    """Assert that every span which the stack received is stored, and was read back.
+def assert_books_balance(ledger: Mapping[str, Any], stored: StoredTraces) -> None:
+    """Assert that every span that the stack received was stored and read back.
 
-    Args:
-        books: The stack's ledger. A later one may know more spans than were read.
-        stored: What was read while the ledger did not change.
+    `stored` must have been read while `ledger` was unchanged.
     """
-    assert books["balanced"], books
-    assert books["droppedSpans"] == {}, books
-    assert books["refusedRequests"] == {}, books
-    assert books["receivedSpans"] == books["storedSpans"] + books["queuedSpans"], books
-    assert books["storedSpans"] == len(stored.spans), (
-        f"{len(stored.spans)} spans were read back of {books}"
+    assert ledger["balanced"], ledger
+    assert ledger["droppedSpans"] == {}, ledger
+    assert ledger["refusedRequests"] == {}, ledger
+    assert ledger["receivedSpans"] == ledger["storedSpans"] + ledger["queuedSpans"], (
+        ledger
+    )
+    assert ledger["storedSpans"] == len(stored.spans), (
+        f"{len(stored.spans)} spans were read back of {ledger}"
     )
 
 
 def links_of(stack: StackProcess, trace_id: str, direction: str) -> set[str]:
-    """Return the traces that the stack names as linked with `trace_id`."""
+    """Return the ids of the traces linked with `trace_id` in `direction`."""
     links = stack.get(f"/api/zs/links/{trace_id}")["links"]
     return {link["traceId"] for link in links if link["direction"] == direction}
 
@@ -224,7 +218,7 @@ def links_of(stack: StackProcess, trace_id: str, direction: str) -> set[str]:
 def _search(
     client: httpx.Client, service: str, start_us: int, end_us: int
 ) -> Iterator[dict[str, Any]]:
-    answer = client.get(
+    response = client.get(
         "/api/traces",
         params={
             "service": service,
@@ -233,12 +227,12 @@ def _search(
             "limit": PAGE_TRACES,
         },
     )
-    answer.raise_for_status()
-    traces = answer.json()["data"]
+    response.raise_for_status()
+    traces = response.json()["data"]
     yield from traces
     if len(traces) == PAGE_TRACES:
-        # The newest came: go on before the oldest of them.
-        starts = [min(span["startTime"] for span in one["spans"]) for one in traces]
+        # Results are newest first, so continue before the oldest one.
+        starts = [min(span["startTime"] for span in trace["spans"]) for trace in traces]
         yield from _search(client, service, start_us, min(starts))
 
 

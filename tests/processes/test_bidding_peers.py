@@ -1,4 +1,4 @@
-"""Three executors that bid, as processes: who gets the tasks, and what if it is frozen."""
+"""Auctions between three executor processes, including a frozen winner."""
 
 import pytest
 
@@ -37,7 +37,7 @@ def executor_of(network, result):
     return network.names[result.report["task"]["executor"]]
 
 
-def test_the_cheapest_runs_the_tasks_and_all_bids_are_accounted_for(network):
+def test_cheapest_executor_wins_and_all_bids_are_traced(network):
     requester = network["requester"]
     results = [network.submit(requester, members=MEMBERS) for _ in range(TASKS)]
     stored = network.stored_traces()
@@ -56,7 +56,7 @@ def test_the_cheapest_runs_the_tasks_and_all_bids_are_accounted_for(network):
     assert_requests_arrived(stored)
 
 
-def test_when_the_chosen_one_freezes_before_it_accepts_the_next_best_runs_the_task(
+def test_next_best_bidder_runs_task_when_winner_freezes(
     network,
 ):
     stages = []

@@ -1,7 +1,7 @@
-"""Peers, the Collector and a stack account for every span, whoever is killed meanwhile.
+"""End-to-end span accounting across peers, the Collector and a stack, despite crashes.
 
-Peers send to the Collector, which sends to a stack; the stack stores spans and sends most of
-them back to the Collector, and that to a receiver of ours.
+Peers export to the Collector, which exports to a stack. The stack stores the spans and
+forwards most of them back through the Collector to a test receiver.
 """
 
 import resource
@@ -42,25 +42,25 @@ PLANS = (
     *(PeerPlan(f"executor-{number}", ("wasm",)) for number in range(1, 7)),
     *(PeerPlan(f"witness-{number}", ("witness",)) for number in range(1, 4)),
 )
-LEFT_OUT = "guild.key_exchange"
-"""The stack does not send spans of this name back."""
+FILTERED_SPAN = "guild.key_exchange"
+"""The stack filters out spans with this name instead of forwarding them."""
 
 SETTLE_S = 600.0
-"""Longest until all that waits somewhere has arrived, on a busy machine."""
+"""Timeout for all queues to drain on a busy host."""
 
 INSECURE = {"tls": {"insecure": True}}
-PATIENT = {
+RETRY_FOREVER = {
     "retry_on_failure": {
         "initial_interval": "500ms",
         "max_interval": "2s",
         "max_elapsed_time": "0s",
     },
-    # No answer may be too late: the books of both sides would differ by what comes again.
+    # A timeout would cause a resend, and the two sides' counters would differ.
     "timeout": "60s",
 }
 
 
-Found = TypeVar("Found")
+T = TypeVar("T")
 
 
 class Server(Protocol):
@@ -75,14 +75,18 @@ class Server(Protocol):
 
 
 class RestartedStack:
-    """A stack that keeps its ports and its data."""
+    """A stack that restarts with the same ports and data."""
 
     def __init__(self, directory: Path, settings: Mapping[str, Any], ports: list[int]):
         file = directory / "stack.yaml"
         file.write_text(yaml.safe_dump(dict(settings)))
         names = ("--otlp-grpc", "--otlp-http", "--ui")
-        places = [str(one) for pair in zip(names, ports, strict=True) for one in pair]
-        self._arguments = (directory / "traces", *places, "--config", str(file))
+        port_flags = [
+            str(argument)
+            for pair in zip(names, ports, strict=True)
+            for argument in pair
+        ]
+        self._arguments = (directory / "traces", *port_flags, "--config", str(file))
         self.process: StackProcess
 
     @property
@@ -105,8 +109,8 @@ class RestartedStack:
 
 
 @contextmanager
-def without_room(server: Server) -> Iterator[None]:
-    """Let the kernel refuse all that a process writes, in the block and until it says so."""
+def failing_writes(server: Server) -> Iterator[None]:
+    """Fail all file writes of `server` during the block, and until it reports refused spans."""
 
     def refused() -> int:
         counts = server.counts()
@@ -124,7 +128,7 @@ def without_room(server: Server) -> Iterator[None]:
 
 
 def full_disk(server: Server) -> None:
-    with without_room(server):
+    with failing_writes(server):
         pass
 
 
@@ -140,11 +144,11 @@ def restart_killed(server: Server) -> None:
 
 @contextmanager
 def working(network: ProcessNetwork) -> Iterator[Counter[str]]:
-    """Have tasks run all the time inside the block; give how they ended."""
-    is_over, outcomes = Event(), Counter[str]()
+    """Submit tasks continuously during the block; yield the outcome counts."""
+    stop, outcomes = Event(), Counter[str]()
 
     def submit(number: int) -> None:
-        while not is_over.is_set():
+        while not stop.is_set():
             result = network.submit(network.peers[number], members=4)
             outcomes[result.error_code or "done"] += 1
 
@@ -153,42 +157,42 @@ def working(network: ProcessNetwork) -> Iterator[Counter[str]]:
         try:
             yield outcomes
         finally:
-            is_over.set()
+            stop.set()
     for task in tasks:
         task.result()
 
 
 def exported(network: ProcessNetwork) -> int | None:
-    """Return how many spans all peers have sent; None while any waits to be sent."""
+    """Return the total number of exported spans, or None while any are queued."""
     count = 0
     for peer in network.peers:
-        books = peer.health()["telemetry"]
-        [sent] = books["destinations"].values()
+        ledger = peer.health()["telemetry"]
+        [sent] = ledger["destinations"].values()
         assert sent["dropped"] == {}
-        if sent["exported"] != books["ended"]:
+        if sent["exported"] != ledger["ended"]:
             return None
         count += sent["exported"]
     return count
 
 
-def settled(find: Callable[[], Found | None], what: str) -> Found:
-    """Return what `find` finds, once it finds something."""
-    found: list[Found] = []
+def settled(find: Callable[[], T | None], description: str) -> T:
+    """Poll `find` until it returns a true value, and return that."""
+    values: list[T] = []
 
-    def is_found() -> bool:
-        found.extend(one for one in [find()] if one)
-        return bool(found)
+    def has_value() -> bool:
+        values.extend(value for value in [find()] if value)
+        return bool(values)
 
-    wait_until(is_found, what, timeout_s=SETTLE_S)
-    return found[0]
+    wait_until(has_value, description, timeout_s=SETTLE_S)
+    return values[0]
 
 
-def test_every_span_is_accounted_for_on_both_sides(
+def test_span_counts_match_across_collector_and_stack_failures(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
     program = collector_program()
     monkeypatch.setenv("ZEROSTATE_SPOOL_DIR", str(tmp_path / "spool"))
-    # As for `PATIENT`, in milliseconds.
+    # Same timeout as in `RETRY_FOREVER`, in milliseconds.
     monkeypatch.setenv("OTEL_EXPORTER_OTLP_TIMEOUT", "60000")
     with held_ports(6) as ports, Receiver() as end:
         entry, back, *of_stack = (f"127.0.0.1:{port}" for port in ports[:4])
@@ -205,13 +209,13 @@ def test_every_span_is_accounted_for_on_both_sides(
             "ops_listen": "127.0.0.1:0",
             "background_sampling_rate": 0.0,
         }
-        plans = [PeerPlan(one.name, one.capabilities, sending) for one in PLANS]
+        plans = [PeerPlan(plan.name, plan.capabilities, sending) for plan in PLANS]
         stack.start()
         try:
             with collector, ExitStack() as peers:
-                # With a full disk, the Collector drops what waits in its queue: it cannot
-                # note that it begins to send it. Nothing waits before there are peers.
-                with without_room(collector):
+                # On a full disk, the Collector drops queued data because it cannot mark
+                # it as in flight. So fill its disk now, while the queue is still empty.
+                with failing_writes(collector):
                     network = peers.enter_context(
                         network_of(plans, tmp_path, with_stack=False)
                     )
@@ -231,8 +235,8 @@ def collector_settings(
             "otlp/back": {"protocols": {"grpc": {"endpoint": back}}},
         },
         "exporters": {
-            "otlp_grpc": {"endpoint": stack, **INSECURE, **PATIENT, **queue},
-            "otlp_http": {"traces_endpoint": end.url, **PATIENT, **queue},
+            "otlp_grpc": {"endpoint": stack, **INSECURE, **RETRY_FOREVER, **queue},
+            "otlp_http": {"traces_endpoint": end.url, **RETRY_FOREVER, **queue},
         },
         "extensions": {
             "file_storage": {
@@ -253,13 +257,13 @@ def collector_settings(
 def stack_settings(back: str) -> dict[str, Any]:
     return {
         "receivers": {"otlp": None},
-        "processors": {"filter": {"trace_conditions": [f'name == "{LEFT_OUT}"']}},
+        "processors": {"filter": {"trace_conditions": [f'name == "{FILTERED_SPAN}"']}},
         "exporters": {
             "zerostate": None,
             "otlp_grpc": {
                 "endpoint": back,
                 **INSECURE,
-                **PATIENT,
+                **RETRY_FOREVER,
                 "sending_queue": {"queue_size": 100_000},
             },
         },
@@ -283,7 +287,7 @@ def disturb_and_settle(
     end: Receiver,
     random: Random,
 ) -> None:
-    """Disturb everybody under load, and find each span where it belongs, by its id."""
+    """Inject failures under load, then check by id that every span arrived."""
     disturbances = [
         *product((restart, restart_killed), (collector, stack)),
         (full_disk, stack),
@@ -302,27 +306,27 @@ def disturb_and_settle(
     sys.stdout.write(f"{dict(outcomes)}\n")
 
     def stored() -> StoredTraces | None:
-        """Return what is stored if it is all that the peers have ever sent."""
-        sent, found = exported(network), StoredTraces.read(stack.process)
-        sys.stdout.write(f"{sent} spans sent, {len(found.spans)} stored\n")
-        return found if sent == len(found.spans) == exported(network) else None
+        """Return the stored traces if they contain every span that the peers exported."""
+        sent, traces = exported(network), StoredTraces.read(stack.process)
+        sys.stdout.write(f"{sent} spans sent, {len(traces.spans)} stored\n")
+        return traces if sent == len(traces.spans) == exported(network) else None
 
-    found = settled(stored, "all are stored")
-    wanted = {one.span_id for one in found.spans if one.name != LEFT_OUT}
+    traces = settled(stored, "all are stored")
+    wanted = {item.span_id for item in traces.spans if item.name != FILTERED_SPAN}
 
-    def came_back() -> set[str]:
-        bodies = [one.payload for one in end.requests]
-        return {one.span_id.hex() for body in bodies for *_, one in spans_of(body)}
+    def returned_ids() -> set[str]:
+        bodies = [item.payload for item in end.requests]
+        return {item.span_id.hex() for body in bodies for *_, item in spans_of(body)}
 
-    settled(lambda: wanted <= came_back(), "all came back")
-    assert came_back() == wanted
-    sys.stdout.write(f"{len(found.spans)} spans stored, {len(wanted)} sent back\n")
+    settled(lambda: wanted <= returned_ids(), "all came back")
+    assert returned_ids() == wanted
+    sys.stdout.write(f"{len(traces.spans)} spans stored, {len(wanted)} sent back\n")
 
 
 def compare_counts(
     network: ProcessNetwork, collector: CollectorProcess, stack: RestartedStack
 ) -> None:
-    """Compare what everybody counts of further tasks, which nothing disturbs."""
+    """Compare the counters of all components over further, undisturbed tasks."""
     steps: list[tuple[Server, str, dict[str, str]]] = [
         (collector, "receiver_accepted_spans", {"receiver": "otlp"}),
         (collector, "exporter_sent_spans", {"exporter": "otlp_grpc"}),
@@ -348,7 +352,7 @@ def compare_counts(
             "sampledOutSpans"
         ].get("filter", 0)
 
-    before, sent_before, left_out_before = counts(), exported(network), sampled_out()
+    before, sent_before, filtered_before = counts(), exported(network), sampled_out()
     with working(network) as outcomes:
         wait_until(lambda: outcomes.total() >= 10, "ten tasks", timeout_s=SETTLE_S)
 
@@ -356,15 +360,15 @@ def compare_counts(
         sent = exported(network)
         if sent is None or sent_before is None:
             return False
-        left_out = sampled_out() - left_out_before
+        filtered = sampled_out() - filtered_before
         wanted = [sent - sent_before] * len(steps) + [
-            sent - sent_before - left_out
+            sent - sent_before - filtered
         ] * len(returning)
-        told = [now - then for now, then in zip(counts(), before, strict=True)]
-        sys.stdout.write(f"{told} {wanted}\n")
-        return told == wanted and left_out > 0
+        actual = [now - then for now, then in zip(counts(), before, strict=True)]
+        sys.stdout.write(f"{actual} {wanted}\n")
+        return actual == wanted and filtered > 0
 
     settled(as_expected, "everybody counts the same")
-    books = stack.process.get("/api/zs/ledger")
-    assert books["balanced"]
-    assert books["queuedSpans"] == 0
+    ledger = stack.process.get("/api/zs/ledger")
+    assert ledger["balanced"]
+    assert ledger["queuedSpans"] == 0

@@ -1,4 +1,4 @@
-"""The demo's chain process: money and contract are there from the start."""
+"""The demo's chain process, with prefunded accounts and a deployed contract."""
 
 import asyncio
 import os
@@ -26,13 +26,13 @@ from zerostate.units import Minor
 PAYEE = PeerId("12D3KooWPayee")
 
 
-def supervised(story):
-    """Run `story(supervisor)` and stop everything after it."""
+def supervised(scenario):
+    """Run `scenario(supervisor)`, then stop all processes."""
 
     async def run(forks):
         supervisor = Supervisor(forks)
         try:
-            return await story(supervisor)
+            return await scenario(supervisor)
         finally:
             await supervisor.stop()
 
@@ -42,14 +42,14 @@ def supervised(story):
 
 def peer_dirs(tmp_path):
     dirs = [tmp_path / name for name in ("payer", "payee")]
-    for each in dirs:
-        each.mkdir()
+    for directory in dirs:
+        directory.mkdir()
     return dirs
 
 
-def test_a_peer_opens_a_channel_at_once_with_the_settings_it_is_given(tmp_path):
+def test_generated_settings_can_open_channel_immediately(tmp_path):
     payer, payee = peer_dirs(tmp_path)
-    # One key is there before the chain, and one is made by it.
+    # The payer's key already exists; the chain process creates the payee's.
     early = load_or_create_key(payer / KEY_FILE)
 
     async def open_channel(port):
@@ -85,26 +85,26 @@ def test_a_peer_opens_a_channel_at_once_with_the_settings_it_is_given(tmp_path):
             await chain.confirm(sent)
             return await chain.channel(terms.channel_id)
 
-    async def story(supervisor):
+    async def scenario(supervisor):
         process = await supervisor.start(chain_spec(tmp_path, port, [payer, payee]))
         assert process.ready["url"] == f"http://127.0.0.1:{port}"
         return await asyncio.to_thread(trio.run, open_channel, port)
 
     with held_ports(1) as [port]:
-        channel = supervised(story)
+        channel = supervised(scenario)
 
     assert channel.status is ChannelStatus.OPEN
     assert channel.deposit_payer == 10**9
     assert channel.window_s == WINDOW_S
 
 
-def test_a_taken_port_is_told_so_that_the_demo_can_take_another(tmp_path):
-    async def story(supervisor):
+def test_port_conflict_is_reported_as_port_in_use(tmp_path):
+    async def scenario(supervisor):
         server = await asyncio.start_server(lambda *_: None, "127.0.0.1", 0)
         port = server.sockets[0].getsockname()[1]
         async with server:
             await supervisor.start(chain_spec(tmp_path, port, []))
 
     with pytest.raises(ReportedError) as caught:
-        supervised(story)
+        supervised(scenario)
     assert caught.value.reported.code == "port_in_use"

@@ -1,4 +1,4 @@
-"""A requester whom nobody can dial finds who runs its task through the DHT."""
+"""An undialable requester discovers its executor through the DHT."""
 
 import pytest
 
@@ -18,7 +18,7 @@ PLANS = (
 
 
 def settings_on(port):
-    """Return settings with which all know the relay, and nobody else can be dialled."""
+    """Return settings in which every peer knows the relay, and only the relay listens."""
     listen = f"/ip4/127.0.0.1/tcp/{port}"
 
     def settings(number, peers):
@@ -31,19 +31,19 @@ def settings_on(port):
 
 
 def is_listed(network):
-    """Return whether the relay lists the executor for what it offers."""
-    answer = network.stack.get(
+    """Return whether the executor has advertised its capability on the relay."""
+    response = network.stack.get(
         "/api/traces", service="executor", operation="p2p.dht.put", limit="20"
     )
     tags = [
         {tag["key"]: tag["value"] for tag in span["tags"]}
-        for trace in answer["data"]
+        for trace in response["data"]
         for span in trace["spans"]
     ]
-    return any(each.get("dht.peers") for each in tags)
+    return any(item.get("dht.peers") for item in tags)
 
 
-def test_the_executor_is_looked_up_dialled_and_paid(tmp_path):
+def test_executor_is_discovered_dialled_and_paid(tmp_path):
     with (
         held_ports(1) as [port],
         network_of(
@@ -64,6 +64,6 @@ def test_the_executor_is_looked_up_dialled_and_paid(tmp_path):
     trace = stored[result.trace_id]
     [forming] = trace.named("guild.create")
     looked_up = trace.named("p2p.dht.get")
-    assert {each.parent_id for each in looked_up} == {forming.span_id}
+    assert {item.parent_id for item in looked_up} == {forming.span_id}
     assert looked_up[0].tags["dht.key"].endswith("/wasm")
     assert trace.named("p2p.relay"), "the executor was dialled through the relay"

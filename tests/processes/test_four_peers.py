@@ -1,4 +1,4 @@
-"""Four peers as four processes: what `make test` can afford of the many-process runs."""
+"""A four-process network: the multi-process scenario that is cheap enough for `make test`."""
 
 import pytest
 
@@ -25,7 +25,7 @@ PLANS = (
 )
 
 
-def test_four_peers_run_twenty_tasks_and_account_for_everything(tmp_path):
+def test_four_peers_run_twenty_tasks_with_complete_traces(tmp_path):
     with network_of(PLANS, tmp_path) as network:
         results = network.submit_many(network.peers[:2], TASKS, members=MEMBERS)
         stored = network.stored_traces()

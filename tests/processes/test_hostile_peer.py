@@ -1,4 +1,4 @@
-"""A peer that breaks every rule: refused with a counted reason, and work goes on."""
+"""Protocol violations are rejected and counted, and do not disrupt the node."""
 
 import json
 from collections import Counter
@@ -20,7 +20,7 @@ MANY_TIMEOUT_S = 900.0
 """For ten thousand joins on a busy machine."""
 
 ANNOUNCEMENTS = 3
-"""Of a guild to a peer that has just connected: gossip needs a moment to reach it."""
+"""Guild announcements to attempt, because gossip takes a moment to reach a new peer."""
 
 PLANS = (
     PeerPlan("requester"),
@@ -44,14 +44,13 @@ COUNTED_AS = {
     "gossip_garbage": "refused.bad_envelope",
     "gossip_forged": "refused.bad_envelope",
 }
-"""Under which name the victim counts each attack; one attack is one count."""
+"""The counter that each attack increments by one."""
 
 TIMES = 5
 
 
 @pytest.fixture(scope="module")
 def network(tmp_path_factory):
-    """One network for all of the module."""
     with network_of(PLANS, tmp_path_factory.mktemp("net")) as network:
         yield network
 
@@ -68,7 +67,7 @@ def attack(
 
 
 def assert_still_works(network):
-    """Assert that the victim runs, kept its peers, and has the next task done."""
+    """Assert that no peer was lost and that a task still succeeds."""
     result = network.submit(network["requester"], members=2)
     assert result.error_code is None, result.error_message
     assert result.report["payment"]["verified"]
@@ -77,7 +76,7 @@ def assert_still_works(network):
     } == {peer.name: 0 for peer in network.peers}
 
 
-def test_each_attack_is_refused_with_a_counted_reason_and_work_goes_on(network):
+def test_each_attack_is_rejected_and_counted(network):
     victim = network["executor"]
     before = Counter(victim.stats())
     replies = attack(victim, **dict.fromkeys(COUNTED_AS, TIMES))
@@ -92,10 +91,10 @@ def test_each_attack_is_refused_with_a_counted_reason_and_work_goes_on(network):
         ),
         f"{expected} counted: {victim.stats()}",
     )
-    grown = Counter(victim.stats()) - before
+    delta = Counter(victim.stats()) - before
     for name in ("frame_too_large", "peer_mismatch", "not_addressed", "unknown_type"):
-        assert grown[f"refused.{name}"] == TIMES
-    assert grown["refused.bad_envelope"] == expected["refused.bad_envelope"]
+        assert delta[f"refused.{name}"] == TIMES
+    assert delta["refused.bad_envelope"] == expected["refused.bad_envelope"]
     for late in ("expired", "from_another_time"):
         assert replies[late] == {"message_refused": TIMES}
     assert replies["replayed"] == {"guild_not_found": 1, "message_refused": TIMES}
@@ -104,12 +103,12 @@ def test_each_attack_is_refused_with_a_counted_reason_and_work_goes_on(network):
     assert_still_works(network)
 
 
-def test_a_message_under_a_key_that_was_rotated_away_is_refused(network):
+def test_message_sealed_with_old_epoch_key_is_rejected(network):
     victim = network["executor"]
     refused = "guild.refused.old_epoch"
     assert refused not in victim.guild_counts()
     friends = len(PLANS) - 1
-    # Who attacked before may still be leaving.
+    # The previous attacker may still be disconnecting.
     wait_until(lambda: victim.connected() == friends, "only friends connected")
     with ThreadPoolExecutor() as pool:
         attacked = pool.submit(attack, victim, old_epoch=TIMES)
@@ -121,7 +120,7 @@ def test_a_message_under_a_key_that_was_rotated_away_is_refused(network):
         guild = create_guild(victim)
         replies = attacked.result()
 
-    assert replies == {"old_epoch": {"ok": TIMES}}  # taken, as gossip is
+    assert replies == {"old_epoch": {"ok": TIMES}}  # acknowledged, like gossip
     wait_until(
         lambda: victim.guild_counts().get(refused) == TIMES,
         f"{TIMES} refused: {victim.guild_counts()}",
@@ -131,7 +130,7 @@ def test_a_message_under_a_key_that_was_rotated_away_is_refused(network):
 
 
 def create_guild(victim):
-    """Have a guild formed, announced again to who was connected but did not hear yet."""
+    """Create a guild, retrying until the announcement reaches the new peer."""
     for _ in range(ANNOUNCEMENTS - 1):
         with suppress(RefusedError):
             return victim.call("guild_create", wanted=["hostile"], members=1)
@@ -140,15 +139,15 @@ def create_guild(victim):
 
 @pytest.mark.slow
 @pytest.mark.timeout(MANY_TIMEOUT_S + 100)
-def test_ten_thousand_joins_are_refused_and_the_next_task_is_done(network):
+def test_join_flood_is_rejected_with_bounded_memory(network):
     victim = network["requester"]
     before = Counter(victim.stats())
     rss_before_bytes = victim.rss_bytes()
     replies = attack(victim, joins=10_000, timeout_s=MANY_TIMEOUT_S)
 
-    grown = Counter(victim.stats()) - before
+    delta = Counter(victim.stats()) - before
     refused = ("guild_not_found", "overloaded")
-    assert sum(grown[f"handler.refused.{why}"] for why in refused) == 10_000
+    assert sum(delta[f"handler.refused.{reason}"] for reason in refused) == 10_000
     assert sum(replies["joins"].values()) == 10_000
     assert set(replies["joins"]) == set(refused)
     assert victim.rss_bytes() - rss_before_bytes < 64 << 20

@@ -1,4 +1,4 @@
-"""An executor that is killed between its receipt and the payment takes it all the same."""
+"""An executor killed between receipt and payment still accepts the payment."""
 
 import pytest
 import trio
@@ -31,7 +31,7 @@ def network(tmp_path):
 
 
 async def restart(network, peers):
-    """Kill the executor, start it on what it has on disk, and find it again."""
+    """Kill and restart the executor, and reconnect to it."""
     executor = network["executor"]
     executor.kill()
     await peers.wait_lost(executor.peer_id)
@@ -58,14 +58,14 @@ def task_of(module, directory):
     ("module", "error", "price"),
     [
         ("sha256.wasm", None, 11),
-        # 10 and 5 for each of the ten gigafuel that are billed after a trap.
+        # Base 10, plus 5 for each of the ten gigafuel billed after a trap.
         ("trap.wasm", "trap", 60),
     ],
 )
-async def test_a_task_is_paid_although_its_executor_was_killed_meanwhile(
+async def test_task_is_paid_after_executor_restart(
     network, tmp_path, module, error, price
 ):
-    """The requester is in this process, so that it waits where it has to."""
+    """The requester runs in this process, so that the test can pause it at a stage."""
     executor, pids = network["executor"], [network["executor"].pid]
     config, submission = task_of(module, tmp_path)
     async with open_layers(
@@ -86,9 +86,7 @@ async def test_a_task_is_paid_although_its_executor_was_killed_meanwhile(
     assert (report.payment.amount, report.payment.verified) == (price, True)
 
 
-async def test_a_task_is_paid_when_both_are_back_although_both_were_gone(
-    network, tmp_path
-):
+async def test_task_is_paid_after_both_peers_restart(network, tmp_path):
     executor, identity = network["executor"], Identity.generate()
     config, submission = task_of("sha256.wasm", tmp_path)
     before, after = SpanRecorder(), SpanRecorder()

@@ -1,4 +1,4 @@
-"""Peers that are killed or frozen: who notices, how soon, and what goes on."""
+"""Detection of, and recovery from, killed and frozen peers."""
 
 import time
 
@@ -16,19 +16,17 @@ from zerostate.guild.heartbeat import MAX_FAILED_HEARTBEATS
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(180)]
 
-FOUND_WITHIN_S = 5.0
-"""A frozen peer is found within this. A killed one closes its connections, which is
-noticed at once: the rest is for a busy machine."""
+DETECTION_S = 5.0
+"""Deadline for detecting a frozen peer. A killed one is detected immediately."""
 
 SLACK_S = 1.5
-"""A report may be half a second old, and this machine busy."""
+"""Allows for a health report that is half a second old, and for a busy host."""
 
 LONG_TASK = {"limits": {"wall_s": 12.0}}
-"""A task that goes on until it is stopped, after this at the latest."""
+"""Manifest of a task that runs until it is stopped or reaches this limit."""
 
 HEARTBEAT_S = 4.0
-"""Shorter than by default: after two without an answer a member that has no work gives
-its guild up."""
+"""Shorter than the default. An idle member leaves its guild after two failed heartbeats."""
 
 PACE = {"heartbeat_interval_s": HEARTBEAT_S}
 
@@ -43,7 +41,7 @@ PLANS = (
 
 @pytest.fixture(scope="module")
 def running(tmp_path_factory):
-    """One network for all of the module; each test gets it whole."""
+    """The network that all tests in this module share."""
     with network_of(PLANS, tmp_path_factory.mktemp("net"), kept=True) as network:
         yield network
 
@@ -54,11 +52,8 @@ def network(running) -> ProcessNetwork:
     return running
 
 
-def begin_long_task(network, requester):
-    """Submit a task that goes on by itself; return it once it has been accepted.
-
-    And its stages, which are added to.
-    """
+def start_long_task(network, requester):
+    """Submit a long task and wait for its acceptance; return it and its live list of stages."""
     stages = []
     task = network.submit_soon(
         requester,
@@ -73,7 +68,7 @@ def begin_long_task(network, requester):
 
 
 def run_one_task(network, requester):
-    """Assert that a task is done; return how long it took, in seconds."""
+    """Assert that a task succeeds; return its duration in seconds."""
     result = network.submit(requester, members=2)
     assert result.error_code is None, result.error_message
     assert result.report["payment"]["verified"]
@@ -85,22 +80,22 @@ def ended_guilds(peer):
 
 
 def executions(network):
-    """Return how many executions have ended and been stored."""
-    answer = network.stack.get(
+    """Return the number of stored execution spans."""
+    response = network.stack.get(
         "/api/traces", service="executor", operation="execution.task", limit="1500"
     )
     return sum(
         span["operationName"] == "execution.task"
-        for trace in answer["data"]
+        for trace in response["data"]
         for span in trace["spans"]
     )
 
 
-def test_a_killed_member_is_missed_at_once_and_may_come_back(network):
+def test_killed_executor_is_detected_immediately_and_can_rejoin(network):
     requester, executor = network["requester-1"], network["executor"]
-    task, stages = begin_long_task(network, requester)
+    task, stages = start_long_task(network, requester)
     executor.kill()
-    wait_until(lambda: "task.lost" in stages, "it missed", timeout_s=FOUND_WITHIN_S)
+    wait_until(lambda: "task.lost" in stages, "it missed", timeout_s=DETECTION_S)
     # There is no other executor.
     result = task.result(30)
     assert result.error_code == "peer_lost"
@@ -115,12 +110,12 @@ def test_a_killed_member_is_missed_at_once_and_may_come_back(network):
     assert root.tags["error.type"] == waiting.tags["error.type"] == "peer_lost"
 
 
-def test_members_of_a_killed_creator_end_its_guild_with_a_reason(network):
-    # The executor has stopped its work at once, and then waits as long as anybody.
-    patience_s = MAX_FAILED_HEARTBEATS * HEARTBEAT_S
+def test_members_end_guild_when_creator_is_killed(network):
+    # The executor stops its task immediately, then waits as long as any other member.
+    grace_s = MAX_FAILED_HEARTBEATS * HEARTBEAT_S
     members = network["executor"], network["witness"]
     before = {member: ended_guilds(member) for member in members}
-    task, _ = begin_long_task(network, network["requester-1"])
+    task, _ = start_long_task(network, network["requester-1"])
     killed_at_s = time.monotonic()
     network["requester-1"].kill()
 
@@ -128,17 +123,17 @@ def test_members_of_a_killed_creator_end_its_guild_with_a_reason(network):
         wait_until(
             lambda member=member: ended_guilds(member) == before[member] + 1,
             f"{member.name} has ended the guild",
-            timeout_s=killed_at_s + patience_s + SLACK_S - time.monotonic(),
+            timeout_s=killed_at_s + grace_s + SLACK_S - time.monotonic(),
         )
     assert task.result(30).error_code == "no_answer"
     assert all(member.is_running for member in members)
 
 
 @pytest.mark.slow
-def test_an_executor_works_no_longer_for_a_creator_who_is_gone(network):
+def test_executor_aborts_task_when_creator_is_killed(network):
     executed = executions(network)
     before = ended_guilds(network["executor"])
-    begin_long_task(network, network["requester-1"])
+    start_long_task(network, network["requester-1"])
     network["requester-1"].kill()
     wait_until(lambda: ended_guilds(network["executor"]) > before, "the guild's end")
 
@@ -150,11 +145,11 @@ def test_an_executor_works_no_longer_for_a_creator_who_is_gone(network):
 
 
 @pytest.mark.slow
-def test_a_killed_bootstrap_peer_is_missed_by_nobody_and_found_again(network):
+def test_network_survives_bootstrap_peer_restart(network):
     bootstrap = network["bootstrap"]
     others = [peer for peer in network.peers if peer is not bootstrap]
     bootstrap.kill()
-    network.wait_connected(others, timeout_s=FOUND_WITHIN_S + SLACK_S)
+    network.wait_connected(others, timeout_s=DETECTION_S + SLACK_S)
 
     run_one_task(network, network["requester-2"])
     network.start(bootstrap)
@@ -163,12 +158,12 @@ def test_a_killed_bootstrap_peer_is_missed_by_nobody_and_found_again(network):
 
 
 @pytest.mark.slow
-def test_a_frozen_peer_is_found_and_taken_back_when_it_goes_on(network):
+def test_frozen_executor_is_detected_and_reconnects_when_resumed(network):
     requester, executor = network["requester-1"], network["executor"]
     lost_before = requester.stats().get("peers.lost", 0)
-    task, stages = begin_long_task(network, requester)
+    task, stages = start_long_task(network, requester)
     executor.freeze()
-    with network.watchdogs_within(FOUND_WITHIN_S + SLACK_S, requester):
+    with network.watchdogs_within(DETECTION_S + SLACK_S, requester):
         wait_until(
             lambda: "task.lost" in stages, "it missed", timeout_s=WATCHDOG_TIMEOUT_S
         )

@@ -1,4 +1,4 @@
-"""A network that falls into two halves for ten seconds, and heals (`make test-slow`)."""
+"""A ten-second network partition and its recovery (`make test-slow`)."""
 
 import time
 
@@ -12,20 +12,20 @@ from processes.peer_process import PeerPlan
 pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(240)]
 
 PARTED_S = 10.0
-FOUND_WITHIN_S = 5.0
-"""As for a frozen peer: nothing tells either side but that the other is silent."""
+DETECTION_S = 5.0
+"""As for a frozen peer: silence is the only sign of the partition."""
 
 SLACK_S = 2.0
-"""Two looks at a report that is half a second old, and a busy machine."""
+"""Allows for two health reports that are half a second old, and for a busy host."""
 
 HALVES = (0, 0, 1, 1)
 CAPABILITIES = ((), ("wasm",), (), ("wasm",))
 
 
 def plans_for(ports):
-    """Return plans of peers that stay connected with all others by themselves.
+    """Return plans for peers that reconnect automatically.
 
-    Each dials those before it, through whatever lies between the halves.
+    Each peer dials the earlier ones, through a proxy if they are in the other half.
     """
     return [
         PeerPlan(
@@ -33,7 +33,7 @@ def plans_for(ports):
             capabilities,
             {
                 "listen": [f"/ip4/127.0.0.1/tcp/{ports[number]}"],
-                # What others say of addresses would lead around the proxies.
+                # Addresses from the DHT would bypass the proxies.
                 "dht": False,
             },
         )
@@ -51,7 +51,7 @@ def bootstrap_of(number, peers, halves, ports):
     return {"bootstrap": addresses}
 
 
-def test_two_halves_work_on_alone_and_together_again_once_healed(tmp_path):
+def test_partitioned_halves_keep_working_and_rejoin(tmp_path):
     with (
         halves_of_a_network() as halves,
         held_ports(len(HALVES)) as ports,
@@ -77,10 +77,10 @@ def run_across_the_halves(network, halves):
 
     halves.part()
     parted_at_s = time.monotonic()
-    with network.watchdogs_within(FOUND_WITHIN_S + SLACK_S, *network.peers):
+    with network.watchdogs_within(DETECTION_S + SLACK_S, *network.peers):
         for half in (left, right):
             network.wait_connected(half, timeout_s=WATCHDOG_TIMEOUT_S)
-    # Each of the four connections across was given up at one end at least.
+    # Each of the four cross connections was dropped by at least one side.
     assert network.totals()["peers.lost"] - lost_before >= 4
     for requester, own in zip(requesters, ("executor-0", "executor-1"), strict=True):
         result = network.submit(requester, members=1)
@@ -91,7 +91,8 @@ def run_across_the_halves(network, halves):
 
     halves.join()
     network.wait_connected(network.peers)
-    # It asked for two members while there was but one: done after all, or it says why.
+    # Two members were required while only one was reachable, so either outcome is
+    # valid.
     assert alone.result(60).error_code in {None, "guild_not_formed"}
     for requester in requesters:
         result = network.submit(requester, members=2)

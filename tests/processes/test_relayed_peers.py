@@ -1,4 +1,4 @@
-"""Peers that nobody can dial, who work together through a relay."""
+"""Undialable peers that cooperate through a relay."""
 
 import pytest
 
@@ -11,7 +11,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
 OPS = {"ops_listen": "127.0.0.1:0"}
 
 BEHIND = {**OPS, "listen": [], "p2p": {"redial_cap_s": 1.0}}
-"""Listens nowhere: it has no address but its place at the relay."""
+"""No listen address: the peer is reachable only through its relay reservation."""
 
 PLANS = (
     PeerPlan("relay", settings={**OPS, "relay_service": True}),
@@ -19,13 +19,13 @@ PLANS = (
     PeerPlan("executor", ("wasm",), settings=BEHIND),
 )
 
-HEARD_WITHIN_S = 6.0
-"""Until peers behind a relay that is killed have noticed, on a busy machine."""
+DETECTION_S = 6.0
+"""Deadline for relayed peers to detect a killed relay on a busy host."""
 
 
 @pytest.fixture(scope="module")
 def network(tmp_path_factory) -> ProcessNetwork:
-    """A relay with a port of its own, and two peers that are reached only through it."""
+    """A relay on a fixed port, and two peers that are reachable only through it."""
     directory = tmp_path_factory.mktemp("net")
     with held_ports(1) as [port]:
         listen = f"/ip4/127.0.0.1/tcp/{port}"
@@ -42,16 +42,18 @@ def network(tmp_path_factory) -> ProcessNetwork:
 
 
 def wait_reachable(network):
-    """Wait until both peers have a place at the relay and are advertised there."""
+    """Wait until both peers have a reservation and advertise their relayed address."""
     relay = network["relay"].peer_id
     for name in ("requester", "executor"):
         peer = network[name]
         expected = f"/p2p/{relay}/p2p-circuit/p2p/{peer.peer_id}"
         wait_until(
             lambda peer=peer, expected=expected: [
-                one for one in peer.call("info")["addresses"] if one.endswith(expected)
+                address
+                for address in peer.call("info")["addresses"]
+                if address.endswith(expected)
             ],
-            f"{name} has a place at the relay",
+            f"{name} has a reservation at the relay",
             timeout_s=20.0,
         )
 
@@ -65,18 +67,18 @@ def run_one_task(network):
 
 
 def paths(network, name):
-    """Return through whom the peers that are connected with `name` are, by their id."""
+    """Return the relay, or None, of each peer connected to `name`, by peer id."""
     listed = network[name].call("peer_list")["peers"]
-    return {one["peer_id"]: one["relay"] for one in listed}
+    return {peer["peer_id"]: peer["relay"] for peer in listed}
 
 
 def ends(span):
-    """Return who the ends of a relayed connection are, and who is between."""
+    """Return the source, destination and relay of a relayed connection."""
     keys = ("relay.src_peer", "relay.dst_peer", "relay.peer.id")
     return tuple(span.tags[key] for key in keys)
 
 
-def test_a_task_goes_through_a_relay_and_the_path_is_in_its_trace(network):
+def test_relayed_task_records_relay_path_in_trace(network):
     relay, requester, executor = (
         network[name].peer_id for name in ("relay", "requester", "executor")
     )
@@ -88,24 +90,24 @@ def test_a_task_goes_through_a_relay_and_the_path_is_in_its_trace(network):
     stored.assert_whole()
     through = (executor, requester, relay)
     trace = stored[result.trace_id]
-    # Whoever hears the announcement dials who made it.
+    # The peer that receives the announcement dials the announcer.
     [dial] = trace.named("p2p.relay")
     assert dial.service == "executor"
     assert (dial.tags["relay.direction"], ends(dial)) == ("dial", through)
     assert trace.services == {"requester", "executor"}
-    told = {
+    relay_spans = {
         (span.service, span.tags["relay.direction"]): span
         for span in stored.spans
         if span.name == "p2p.relay" and ends(span) == through
     }
-    assert set(told) == {
+    assert set(relay_spans) == {
         ("executor", "dial"),
         ("relay", "forward"),
         ("requester", "accept"),
     }
-    # No trace context goes through the relay's own protocol.
-    assert len({span.trace_id for span in told.values()}) == 3
-    assert not any(span.is_error for span in told.values())
+    # The relay protocol does not propagate trace context.
+    assert len({span.trace_id for span in relay_spans.values()}) == 3
+    assert not any(span.is_error for span in relay_spans.values())
     for name in ("requester", "executor"):
         own = network[name].peer_id
         [reserved] = [
@@ -123,14 +125,14 @@ def test_a_task_goes_through_a_relay_and_the_path_is_in_its_trace(network):
     )
 
 
-def test_peers_lose_each_other_with_their_relay_and_find_each_other_with_it(network):
+def test_relayed_peers_disconnect_and_recover_with_relay(network):
     relay, requester = network["relay"], network["requester"]
     relay.kill()
     for name in ("requester", "executor"):
         wait_until(
             lambda name=name: not paths(network, name),
             f"{name} has lost relay and peer",
-            timeout_s=HEARD_WITHIN_S,
+            timeout_s=DETECTION_S,
         )
         assert network[name].call("info")["addresses"] == []
     alone = network.submit(requester, members=1)

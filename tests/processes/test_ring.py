@@ -1,4 +1,4 @@
-"""Peers in a circle: a requester and an executor that have only neighbours in common."""
+"""A ring topology in which the requester and the executor are not directly connected."""
 
 import pytest
 
@@ -21,7 +21,7 @@ PLANS = (
 )
 
 
-def test_a_guild_comes_together_across_a_ring_by_what_neighbours_hand_on(tmp_path):
+def test_guild_forms_across_ring_via_forwarded_gossip(tmp_path):
     with network_of(PLANS, tmp_path, topology="ring") as network:
         requester, executor = network["requester"], network["executor"]
         neighbours = {network[name].peer_id for name in ("left", "right")}
@@ -31,26 +31,26 @@ def test_a_guild_comes_together_across_a_ring_by_what_neighbours_hand_on(tmp_pat
         stored = network.stored_traces()
         stats = network.stats()
         names = network.names
-        now = connected(executor)
+        connected_after = connected(executor)
 
     assert_reported_well([result])
     stored.assert_whole()
     trace = stored[result.trace_id]
     assert_report_agrees(result, trace, names, members=1)
-    heard = [
+    deliveries = [
         span
         for span in trace.named("p2p.gossip.deliver")
         if span.service == "executor" and span.tags["message.type"] == "guild_announce"
     ]
-    assert heard
-    assert heard[0].tags["peer.id"] == requester.peer_id
-    assert heard[0].tags["gossip.forwarder.peer.id"] in neighbours
-    # It has dialled the creator: a guild's members talk to it directly.
-    assert now == neighbours | {requester.peer_id}
+    assert deliveries
+    assert deliveries[0].tags["peer.id"] == requester.peer_id
+    assert deliveries[0].tags["gossip.forwarder.peer.id"] in neighbours
+    # The executor dialled the creator, because members talk to it directly.
+    assert connected_after == neighbours | {requester.peer_id}
     assert_requests_arrived(stored)
     assert_gossip_arrived(stored, stats)
 
 
 def connected(peer):
-    """Return who is connected with `peer`, by id."""
-    return {one["peer_id"] for one in peer.call("peer_list")["peers"]}
+    """Return the ids of the peers connected to `peer`."""
+    return {entry["peer_id"] for entry in peer.call("peer_list")["peers"]}

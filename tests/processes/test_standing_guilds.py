@@ -1,4 +1,4 @@
-"""A guild that stands for an hour: short breaks, a member that is gone, an observer."""
+"""Long-lived guilds: brief outages, eviction and observers."""
 
 import time
 from contextlib import contextmanager
@@ -16,16 +16,16 @@ from processes.peer_process import PeerPlan, RefusedError
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(180)]
 
 HEARTBEAT_S = 4.0
-"""Of the hasty creator's members. She evicts who was silent for two and a half."""
+"""Heartbeat interval of the "hasty" creator, which evicts after 2.5 silent intervals."""
 
 EVICTED_WITHIN_S = 2.5 * HEARTBEAT_S + 1.5
-"""On a busy machine."""
+"""Includes slack for a busy host."""
 
-FOUND_WITHIN_S = 6.5
-"""As in `test_killed_peers`: until a frozen peer is missed."""
+DETECTION_S = 6.5
+"""Deadline for detecting a frozen peer, as in `test_killed_peers`."""
 
-BACK_WITHIN_S = 15.0
-"""Until two peers that had lost each other are connected again, and have talked."""
+RECONNECT_S = 15.0
+"""Deadline for two disconnected peers to reconnect and exchange a message."""
 
 PLANS = (
     PeerPlan("patient"),
@@ -37,7 +37,7 @@ PLANS = (
 
 @pytest.fixture(scope="module")
 def running(tmp_path_factory):
-    """One network for all of the module; each test gets it whole."""
+    """The network that all tests in this module share."""
     directory = tmp_path_factory.mktemp("net")
     with network_of(PLANS, directory, with_stack=False, kept=True) as network:
         yield network
@@ -62,10 +62,10 @@ class Guild:
     def roles(self, name):
         names = self._network.names
         members = self.seen_by(name)["members"]
-        return {names[each["peer_id"]]: each["role"] for each in members}
+        return {names[member["peer_id"]]: member["role"] for member in members}
 
     def is_seen(self, name, roles):
-        """Whether `name` sees these; who was let in learns of it after its creator."""
+        """Return whether `name` sees `roles`; a new member learns them after the creator."""
         try:
             return self.roles(name) == roles
         except RefusedError as exc:
@@ -80,11 +80,11 @@ class Guild:
 
 @contextmanager
 def guild_of(network, creator):
-    """Have `creator` found a guild, which the worker and the observer join."""
-    made = network[creator].call(
+    """Yield a guild created by `creator`, with the worker and the observer as members."""
+    created = network[creator].call(
         "guild_create", wanted=["wasm"], members=1, max_members=3
     )
-    guild = Guild(network, made["guild_id"])
+    guild = Guild(network, created["guild_id"])
     full = {creator: "creator", "worker": "executor", "observer": "observer"}
     for name in full:
         wait_until(lambda name=name: guild.is_seen(name, full), f"{name} sees all")
@@ -94,14 +94,14 @@ def guild_of(network, creator):
         network[creator].call("guild_leave", guild_id=guild.guild_id)
 
 
-def test_a_creator_that_was_frozen_for_a_moment_has_its_guild_still(network):
+def test_guild_survives_briefly_frozen_creator(network):
     patient, members = network["patient"], (network["worker"], network["observer"])
     with guild_of(network, "patient") as guild:
-        beats = [heartbeats(each) for each in members]
-        gone = [counted(each, "guild.creators.gone") for each in members]
+        beats = [heartbeats(member) for member in members]
+        gone = [counted(member, "guild.creators.gone") for member in members]
         patient.freeze()
         for member, before in zip(members, gone, strict=True):
-            with network.watchdogs_within(FOUND_WITHIN_S, member):
+            with network.watchdogs_within(DETECTION_S, member):
                 wait_until(
                     lambda member=member, before=before: (
                         counted(member, "guild.creators.gone") > before
@@ -114,8 +114,8 @@ def test_a_creator_that_was_frozen_for_a_moment_has_its_guild_still(network):
         for member, before in zip(members, beats, strict=True):
             wait_until(
                 lambda member=member, before=before: heartbeats(member) > before,
-                f"{member.name} has told that it lives",
-                timeout_s=BACK_WITHIN_S,
+                f"{member.name} has sent a heartbeat",
+                timeout_s=RECONNECT_S,
             )
 
         full = guild.roles("patient")
@@ -125,7 +125,7 @@ def test_a_creator_that_was_frozen_for_a_moment_has_its_guild_still(network):
             assert guild.roles(name) == full
 
 
-def test_a_frozen_member_is_evicted_and_learns_it_when_it_goes_on(network):
+def test_frozen_member_is_evicted_and_notified_when_resumed(network):
     worker = network["worker"]
     with guild_of(network, "hasty") as guild:
         before = guild.seen_by("observer")
@@ -146,7 +146,7 @@ def test_a_frozen_member_is_evicted_and_learns_it_when_it_goes_on(network):
         wait_until(
             lambda: guild.state("worker") == "evicted",
             "the member knows it",
-            timeout_s=BACK_WITHIN_S,
+            timeout_s=RECONNECT_S,
         )
         wait_until(
             lambda: counted(network["hasty"], "guild.evicted") == 1,
@@ -154,7 +154,7 @@ def test_a_frozen_member_is_evicted_and_learns_it_when_it_goes_on(network):
         )
 
 
-def test_an_observer_stays_and_does_nothing(network):
+def test_observer_stays_in_guild_without_running_tasks(network):
     observer = network["observer"]
     with guild_of(network, "hasty") as guild:
         before = heartbeats(observer)

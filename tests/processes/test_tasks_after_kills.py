@@ -1,4 +1,4 @@
-"""Peers that are killed, or whose disks fill up, around payments: each task is paid once."""
+"""Each task is paid exactly once despite killed peers and full disks."""
 
 import resource
 import sqlite3
@@ -24,8 +24,8 @@ pytestmark = pytest.mark.e2e
 PLANS = (PeerPlan("executor", ("wasm",)), PeerPlan("requester"))
 PRICE = {"base": 10, "per_gigafuel": 0, "max_total": 10}
 
-LONGEST_LIFE_S = 1.5
-"""Until something happens to a peer, after a task was submitted: most take less."""
+MAX_FAILURE_DELAY_S = 1.5
+"""Maximum delay between a submission and an injected failure; most tasks finish sooner."""
 
 
 @pytest.fixture
@@ -36,7 +36,7 @@ def network(tmp_path) -> Iterator[ProcessNetwork]:
 
 def submit(network: ProcessNetwork) -> str:
     """Submit a task as the command line does; return its id."""
-    answer = network["requester"].call(
+    response = network["requester"].call(
         "task_submit",
         module_path=str(WORD_COUNT),
         input_path=str(network.input_path),
@@ -44,12 +44,12 @@ def submit(network: ProcessNetwork) -> str:
         deadline_s=20,
         manifest={"price": PRICE},
     )
-    return answer["task_id"]
+    return response["task_id"]
 
 
 @contextmanager
 def full_disk(peer: PeerProcess) -> Iterator[None]:
-    """Let the kernel refuse all that a peer writes to files."""
+    """Fail all file writes of `peer` during the block."""
     limits = resource.prlimit(peer.pid, resource.RLIMIT_FSIZE)
     resource.prlimit(peer.pid, resource.RLIMIT_FSIZE, (0, limits[1]))
     try:
@@ -60,36 +60,39 @@ def full_disk(peer: PeerProcess) -> Iterator[None]:
 
 
 def states(network: ProcessNetwork, tasks: list[str]) -> dict[str, str]:
-    """Return how far each task is; fails if its requester does not know one."""
+    """Return the state of each task; fails if the requester does not know one."""
     requester = network["requester"]
-    return {one: requester.call("task_status", task_id=one)["state"] for one in tasks}
+    return {
+        task_id: requester.call("task_status", task_id=task_id)["state"]
+        for task_id in tasks
+    }
 
 
 def stages(requester: PeerProcess, task_id: str) -> set[str]:
-    """Return what has happened to a task."""
+    """Return the stages that a task has reached."""
     status = requester.call("task_status", task_id=task_id)
-    return {one["stage"] for one in status["stages"]}
+    return {stage["stage"] for stage in status["stages"]}
 
 
 def paid_on_channels(peer: PeerProcess) -> int:
-    return sum(one["paid"] for one in peer.call("channel_list")["channels"])
+    return sum(channel["paid"] for channel in peer.call("channel_list")["channels"])
 
 
 def earned(peer: PeerProcess) -> dict[str, int]:
-    """Return what an executor has earned by each task."""
+    """Return an executor's earnings by task."""
     with closing(sqlite3.connect(peer.directory / "earnings.db")) as connection:
         return dict(connection.execute("SELECT task_id, price FROM earnings"))
 
 
-def check_books(network: ProcessNetwork, tasks: list[str]) -> dict[str, str]:
-    """Wait until all has ended, and compare what both ends know; return the states."""
+def reconcile(network: ProcessNetwork, tasks: list[str]) -> dict[str, str]:
+    """Wait for all tasks to finish, reconcile both ledgers, and return the task states."""
     requester, executor = network["requester"], network["executor"]
     wait_until(
         lambda: set(states(network, tasks).values()) <= {"done", "failed"},
         "all tasks ended",
         timeout_s=90,
     )
-    # A task that was interrupted has failed until its result comes after all.
+    # An interrupted task counts as failed until its late result arrives.
     results = executor.directory / "results"
     wait_until(
         lambda: not [path for path in results.iterdir() if path.suffix != ".new"],
@@ -109,18 +112,20 @@ def check_books(network: ProcessNetwork, tasks: list[str]) -> dict[str, str]:
 
 
 def done_by(network: ProcessNetwork, tasks: list[str]) -> set[str]:
-    return {one for one, state in states(network, tasks).items() if state == "done"}
+    return {
+        task_id for task_id, state in states(network, tasks).items() if state == "done"
+    }
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(1800)
-def test_each_task_is_paid_once_whatever_dies_or_fills_up(
+def test_each_task_is_paid_once_under_random_failures(
     network: ProcessNetwork, seed: int
 ) -> None:
     random, tasks, refused = Random(seed), [], 0
     for _ in range(50):
         tasks += [submit(network) for _ in range(random.randint(1, 3))]
-        time.sleep(random.uniform(0, LONGEST_LIFE_S))
+        time.sleep(random.uniform(0, MAX_FAILURE_DELAY_S))
         victims = random.choice([PLANS, PLANS[:1], PLANS[1:]])
         if random.random() < 0.3:
             with full_disk(network[victims[0].name]):
@@ -128,21 +133,21 @@ def test_each_task_is_paid_once_whatever_dies_or_fills_up(
                     tasks.append(submit(network))
                 except RefusedError:
                     refused += 1
-                time.sleep(random.uniform(0, LONGEST_LIFE_S))
+                time.sleep(random.uniform(0, MAX_FAILURE_DELAY_S))
         for victim in victims:
             network[victim.name].kill()
         network.make_whole()
-    ended = Counter(check_books(network, tasks).values())
+    ended = Counter(reconcile(network, tasks).values())
     sys.stdout.write(f"seed {seed}: {dict(ended)}, and {refused} refused\n")
 
 
 @pytest.mark.timeout(180)
-def test_tasks_are_known_and_paid_once_after_kills_and_full_disks(
+def test_tasks_are_recovered_and_paid_once_after_kills_and_full_disks(
     network: ProcessNetwork,
 ) -> None:
     requester, executor = network["requester"], network["executor"]
     tasks = [submit(network)]
-    requester.kill()  # its id is known, and nothing else is certain
+    requester.kill()  # only the task id is guaranteed to be persisted
     network.make_whole()
 
     tasks.append(submit(network))
@@ -153,11 +158,11 @@ def test_tasks_are_known_and_paid_once_after_kills_and_full_disks(
     network.make_whole()
 
     with full_disk(requester):
-        with pytest.raises(RefusedError, match="no task can be begun"):
+        with pytest.raises(RefusedError, match="cannot start tasks"):
             submit(network)
     tasks.append(submit(network))
     with full_disk(executor):
         requester.kill()
     network.make_whole()
     tasks.append(submit(network))
-    check_books(network, tasks)
+    reconcile(network, tasks)

@@ -28,8 +28,7 @@ WARM_UP_TASKS = 50
 REQUESTERS = 3
 
 MEMBERS = 4
-"""One more than there are witnesses, so that each guild has an executor, whoever joins
-first."""
+"""One more than the number of witnesses, so that every guild includes an executor."""
 
 PLANS = (
     *(PeerPlan(f"requester-{number}") for number in range(1, REQUESTERS + 1)),
@@ -38,36 +37,37 @@ PLANS = (
 )
 
 MAX_GROWTH_BYTES = 6 << 20
-"""What a peer may grow from the 50th task to the 200th, 40 kB a task.
+"""Allowed memory growth per peer from the 50th task to the 200th: 40 kB per task.
 
-Some of it is owed: a message's id is remembered for 240 s (some 240 bytes, and about 50
-messages a task come by), a payment that is expected and a channel's state stay. That is
-below 20 kB a task, and stops growing when ids begin to be forgotten. The rest is room
-for the allocator. What leaks a task's module, input or stream exceeds it.
+Some growth is expected. Message ids are cached for 240 s (about 240 bytes each, 50 per
+task), and expected payments and channel states are retained. That is under 20 kB per
+task, and levels off once ids expire. The rest is allocator slack. Leaking a task's
+module, input or stream would exceed the limit.
 """
 
 
-FORGOTTEN_AFTER_S = 260.0
-"""After this, message ids are forgotten as fast as new ones come: they are kept for
-240 s."""
+STEADY_STATE_AFTER_S = 260.0
+"""Time after which the message id cache, with its 240 s lifetime, is in a steady state."""
 
 STEADY_TASKS = 100
 
 MAX_STEADY_GROWTH_BYTES = 2 << 20
-"""What a peer may grow by `STEADY_TASKS` once it forgets as much as it learns. What is
-kept of a task for good (its record with the requester, 10 kB; a payment's row, 2 kB) is
-below 0.4 MiB for the third of them that one requester submits."""
+"""Allowed memory growth per peer over `STEADY_TASKS` in the steady state.
+
+The permanent state of a task (a 10 kB record and a 2 kB payment row) totals under 0.4
+MiB for the third of the tasks that one requester submits.
+"""
 
 
-def test_twelve_peers_run_two_hundred_tasks_and_account_for_everything(tmp_path):
+def test_twelve_peers_run_two_hundred_tasks_with_complete_traces(tmp_path):
     with network_of(PLANS, tmp_path) as network:
         began_s = time.monotonic()
         results = run_tasks(network)
-        # Now: the stack keeps so many spans, and forgets the oldest of those to come.
+        # Read now, before further tasks make the stack evict the oldest spans.
         stored = network.stored_traces()
         stats = network.stats()
-        assert_memory_is_flat(network, began_s + FORGOTTEN_AFTER_S)
-        assert_nobody_was_lost(network.stats())
+        assert_memory_is_flat(network, began_s + STEADY_STATE_AFTER_S)
+        assert_no_peer_lost(network.stats())
 
     assert_reported_well(results)
     stored.assert_whole()
@@ -80,7 +80,7 @@ def test_twelve_peers_run_two_hundred_tasks_and_account_for_everything(tmp_path)
     assert_gossip_arrived(stored, stats)
 
 
-def test_strangers_work_stands_in_linked_roots_found_from_either_end(tmp_path):
+def test_stranger_spans_form_separate_traces_linked_both_ways(tmp_path):
     with network_of(PLANS, tmp_path, all_known=False) as network:
         results = run_tasks(network)
         stored = network.stored_traces()
@@ -89,7 +89,7 @@ def test_strangers_work_stands_in_linked_roots_found_from_either_end(tmp_path):
         assert_reported_well(results)
         stored.assert_whole()
         paid = paid_by_requester(stored, results)
-        found = 0
+        linked_joins = 0
         for result in results:
             trace = stored[result.trace_id]
             linked = [
@@ -99,8 +99,8 @@ def test_strangers_work_stands_in_linked_roots_found_from_either_end(tmp_path):
             ]
             apart = {service for other in linked for service in joined(other)}
             together = {span.service for span in trace.named("guild.join")}
-            # Whom the requester has a channel with is no stranger any more, nor is who
-            # has not heard yet that its guild of the task before is over.
+            # A peer is not a stranger if it has a channel with the requester, or has
+            # not yet learned that its previous guild was dissolved.
             for service in together - paid[requester_of(trace)]:
                 began_us = min(s.start_us for s in trace.spans if s.service == service)
                 assert any(
@@ -117,43 +117,43 @@ def test_strangers_work_stands_in_linked_roots_found_from_either_end(tmp_path):
             assert ids <= links_of(network.stack, result.trace_id, "in")
             for trace_id in ids:
                 assert result.trace_id in links_of(network.stack, trace_id, "out")
-            found += len(apart)
+            linked_joins += len(apart)
     # Three of the nine candidates are witnesses, who are never paid.
-    assert found >= TASKS
+    assert linked_joins >= TASKS
     for name in EXECUTION:
         assert stored.names()[name] == TASKS
     assert_requests_arrived(stored)
     assert_gossip_arrived(stored, stats)
-    assert_nobody_was_lost(stats)
+    assert_no_peer_lost(stats)
 
 
 def requester_of(trace: StoredTrace) -> str:
-    """Return the name of the peer whose task a trace tells of."""
+    """Return the name of the peer that requested the task in `trace`."""
     (run,) = trace.named("task.run")
     return run.service
 
 
 def joined(trace: StoredTrace) -> set[str]:
-    """Return the names of the peers whose way into a guild stands in `trace`."""
+    """Return the names of the peers that joined a guild in `trace`."""
     return {span.service for span in trace.named("guild.join") if not span.is_error}
 
 
 def member_until_us(stored: StoredTraces, result: TaskResult) -> dict[str, float]:
-    """Return until when each member took the guild of a task to go on."""
+    """Return the time until which each member considered a task's guild open."""
     trace, linked = stored[result.trace_id], stored.linked_to(result.trace_id)
-    heard_us = {
+    dissolved_us = {
         span.service: span.end_us
         for other in linked
         for span in other.named("p2p.message.guild_dissolve")
     }
     members = joined(trace).union(*map(joined, linked))
-    return {name: heard_us.get(name, math.inf) for name in members}
+    return {name: dissolved_us.get(name, math.inf) for name in members}
 
 
 def paid_by_requester(
     stored: StoredTraces, results: Sequence[TaskResult]
 ) -> dict[str, set[str]]:
-    """Return whom each requester has opened a channel with, by name."""
+    """Return the names of each requester's payees."""
     paid = defaultdict(set)
     for result in results:
         trace = stored[result.trace_id]
@@ -165,31 +165,31 @@ def paid_by_requester(
 
 
 def run_tasks(network: ProcessNetwork) -> list[TaskResult]:
-    """Run all tasks, and hold each peer's memory to `MAX_GROWTH_BYTES`."""
+    """Run all tasks, and assert that no peer grows by more than `MAX_GROWTH_BYTES`."""
     requesters = network.peers[:REQUESTERS]
     results = network.submit_many(requesters, WARM_UP_TASKS, members=MEMBERS)
     warm_bytes = network.rss_bytes()
     results += network.submit_many(requesters, TASKS - WARM_UP_TASKS, members=MEMBERS)
     grown_bytes = growth(network, warm_bytes)
-    told(results, grown_bytes.values())
+    print_figures(results, grown_bytes.values())
     assert max(grown_bytes.values()) <= MAX_GROWTH_BYTES, grown_bytes
     return results
 
 
 def assert_memory_is_flat(network: ProcessNetwork, from_s: float) -> None:
-    """Hold each peer's memory to `MAX_STEADY_GROWTH_BYTES` once it forgets, too."""
+    """Assert that no peer grows by more than `MAX_STEADY_GROWTH_BYTES` after `from_s`."""
     results = run_until(network, from_s)
     steady_bytes = network.rss_bytes()
     requesters = network.peers[:REQUESTERS]
     results += network.submit_many(requesters, STEADY_TASKS, members=MEMBERS)
     grown_bytes = growth(network, steady_bytes)
-    told(results, grown_bytes.values())
+    print_figures(results, grown_bytes.values())
     assert_reported_well(results)
     assert max(grown_bytes.values()) <= MAX_STEADY_GROWTH_BYTES, grown_bytes
 
 
 def run_until(network: ProcessNetwork, end_s: float) -> list[TaskResult]:
-    """Run tasks until a moment of the monotonic clock."""
+    """Run tasks until the monotonic clock reaches `end_s`."""
     requesters, results = network.peers[:REQUESTERS], []
     while time.monotonic() < end_s:
         results += network.submit_many(requesters, 4 * REQUESTERS, members=MEMBERS)
@@ -197,11 +197,11 @@ def run_until(network: ProcessNetwork, end_s: float) -> list[TaskResult]:
 
 
 def growth(network: ProcessNetwork, before: Mapping[str, int]) -> dict[str, int]:
-    """Return by how many bytes each peer has grown since."""
+    """Return each peer's memory growth in bytes relative to `before`."""
     return {name: now - before[name] for name, now in network.rss_bytes().items()}
 
 
-def told(results: Sequence[TaskResult], grown_bytes) -> None:
+def print_figures(results: Sequence[TaskResult], grown_bytes) -> None:
     """Write the run's figures; pytest shows them with ``-rP``."""
     took_s = sorted(result.took_s for result in results)
     sys.stdout.write(
@@ -211,7 +211,7 @@ def told(results: Sequence[TaskResult], grown_bytes) -> None:
     )
 
 
-def assert_nobody_was_lost(stats) -> None:
-    """Assert that no watchdog took a peer that worked for dead."""
+def assert_no_peer_lost(stats) -> None:
+    """Assert that no watchdog declared a healthy peer dead."""
     lost = {name: counts.get("peers.lost", 0) for name, counts in stats.items()}
     assert lost == dict.fromkeys(stats, 0)

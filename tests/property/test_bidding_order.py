@@ -1,4 +1,4 @@
-"""No bid that is worse in one way and better in none is preferred, and none is too dear."""
+"""Properties of bid ranking: monotonicity, price bounds and order independence."""
 
 from dataclasses import replace
 from fractions import Fraction
@@ -64,11 +64,11 @@ UNBOUNDED = Manifest(
 
 
 def worse(bid, record, how, by):
-    """Return bid and record, worse in one way; never better in any other."""
+    """Return the bid and record made strictly worse in one dimension."""
     asked = bid.terms
     match how:
         case "base":
-            # The most that is asked for cannot be below the base.
+            # The price cap cannot be below the base price.
             base = asked.base + by
             asked = replace(asked, base=base, max_total=max(base, asked.max_total))
         case "per_gigafuel":
@@ -86,9 +86,7 @@ def worse(bid, record, how, by):
     "how", ["base", "per_gigafuel", "max_total", "tasks_ahead", "history"]
 )
 @given(asked=terms(), record=RECORDS, by=MORE, names=st.permutations("ab"))
-def test_what_is_worse_and_the_same_in_all_else_is_not_preferred(
-    how, asked, record, by, names
-):
+def test_dominated_bid_is_never_preferred(how, asked, record, by, names):
     better = Bid(PeerId(names[0]), asked, ("wasm",))
     other, its_record = worse(
         replace(better, executor=PeerId(names[1])), record, how, by
@@ -108,9 +106,7 @@ def test_what_is_worse_and_the_same_in_all_else_is_not_preferred(
 
 
 @given(all_bids=bids(), manifest=manifests(), used=st.integers(0, 10**14))
-def test_nothing_costs_more_than_the_requester_offered_for_the_same_fuel(
-    all_bids, manifest, used
-):
+def test_agreed_price_never_exceeds_offer(all_bids, manifest, used):
     choice = choose(all_bids, lambda _peer: Fraction(1, 2), manifest, now_ns=1)
 
     for bid in choice.ranked:
@@ -120,9 +116,7 @@ def test_nothing_costs_more_than_the_requester_offered_for_the_same_fuel(
 
 
 @given(all_bids=bids(), manifest=manifests(), data=st.data())
-def test_each_bid_is_ranked_or_at_fault_whatever_the_order_in_which_they_came(
-    all_bids, manifest, data
-):
+def test_ranking_covers_all_bids_and_ignores_input_order(all_bids, manifest, data):
     shuffled = data.draw(st.permutations(all_bids))
     share = Fraction(1, 2)
     choice = choose(all_bids, lambda _peer: share, manifest, now_ns=1)

@@ -1,4 +1,4 @@
-"""A requester that ends between a kept receipt and its payment pays after the restart."""
+"""Debt recovery after a requester crashes between archiving a receipt and paying it."""
 
 from dataclasses import replace
 
@@ -17,11 +17,11 @@ from zerostate.payment import PaymentTracer
 from zerostate.units import Minor
 
 PRICE = {"base": 10, "per_gigafuel": 0, "max_total": 10}
-ASKING = {"price": PRICE | {"on_failure": {"trap": "base"}}}
+MANIFEST = {"price": PRICE | {"on_failure": {"trap": "base"}}}
 
 
-class LastArchive:
-    """Keeps a task's proof, which is the last that its requester does."""
+class CrashingArchive:
+    """Archive wrapper that simulates a crash right after the evidence is stored."""
 
     def __init__(self, archive):
         self.archive = archive
@@ -37,10 +37,10 @@ class LastArchive:
         return await self.archive.add(*args)
 
 
-async def run_until_kept(world, module, manifest):
-    """Run a task of a requester that ends in the moment when the receipt is kept."""
+async def run_until_archived(world, module, manifest):
+    """Run a task whose requester crashes as soon as the receipt is archived."""
     layers, clock = world.layers["requester"], SystemClock()
-    archive, peers = LastArchive(layers.archive), layers.peers
+    archive, peers = CrashingArchive(layers.archive), layers.peers
     provider = world.recorders["requester"].provider
     channels, tracer = layers.payments.channels, PaymentTracer(provider)
     payments = TaskPayments(channels, tracer=tracer, deposit=Minor(1000))
@@ -70,7 +70,7 @@ async def paid_by(world):
 
 
 async def pay_debts(layers):
-    """Do what a node does after its start, until no debt is left."""
+    """Run the debt loop, as a restarted node does, until no debts remain."""
     paid = []
 
     async def paid_later(task_id, payment):
@@ -81,17 +81,17 @@ async def pay_debts(layers):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(layers.debts.run)
             while await layers.archive.having(DEBT_NAME):
-                pass  # it waits for the archive
+                pass  # `having` is a checkpoint
             nursery.cancel_scope.cancel()
     return paid
 
 
 @pytest.mark.parametrize("module", ["word_count.wasm", "trap.wasm"])
-async def test_a_task_cut_short_before_its_payment_is_paid_once_afterwards(
+async def test_task_interrupted_before_payment_is_paid_once_after_restart(
     tmp_path, module
 ):
     async with open_world(tmp_path) as world:
-        await run_until_kept(world, module, ASKING)
+        await run_until_archived(world, module, MANIFEST)
         layers = world.layers["requester"]
         (task_id,) = await layers.archive.having(DEBT_NAME)
 
@@ -100,7 +100,7 @@ async def test_a_task_cut_short_before_its_payment_is_paid_once_afterwards(
         assert await paid_by(world) == 10
 
 
-async def test_a_failure_that_costs_nothing_leaves_no_debt_when_cut_short(tmp_path):
+async def test_interrupted_free_failure_leaves_no_debt(tmp_path):
     async with open_world(tmp_path) as world:
-        await run_until_kept(world, "trap.wasm", {"price": PRICE})
+        await run_until_archived(world, "trap.wasm", {"price": PRICE})
         assert await world.layers["requester"].archive.having(DEBT_NAME) == ()

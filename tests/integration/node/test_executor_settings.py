@@ -1,4 +1,4 @@
-"""What an operator sets for the tasks of strangers holds on a whole peer."""
+"""Enforcement of an operator's task limits on a complete node."""
 
 import re
 from pathlib import Path
@@ -11,7 +11,7 @@ from kit.node.task_world import TASKS, open_world
 WORD_COUNT = (TASKS / "word_count.wasm").read_bytes()
 
 
-async def test_a_task_that_asks_for_more_than_the_operator_allows_is_not_taken(
+async def test_task_exceeding_executor_limits_is_rejected(
     tmp_path,
 ):
     settings = {"max_task_wall_s": 5.0, "max_task_memory_bytes": 1 << 20}
@@ -22,14 +22,14 @@ async def test_a_task_that_asks_for_more_than_the_operator_allows_is_not_taken(
         ):
             report = await world.run(WORD_COUNT, manifest={"limits": limits})
             assert report.error_code == "manifest", limits
-        assert "execution.wasm.compile" not in {one.name for one in world.all_spans()}
+        assert "execution.wasm.compile" not in {span.name for span in world.all_spans()}
 
         allowed = {"wall_s": 3.0, "memory_bytes": 1 << 20}
         report = await world.run(WORD_COUNT, manifest={"limits": allowed})
         assert report.outcome == "ok"
 
 
-async def test_a_module_is_compiled_for_no_longer_than_the_operator_allows(tmp_path):
+async def test_compile_timeout_is_enforced(tmp_path):
     async with open_world(tmp_path, executor={"compile_timeout_s": 0.2}) as world:
         report = await world.run(slow_to_compile())
 
@@ -39,17 +39,17 @@ async def test_a_module_is_compiled_for_no_longer_than_the_operator_allows(tmp_p
 
 
 @pytest.mark.parametrize("workers", [1, 3])
-async def test_a_peer_has_as_many_workers_as_the_operator_wants(tmp_path, workers):
+async def test_workers_setting_controls_process_count(tmp_path, workers):
     before = worker_processes()
     async with open_world(tmp_path, executor={"workers": workers}):
         assert worker_processes() - before == workers
 
 
 def worker_processes():
-    """Return how many processes this one has that run modules."""
+    """Return the number of worker processes that this process owns."""
     files = Path("/proc/self/fdinfo").iterdir()
-    facts = "".join(one.read_text() for one in files if one.exists())
-    # What holds an ended process says -1.
-    pids = re.findall(r"^Pid:\t(\d+)", facts, re.MULTILINE)
+    fdinfo = "".join(path.read_text() for path in files if path.exists())
+    # The pidfd of an exited process reports -1.
+    pids = re.findall(r"^Pid:\t(\d+)", fdinfo, re.MULTILINE)
     names = [Path(f"/proc/{pid}/comm").read_text() for pid in pids]
     return names.count("worker run\n")

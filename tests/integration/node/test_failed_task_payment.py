@@ -1,4 +1,4 @@
-"""What a failed task costs: by its signed terms, paid through the channel, or refused."""
+"""Pricing and payment of failed tasks under their signed terms."""
 
 import hashlib
 
@@ -16,12 +16,12 @@ from zerostate.node.storage.archive import DEBT_NAME
 TRAP = (TASKS / "trap.wasm").read_bytes()
 FUEL = 3_000_000_001
 TERMS = {"base": 10, "per_gigafuel": 7, "max_total": 1000}
-WHOLE_FUEL = 10 + 22
-"""Price of `FUEL` by `TERMS`: three gigafuel and a unit, rounded up."""
+FULL_FUEL_PRICE = 10 + 22
+"""Price of `FUEL` under `TERMS`: just over three gigafuel, rounded up."""
 
 
-def asking(**on_failure):
-    """Return a manifest's fields with such terms for failures."""
+def manifest_with(**on_failure):
+    """Return manifest fields with the given ``on_failure`` terms."""
     return {"price": TERMS | {"on_failure": on_failure}, "limits": {"fuel": FUEL}}
 
 
@@ -31,11 +31,11 @@ async def world(tmp_path):
         yield world
 
 
-@pytest.mark.parametrize(("rate", "price"), [("metered", WHOLE_FUEL), ("base", 10)])
-async def test_a_module_that_traps_is_paid_by_the_terms_and_fails_all_the_same(
-    world, rate, price
-):
-    report = await world.run(TRAP, manifest=asking(trap=rate))
+@pytest.mark.parametrize(
+    ("rate", "price"), [("metered", FULL_FUEL_PRICE), ("base", 10)]
+)
+async def test_trapped_task_is_paid_per_terms_and_still_fails(world, rate, price):
+    report = await world.run(TRAP, manifest=manifest_with(trap=rate))
 
     assert (report.error_code, report.outcome) == ("trap", "trap")
     assert (report.receipt.outcome, report.receipt.price) == ("trap", price)
@@ -51,15 +51,15 @@ async def test_a_module_that_traps_is_paid_by_the_terms_and_fails_all_the_same(
     }
 
 
-async def test_what_was_paid_for_a_failure_names_the_receipt_that_anyone_can_check(
+async def test_failure_payment_references_verifiable_receipt(
     world,
 ):
-    report = await world.run(TRAP, manifest=asking(trap="metered"))
+    report = await world.run(TRAP, manifest=manifest_with(trap="metered"))
 
-    kept = {path.name: path.read_bytes() for path in report.kept_in.iterdir()}
-    check = check_receipt(kept["receipt"], manifest=kept["manifest"])
+    archived = {path.name: path.read_bytes() for path in report.kept_in.iterdir()}
+    check = check_receipt(archived["receipt"], manifest=archived["manifest"])
     assert check.is_proven
-    assert check.receipt.price == WHOLE_FUEL
+    assert check.receipt.price == FULL_FUEL_PRICE
     names = {span.name for span in world.spans(report.trace_id)}
     assert {"payment.flow", "payment.transaction", "payment.verify"} <= names
     states = [
@@ -71,21 +71,21 @@ async def test_what_was_paid_for_a_failure_names_the_receipt_that_anyone_can_che
     assert states
     for state in states:
         paid = verify_cosigned(state).update
-        assert (paid.task_id, paid.amount) == (report.task_id, WHOLE_FUEL)
-        assert paid.receipt_sha256 == receipt_sha256(kept["receipt"])
+        assert (paid.task_id, paid.amount) == (report.task_id, FULL_FUEL_PRICE)
+        assert paid.receipt_sha256 == receipt_sha256(archived["receipt"])
 
 
-async def test_terms_for_another_failure_pay_nothing(world):
-    report = await world.run(TRAP, manifest=asking(exit_code="metered"))
+async def test_failure_not_covered_by_terms_is_free(world):
+    report = await world.run(TRAP, manifest=manifest_with(exit_code="metered"))
 
     assert (report.error_code, report.receipt.price) == ("trap", 0)
     assert report.payment is None
 
 
-async def test_a_good_task_and_a_failed_one_are_paid_on_one_channel(world):
-    failed = await world.run(TRAP, manifest=asking(trap="base"))
+async def test_successful_and_failed_tasks_share_a_channel(world):
+    failed = await world.run(TRAP, manifest=manifest_with(trap="base"))
     good = await world.run(
-        (TASKS / "sha256.wasm").read_bytes(), manifest=asking(trap="base")
+        (TASKS / "sha256.wasm").read_bytes(), manifest=manifest_with(trap="base")
     )
 
     assert good.error_code is None
@@ -93,8 +93,8 @@ async def test_a_good_task_and_a_failed_one_are_paid_on_one_channel(world):
     assert (failed.payment.nonce, good.payment.nonce) == (1, 2)
 
 
-class Greedy:
-    """An executor that runs nothing, and asks `price` for a trap."""
+class OverchargingExecutor:
+    """A fake executor that runs nothing and charges `price` for a trap."""
 
     def __init__(self, world, price):
         self.identity = IDENTITIES["member"]
@@ -107,14 +107,14 @@ class Greedy:
 
     async def on_request(self, guild_id, message):
         request = pb.TaskRequest.FromString(message.body)
-        ask, requester = self.layers.peers.request, message.author
+        send_request, requester = self.layers.peers.request, message.author
         accept = pb.TaskAccept(task_id=request.task_id)
-        await ask(requester, "task_accept", accept.SerializeToString())
+        await send_request(requester, "task_accept", accept.SerializeToString())
         self.receipts.append(self.receipt(request, guild_id, requester))
         result = pb.TaskResult(
             task_id=request.task_id, outcome="trap", receipt=self.receipts[-1]
         )
-        await ask(requester, "task_result", result.SerializeToString())
+        await send_request(requester, "task_result", result.SerializeToString())
 
     def receipt(self, request, guild_id, requester):
         return seal_receipt(
@@ -146,40 +146,40 @@ class Greedy:
 
 
 @pytest.fixture
-async def trusting(tmp_path):
-    """A world whose member offers what the task wants, and is no executor of ours."""
+async def gpu_world(tmp_path):
+    """A world in which only the member offers the task's capability, but runs no executor."""
     offers = {"capabilities": ("witness", "gpu")}
     async with open_world(tmp_path, member=offers) as world:
         yield world
 
 
-WANTS_GPU = {**asking(trap="metered"), "capabilities": ["gpu"]}
+WANTS_GPU = {**manifest_with(trap="metered"), "capabilities": ["gpu"]}
 
 
-async def test_an_executor_that_asks_another_price_than_the_terms_is_not_paid(trusting):
-    greedy = Greedy(trusting, WHOLE_FUEL)
-    for price in (WHOLE_FUEL + 1, WHOLE_FUEL - 1, 1000, 10**9):
-        greedy.price = price
-        report = await trusting.run(TRAP, manifest=WANTS_GPU)
+async def test_receipt_with_wrong_price_is_not_paid(gpu_world):
+    executor = OverchargingExecutor(gpu_world, FULL_FUEL_PRICE)
+    for price in (FULL_FUEL_PRICE + 1, FULL_FUEL_PRICE - 1, 1000, 10**9):
+        executor.price = price
+        report = await gpu_world.run(TRAP, manifest=WANTS_GPU)
 
         assert report.error_code == "evidence"
-        problem = f"price: {price}, though the terms make it {WHOLE_FUEL}"
+        problem = f"price: {price}, though the terms make it {FULL_FUEL_PRICE}"
         assert problem in report.error_message
         assert report.payment is None
-        assert "payment.flow" not in {s.name for s in trusting.spans(report.trace_id)}
+        assert "payment.flow" not in {s.name for s in gpu_world.spans(report.trace_id)}
         assert not (report.kept_in / DEBT_NAME).exists()
-        # What it signed is proof against it.
-        kept = (report.kept_in / "receipt").read_bytes()
-        assert kept == greedy.receipts[-1]
+        # The signed receipt is archived as evidence against the executor.
+        archived = (report.kept_in / "receipt").read_bytes()
+        assert archived == executor.receipts[-1]
         manifest = (report.kept_in / "manifest").read_bytes()
-        assert check_receipt(kept, manifest=manifest).problems == (problem,)
+        assert check_receipt(archived, manifest=manifest).problems == (problem,)
 
 
-async def test_a_failed_task_that_cannot_be_paid_fails_as_it_did_and_says_so(trusting):
-    # It knows of no payment that it could expect, so it refuses the right one.
-    Greedy(trusting, WHOLE_FUEL)
-    report = await trusting.run(TRAP, manifest=WANTS_GPU)
+async def test_payment_failure_is_reported_without_masking_task_failure(gpu_world):
+    # The fake executor records no earnings, so it rejects even the correct payment.
+    OverchargingExecutor(gpu_world, FULL_FUEL_PRICE)
+    report = await gpu_world.run(TRAP, manifest=WANTS_GPU)
 
     assert (report.error_code, report.payment) == ("trap", None)
-    assert trusting.stages[-1] == "payment.failed"
-    assert trusting.failed(report.trace_id)["payment.transaction"] == "price"
+    assert gpu_world.stages[-1] == "payment.failed"
+    assert gpu_world.failed(report.trace_id)["payment.transaction"] == "price"

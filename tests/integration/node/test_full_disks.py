@@ -1,4 +1,4 @@
-"""Disks that fill up during a task, and have room again: it is paid once."""
+"""A task is paid exactly once when a disk fills up temporarily."""
 
 import pytest
 import trio
@@ -12,21 +12,21 @@ MODULE = (TASKS / "sha256.wasm").read_bytes()
 
 
 @pytest.fixture(autouse=True)
-def looks_often(monkeypatch):
-    """An executor looks every few seconds who has room for its results again."""
+def fast_retries(monkeypatch):
+    """Shorten the executor's result retry intervals."""
     monkeypatch.setattr(results, "LOOK_S", 0.05)
     monkeypatch.setattr(results, "FIRST_PAUSE_S", 0.05)
 
 
 class FullDisk:
-    """Refuses what is to be kept as long as it is full."""
+    """Replacement for `TaskArchive.keep` that fails while `is_full` is set."""
 
-    def __init__(self, archive, answer):
-        self.keep, self.answer = archive.keep, answer
+    def __init__(self, archive, failure_value):
+        self.keep, self.failure_value = archive.keep, failure_value
         self.is_full = True
 
     async def __call__(self, *args):
-        return self.answer if self.is_full else await self.keep(*args)
+        return self.failure_value if self.is_full else await self.keep(*args)
 
 
 async def paid_by(layers):
@@ -34,11 +34,11 @@ async def paid_by(layers):
 
 
 @pytest.mark.parametrize("is_long", [False, True])
-async def test_a_result_that_the_requester_cannot_keep_is_sent_until_it_can(
+async def test_result_is_resent_until_requester_can_store_it(
     tmp_path, monkeypatch, is_long
 ):
     if is_long:
-        # As outputs of many MiB are.
+        # Force chunked transfer.
         monkeypatch.setattr(transfer, "MAX_UNSPLIT_BYTES", 1)
         monkeypatch.setattr(transfer, "PIECE_BYTES", 50)
     async with open_world(tmp_path) as world:
@@ -48,21 +48,21 @@ async def test_a_result_that_the_requester_cannot_keep_is_sent_until_it_can(
         assert report.is_outstanding
         assert list(layers.begun.all()) == [report.task_id]
 
-        came = trio.Event()
+        received = trio.Event()
 
-        async def hear(late):
+        async def on_late_result(late):
             assert (late.task_id, late.outcome) == (report.task_id, "ok")
             assert late.output == report.output
-            came.set()
+            received.set()
             return True
 
-        layers.requester.late.came = hear
+        layers.requester.late.came = on_late_result
         disk.is_full = False
         with trio.fail_after(20):
-            await came.wait()
+            await received.wait()
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(layers.debts.run)
                 while len(layers.begun) or await layers.archive.having(DEBT_NAME):
-                    pass  # it waits for the archive
+                    pass  # `having` is a checkpoint
                 nursery.cancel_scope.cancel()
         assert await paid_by(layers) == 10

@@ -1,4 +1,4 @@
-"""A member of the guild that was not asked to run the task speaks up all the same."""
+"""Task messages from a guild member that is not the assigned executor."""
 
 import hashlib
 
@@ -26,10 +26,8 @@ async def world(tmp_path):
         ("task_result", pb.TaskResult(outcome="trap")),
     ],
 )
-async def test_only_the_executor_is_given_the_input_and_believed_the_result(
-    world, message_type, body
-):
-    refused = []
+async def test_task_messages_from_non_executor_are_rejected(world, message_type, body):
+    error_codes = []
 
     async def progress(stage, text, *_):
         if stage != "task.accepted":
@@ -39,12 +37,12 @@ async def test_only_the_executor_is_given_the_input_and_believed_the_result(
             await world.layers["member"].peers.request(
                 REQUESTER, message_type, body.SerializeToString()
             )
-        refused.append(failure.value.remote_code)
+        error_codes.append(failure.value.remote_code)
 
     world.progress = progress
     report = await world.run(sha256_module())
 
-    assert refused == ["not_a_member"]
+    assert error_codes == ["not_a_member"]
     assert report.error_code is None, report.error_message
     assert report.output == hashlib.sha256(b"hello").hexdigest().encode()
     assert report.payment.verified

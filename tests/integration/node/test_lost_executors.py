@@ -1,4 +1,4 @@
-"""A task whose executor goes away: somebody else runs it, and it is paid once."""
+"""Failover when an executor disconnects: the task is completed and paid once."""
 
 import trio
 
@@ -9,7 +9,7 @@ from zerostate.node.storage.earnings import Unpaid
 
 PRICE = {"price": {"base": 11, "per_gigafuel": 0, "max_total": 11}}
 TWO_EXECUTORS = {
-    # With one failure, the first is dearer than the second.
+    # After one failure, the first executor ranks below the second.
     "executor": {"price_base": 10, "price_per_gigafuel": 0},
     "member": {"capabilities": ("wasm",), "price_base": 11, "price_per_gigafuel": 0},
 }
@@ -17,10 +17,10 @@ FIRST, SECOND = (IDENTITIES[name].peer_id for name in TWO_EXECUTORS)
 
 
 def assert_verified(world, report):
-    """Check that what the first executor did does not contradict the second one."""
-    found = story_of(world, report).verify().found
-    assert (found.verdict, found.reasons) == ("verified", ())
-    assert found.receipt.receipt.executor == report.executor
+    """Assert that the first executor's spans do not contradict the final receipt."""
+    verification = story_of(world, report).verify().found
+    assert (verification.verdict, verification.reasons) == ("verified", ())
+    assert verification.receipt.receipt.executor == report.executor
 
 
 async def paid_by(world):
@@ -28,12 +28,12 @@ async def paid_by(world):
     return {view.peer_id: view.paid for view in views if view.paid}
 
 
-async def test_a_task_survives_its_executor(tmp_path):
+async def test_task_fails_over_to_second_executor(tmp_path):
     async with open_world(tmp_path, **TWO_EXECUTORS) as world:
-        tell = world.progress
+        record_progress = world.progress
 
         async def progress(stage, text, data=None):
-            await tell(stage, text, data)
+            await record_progress(stage, text, data)
             if stage == "task.accepted" and FIRST in text:
                 await world.network.find(FIRST).vanish()
 
@@ -56,7 +56,7 @@ async def test_a_task_survives_its_executor(tmp_path):
     assert {span.parent.span_id for span in results} == {root.context.span_id}
 
 
-async def test_an_executor_that_comes_back_with_its_result_is_paid_for_it(tmp_path):
+async def test_executor_reconnecting_with_result_is_paid(tmp_path):
     async with open_world(tmp_path) as world:
         executor = IDENTITIES["executor"].peer_id
         earnings = world.layers["executor"].earnings
@@ -67,10 +67,10 @@ async def test_an_executor_that_comes_back_with_its_result_is_paid_for_it(tmp_pa
             await world.network.find(executor).vanish()
 
         earnings.note = note_and_vanish
-        tell = world.progress
+        record_progress = world.progress
 
         async def progress(stage, text, data=None):
-            await tell(stage, text, data)
+            await record_progress(stage, text, data)
             if stage == "task.lost":
                 peers = world.layers["requester"].peers
                 await peers.connect(world.layers["executor"].peers.addresses[0])
@@ -86,14 +86,14 @@ async def test_an_executor_that_comes_back_with_its_result_is_paid_for_it(tmp_pa
     assert "task.returned" in world.stages
 
 
-async def test_an_input_goes_on_where_a_broken_connection_has_cut_it(tmp_path):
+async def test_input_transfer_resumes_after_reconnect(tmp_path):
     async with open_world(tmp_path) as world:
         executor = world.layers["executor"].peers
-        tell = world.progress
+        record_progress = world.progress
 
         async def progress(stage, text, data=None):
-            await tell(stage, text, data)
-            if stage == "task.accepted":  # by asking for the first piece
+            await record_progress(stage, text, data)
+            if stage == "task.accepted":  # accepting also fetches the first chunk
                 await world.network.find(executor.peer_id).vanish()
                 await executor.connect(world.layers["requester"].peers.addresses[0])
 
@@ -108,7 +108,7 @@ async def test_an_input_goes_on_where_a_broken_connection_has_cut_it(tmp_path):
     assert world.stages.count("task.accepted") == 1
 
 
-async def test_an_executor_that_comes_back_too_late_is_told_that_nobody_owes_it(
+async def test_executor_reconnecting_after_failover_writes_off_task(
     tmp_path,
 ):
     async with open_world(tmp_path, **TWO_EXECUTORS) as world:
@@ -120,15 +120,15 @@ async def test_an_executor_that_comes_back_too_late_is_told_that_nobody_owes_it(
             await note(*earned)
             await world.network.find(FIRST).vanish()
 
-        async def write_off_and_tell(task_id):
+        async def write_off_and_notify(task_id):
             await write_off(task_id)
             written_off.set()
 
-        earnings.note, earnings.write_off = note_and_vanish, write_off_and_tell
-        tell = world.progress
+        earnings.note, earnings.write_off = note_and_vanish, write_off_and_notify
+        record_progress = world.progress
 
         async def progress(stage, text, data=None):
-            await tell(stage, text, data)
+            await record_progress(stage, text, data)
             if stage == "task.accepted" and SECOND in text:
                 peers = world.layers["requester"].peers
                 await peers.connect(world.layers["executor"].peers.addresses[0])

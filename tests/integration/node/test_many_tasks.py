@@ -1,4 +1,4 @@
-"""Many tasks, large ones, and some that nobody waits for any more."""
+"""Queued, large and abandoned tasks."""
 
 import hashlib
 
@@ -26,12 +26,12 @@ COPY = """(module
       (drop (call $read (i32.const 0) (i32.const 0) (i32.const 1) (i32.const 4)))
       (drop (call $write (i32.const 1) (i32.const 0) (i32.const 1) (i32.const 8)))
       (br_if $next (i32.load (i32.const 4))))))"""
-"""Writes what it reads."""
+"""Copies standard input to standard output."""
 
 ENDLESS = {"limits": {"fuel": 10**14, "wall_s": 600}}
 
 
-async def test_tasks_wait_until_the_only_worker_is_free(tmp_path):
+async def test_tasks_queue_for_single_worker(tmp_path):
     reports = []
 
     async def run(world):
@@ -47,7 +47,7 @@ async def test_tasks_wait_until_the_only_worker_is_free(tmp_path):
     assert "task.queued" in world.stages
 
 
-async def test_a_long_input_comes_back_as_a_long_output(tmp_path):
+async def test_large_input_and_output_round_trip(tmp_path):
     size_bytes = MAX_UNSPLIT_BYTES + 5
     task_input = hashlib.shake_128(b"").digest(size_bytes)
     async with open_world(tmp_path) as world:
@@ -61,29 +61,29 @@ async def test_a_long_input_comes_back_as_a_long_output(tmp_path):
 
 
 @pytest.mark.parametrize("end", ["cancelled", "late", "gone"])
-async def test_a_task_that_nobody_waits_for_frees_its_worker(tmp_path, end):
+async def test_abandoned_task_frees_its_worker(tmp_path, end):
     async with open_world(tmp_path) as world:
         requester, executor = (
             world.layers[name].peers for name in ("requester", "executor")
         )
-        tell = world.progress
+        record_progress = world.progress
         async with trio.open_nursery() as nursery:
 
-            async def give_up(stage, text, data=None):
-                await tell(stage, text, data)
+            async def abandon(stage, text, data=None):
+                await record_progress(stage, text, data)
                 if stage == "task.accepted" and end == "cancelled":
                     nursery.cancel_scope.cancel()
                 elif stage == "task.accepted" and end == "gone":
                     nursery.start_soon(requester.disconnect, executor.peer_id)
 
-            world.progress = give_up
+            world.progress = abandon
             deadline_s = 1 if end == "late" else 100
             report = await world.run(LOOP, manifest=ENDLESS, deadline_s=deadline_s)
             assert report.error_code == {"late": "task_deadline"}.get(end, "peer_lost")
         if end == "gone":
             await requester.connect(executor.addresses[0])
 
-        world.progress = tell
+        world.progress = record_progress
         assert (await world.run(SHA256, members=1)).outcome == "ok"
 
         ended = {
@@ -91,7 +91,7 @@ async def test_a_task_that_nobody_waits_for_frees_its_worker(tmp_path, end):
             for span in world.all_spans()
             if span.name == "execution.task"
         }
-        # It may not have begun yet when it was given up.
+        # The abandoned task may not have started yet.
         assert ended in ({True, False}, {False})
         assert "execution.task" not in {
             span.name

@@ -1,4 +1,4 @@
-"""A task that its requester pays for while the executor works at it."""
+"""Streaming payments for a task that is still running."""
 
 import pytest
 
@@ -10,14 +10,13 @@ from zerostate.units import Minor
 
 LOOP = (TASKS / "loop.wasm").read_bytes()
 FUEL = 1_000_000_000
-"""Seconds of work: long enough to be paid for meanwhile."""
+"""A few seconds of work, long enough to stream payments."""
 
 PRICE = 10 + 7
 DEPOSIT = Minor(1001)
-"""Enough for this task, and not for another one after it: that would get a channel of its
-own, and what is left of this one is paid here all the same."""
+"""Covers this task only. The remainder must still be paid on this channel, not a new one."""
 
-ASKING = {
+MANIFEST = {
     "price": {
         "base": 10,
         "per_gigafuel": 7,
@@ -29,7 +28,7 @@ ASKING = {
 
 
 class Streaming:
-    """A requester's program that pays unit by unit from when its task was taken."""
+    """Progress callback that streams payments once the task is accepted."""
 
     def __init__(self, world, *totals):
         self.layers = world.layers["requester"]
@@ -70,10 +69,10 @@ async def world(tmp_path):
         yield world
 
 
-async def test_a_requester_pays_while_the_executor_works_and_the_rest_at_the_end(world):
+async def test_streamed_payments_are_completed_after_receipt(world):
     streaming = Streaming(world, 3, 8, 14)
     world.progress = streaming.progress
-    report = await world.run(LOOP, manifest=ASKING)
+    report = await world.run(LOOP, manifest=MANIFEST)
 
     assert (report.outcome, report.receipt.price) == ("out_of_fuel", PRICE)
     assert streaming.seen == [None] * 3
@@ -92,11 +91,11 @@ async def test_a_requester_pays_while_the_executor_works_and_the_rest_at_the_end
         assert (last.amount, last.receipt_sha256) == (PRICE, receipt_sha256(receipt))
 
 
-async def test_no_more_is_taken_for_a_task_than_its_manifest_allows(world):
+async def test_streamed_payment_above_max_total_is_rejected(world):
     streaming = Streaming(world, 3, 1001)
     world.progress = streaming.progress
-    report = await world.run(LOOP, manifest=ASKING)
+    report = await world.run(LOOP, manifest=MANIFEST)
 
     assert report.error_code == "price"
     assert "1001 for at most 1000" in report.error_message
-    assert [each.amount for each in streaming.paid] == [3]
+    assert [payment.amount for payment in streaming.paid] == [3]

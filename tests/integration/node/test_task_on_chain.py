@@ -1,4 +1,4 @@
-"""A whole task whose payment is real: channel, settlement and claims on a chain."""
+"""Tasks paid on a chain: channel funding, settlement and claims."""
 
 import threading
 from contextlib import contextmanager
@@ -22,8 +22,8 @@ RICH = EthKey(b"\x07" * 32)
 CONTRACT = EthAddress("0x" + "c0" * 20)
 FUNDS = Minor(10**17)
 DEPOSIT = 10**9
-PAID_BY = ("p2p.message.channel_", "p2p.message.payment_")
-"""Beginnings of the names of the messages that a payment takes."""
+PAYMENT_SPAN_PREFIXES = ("p2p.message.channel_", "p2p.message.payment_")
+"""Span name prefixes of payment messages."""
 
 
 @contextmanager
@@ -50,7 +50,7 @@ def running_chain(folder):
 
 @pytest.fixture
 async def world(tmp_path):
-    """Two peers with money and one that is on no chain, and a third account's view."""
+    """Two funded peers, one off-chain peer, and a third account for inspecting the chain."""
     (tmp_path / "rich").mkdir()
     with running_chain(tmp_path) as url:
         node = {"url": url, "contract": CONTRACT, "confirmations": 1, "poll_s": 0.05}
@@ -82,11 +82,11 @@ def channels(world, name):
 
 
 async def settled(world, name, channel_id):
-    """Wait until a peer has its share; return how the channel ended for it."""
+    """Wait until a peer has claimed its share; return its settlement."""
     with trio.fail_after(20):
         while True:
             view = await channels(world, name).view(channel_id)
-            # Its span ends a moment after it is saved.
+            # The settlement span ends shortly after the settlement is saved.
             if (end := view.settlement) and any(
                 span.parent is None for span in world.spans(end.trace_id)
             ):
@@ -99,7 +99,7 @@ def spans_of(world, trace_id):
     return [span for span in world.spans(trace_id) if span not in member]
 
 
-async def test_a_task_is_paid_on_a_funded_channel_and_settled(world):
+async def test_task_is_paid_on_funded_channel_and_settled(world):
     report = await world.run(sha256_module())
     assert report.error_code is None, report.error_message
     channel_id, price = report.payment.channel_id, report.payment.amount
@@ -121,7 +121,7 @@ async def test_a_task_is_paid_on_a_funded_channel_and_settled(world):
     assert await world.chain.balance(CONTRACT) == 0
 
 
-async def test_its_traces_are_one_of_the_task_and_one_of_each_settlement(world):
+async def test_task_and_each_settlement_have_separate_linked_traces(world):
     report = await world.run(sha256_module())
     channel_id = report.payment.channel_id
     settlement = await channels(world, "requester").close(channel_id)
@@ -131,7 +131,7 @@ async def test_its_traces_are_one_of_the_task_and_one_of_each_settlement(world):
         [
             span
             for span in spans_of(world, report.trace_id)
-            if span.name.startswith(("payment.", *PAID_BY))
+            if span.name.startswith(("payment.", *PAYMENT_SPAN_PREFIXES))
         ],
         """
         payment.flow remote-parent
@@ -177,7 +177,7 @@ async def test_its_traces_are_one_of_the_task_and_one_of_each_settlement(world):
         assert f"{link.context.trace_id:032x}" == report.trace_id
 
 
-async def test_nobody_works_for_a_requester_who_could_not_pay(world):
+async def test_task_is_not_assigned_without_sufficient_funds(world):
     price = {"base": 1, "per_gigafuel": 1, "max_total": FUNDS + 1}
     report = await world.run(sha256_module(), manifest={"price": price})
 
@@ -188,7 +188,7 @@ async def test_nobody_works_for_a_requester_who_could_not_pay(world):
     assert not {name for name in names if name.startswith("execution.")}
 
 
-async def test_a_second_task_is_paid_on_the_same_channel(world):
+async def test_second_task_reuses_funded_channel(world):
     first = await world.run(sha256_module())
     second = await world.run(sha256_module(), task_input=b"again")
 
@@ -200,7 +200,7 @@ async def test_a_second_task_is_paid_on_the_same_channel(world):
     assert linked == {first.trace_id, second.trace_id}
 
 
-async def test_a_peer_on_no_chain_is_not_paid_by_one_that_is(world):
+async def test_off_chain_peer_rejects_on_chain_channel(world):
     executor = channels(world, "executor")
     member = world.layers["member"].peers.peer_id
 

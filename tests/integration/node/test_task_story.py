@@ -1,4 +1,4 @@
-"""A whole task over three peers in one process: real layers, network in memory."""
+"""The task lifecycle across three in-process peers, with real layers and an in-memory network."""
 
 import hashlib
 import json
@@ -22,7 +22,7 @@ async def world(tmp_path):
         yield world
 
 
-async def test_a_task_is_run_receipted_and_paid_in_one_trace(world, tmp_path):
+async def test_task_is_executed_verified_and_paid_in_one_trace(world, tmp_path):
     output_path = tmp_path / "output"
     report = await world.run(sha256_module(), output_path=output_path)
 
@@ -44,59 +44,59 @@ async def test_a_task_is_run_receipted_and_paid_in_one_trace(world, tmp_path):
     ]
 
 
-async def test_what_proves_a_task_is_kept_also_of_one_that_failed(world):
+async def test_evidence_is_archived_for_successful_and_failed_tasks(world):
     modules = sha256_module(), (TASKS / "trap.wasm").read_bytes()
     good, trapped = [await world.run(module) for module in modules]
 
     for report, module, output in zip(
         (good, trapped), modules, (good.output, b""), strict=True
     ):
-        kept = {path.name: path.read_bytes() for path in report.kept_in.iterdir()}
-        proving = {"receipt", "manifest", "output", "witness"}
-        assert set(kept) == proving | {"module", "input"}
-        assert (kept["output"], kept["module"]) == (output, module)
+        archived = {path.name: path.read_bytes() for path in report.kept_in.iterdir()}
+        evidence_files = {"receipt", "manifest", "output", "witness"}
+        assert set(archived) == evidence_files | {"module", "input"}
+        assert (archived["output"], archived["module"]) == (output, module)
         proof = check_receipt(
-            kept["receipt"],
-            manifest=kept["manifest"],
-            module=kept["module"],
-            task_input=kept["input"],
-            output=kept["output"],
+            archived["receipt"],
+            manifest=archived["manifest"],
+            module=archived["module"],
+            task_input=archived["input"],
+            output=archived["output"],
         )
         assert proof.is_proven
         assert proof.receipt == report.receipt
-        seen = open_witness(kept["witness"], receipt=kept["receipt"])
+        seen = open_witness(archived["witness"], receipt=archived["receipt"])
         assert seen.witness == report.witness == IDENTITIES["member"].peer_id
-        assert is_sealed(kept["manifest"])
+        assert is_sealed(archived["manifest"])
     assert report.kept_in == world.directory / "requester" / "tasks" / report.task_id
 
 
-def beneath(spans, *tops):
-    """Return those of `spans` that are `tops`, or stand anywhere beneath them."""
-    found = {span.context.span_id for span in tops}
+def subtrees(spans, *tops):
+    """Return `tops` and all their descendants in `spans`."""
+    span_ids = {span.context.span_id for span in tops}
     size = 0
-    while size < len(found):
-        size = len(found)
-        found |= {
+    while size < len(span_ids):
+        size = len(span_ids)
+        span_ids |= {
             span.context.span_id
             for span in spans
-            if span.parent is not None and span.parent.span_id in found
+            if span.parent is not None and span.parent.span_id in span_ids
         }
-    return [span for span in spans if span.context.span_id in found]
+    return [span for span in spans if span.context.span_id in span_ids]
 
 
 def without(spans, name):
-    """Return `spans` without those called `name` and all beneath them."""
-    left_out = beneath(spans, *(span for span in spans if span.name == name))
-    return [span for span in spans if span not in left_out]
+    """Return `spans` without the subtrees rooted at spans called `name`."""
+    excluded = subtrees(spans, *(span for span in spans if span.name == name))
+    return [span for span in spans if span not in excluded]
 
 
-async def test_the_trace_is_the_one_that_the_design_draws(world):
+async def test_task_trace_has_expected_structure(world):
     report = await world.run(sha256_module())
     member = set(world.recorders["member"].spans)
     seen = [span for span in world.spans(report.trace_id) if span not in member]
 
     assert_trace(
-        # Who is told of the second join is whoever came first.
+        # Which member is notified of the second join depends on the join order.
         without(seen, "p2p.message.guild_update"),
         """
         task.run
@@ -150,18 +150,22 @@ async def test_the_trace_is_the_one_that_the_design_draws(world):
     )
 
 
-async def test_what_a_failed_module_printed_is_told_and_kept(world):
+async def test_failed_module_output_is_reported_and_archived(world):
     report = await world.run(PRINTS_AND_TRAPS)
 
-    kept = {path.name: path.read_bytes() for path in report.kept_in.iterdir()}
-    assert (kept["stdout"], kept["stderr"], kept["output"]) == (b"half", b"panic", b"")
-    told = report.as_json()["task"]
-    assert (told["stdout_preview"], told["stdout_bytes"]) == ("half", 4)
-    assert (told["stderr_preview"], told["stderr_bytes"]) == ("panic", 5)
+    archived = {path.name: path.read_bytes() for path in report.kept_in.iterdir()}
+    assert (archived["stdout"], archived["stderr"], archived["output"]) == (
+        b"half",
+        b"panic",
+        b"",
+    )
+    task_json = report.as_json()["task"]
+    assert (task_json["stdout_preview"], task_json["stdout_bytes"]) == ("half", 4)
+    assert (task_json["stderr_preview"], task_json["stderr_bytes"]) == ("panic", 5)
     assert report.receipt_verified
 
 
-async def test_a_module_that_traps_is_an_error_where_it_trapped_and_costs_nothing(
+async def test_trap_marks_spans_as_errors_and_is_free(
     world,
 ):
     report = await world.run((TASKS / "trap.wasm").read_bytes())
@@ -178,14 +182,14 @@ async def test_a_module_that_traps_is_an_error_where_it_trapped_and_costs_nothin
     }
 
 
-async def test_bytes_that_are_no_module_fail_in_compile(world):
+async def test_invalid_module_fails_in_compile_span(world):
     report = await world.run(b"not wasm")
 
     assert report.error_code == "invalid_module"
     assert "execution.wasm.compile" in world.failed(report.trace_id)
 
 
-async def test_a_module_file_may_have_any_name(world, tmp_path):
+async def test_module_file_name_is_unrestricted(world, tmp_path):
     for name in ("README.md", "My Täsk!.wasm", "...", "x" * 200):
         path = tmp_path / name
         path.write_bytes(sha256_module())
@@ -194,7 +198,7 @@ async def test_a_module_file_may_have_any_name(world, tmp_path):
         assert report.error_code is None, (name, report.error_message)
 
 
-async def test_a_manifest_is_kept_to(world):
+async def test_manifest_is_validated_and_enforced(world):
     for manifest, code in (
         ({"limits": {"fuel": 1000}}, "out_of_fuel"),
         ({"limits": {"fuel": -1}, "unknown": 1}, "manifest"),
@@ -205,9 +209,7 @@ async def test_a_manifest_is_kept_to(world):
         assert report.error_code == code, manifest
 
 
-async def test_a_missing_input_file_is_named_and_ends_the_root_span_as_an_error(
-    world, tmp_path
-):
+async def test_missing_input_file_fails_root_span(world, tmp_path):
     missing = tmp_path / "missing"
     report = await world.run(sha256_module(), input_path=missing)
 
@@ -216,7 +218,7 @@ async def test_a_missing_input_file_is_named_and_ends_the_root_span_as_an_error(
     assert world.failed(report.trace_id) == {"task.run": "input_file"}
 
 
-async def test_an_executor_that_goes_away_during_the_task_is_peer_lost(world):
+async def test_executor_disconnect_fails_with_peer_lost(world):
     loop = (TASKS / "loop.wasm").read_bytes()
     executor = IDENTITIES["executor"].peer_id
 
@@ -232,7 +234,7 @@ async def test_an_executor_that_goes_away_during_the_task_is_peer_lost(world):
     assert "payment.flow" not in {s.name for s in world.spans(report.trace_id)}
 
 
-async def test_a_result_that_does_not_come_in_time_is_a_deadline(world):
+async def test_result_timeout_fails_with_task_deadline(world):
     loop = (TASKS / "loop.wasm").read_bytes()
     report = await world.run(
         loop, deadline_s=0.5, manifest={"limits": {"wall_s": 2.0, "fuel": 10**14}}
@@ -242,7 +244,7 @@ async def test_a_result_that_does_not_come_in_time_is_a_deadline(world):
     assert world.failed(report.trace_id)["task.result"] == "task_deadline"
 
 
-async def test_a_second_task_uses_the_same_channel(world):
+async def test_second_task_reuses_channel(world):
     first = await world.run(sha256_module())
     second = await world.run(sha256_module(), task_input=b"more")
 
@@ -251,7 +253,7 @@ async def test_a_second_task_uses_the_same_channel(world):
     assert second.receipt.trace_id == second.trace_id != first.trace_id
 
 
-async def test_a_lost_task_request_is_sent_direct_and_the_task_runs(world):
+async def test_request_lost_in_gossip_is_resent_directly(world):
     guild_topic = "zerostate/guild/1/"
     world.network.loses = lambda topic, *_: topic.startswith(guild_topic)
     report = await world.run(sha256_module())
@@ -268,7 +270,7 @@ BIDDERS = {
 COUNTED = ("candidates", "bids", "asked")
 
 
-async def test_the_better_of_two_bidders_runs_the_task_and_is_paid_what_it_asked(
+async def test_best_bidder_runs_task_at_its_price(
     tmp_path,
 ):
     async with open_world(tmp_path, **BIDDERS) as world:
@@ -293,7 +295,7 @@ async def test_the_better_of_two_bidders_runs_the_task_and_is_paid_what_it_asked
         and span.attributes["message.type"] == "task_offer"
     ]
     assert_trace(
-        beneath(seen, offer),
+        subtrees(seen, offer),
         """
         guild.send_message remote-parent
           p2p.message.task_offer
@@ -307,7 +309,7 @@ async def test_the_better_of_two_bidders_runs_the_task_and_is_paid_what_it_asked
     )
 
 
-async def test_how_the_executors_did_is_kept(tmp_path):
+async def test_executor_history_is_persisted(tmp_path):
     loop = (TASKS / "loop.wasm").read_bytes()
     executor = IDENTITIES["executor"].peer_id
     endless = {"limits": {"wall_s": 1.0, "fuel": 10**14}}
@@ -317,13 +319,15 @@ async def test_how_the_executors_did_is_kept(tmp_path):
             (await world.run((TASKS / "trap.wasm").read_bytes())).error_code,
             (await world.run(loop, deadline_s=0.5, manifest=endless)).error_code,
         ]
-    kept = (tmp_path / "requester" / HISTORY_NAME).read_bytes()
+    archived = (tmp_path / "requester" / HISTORY_NAME).read_bytes()
 
     assert codes == [None, "trap", "task_deadline"]
-    assert ExecutorHistory.from_bytes(kept).of(executor) == Record(completed=2, late=1)
+    assert ExecutorHistory.from_bytes(archived).of(executor) == Record(
+        completed=2, late=1
+    )
 
 
-async def test_a_task_asks_for_what_its_manifest_wants(tmp_path):
+async def test_task_is_routed_by_manifest_capabilities(tmp_path):
     settings = {"member": {"capabilities": ("wasm", "gpu")}}
     wanted = {"capabilities": ["wasm", "gpu"]}
     async with open_world(tmp_path, **settings) as world:
@@ -336,11 +340,11 @@ async def test_a_task_asks_for_what_its_manifest_wants(tmp_path):
     assert "bids.received" not in world.stages
 
 
-async def test_a_task_that_nobody_takes_at_its_price_says_so(tmp_path):
+async def test_underpriced_task_error_suggests_sufficient_price(tmp_path):
     async with open_world(tmp_path, **BIDDERS) as world:
         terms = {"base": 9, "per_gigafuel": 0, "max_total": 9}
         report = await world.run(sha256_module(), manifest={"price": terms})
-        _, advice = report.error_message.split("price (2); the cheapest asks for ")
+        _, advice = report.error_message.split("price (2); the cheapest requires ")
         again = await world.run(sha256_module(), manifest=json.loads(advice))
 
     assert (report.error_code, again.error_code) == ("no_executor", None)
@@ -352,7 +356,7 @@ async def test_a_task_that_nobody_takes_at_its_price_says_so(tmp_path):
     [{"price_base": 10**6, "price_per_gigafuel": 0}, {"max_task_wall_s": 1}],
     ids=["price", "limit"],
 )
-async def test_a_task_goes_to_another_executor_if_the_first_refuses(tmp_path, refuses):
+async def test_declined_task_moves_to_another_executor(tmp_path, refuses):
     settings = {"executor": refuses, "member": {"capabilities": ("wasm",)}}
     late = IDENTITIES["member"].peer_id
     async with open_world(tmp_path, **settings) as world:

@@ -1,4 +1,4 @@
-"""What comes later for a task, in another trace than the task's, gets a link."""
+"""Late task messages from a different trace are linked, not continued."""
 
 import pytest
 
@@ -8,7 +8,7 @@ from zerostate.execution.examples import sha256_module
 from zerostate.node import messages_pb2 as pb
 
 
-async def test_an_executor_cannot_draw_its_requester_into_another_trace(tmp_path):
+async def test_message_from_foreign_trace_is_linked_not_continued(tmp_path):
     async with open_world(tmp_path) as world:
         report = await world.run(sha256_module())
         executor = world.layers["executor"].peers
@@ -18,7 +18,7 @@ async def test_an_executor_cannot_draw_its_requester_into_another_trace(tmp_path
         late = pb.TaskAccept(task_id=report.task_id).SerializeToString()
         with (
             tracer.start_as_current_span("another trace") as other,
-            pytest.raises(RemoteError, match="does not execute"),
+            pytest.raises(RemoteError, match="is not the executor of"),
         ):
             await executor.request(requester.peer_id, "task_accept", late)
 
@@ -33,7 +33,7 @@ async def test_an_executor_cannot_draw_its_requester_into_another_trace(tmp_path
     assert link.attributes["zerostate.link.trust"] == "counterpart"
 
 
-async def test_what_an_executor_sends_in_time_is_part_of_the_task(tmp_path):
+async def test_executor_messages_continue_task_trace(tmp_path):
     async with open_world(tmp_path) as world:
         report = await world.run(sha256_module())
 

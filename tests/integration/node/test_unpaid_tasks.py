@@ -1,4 +1,4 @@
-"""An executor works on credit only up to a bound, and knows who has paid."""
+"""The executor's per-requester credit limit."""
 
 from kit.node.task_world import TASKS, open_world
 from zerostate.node.ops.status_snapshot import take_vitals
@@ -6,51 +6,51 @@ from zerostate.node.storage.earnings import Unpaid
 from zerostate.node.task.requester import UNPAID_YET
 
 WORD_COUNT = (TASKS / "word_count.wasm").read_bytes()
-ASKING = {"price": {"base": 10, "per_gigafuel": 0, "max_total": 10}}
+MANIFEST = {"price": {"base": 10, "per_gigafuel": 0, "max_total": 10}}
 
 
-def seen(world, name):
-    """Return what a peer tells its operator of tasks that are not paid."""
+def unpaid_summary(world, name):
+    """Return the unpaid task summary from a peer's status snapshot."""
     return take_vitals((), world.layers[name]).unpaid
 
 
-async def test_who_pays_each_task_may_always_have_the_next_one(tmp_path):
+async def test_paying_requester_never_reaches_credit_limit(tmp_path):
     async with open_world(tmp_path, executor={"max_unpaid_tasks": 1}) as world:
         for _ in range(3):
-            report = await world.run(WORD_COUNT, manifest=ASKING)
+            report = await world.run(WORD_COUNT, manifest=MANIFEST)
             assert (report.outcome, report.payment.verified) == ("ok", True)
 
 
-async def test_who_leaves_tasks_unpaid_gets_no_further_one_until_it_has_paid(tmp_path):
+async def test_requester_at_credit_limit_is_rejected_until_it_pays(tmp_path):
     async with open_world(tmp_path, executor={"max_unpaid_tasks": 2}) as world:
-        theirs = world.layers["executor"].payments.channels
-        earned, theirs.expects = theirs.expects, lambda _task_id: None
-        unpaid = [await world.run(WORD_COUNT, manifest=ASKING) for _ in range(2)]
-        assert [one.payment for one in unpaid] == [None, None]
-        for one in unpaid:
-            assert one.outcome == "ok"
-            assert one.error_message.startswith(f"{UNPAID_YET}: ")
-            assert "when it is paid" in one.error_hint
-            assert (one.error_code, one.receipt_verified) == ("price", True)
-        refused = await world.run(WORD_COUNT, manifest=ASKING)
+        payee_channels = world.layers["executor"].payments.channels
+        earned, payee_channels.expects = payee_channels.expects, lambda _task_id: None
+        unpaid = [await world.run(WORD_COUNT, manifest=MANIFEST) for _ in range(2)]
+        assert [report.payment for report in unpaid] == [None, None]
+        for report in unpaid:
+            assert report.outcome == "ok"
+            assert report.error_message.startswith(f"{UNPAID_YET}: ")
+            assert "when it is paid" in report.error_hint
+            assert (report.error_code, report.receipt_verified) == ("price", True)
+        rejected = await world.run(WORD_COUNT, manifest=MANIFEST)
 
-        assert refused.error_code == "unpaid_tasks"
-        assert "2 tasks of yours are under way or not paid" in refused.error_message
-        assert refused.receipt is None
+        assert rejected.error_code == "unpaid_tasks"
+        assert "2 tasks are in progress or unpaid" in rejected.error_message
+        assert rejected.receipt is None
         requester = world.layers["requester"].peers.peer_id
-        assert seen(world, "executor") == Unpaid(2, 1, ((requester, 2),))
-        assert seen(world, "requester") is None
+        assert unpaid_summary(world, "executor") == Unpaid(2, 1, ((requester, 2),))
+        assert unpaid_summary(world, "requester") is None
 
-        theirs.expects = earned
-        ours = world.layers["requester"].payments.channels
-        # It is finished where it was begun, whichever channel is named.
-        channel, *_ = await ours.views()
-        kept = unpaid[0].kept_in / "receipt"
-        await ours.pay(
+        payee_channels.expects = earned
+        payer_channels = world.layers["requester"].payments.channels
+        # A payment completes on the channel where it started, whichever one is passed.
+        channel, *_ = await payer_channels.views()
+        receipt_path = unpaid[0].kept_in / "receipt"
+        await payer_channels.pay(
             channel.channel_id,
             unpaid[0].receipt.price,
             task_id=unpaid[0].task_id,
-            receipt=kept.read_bytes(),
+            receipt=receipt_path.read_bytes(),
         )
-        report = await world.run(WORD_COUNT, manifest=ASKING)
+        report = await world.run(WORD_COUNT, manifest=MANIFEST)
         assert report.outcome == "ok"

@@ -1,4 +1,4 @@
-"""A task that was begun, and one that an executor was asked to run."""
+"""Sample pending tasks, unassigned and assigned."""
 
 from dataclasses import replace
 

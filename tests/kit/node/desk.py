@@ -1,4 +1,4 @@
-"""A node's commands for tasks, with a requester and an archive that a test owns."""
+"""Harness for `TaskCommands` with a fake requester and archive."""
 
 import json
 from contextlib import asynccontextmanager
@@ -14,7 +14,7 @@ TASK = {"module_path": "/m", "input_path": "/i", "deadline_s": 5}
 
 
 class FakeRequester:
-    """Ends each task after two stages, as `ending` says."""
+    """Reports `stages` stages for each task, then finishes it as `ending` specifies."""
 
     def __init__(self):
         self.submissions = []
@@ -48,15 +48,13 @@ class FakeRequester:
         await keep(report)
         return report
 
-    def cancel(self, task_id):
-        """Take no result of it any more."""
+    def cancel(self, task_id): ...
 
-    async def forget(self, task_id):
-        """It was cancelled."""
+    async def forget(self, task_id): ...
 
 
 class FakeArchive:
-    """Keeps records in memory: the clock is virtual, a disk is not."""
+    """In-memory archive, because disk I/O does not mix with a virtual clock."""
 
     def __init__(self):
         self.records = {}
@@ -79,7 +77,7 @@ class FakeArchive:
 
 
 class Desk:
-    """The commands, called as the control socket does."""
+    """Calls the task commands as the control server does."""
 
     def __init__(self, nursery):
         self.requester = FakeRequester()
@@ -89,7 +87,7 @@ class Desk:
         self.restart()
 
     def restart(self):
-        """Begin anew with what is in the archive."""
+        """Simulate a restart, retaining only the archive."""
         self.commands = TaskCommands(
             self,  # as the layers: requester, archive and clock
             self.nursery,
@@ -102,8 +100,8 @@ class Desk:
         self.told.append((stage, text, data))
 
     async def ask(self, method, **params):
-        answer = await self.commands.methods()[method](params, self.progress)
-        return json.loads(json.dumps(answer))
+        response = await self.commands.methods()[method](params, self.progress)
+        return json.loads(json.dumps(response))
 
     async def submit(self):
         return (await self.ask("task_submit", **TASK))["task_id"]

@@ -1,4 +1,4 @@
-"""An executor on a network in memory, asked by a requester; its runner is a fake."""
+"""Harness for an `Executor` with a fake runner, on an in-memory network."""
 
 import hashlib
 from contextlib import asynccontextmanager, nullcontext
@@ -54,7 +54,7 @@ TERMS = ExecutorTerms(
 
 
 def manifest(**terms):
-    """Return a manifest whose terms are just what the executor asks."""
+    """Return a manifest that offers exactly the executor's price."""
     return Manifest(
         name="task",
         version="1",
@@ -67,7 +67,7 @@ def manifest(**terms):
 
 
 class FakeRunner:
-    """Remembers its orders; each ends well, unless there is a `failure`."""
+    """Records its orders, and completes each unless `failure` is set."""
 
     def __init__(self, identity):
         self.identity = identity
@@ -119,14 +119,14 @@ class FakeRunner:
 
 
 class FakeEarnings:
-    """Keeps in memory what is noted: the clock is virtual, a disk is not."""
+    """In-memory earnings, because disk I/O does not mix with a virtual clock."""
 
     def __init__(self):
         self.noted = {}
         self.owing = {}
-        """Who owes each task of which no payment is noted."""
+        """Requester of each unpaid task."""
         self.paid = set()
-        """Tasks of which a payment will be found when it is looked for."""
+        """Tasks that the next payment check finds paid."""
         self.looks = 0
 
     def of(self, task_id):
@@ -137,7 +137,7 @@ class FakeEarnings:
         self.owing[task_id] = earned.requester
 
     def unpaid(self, requester):
-        return {one for one, owner in self.owing.items() if owner == requester}
+        return {task_id for task_id, owner in self.owing.items() if owner == requester}
 
     async def note_payments(self, requester):
         self.looks += 1
@@ -146,12 +146,12 @@ class FakeEarnings:
 
 
 class FakeResults:
-    """Notes what a result earns, and which ones were not taken yet."""
+    """Records earnings, and tracks undelivered results."""
 
     def __init__(self, earnings):
         self.earnings = earnings
         self.full = None
-        """Why nothing can be kept."""
+        """Error to raise from `require_room`."""
         self.task_ids = set()
 
     def require_room(self):
@@ -173,7 +173,7 @@ class FakeResults:
 
 
 class Asked:
-    """A requester that asks one executor, and what came back."""
+    """A requester connected to one executor; records the executor's responses."""
 
     def __init__(self, requester, executor, guilds, guild_id, terms):
         self.requester = requester
@@ -199,7 +199,7 @@ class Asked:
         self.results = []
         self.bids = []
         self.on_result = []
-        """What becomes of the first results; those after them are taken."""
+        """Hooks for the first results; later results are simply acknowledged."""
         self.accepted = trio.Event()
         self.answered = trio.Event()
         requester.node.handle("task_accept", self._accept)
@@ -224,15 +224,15 @@ class Asked:
         return pb.Ack().SerializeToString()
 
     def sealed(self, fields):
-        """Return `fields` with a manifest among them signed by the requester."""
+        """Return `fields` with any manifest sealed by the requester."""
         match fields:
-            case {"manifest": Manifest() as asked, **others}:
-                sealed = seal_manifest(self.requester.identity, asked)
+            case {"manifest": Manifest() as unsealed, **others}:
+                sealed = seal_manifest(self.requester.identity, unsealed)
                 return {**others, "manifest": sealed}
         return fields
 
     async def send(self, **fields):
-        """Send the request, `fields` in it being others, and let time pass."""
+        """Send a task request with `fields` overridden, then advance the clock."""
         tracer = self.requester.recorder.provider.get_tracer("test")
         with tracer.start_as_current_span("task"):
             request = pb.TaskRequest(
@@ -255,7 +255,7 @@ class Asked:
         await trio.sleep(100)
 
     async def offer(self, **fields):
-        """Offer a task to the guild, `fields` in it being others; return the one bid."""
+        """Broadcast an offer with `fields` overridden, and return the bid."""
         offer = pb.TaskOffer(
             **{
                 "task_id": self.task_id,
@@ -272,13 +272,13 @@ class Asked:
         return self.bids.pop()
 
     async def offer_refused(self, **fields):
-        """Make an offer that the executor does not even answer; return why not."""
+        """Send an offer that gets no bid; return the executor's handler error counters."""
         with pytest.raises(IndexError):
             await self.offer(**fields)
         return {name for name in self.peers.stats() if "handler." in name}
 
     async def send_refused(self, **fields):
-        """Send a request that the executor does not confirm; return why not."""
+        """Send a request that gets no response; return the executor's handler error counters."""
         self.answered.set()
         await self.send(**fields)
         assert not self.runner.orders
@@ -291,11 +291,11 @@ async def open_asked(terms=TERMS):
     async with open_memory_peers(2, clock=FakeClock()) as peers:
         requester, executor = peers
         async with (
-            guilds_of(requester) as theirs,
-            guilds_of(executor, capabilities=("wasm",)) as ours,
+            guilds_of(requester) as requester_guilds,
+            guilds_of(executor, capabilities=("wasm",)) as executor_guilds,
         ):
-            formed = await theirs.create(wanted=("wasm",), members=1)
-            guilds = {"requester": theirs, "executor": ours}
+            formed = await requester_guilds.create(wanted=("wasm",), members=1)
+            guilds = {"requester": requester_guilds, "executor": executor_guilds}
             yield Asked(requester, executor, guilds, formed.guild_id, terms)
 
 

@@ -1,4 +1,4 @@
-"""The registry gate's scenario of a task for which two executors bid."""
+"""Registry gate scenario: two executors bid on a task."""
 
 from zerostate.execution.examples import sha256_module
 
@@ -10,7 +10,7 @@ BIDDERS = {
 
 
 async def bids_scenario(world):
-    """The cheaper one runs a task; then it goes away before it can accept another."""
+    """The cheaper executor runs one task, then disconnects before accepting the next."""
     executor, member = (
         world.layers[name].peers.peer_id for name in ("executor", "member")
     )

@@ -1,4 +1,4 @@
-"""Channels on a chain, as `tests/e2e/test_registry_gate.py` wants to see them emitted."""
+"""Registry gate scenario: on-chain payment channels."""
 
 from contextlib import asynccontextmanager
 
@@ -25,7 +25,7 @@ TIMEOUT_S = 60
 
 @asynccontextmanager
 async def open_world_on_chain(directory):
-    """Run the three peers with an embedded chain, and money for two of them."""
+    """Run three peers on an embedded chain, two of them funded."""
     (directory / "chain").mkdir()
     with running_backend("embedded", directory / "chain") as backend:
         key = next(backend.keys)
@@ -58,12 +58,12 @@ def channels(world, name):
 
 
 async def channels_scenario(world):
-    await a_channel_pays_more_tasks_than_a_span_has_links(world)
-    await a_close_by_an_old_state_is_answered(world)
-    await the_other_end_does_not_answer(world)
+    await settle_more_tasks_than_link_limit(world)
+    await dispute_stale_close(world)
+    await close_unilaterally(world)
 
 
-async def a_channel_pays_more_tasks_than_a_span_has_links(world):
+async def settle_more_tasks_than_link_limit(world):
     requester, executor = (channels(world, name) for name in ("requester", "executor"))
     channel_id = await requester.open_channel(
         IDENTITIES["executor"].peer_id, Minor(DEPOSIT), Minor(1000)
@@ -79,7 +79,7 @@ async def a_channel_pays_more_tasks_than_a_span_has_links(world):
     await until_settled(executor, channel_id)
 
 
-async def a_close_by_an_old_state_is_answered(world):
+async def dispute_stale_close(world):
     requester, executor = (channels(world, name) for name in ("requester", "executor"))
     channel_id = await requester.open_channel(
         IDENTITIES["executor"].peer_id, Minor(DEPOSIT)
@@ -88,16 +88,16 @@ async def a_close_by_an_old_state_is_answered(world):
     tracer = PaymentTracer(world.recorders["requester"].provider)
     cheat = Account(requester._parts.chain, tracer)
     await cheat.start_close(channel_id, CosignedState.known(0))
-    while (await executor.view(channel_id)).phase != "disputed":  # noqa: ASYNC110  # what `watch` does has no event
+    while (await executor.view(channel_id)).phase != "disputed":  # noqa: ASYNC110  # no event to wait on
         await trio.sleep(0.01)
-    while (await cheat.chain.channel(channel_id)).nonce != 1:  # noqa: ASYNC110  # nor has the chain
+    while (await cheat.chain.channel(channel_id)).nonce != 1:  # noqa: ASYNC110  # no event to wait on
         await trio.sleep(0.01)
     await trio.to_thread.run_sync(world.backend.travel, WINDOW_S + 1)
-    for each in (requester, executor):
-        await until_settled(each, channel_id)
+    for manager in (requester, executor):
+        await until_settled(manager, channel_id)
 
 
-async def the_other_end_does_not_answer(world):
+async def close_unilaterally(world):
     requester = channels(world, "requester")
     channel_id = await requester.open_channel(
         IDENTITIES["executor"].peer_id, Minor(DEPOSIT)
@@ -120,5 +120,5 @@ async def pay(requester, executor, channel_id):
 
 
 async def until_settled(manager, channel_id):
-    while (await manager.view(channel_id)).phase != "settled":  # noqa: ASYNC110  # what `watch` does has no event
+    while (await manager.view(channel_id)).phase != "settled":  # noqa: ASYNC110  # no event to wait on
         await trio.sleep(0.01)

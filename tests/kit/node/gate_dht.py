@@ -1,4 +1,4 @@
-"""DHT and discovery, as `tests/e2e/test_registry_gate.py` wants to see them emitted."""
+"""Registry gate scenario: DHT and discovery."""
 
 import trio
 
@@ -6,7 +6,7 @@ from zerostate.semconv import attributes as attr
 
 
 async def dht_scenario(world):
-    """Store, look up, find a peer; wait for what a node does by itself."""
+    """Put, get and find a peer, then wait for background advertisement."""
     requester, member = (world.layers[name].peers for name in ("requester", "member"))
     stored = await requester.dht.put("status", b"up")
     assert stored.peers == 2
@@ -14,8 +14,8 @@ async def dht_scenario(world):
     assert record.value == b"up"
     assert await member.dht.find_peer(requester.peer_id) == requester.addresses
     with trio.fail_after(10):
-        # The executor says by itself what it offers.
-        while not await requester.discovery.find("wasm"):  # noqa: ASYNC110  # what another node does has no event here
+        # The executor advertises its capabilities in the background.
+        while not await requester.discovery.find("wasm"):  # noqa: ASYNC110  # no event to wait on
             await trio.sleep(0.05)
     assert any(
         attr.BACKGROUND in span.attributes

@@ -1,4 +1,4 @@
-"""The registry gate's scenario of a guild that lives longer than one task."""
+"""Registry gate scenario: a long-lived guild."""
 
 import trio
 
@@ -8,14 +8,16 @@ TIMEOUT_S = 15
 
 
 async def guild_scenario(world):
-    """A guild forms, hearts beat, one member leaves, the creator dissolves it."""
+    """Form a guild, wait for a heartbeat, remove one member, then dissolve it."""
     guilds = {name: layers.guilds for name, layers in world.layers.items()}
     with trio.fail_after(TIMEOUT_S):
         formed = await guilds["requester"].create(wanted=WANTED, members=2)
         guild_id = formed.guild_id
-        for each in (guilds["executor"], guilds["member"]):
-            await until(lambda each=each: version_of(each, guild_id) == formed.version)
-        await until(lambda: has_beaten(world.recorders["member"]))
+        for service in (guilds["executor"], guilds["member"]):
+            await until(
+                lambda service=service: version_of(service, guild_id) == formed.version
+            )
+        await until(lambda: has_sent_heartbeat(world.recorders["member"]))
         await guilds["member"].leave(guild_id)
         await guilds["requester"].dissolve(guild_id)
         await until(lambda: guilds["executor"].show(guild_id).state == "ended")
@@ -25,10 +27,10 @@ def version_of(guilds, guild_id):
     return next((v.version for v in guilds.list() if v.guild_id == guild_id), 0)
 
 
-def has_beaten(recorder):
+def has_sent_heartbeat(recorder):
     return any(span.name == "guild.heartbeat" for span in recorder.spans)
 
 
-async def until(happened):
-    while not happened():  # noqa: ASYNC110  # what is looked at has no event
+async def until(condition):
+    while not condition():  # noqa: ASYNC110  # no event to wait on
         await trio.sleep(0.01)

@@ -1,4 +1,4 @@
-"""What messages emit beyond a task's: one sent again, one overheard of a counterpart."""
+"""Registry gate scenario: a retried request, and gossip addressed to another peer."""
 
 import pytest
 import trio
@@ -9,15 +9,15 @@ from zerostate.guild.context import ANNOUNCE_TOPIC
 from zerostate.semconv import attributes as attr
 
 ATTEMPT_S = 0.5
-"""Time of one of two attempts, in seconds."""
+"""Timeout of each of the two attempts."""
 
 
 async def messages_scenario(world):
-    await a_request_is_sent_again(world)
-    await a_counterpart_is_overheard(world)
+    await retry_request(world)
+    await overhear_counterparty(world)
 
 
-async def a_request_is_sent_again(world):
+async def retry_request(world):
     requester, executor = (
         world.layers[name].peers for name in ("requester", "executor")
     )
@@ -30,7 +30,7 @@ async def a_request_is_sent_again(world):
             frozen.thaw()
 
         nursery.start_soon(thaw_for_the_second)
-        # Of no task that the requester knows.
+        # The requester does not know this task.
         with pytest.raises(RemoteError, match="not_a_member"):
             await executor.request(
                 requester.peer_id,
@@ -41,7 +41,7 @@ async def a_request_is_sent_again(world):
             )
 
 
-async def a_counterpart_is_overheard(world):
+async def overhear_counterparty(world):
     report = await world.run(sha256_module())
     assert report.payment is not None
     requester, executor = world.layers["requester"], world.layers["executor"]
@@ -53,7 +53,7 @@ async def a_counterpart_is_overheard(world):
         to=world.layers["member"].peers.peer_id,
     )
     with trio.fail_after(10):
-        while not is_overheard(world.recorders["executor"].spans):  # noqa: ASYNC110  # what is looked at has no event
+        while not is_overheard(world.recorders["executor"].spans):  # noqa: ASYNC110  # no event to wait on
             await trio.sleep(0.01)
 
 

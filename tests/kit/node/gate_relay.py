@@ -1,4 +1,4 @@
-"""The registry gate's scenario of a relay, and of connections that end."""
+"""Registry gate scenario: relayed and closed connections."""
 
 from contextlib import AsyncExitStack, suppress
 
@@ -15,7 +15,7 @@ TIMEOUT_S = 15
 
 
 async def relay_scenario(world):
-    """One peer is reached through another, keeps its place, and bans in the end."""
+    """Reach a peer through a relay, let it renew its reservation, then have it ban the caller."""
 
     async def start(identity, **settings):
         recorder = world.recorders[identity.peer_id] = SpanRecorder()
@@ -34,7 +34,7 @@ async def relay_scenario(world):
         behind = await start(BEHIND, relays=relay.addresses)
         caller = await start(CALLER)
         with trio.fail_after(TIMEOUT_S):
-            while not behind.addresses:  # noqa: ASYNC110  # what is looked at has no event
+            while not behind.addresses:  # noqa: ASYNC110  # no event to wait on
                 await trio.sleep(0.01)
             await caller.connect(behind.addresses[0])
             await caller.health.check(BEHIND.peer_id)

@@ -1,4 +1,4 @@
-"""A requester that asks others to run a task, in virtual time."""
+"""Harness for task assignment, in virtual time."""
 
 from contextlib import asynccontextmanager
 
@@ -31,12 +31,12 @@ FILES = TaskFiles(
     ),
 )
 UNANSWERED_S = 4.0
-"""By gossip and on a stream, two seconds each."""
+"""Two seconds for gossip, plus two for the direct stream."""
 
 
-def parts_of(world, **given):
-    """Return what the requester "a" of a guild world has, with the parts that are given."""
-    surroundings = {
+def parts_of(world, **overrides):
+    """Return the dependencies of requester "a" in a guild world, with `overrides` applied."""
+    defaults = {
         "peers": world.peers["a"],
         "guilds": world.guilds["a"],
         "identity": identity_of("a"),
@@ -45,18 +45,18 @@ def parts_of(world, **given):
     absent = dict.fromkeys(
         ("payments", "debts", "history", "archive", "begun", "tracer")
     )
-    return Parts(**{**absent, **surroundings, **given})
+    return Parts(**{**absent, **defaults, **overrides})
 
 
 class NothingBegun:
-    """Knows no task: nothing is to be kept of one."""
+    """A pending task store that is always empty."""
 
     def get(self, _task_id):
         return None
 
 
 class Hiring:
-    """A requester and those whom it asks; what each does is told."""
+    """A requester and four executors with scripted behaviour."""
 
     def __init__(self, world, guild_id, begun):
         self.world = world
@@ -71,25 +71,25 @@ class Hiring:
             self.does(name, self.nothing)
 
     async def too_late(self, _result, _author):
-        """Take no result that nobody waits for."""
+        """Reject all late results."""
         raise NotAMemberError("too late")
 
     def does(self, name, act):
-        """Let a peer ``act(name, task_id)`` on each request."""
-        heard = self.requests[name] = []
+        """Make a peer call ``act(name, task_id)`` for each request."""
+        received = self.requests[name] = []
 
         async def on_request(_guild_id, message):
             request = pb.TaskRequest.FromString(message.body)
-            heard.append(request)
+            received.append(request)
             await act(name, request.task_id)
 
         self.world.guilds[name].on_message("task_request", on_request)
 
     async def nothing(self, name, task_id):
-        """Do not answer."""
+        """Ignore the request."""
 
     async def accept(self, name, task_id):
-        """Accept, and say nothing more."""
+        """Accept the task without sending a result."""
         body = pb.TaskAccept(task_id=task_id).SerializeToString()
         reply = await self.world.peers[name].request(id_of("a"), "task_accept", body)
         return pb.TaskInput.FromString(reply)
@@ -103,7 +103,7 @@ class Hiring:
         await self.world.peers[name].request(id_of("a"), "task_result", body)
 
     async def assign(self, *names, expires_ns=None, task_id=None):
-        """Return the assignment, the names being bidders in order of preference."""
+        """Assign a task to the bidders `names`, in order of preference."""
         bids = tuple(
             Bid(id_of(name), BidTerms(5, 7, 75), ("wasm",), expires_ns=expires_ns)
             for name in names

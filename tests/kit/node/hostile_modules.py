@@ -1,4 +1,4 @@
-"""Modules that mean harm, as text or bytes, and how each must end."""
+"""Malicious modules, as text or bytes, with their expected outcomes."""
 
 from dataclasses import dataclass, field
 
@@ -7,7 +7,7 @@ FOUR = "(param i32 i32 i32 i32) (result i32)"
 
 
 def leb128(number):
-    """Encode an unsigned integer as WebAssembly does."""
+    """Encode an unsigned integer as LEB128."""
     encoded = bytearray()
     while True:
         more = number > 0x7F
@@ -35,7 +35,7 @@ def of_functions(count, body):
 
 
 def slow_to_compile(size_bytes=3_000_000):
-    """Return so many bytes of branches; a MB is about a second of work to compile.
+    """Return a module of about `size_bytes` that takes a second per MB to compile.
 
     Each function is many nested blocks with a jump table out of them.
     """
@@ -47,7 +47,7 @@ def slow_to_compile(size_bytes=3_000_000):
 
 @dataclass(frozen=True)
 class Hostile:
-    """One module."""
+    """A malicious module and its expected outcome."""
 
     module: str | bytes
     outcome: str
@@ -70,7 +70,7 @@ def with_body(body, *, declarations=""):
       (func $f (export "_start") {body}))"""
 
 
-WAITS_AGAIN_AND_AGAIN = f"""(module
+POLL_LOOP = f"""(module
   (import "{WASI}" "poll_oneoff" (func $wait {FOUR}))
   (memory (export "memory") 1)
   (data (i32.const 24) "\\ff\\ff\\ff\\ff\\ff\\ff\\ff\\ff")
@@ -108,9 +108,7 @@ HOSTILE = {
         '(module (table 4000000000 funcref) (func (export "_start")))', "invalid_module"
     ),
     "deep recursion": Hostile(with_body("(call $f)"), "trap"),
-    "waiting in a host call": Hostile(
-        WAITS_AGAIN_AND_AGAIN, "out_of_fuel", {"fuel": 10_000}
-    ),
+    "waiting in a host call": Hostile(POLL_LOOP, "out_of_fuel", {"fuel": 10_000}),
     "endless random bytes": Hostile(
         host_call(
             "random_get", "(param i32 i32) (result i32)", "(i32.const 0) (i32.const -1)"
@@ -165,7 +163,7 @@ HOSTILE = {
         '(module (memory i64 1) (func (export "_start")))', "invalid_module"
     ),
 }
-"""By name; the outcome ``manifest`` means that nothing was run."""
+"""Cases by name. The outcome ``manifest`` means that the module was never run."""
 
 TRAPS = {
     "unreachable": with_body("unreachable"),

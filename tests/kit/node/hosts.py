@@ -1,4 +1,4 @@
-"""What the tests of `zerostate.p2p.host.Host` share: who listens, and how to wait."""
+"""Shared helpers for tests of `zerostate.p2p.host.Host`."""
 
 import logging
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
@@ -15,12 +15,12 @@ from zerostate.testing.network import MemoryNetwork
 ALICE, BOB, CAROL = (Identity(bytes([n]) * 32) for n in (1, 2, 3))
 OTHER_PROTOCOL = "/zerostate/test/1"
 
-# libp2p reports at ERROR what is normal when peers go away.
+# libp2p logs ordinary disconnects at ERROR.
 logging.getLogger("libp2p").setLevel(logging.CRITICAL)
 
 
 class Recorder:
-    """A listener that remembers, and echoes what comes on streams."""
+    """A host listener that records events and echoes stream data."""
 
     def __init__(self, identity):
         self.identity = identity
@@ -67,9 +67,9 @@ async def eventually(condition):
 
 
 def host_opener(kind):
-    """Return a context manager: hosts with their recorders, not connected.
+    """Return a context manager factory that yields unconnected ``(host, recorder)`` pairs.
 
-    Those named by ``silent=`` listen nowhere: nobody can dial them.
+    Hosts listed in ``silent=`` do not listen, so they cannot be dialled.
     """
     network = MemoryNetwork()
 
@@ -95,7 +95,7 @@ def host_opener(kind):
 
 
 class RelayRecorder:
-    """A listener of relaying that remembers."""
+    """A relay listener that records events."""
 
     def __init__(self):
         self.wanted = lambda _peer_id: True
@@ -124,10 +124,10 @@ class RelayRecorder:
             yield
 
     @contextmanager
-    def _covering(self, *what):
+    def _covering(self, *event):
         try:
             yield
         except Exception as exc:
-            self.events.append((*what, type(exc).__name__))
+            self.events.append((*event, type(exc).__name__))
             raise
-        self.events.append((*what, "ok"))
+        self.events.append((*event, "ok"))

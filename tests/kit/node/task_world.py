@@ -1,4 +1,4 @@
-"""A requester, an executor and a member in one process: real layers, network in memory."""
+"""In-process requester, executor and member, with real layers and an in-memory network."""
 
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -23,7 +23,7 @@ TASKS = Path(__file__).parents[3] / "examples" / "tasks"
 
 
 class World:
-    """Three peers, what they recorded, and the one call that runs a task."""
+    """Three peers, their recorded spans, and a helper that runs a task."""
 
     def __init__(self, directory: Path, settings: dict[str, dict[str, Any]]) -> None:
         self.directory = directory
@@ -71,7 +71,7 @@ class World:
             )
 
     def all_spans(self) -> list[ReadableSpan]:
-        return [span for one in self.recorders.values() for span in one.spans]
+        return [span for recorder in self.recorders.values() for span in recorder.spans]
 
     def spans(self, trace_id: str) -> list[ReadableSpan]:
         return [
@@ -95,8 +95,8 @@ async def open_world(
     """Run the three peers, connected with each other.
 
     Args:
-        directory: For what they keep; empty.
-        settings: More of `NodeConfig` for the peers named so.
+        directory: Empty parent of the peers' data directories.
+        settings: `NodeConfig` overrides, by peer name.
     """
     world = World(directory, settings)
     async with AsyncExitStack() as stack:

@@ -1,4 +1,4 @@
-"""node.storage.archive: what proves a task is kept whole, for this user alone, and bounded."""
+"""`TaskArchive`: atomic writes, permissions and eviction."""
 
 import os
 
@@ -15,17 +15,17 @@ def names(directory):
     return {path.name for path in directory.iterdir()}
 
 
-async def test_files_come_back_as_they_were_for_this_user_alone(tmp_path):
+async def test_keep_writes_private_files(tmp_path):
     task_id = new_task_id()
-    place = await TaskArchive(tmp_path / "tasks").keep(task_id, FILES)
+    task_dir = await TaskArchive(tmp_path / "tasks").keep(task_id, FILES)
 
-    assert place == tmp_path / "tasks" / task_id
-    assert {path.name: path.read_bytes() for path in place.iterdir()} == FILES
-    assert {path.stat().st_mode & 0o777 for path in place.iterdir()} == {0o600}
-    assert place.stat().st_mode & 0o777 == 0o700
+    assert task_dir == tmp_path / "tasks" / task_id
+    assert {path.name: path.read_bytes() for path in task_dir.iterdir()} == FILES
+    assert {path.stat().st_mode & 0o777 for path in task_dir.iterdir()} == {0o600}
+    assert task_dir.stat().st_mode & 0o777 == 0o700
 
 
-async def test_the_oldest_task_makes_room_for_one_too_many(tmp_path):
+async def test_task_limit_evicts_oldest_task(tmp_path):
     archive = TaskArchive(tmp_path, max_tasks=2)
     tasks = [new_task_id() for _ in range(3)]
     for task_id in tasks:
@@ -34,7 +34,7 @@ async def test_the_oldest_task_makes_room_for_one_too_many(tmp_path):
     assert names(tmp_path) == set(tasks[1:])
 
 
-async def test_the_oldest_tasks_make_room_for_too_many_bytes(tmp_path):
+async def test_size_limit_evicts_oldest_tasks(tmp_path):
     archive = TaskArchive(tmp_path, max_bytes=13)
     tasks = [new_task_id() for _ in range(3)]
     for task_id in tasks:
@@ -43,20 +43,20 @@ async def test_the_oldest_tasks_make_room_for_too_many_bytes(tmp_path):
     assert names(tmp_path) == set(tasks[1:])
 
 
-async def test_the_next_start_knows_which_is_the_oldest(tmp_path):
+async def test_eviction_order_survives_restart(tmp_path):
     archive = TaskArchive(tmp_path)
     tasks = [new_task_id() for _ in range(3)]
     for age_s, task_id in enumerate(reversed(tasks)):
-        place = await archive.keep(task_id, FILES)
-        os.utime(place, (1000 - age_s, 1000 - age_s))
+        task_dir = await archive.keep(task_id, FILES)
+        os.utime(task_dir, (1000 - age_s, 1000 - age_s))
 
     TaskArchive(tmp_path, max_tasks=3)
 
-    # At the limit there is room for one more.
+    # Startup frees one slot for the next task.
     assert names(tmp_path) == set(tasks[1:])
 
 
-async def test_what_a_crash_left_unfinished_goes_and_what_is_not_ours_stays(tmp_path):
+async def test_startup_removes_drafts_and_ignores_unrelated_files(tmp_path):
     (tmp_path / f"{new_task_id()}.new").mkdir()
     (tmp_path / "notes").write_text("mine")
 
@@ -65,36 +65,36 @@ async def test_what_a_crash_left_unfinished_goes_and_what_is_not_ours_stays(tmp_
     assert names(tmp_path) == {"notes"}
 
 
-async def test_a_task_that_is_there_already_is_not_replaced(tmp_path, caplog):
+async def test_keep_does_not_overwrite_evidence(tmp_path, caplog):
     archive = TaskArchive(tmp_path)
     task_id = new_task_id()
-    place = await archive.keep(task_id, FILES)
+    task_dir = await archive.keep(task_id, FILES)
 
     assert await archive.keep(task_id, {"receipt": b"another"}) is None
     assert names(tmp_path) == {task_id}
-    assert (place / "receipt").read_bytes() == b"12"
-    assert f"what proves {task_id} is not kept" in caplog.text
+    assert (task_dir / "receipt").read_bytes() == b"12"
+    assert f"failed to archive the evidence of {task_id}" in caplog.text
 
 
-async def test_a_place_that_is_a_file_is_told(tmp_path):
+async def test_non_directory_path_raises_config_error(tmp_path):
     (tmp_path / "tasks").touch()
 
     with pytest.raises(ConfigError, match=r"data_dir: .*tasks: File exists"):
         TaskArchive(tmp_path / "tasks")
 
 
-async def test_a_record_lies_beside_the_proof_and_comes_back_after_a_restart(tmp_path):
+async def test_added_file_is_stored_with_evidence_and_survives_restart(tmp_path):
     archive, task_id = TaskArchive(tmp_path), new_task_id()
     await archive.keep(task_id, FILES)
     await archive.add(task_id, "record", b"what came of it")
     await archive.add(task_id, "record", b"and again")
 
-    kept = {p.name: p.read_bytes() for p in (tmp_path / task_id).iterdir()}
-    assert kept == FILES | {"record": b"and again"}
+    stored = {p.name: p.read_bytes() for p in (tmp_path / task_id).iterdir()}
+    assert stored == FILES | {"record": b"and again"}
     assert await TaskArchive(tmp_path).read(task_id, "record") == b"and again"
 
 
-async def test_a_task_without_proof_has_a_record_all_the_same(tmp_path):
+async def test_add_works_for_task_without_evidence(tmp_path):
     archive, task_id = TaskArchive(tmp_path), new_task_id()
     assert await archive.read(task_id, "record") is None
     await archive.add(task_id, "record", b"why it failed")
@@ -103,7 +103,7 @@ async def test_a_task_without_proof_has_a_record_all_the_same(tmp_path):
     assert (tmp_path / task_id / "record").stat().st_mode & 0o777 == 0o600
 
 
-async def test_records_count_towards_the_bounds_and_spare_their_own_task(tmp_path):
+async def test_add_counts_towards_size_limit_without_evicting_own_task(tmp_path):
     archive = TaskArchive(tmp_path, max_bytes=13)
     first, second = new_task_id(), new_task_id()
     await archive.keep(first, FILES)
@@ -113,7 +113,7 @@ async def test_records_count_towards_the_bounds_and_spare_their_own_task(tmp_pat
     assert names(tmp_path) == {first}
 
 
-async def test_what_is_not_paid_makes_room_only_when_nothing_else_can(tmp_path, caplog):
+async def test_unpaid_tasks_are_evicted_last(tmp_path, caplog):
     archive = TaskArchive(tmp_path, max_tasks=3)
     owed, paid, owed_too, newer, newest = (new_task_id() for _ in range(5))
     await archive.keep(owed, FILES | {DEBT_NAME: b"1"})
@@ -126,10 +126,10 @@ async def test_what_is_not_paid_makes_room_only_when_nothing_else_can(tmp_path, 
 
     await archive.keep(newest, FILES)
     assert names(tmp_path) == {owed_too, newer, newest}
-    assert f"{owed}, which is not paid, makes room" in caplog.text
+    assert f"evicting unpaid task {owed}" in caplog.text
 
 
-async def test_a_file_that_is_replaced_counts_once_and_one_that_goes_not_at_all(
+async def test_size_accounting_tracks_replaced_and_removed_files(
     tmp_path,
 ):
     archive = TaskArchive(tmp_path, max_bytes=18)
@@ -144,7 +144,7 @@ async def test_a_file_that_is_replaced_counts_once_and_one_that_goes_not_at_all(
     assert names(tmp_path) == {first, second}
 
 
-async def test_a_file_that_could_not_be_written_takes_no_room(tmp_path):
+async def test_failed_write_does_not_count_towards_size(tmp_path):
     archive = TaskArchive(tmp_path, max_bytes=5000)
     first, second = new_task_id(), new_task_id()
     await archive.keep(first, FILES)
@@ -155,7 +155,7 @@ async def test_a_file_that_could_not_be_written_takes_no_room(tmp_path):
     assert names(tmp_path) == {first, second}
 
 
-async def test_a_record_that_is_too_large_is_not_read(tmp_path):
+async def test_read_rejects_oversized_file(tmp_path):
     archive, task_id = TaskArchive(tmp_path), new_task_id()
     await archive.add(task_id, "record", b" " * (MAX_FILE_BYTES + 1))
 
@@ -163,7 +163,7 @@ async def test_a_record_that_is_too_large_is_not_read(tmp_path):
         await archive.read(task_id, "record")
 
 
-async def test_a_record_that_a_crash_has_cut_short_is_in_no_way(tmp_path):
+async def test_add_replaces_draft_left_by_crash(tmp_path):
     archive, task_id = TaskArchive(tmp_path), new_task_id()
     assert await archive.add(task_id, "record", b"first")
     (tmp_path / task_id / "record.new").write_bytes(b"sec")
@@ -175,17 +175,17 @@ async def test_a_record_that_a_crash_has_cut_short_is_in_no_way(tmp_path):
     assert [path.name for path in (tmp_path / task_id).iterdir()] == ["record"]
 
 
-async def test_a_record_that_cannot_be_written_is_logged(tmp_path, caplog):
+async def test_failed_add_is_logged(tmp_path, caplog):
     archive, task_id = TaskArchive(tmp_path), new_task_id()
     await archive.keep(task_id, FILES)
     (tmp_path / task_id / "record").mkdir()
     await archive.add(task_id, "record", b"what came of it")
 
-    assert f"record of {task_id} is not kept" in caplog.text
+    assert f"failed to archive the record file of {task_id}" in caplog.text
     assert names(tmp_path / task_id) == {*FILES, "record"}
 
 
-async def test_tasks_are_found_by_a_file_that_they_have(tmp_path):
+async def test_having_lists_tasks_by_file_name(tmp_path):
     archive = TaskArchive(tmp_path)
     first, second, third = (new_task_id() for _ in range(3))
     await archive.keep(first, {"receipt": b"1", "debt": b"1"})
@@ -199,23 +199,23 @@ async def test_tasks_are_found_by_a_file_that_they_have(tmp_path):
     assert await archive.read(first, "receipt") == b"1"
 
 
-async def test_a_proof_joins_what_was_noted_of_its_task_before(tmp_path):
+async def test_keep_merges_with_existing_files(tmp_path):
     archive, task_id = TaskArchive(tmp_path), new_task_id()
     await archive.add(task_id, "record", b"failed")
     assert await archive.keep(task_id, {"receipt": b"proof"}, {"module": b"wasm"})
 
-    for kept in (archive, TaskArchive(tmp_path)):
-        assert await kept.read(task_id, "record") == b"failed"
-        assert await kept.read(task_id, "receipt") == b"proof"
-        assert await kept.read(task_id, "module") == b"wasm"
-    assert [one.name for one in tmp_path.iterdir() if "." in one.name] == []
+    for instance in (archive, TaskArchive(tmp_path)):
+        assert await instance.read(task_id, "record") == b"failed"
+        assert await instance.read(task_id, "receipt") == b"proof"
+        assert await instance.read(task_id, "module") == b"wasm"
+    assert [path.name for path in tmp_path.iterdir() if "." in path.name] == []
 
 
-async def test_a_crash_while_they_are_joined_leaves_what_was_there(tmp_path):
+async def test_crash_during_merge_restores_previous_files(tmp_path):
     task_id = new_task_id()
     await TaskArchive(tmp_path).add(task_id, "record", b"failed")
     (tmp_path / task_id).rename(tmp_path / f"{task_id}.old")
     (tmp_path / f"{task_id}.new").mkdir()
 
     assert await TaskArchive(tmp_path).read(task_id, "record") == b"failed"
-    assert [one.name for one in tmp_path.iterdir()] == [task_id]
+    assert [path.name for path in tmp_path.iterdir()] == [task_id]

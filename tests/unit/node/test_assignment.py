@@ -1,4 +1,4 @@
-"""node.task.assignment in virtual time: who is asked, in which order, and what is remembered."""
+"""`Assignments` in virtual time: bidder order, timeouts and executor history."""
 
 from functools import partial
 
@@ -31,25 +31,25 @@ from zerostate.node.task.assignment import (
 from zerostate.node.task.transfer import RETURN_S
 
 
-async def test_the_best_bidder_is_asked_at_its_own_terms(autojump_clock):
+async def test_best_bidder_is_requested_at_its_price(autojump_clock):
     async with open_hiring() as hiring:
         hiring.does("b", hiring.accept)
         assignment = await hiring.assign("b", "c")
 
         assert assignment.executor == hiring.report.executor == id_of("b")
-        ((request,), heard_by_c) = hiring.requests["b"], hiring.requests["c"]
+        ((request,), received_by_c) = hiring.requests["b"], hiring.requests["c"]
         terms = PriceTerms(base=5, per_gigafuel=7, max_total=75)
         sent = open_manifest(request.manifest, requester=id_of("a"))
         assert sent.price == terms
         assert assignment.manifest == request.manifest
         assert assignment.files.manifest.price == terms
-        assert (heard_by_c, hiring.stages) == ([], [])
+        assert (received_by_c, hiring.stages) == ([], [])
         assert hiring.root.attributes["task.asked"] == 1
         assert hiring.root.events == ()
         assert len(hiring.history) == 0
 
 
-async def test_who_does_not_answer_is_lost_and_the_next_is_asked(autojump_clock):
+async def test_unresponsive_bidder_is_marked_lost_and_skipped(autojump_clock):
     async with open_hiring() as hiring:
         hiring.does("c", hiring.accept)
         began_s = trio.current_time()
@@ -73,7 +73,7 @@ async def test_who_does_not_answer_is_lost_and_the_next_is_asked(autojump_clock)
         assert hiring.root.status.is_unset
 
 
-async def test_who_went_away_is_not_waited_for(autojump_clock):
+async def test_disconnected_bidder_is_skipped_immediately(autojump_clock):
     async with open_hiring() as hiring:
         hiring.does("c", hiring.accept)
         await hiring.world.host("b").vanish()
@@ -86,7 +86,7 @@ async def test_who_went_away_is_not_waited_for(autojump_clock):
 
 
 @pytest.mark.parametrize("outcome", ["executor_busy", "price", "manifest"])
-async def test_who_declines_is_not_lost(autojump_clock, outcome):
+async def test_declining_bidder_is_not_marked_lost(autojump_clock, outcome):
     async def decline(name, task_id):
         await hiring.finish(name, task_id, outcome)
 
@@ -103,7 +103,7 @@ async def test_who_declines_is_not_lost(autojump_clock, outcome):
         assert event.attributes["error.type"] == outcome
 
 
-async def test_why_the_last_did_not_accept_is_the_failure(autojump_clock):
+async def test_assign_raises_last_bidders_error(autojump_clock):
     async with open_hiring() as hiring:
         hiring.does("c", hiring.finish)
 
@@ -114,7 +114,7 @@ async def test_why_the_last_did_not_accept_is_the_failure(autojump_clock):
             await hiring.assign("b")
 
 
-async def test_who_declines_what_it_has_bid_for_is_remembered(autojump_clock):
+async def test_declining_own_bid_is_recorded_in_history(autojump_clock):
     async with open_hiring() as hiring:
         hiring.does("b", hiring.finish)
         hiring.does("c", hiring.accept)
@@ -125,7 +125,7 @@ async def test_who_declines_what_it_has_bid_for_is_remembered(autojump_clock):
         assert hiring.history.of(id_of("c")) == Record()
 
 
-async def test_who_declines_takes_nobodys_place(autojump_clock):
+async def test_immediate_declines_do_not_exhaust_attempts(autojump_clock):
     async with open_hiring() as hiring:
         for name in "bcd":
             hiring.does(name, hiring.finish)
@@ -135,7 +135,7 @@ async def test_who_declines_takes_nobodys_place(autojump_clock):
         assert hiring.root.attributes["task.asked"] == 4
 
 
-async def test_who_declines_late_does_so_at_the_cost_of_the_time_for_all(
+async def test_slow_declines_consume_time_budget(
     autojump_clock,
 ):
     async def decline_late(name, task_id):
@@ -155,7 +155,7 @@ async def test_who_declines_late_does_so_at_the_cost_of_the_time_for_all(
         assert [len(hiring.requests[name]) for name in "bcde"] == [1, 1, 1, 1]
 
 
-async def test_no_more_than_a_few_are_waited_for(autojump_clock):
+async def test_unresponsive_bidders_are_limited(autojump_clock):
     assert MAX_UNANSWERED == 3
     async with open_hiring() as hiring:
         hiring.does("e", hiring.accept)
@@ -168,26 +168,26 @@ async def test_no_more_than_a_few_are_waited_for(autojump_clock):
         assert asked == [id_of(name) for name in "bcd"]
 
 
-async def test_who_was_given_up_gets_no_input_any_more(autojump_clock):
+async def test_late_acceptance_is_rejected(autojump_clock):
     async def accept_late(name, task_id):
         await trio.sleep(UNANSWERED_S + 1)
         try:
-            got.append(await hiring.accept(name, task_id))
+            inputs.append(await hiring.accept(name, task_id))
         except RemoteError as exc:
-            refused.append(exc.remote_code)
+            error_codes.append(exc.remote_code)
 
-    got, refused = [], []
+    inputs, error_codes = [], []
     async with open_hiring() as hiring:
         hiring.does("b", accept_late)
         hiring.does("c", hiring.accept)
         assignment = await hiring.assign("b", "c")
         await trio.sleep(10)
 
-        assert (got, refused) == ([], ["not_a_member"])
+        assert (inputs, error_codes) == ([], ["not_a_member"])
         assert assignment.executor == id_of("c")
 
 
-async def test_a_bid_that_no_longer_stands_is_passed_over(autojump_clock):
+async def test_expired_bid_is_skipped(autojump_clock):
     async with open_hiring() as hiring:
         hiring.does("c", hiring.accept)
         soon_ns = hiring.world.clock.monotonic_ns() + 1_000_000_000
@@ -199,7 +199,7 @@ async def test_a_bid_that_no_longer_stands_is_passed_over(autojump_clock):
             await hiring.assign("c", expires_ns=soon_ns)
 
 
-async def test_a_request_that_gossip_loses_is_sent_direct_and_acted_on_once(
+async def test_request_lost_in_gossip_is_resent_and_handled_once(
     autojump_clock,
 ):
     async with open_hiring() as hiring:
@@ -211,7 +211,7 @@ async def test_a_request_that_gossip_loses_is_sent_direct_and_acted_on_once(
         assert len(hiring.requests["b"]) == 1
 
 
-async def test_every_second_message_of_gossip_may_be_lost(autojump_clock):
+async def test_assignment_tolerates_half_of_gossip_being_lost(autojump_clock):
     async with open_hiring() as hiring:
         sent = []
         hiring.world.network.loses = lambda *_: bool(sent.append(0)) or len(sent) % 2
@@ -226,13 +226,15 @@ async def test_every_second_message_of_gossip_may_be_lost(autojump_clock):
         assert len(sent) >= 20
 
 
-async def test_tasks_under_way_are_bounded(autojump_clock):
+async def test_concurrent_assignments_are_limited(autojump_clock):
     async with open_hiring() as hiring:
         hiring.does("b", hiring.accept)
         for _ in range(MAX_ASSIGNED):
             await hiring.assign("b")
 
-        with pytest.raises(ExecutorBusyError, match=f"{MAX_ASSIGNED} tasks are under"):
+        with pytest.raises(
+            ExecutorBusyError, match=f"{MAX_ASSIGNED} tasks are already"
+        ):
             await hiring.assign("b")
         hiring.assignments.release(new_task_id(), hiring.guild_id)
         hiring.assignments.release(hiring.report.task_id, new_guild_id())
@@ -240,7 +242,7 @@ async def test_tasks_under_way_are_bounded(autojump_clock):
             await hiring.assign("b")
 
 
-async def test_the_result_is_what_the_executor_sent_first(autojump_clock):
+async def test_first_result_wins(autojump_clock):
     async def run(name, task_id):
         await hiring.accept(name, task_id)
         for outcome in ("ok", "trap"):
@@ -255,7 +257,7 @@ async def test_the_result_is_what_the_executor_sent_first(autojump_clock):
         assert result.outcome == assignment.result.outcome == "ok"
 
 
-async def test_a_result_that_does_not_come(autojump_clock):
+async def test_wait_for_result_raises_on_deadline_or_disconnect(autojump_clock):
     async with open_hiring() as hiring:
         hiring.does("b", hiring.accept)
         assignment = await hiring.assign("b")
@@ -263,11 +265,11 @@ async def test_a_result_that_does_not_come(autojump_clock):
         with pytest.raises(TaskDeadlineError, match="no result within 5 s"):
             await hiring.assignments.wait_for_result(assignment, 5)
         await hiring.world.host("b").vanish()
-        with pytest.raises(PeerLostError, match="went away during the task"):
+        with pytest.raises(PeerLostError, match="disconnected during the task"):
             await hiring.assignments.wait_for_result(assignment, 5)
 
 
-async def test_an_output_goes_on_where_a_broken_connection_has_cut_it(autojump_clock):
+async def test_output_transfer_resumes_after_reconnect(autojump_clock):
     async with open_hiring() as hiring, trio.open_nursery() as nursery:
         hiring.does("b", hiring.accept)
         assignment = await hiring.assign("b")
@@ -286,7 +288,7 @@ async def test_an_output_goes_on_where_a_broken_connection_has_cut_it(autojump_c
         hiring.assignments.release(hiring.report.task_id, hiring.guild_id)
 
 
-async def test_who_does_not_come_back_to_its_output_is_lost(autojump_clock):
+async def test_output_transfer_fails_without_reconnect(autojump_clock):
     async with open_hiring() as hiring:
         hiring.does("b", hiring.accept)
         assignment = await hiring.assign("b")
@@ -294,26 +296,26 @@ async def test_who_does_not_come_back_to_its_output_is_lost(autojump_clock):
         await hiring.finish("b", task_id, "ok", output=b"one, ", is_piece=True)
         await hiring.world.host("b").vanish()
 
-        with pytest.raises(PeerLostError, match="went away during the task"):
+        with pytest.raises(PeerLostError, match="disconnected during the task"):
             await hiring.assignments.wait_for_result(assignment, 600)
         assert trio.current_time() >= RETURN_S
 
 
 async def lose(hiring, name):
-    """Let a peer have a task and let it go away; return what waits for its return."""
+    """Assign a task to `name`, treat it as lost, and return the `expect_back` assignment."""
     hiring.does(name, hiring.accept)
     lost = await hiring.assign(name)
     hiring.assignments.release(hiring.report.task_id, hiring.guild_id)
     return hiring.assignments.expect_back(lost)
 
 
-async def test_who_went_away_may_bring_its_result_until_another_has_accepted(
+async def test_lost_executor_may_deliver_result_before_reassignment(
     autojump_clock,
 ):
     async with open_hiring() as hiring, trio.open_nursery() as nursery:
         back = await lose(hiring, "b")
         task_id = hiring.report.task_id
-        # That it has given up is no result: somebody else may still have one.
+        # An abort is not a result: another executor may still complete the task.
         await hiring.finish("b", task_id, "peer_lost")
         assert not back.ended.is_set()
 
@@ -325,18 +327,18 @@ async def test_who_went_away_may_bring_its_result_until_another_has_accepted(
             await hiring.accept("c", task_id)
 
 
-async def test_who_has_begun_to_bring_its_result_is_not_replaced_any_more(
+async def test_lost_executor_is_not_replaced_once_delivering(
     autojump_clock,
 ):
     async with open_hiring() as hiring, trio.open_nursery() as nursery:
         back = await lose(hiring, "b")
         task_id = hiring.report.task_id
-        # It asks whether the result is wanted: an output of no bytes.
+        # An empty chunk probes whether the result is still wanted.
         await hiring.finish("b", task_id, is_piece=True)
         assert back.returned.is_set()
 
         hiring.does("c", hiring.accept)
-        with pytest.raises(NoExecutorError, match="is back with the result"):
+        with pytest.raises(NoExecutorError, match="reconnected with the result"):
             await hiring.assign("c", task_id=task_id)
         nursery.start_soon(partial(hiring.finish, "b", task_id, "ok", receipt=b"it"))
         await back.ended.wait()
@@ -344,7 +346,7 @@ async def test_who_has_begun_to_bring_its_result_is_not_replaced_any_more(
         back.taken.set()
 
 
-async def test_who_went_away_is_not_needed_once_another_has_accepted(autojump_clock):
+async def test_lost_executor_result_is_rejected_after_reassignment(autojump_clock):
     async with open_hiring() as hiring:
         back = await lose(hiring, "b")
         hiring.does("c", hiring.accept)
@@ -355,8 +357,8 @@ async def test_who_went_away_is_not_needed_once_another_has_accepted(autojump_cl
         assert back.result is None
 
 
-async def test_who_goes_away_as_it_accepts_has_accepted(autojump_clock):
-    """It may be back by then, and at work: its result must not be refused."""
+async def test_disconnect_during_acceptance_counts_as_accepted(autojump_clock):
+    """The executor may have reconnected and started, so its result must stay acceptable."""
 
     class Disk:
         def get(self, _task_id):

@@ -1,4 +1,4 @@
-"""node.storage.bans: whom the operator has banned, through restarts."""
+"""Persistence of peer bans across restarts."""
 
 import json
 import math
@@ -18,8 +18,8 @@ ME, BOB, CAROL = (Identity(bytes([n]) * 32).peer_id for n in (1, 2, 3))
 START_NS = 1_800_000_000 * NS_PER_S
 
 
-class Started:
-    """A node's list of bans, from its start on."""
+class StartedNode:
+    """The ban list of a freshly started node."""
 
     def __init__(self, path, wall_ns=START_NS, **options):
         self.clock = FakeClock(wall_ns)
@@ -33,42 +33,44 @@ def path(tmp_path):
     return tmp_path / "bans.json"
 
 
-async def test_a_ban_is_there_after_a_restart_for_what_is_left_of_it(path):
-    first = Started(path)
+async def test_ban_survives_restart_with_remaining_duration(path):
+    first = StartedNode(path)
     assert await first.bans.ban(BOB, 100.0) is None
     assert await first.bans.ban(CAROL, math.inf) is None
 
-    later = Started(path, START_NS + 40 * NS_PER_S)
-    left_s = later.access.bans()
-    assert left_s[BOB] == pytest.approx(60, abs=5)  # the real time of the test apart
-    assert left_s[CAROL] == math.inf
+    later = StartedNode(path, START_NS + 40 * NS_PER_S)
+    remaining_s = later.access.bans()
+    assert remaining_s[BOB] == pytest.approx(
+        60, abs=5
+    )  # tolerance for real elapsed time
+    assert remaining_s[CAROL] == math.inf
     assert later.bans.ends()[CAROL] is None
     assert later.bans.ends()[BOB] == pytest.approx(
         START_NS + 100 * NS_PER_S, abs=5 * NS_PER_S
     )
 
 
-async def test_a_ban_that_ended_while_the_node_was_down_is_none(path):
-    await Started(path).bans.ban(BOB, 100.0)
+async def test_ban_expires_during_downtime(path):
+    await StartedNode(path).bans.ban(BOB, 100.0)
 
-    assert Started(path, START_NS + 100 * NS_PER_S).access.bans() == {}
+    assert StartedNode(path, START_NS + 100 * NS_PER_S).access.bans() == {}
 
 
-async def test_a_ban_that_was_ended_is_none_after_a_restart(path):
-    first = Started(path)
+async def test_unban_survives_restart(path):
+    first = StartedNode(path)
     await first.bans.ban(BOB, 100.0)
     await first.bans.ban(CAROL, 100.0)
 
     assert await first.bans.unban(BOB) == (True, None)
     assert await first.bans.unban(BOB) == (False, None)
-    assert set(Started(path).access.bans()) == {CAROL}
+    assert set(StartedNode(path).access.bans()) == {CAROL}
 
 
-async def test_a_ban_that_cannot_be_written_holds_and_says_so(path):
-    def refuse(_path, _data):
+async def test_ban_takes_effect_and_reports_write_failure(path):
+    def failing_write(_path, _data):
         raise StoreUnavailableError("no space left")
 
-    node = Started(path, write=refuse)
+    node = StartedNode(path, write=failing_write)
 
     assert await node.bans.ban(BOB, 100.0) == "no space left"
     assert node.access.is_banned(BOB)
@@ -76,23 +78,23 @@ async def test_a_ban_that_cannot_be_written_holds_and_says_so(path):
     assert not node.access.is_banned(BOB)
 
 
-async def test_an_end_beyond_all_numbers_is_as_late_or_as_early_as_can_be(path):
+async def test_out_of_range_expiry_is_clamped(path):
     ends = {BOB: 10**400, CAROL: -(10**400)}
     path.write_text(json.dumps({"version": 1, "bans": ends}))
-    node = Started(path)
+    node = StartedNode(path)
 
     assert set(node.access.bans()) == {BOB}
     assert node.bans.ends()[BOB] == pytest.approx(MAX_END_UNIX_NS, rel=1e-6)
 
 
-async def test_as_many_bans_as_there_can_be_are_kept(path):
-    node = Started(path)
+async def test_full_ban_list_is_persisted(path):
+    node = StartedNode(path)
     for n in range(MAX_BANS - 1):
         peer_id = Identity(n.to_bytes(32, "big")).peer_id
         node.access.ban(peer_id, 100.0, "a test")
     await node.bans.ban(BOB, 100.0)
 
-    assert len(Started(path).access.bans()) == MAX_BANS
+    assert len(StartedNode(path).access.bans()) == MAX_BANS
 
 
 @pytest.mark.parametrize(
@@ -109,16 +111,16 @@ async def test_as_many_bans_as_there_can_be_are_kept(path):
         json.dumps({"version": 1, "bans": {ME: None}}),
     ],
 )
-async def test_a_file_that_is_not_understood_lets_nobody_in(path, text):
+async def test_invalid_ban_file_fails_startup(path, text):
     path.write_text(text)
 
-    with pytest.raises(StoreCorruptError, match="not a list of bans") as caught:
-        Started(path)
+    with pytest.raises(StoreCorruptError, match="invalid ban list") as caught:
+        StartedNode(path)
     assert str(path) in str(caught.value)
 
 
-async def test_a_file_that_cannot_be_read_lets_nobody_in(path):
+async def test_unreadable_ban_file_fails_startup(path):
     path.mkdir()
 
     with pytest.raises(StoreCorruptError, match="Is a directory"):
-        Started(path)
+        StartedNode(path)

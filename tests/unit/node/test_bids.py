@@ -1,4 +1,4 @@
-"""node.task.bids: what executors ask, and whom a requester prefers."""
+"""Executor pricing and bid ranking."""
 
 from fractions import Fraction
 
@@ -47,7 +47,7 @@ def bid(executor, base=100, per_gigafuel=1000, max_total=10_100, **fields):
 
 
 def ranked(*bids, reliability=None, manifest=MANIFEST, now_ns=0):
-    """Return who is preferred, in order; unless said otherwise all are reliable."""
+    """Return the bidders in rank order; reliability defaults to 1/2."""
     shares = reliability or {}
     choice = choose(
         bids,
@@ -55,36 +55,36 @@ def ranked(*bids, reliability=None, manifest=MANIFEST, now_ns=0):
         manifest,
         now_ns=now_ns,
     )
-    return [each.executor for each in choice.ranked]
+    return [ranked_bid.executor for ranked_bid in choice.ranked]
 
 
 def member(**fields):
     return Member(ANN, "executor", ("wasm",), **fields)
 
 
-def test_the_cheaper_bid_comes_first():
+def test_cheaper_bid_ranks_first():
     assert ranked(bid(ANN, base=90), bid(BEN, base=80)) == [BEN, ANN]
     assert ranked(bid(ANN, per_gigafuel=9), bid(BEN, per_gigafuel=8)) == [BEN, ANN]
 
 
-def test_bids_are_compared_by_what_the_whole_fuel_costs():
-    dear_start = bid(ANN, base=100, per_gigafuel=500)
-    dear_fuel = bid(BEN, base=0, per_gigafuel=1000)
+def test_bids_are_compared_at_fuel_limit():
+    high_base = bid(ANN, base=100, per_gigafuel=500)
+    high_rate = bid(BEN, base=0, per_gigafuel=1000)
 
-    assert ranked(dear_start, dear_fuel) == [ANN, BEN]
+    assert ranked(high_base, high_rate) == [ANN, BEN]
     little = MANIFEST.model_copy(update={"limits": Limits(fuel=GIGAFUEL // 10)})
-    assert ranked(dear_start, dear_fuel, manifest=little) == [BEN, ANN]
+    assert ranked(high_base, high_rate, manifest=little) == [BEN, ANN]
 
 
-def test_what_is_never_asked_for_does_not_count():
-    # Both ask for 100 at most, whatever their prices say.
+def test_ranking_applies_price_cap():
+    # Both are capped at 100 or less, regardless of their rates.
     capped = bid(ANN, base=90, per_gigafuel=900, max_total=100)
     cheap = bid(BEN, base=95, per_gigafuel=0, max_total=95)
 
     assert ranked(capped, cheap) == [BEN, ANN]
 
 
-def test_who_completes_every_second_task_has_to_be_half_as_dear():
+def test_half_reliability_requires_half_price():
     shares = {ANN: Fraction(9, 10), BEN: Fraction(45, 100)}
     half = bid(BEN, base=50, per_gigafuel=500, max_total=5050)
 
@@ -93,14 +93,14 @@ def test_who_completes_every_second_task_has_to_be_half_as_dear():
     assert ranked(bid(ANN), less, reliability=shares) == [BEN, ANN]
 
 
-def test_of_two_who_ask_nothing_the_more_reliable_comes_first():
+def test_more_reliable_free_bidder_ranks_first():
     free = {"base": 0, "per_gigafuel": 0, "max_total": 0}
     shares = {ANN: Fraction(1, 3), BEN: Fraction(2, 3)}
 
     assert ranked(bid(ANN, **free), bid(BEN, **free), reliability=shares) == [BEN, ANN]
 
 
-def test_who_asks_nothing_and_delivers_nothing_does_not_come_first():
+def test_unreliable_free_bidder_does_not_rank_first():
     free = bid(ANN, base=0, per_gigafuel=0, max_total=0)
     poor = Record()
     for _ in range(10):
@@ -110,7 +110,7 @@ def test_who_asks_nothing_and_delivers_nothing_does_not_come_first():
     assert ranked(free, bid(BEN), reliability={ANN: poor.reliability}) == [BEN, ANN]
 
 
-def test_below_a_quarter_of_the_offer_the_more_reliable_comes_first():
+def test_reliability_decides_below_price_floor():
     quarter = bid(ANN, base=25, per_gigafuel=250, max_total=2525)
     cheaper = bid(BEN, base=1, per_gigafuel=1, max_total=11)
     shares = {ANN: Fraction(3, 5)}
@@ -119,7 +119,7 @@ def test_below_a_quarter_of_the_offer_the_more_reliable_comes_first():
     assert ranked(quarter, cheaper, reliability=shares) == [ANN, BEN]
 
 
-def test_of_equals_the_one_with_less_to_do_comes_first_and_then_the_peer_id():
+def test_ties_are_broken_by_load_then_peer_id():
     assert ranked(bid(ANN, tasks_ahead=2), bid(BEN), bid(CAT)) == [BEN, CAT, ANN]
 
 
@@ -133,31 +133,31 @@ def test_of_equals_the_one_with_less_to_do_comes_first_and_then_the_peer_id():
         ({"expires_ns": 7}, "expired"),
     ],
 )
-def test_a_bid_that_does_not_fit_is_passed_over_with_its_fault(fields, fault):
+def test_ineligible_bid_is_excluded_with_reason(fields, fault):
     bids = [bid(ANN, **fields), bid(BEN)]
     choice = choose(bids, lambda _peer: Fraction(1, 2), MANIFEST, now_ns=7)
 
     assert choice == Choice((bid(BEN),), {ANN: fault})
 
 
-def test_every_capability_must_be_offered():
+def test_bid_must_offer_all_capabilities():
     wanted = MANIFEST.model_copy(update={"capabilities": ("wasm", "gpu")})
     both = bid(BEN, capabilities=("gpu", "wasm", "more"))
 
     assert ranked(bid(ANN), both, manifest=wanted) == [BEN]
 
 
-def test_what_was_asked_at_joining_is_a_bid_at_that_price():
+def test_standing_bid_uses_join_price():
     terms = standing_bid(member(price_base=5, price_per_gigafuel=7), MANIFEST).terms
 
     assert terms == BidTerms(5, 7, 5 + 70)
 
 
-def test_who_named_no_price_takes_what_the_task_offers():
+def test_standing_bid_without_price_accepts_offer():
     assert standing_bid(member(), MANIFEST).terms == BidTerms(100, 1000, 10_100)
 
 
-def test_fuel_is_paid_pro_rata_and_rounded_up():
+def test_fuel_price_is_prorated_and_rounded_up():
     little = MANIFEST.model_copy(update={"limits": Limits(fuel=1)})
 
     assert BidTerms.asked(Price(5, 7), little) == BidTerms(5, 7, 6)
@@ -166,7 +166,7 @@ def test_fuel_is_paid_pro_rata_and_rounded_up():
     )
 
 
-def test_the_agreed_manifest_has_the_bids_terms_and_nothing_else_of_it():
+def test_agreed_manifest_changes_only_price():
     cheap = bid(ANN, base=5, per_gigafuel=7, max_total=75)
     manifest = agreed(cheap, MANIFEST)
 
@@ -174,7 +174,7 @@ def test_the_agreed_manifest_has_the_bids_terms_and_nothing_else_of_it():
     assert manifest.model_copy(update={"price": MANIFEST.price}) == MANIFEST
 
 
-def test_an_executor_asks_its_price():
+def test_check_returns_executor_price():
     assert TERMS.check(MANIFEST, module_bytes=8, input_bytes=4) == (
         BidTerms(100, 1000, 10_100)
     )
@@ -189,14 +189,16 @@ def test_an_executor_asks_its_price():
         {"max_total": 10_099},
     ],
 )
-def test_an_executor_does_not_work_below_its_price(offered):
+def test_check_price_rejects_offer_below_price(offered):
     price = MANIFEST.price.model_copy(update=offered)
 
-    with pytest.raises(PriceError, match="asked are 100 and 1000 a gigafuel, 10100 at"):
+    with pytest.raises(
+        PriceError, match="charges 100 plus 1000 per gigafuel, up to 10100"
+    ):
         TERMS.check_price(MANIFEST.model_copy(update={"price": price}))
 
 
-def test_an_executor_says_all_that_it_does_not_take():
+def test_check_lists_all_problems():
     limits = Limits(wall_s=30.5, memory_bytes=65 << 20)
     wanted = MANIFEST.model_copy(
         update={"capabilities": ("wasm", "gpu", "tpu"), "limits": limits}

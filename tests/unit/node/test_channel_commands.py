@@ -1,4 +1,4 @@
-"""node.control.channels: what a node tells of its channels, and does with them."""
+"""Control API methods for channels."""
 
 import json
 from dataclasses import dataclass, field, replace
@@ -16,123 +16,143 @@ from zerostate.node.control.channels import ChannelCommands
 
 
 @dataclass
-class Asked:
-    """A node's methods, called by their names, and what was told on the way."""
+class Client:
+    """Calls channel methods by name, and records their progress."""
 
     channels: OneChannel
-    page: str | None = "http://page"
-    told: list[tuple[str, str]] = field(default_factory=list)
+    ui_url: str | None = "http://page"
+    updates: list[tuple[str, str]] = field(default_factory=list)
 
     async def __call__(self, method, **params):
         def trace_url(trace_id):
-            return f"{self.page}/trace/{trace_id}" if self.page else None
+            return f"{self.ui_url}/trace/{trace_id}" if self.ui_url else None
 
         async def progress(stage, text, _data=None):
-            self.told.append((stage, text))
+            self.updates.append((stage, text))
 
         methods = ChannelCommands(self.channels, trace_url).methods()
-        answer = await methods[f"channel_{method}"](params, progress)
-        return json.loads(json.dumps(answer))
+        response = await methods[f"channel_{method}"](params, progress)
+        return json.loads(json.dumps(response))
 
 
 @pytest.fixture
-def ask():
-    return Asked(OneChannel())
+def call():
+    return Client(OneChannel())
 
 
-async def test_channels_are_listed_and_shown(autojump_clock, ask):
-    (told,) = (await ask("list"))["channels"]
-    assert told == await ask("show", channel_id=CHANNEL)
-    assert (told["phase"], told["deposit"], told["paid"]) == ("open", 1000, 7)
-    assert told["settlement"] is None
+async def test_list_and_show_return_channel(autojump_clock, call):
+    (result,) = (await call("list"))["channels"]
+    assert result == await call("show", channel_id=CHANNEL)
+    assert (result["phase"], result["deposit"], result["paid"]) == ("open", 1000, 7)
+    assert result["settlement"] is None
 
 
-async def test_a_settled_channel_is_shown_with_its_trace(autojump_clock, ask):
-    ask.channels.now = replace(VIEW, phase="settled", settlement=SETTLEMENT)
-    told = await ask("show", channel_id=CHANNEL)
-    assert told["settlement"]["tx_hash"] == "0xdd"
-    assert told["settlement"]["trace_url"] == f"http://page/trace/{'ab' * 16}"
-    ask.page = None
-    told = await ask("show", channel_id=CHANNEL)
-    assert told["settlement"]["trace_url"] is None
-    ask.page = "http://page"
+async def test_show_includes_settlement_trace_url(autojump_clock, call):
+    call.channels.now = replace(VIEW, phase="settled", settlement=SETTLEMENT)
+    result = await call("show", channel_id=CHANNEL)
+    assert result["settlement"]["tx_hash"] == "0xdd"
+    assert result["settlement"]["trace_url"] == f"http://page/trace/{'ab' * 16}"
+    call.ui_url = None
+    result = await call("show", channel_id=CHANNEL)
+    assert result["settlement"]["trace_url"] is None
+    call.ui_url = "http://page"
     untraced = replace(SETTLEMENT, trace_id="")
-    ask.channels.now = replace(ask.channels.now, settlement=untraced)
-    told = await ask("show", channel_id=CHANNEL)
-    assert told["settlement"]["trace_url"] is None
+    call.channels.now = replace(call.channels.now, settlement=untraced)
+    result = await call("show", channel_id=CHANNEL)
+    assert result["settlement"]["trace_url"] is None
 
 
-async def test_closing_tells_each_step_and_then_the_settlement(autojump_clock, ask):
-    told = await ask("close", channel_id=CHANNEL)
-    assert ask.channels.calls == [("close", CHANNEL, False, False)]
-    assert ask.told == [
+async def test_close_reports_steps_and_returns_settlement(autojump_clock, call):
+    result = await call("close", channel_id=CHANNEL)
+    assert call.channels.calls == [("close", CHANNEL, False, False)]
+    assert call.updates == [
         ("channel.phase", "the channel is closing"),
         ("channel.transaction", "transaction 0xdd"),
         ("channel.phase", "the channel is settled"),
     ]
-    assert (told["phase"], told["settlement"]["claimed"]) == ("settled", 993)
+    assert (result["phase"], result["settlement"]["claimed"]) == ("settled", 993)
 
 
-async def test_a_close_that_takes_no_time_is_told_all_the_same(autojump_clock, ask):
-    ask.channels.step_s = 0
-    await ask("close", channel_id=CHANNEL)
-    assert ask.told[-2:] == [
+async def test_instant_close_still_reports_steps(autojump_clock, call):
+    call.channels.step_s = 0
+    await call("close", channel_id=CHANNEL)
+    assert call.updates[-2:] == [
         ("channel.phase", "the channel is settled"),
         ("channel.transaction", "transaction 0xdd"),
     ]
 
 
-async def test_what_is_wanted_of_a_close_is_handed_on(autojump_clock, ask):
-    await ask("close", channel_id=CHANNEL, force=True, wait=True)
-    assert ask.channels.calls == [("close", CHANNEL, True, True)]
+async def test_close_forwards_force_and_wait(autojump_clock, call):
+    await call("close", channel_id=CHANNEL, force=True, wait=True)
+    assert call.channels.calls == [("close", CHANNEL, True, True)]
 
 
-async def test_a_close_that_fails_comes_out_as_it_is(autojump_clock, ask):
-    ask.channels.fails = ChainUnreachableError("the chain is gone")
+async def test_close_propagates_failure(autojump_clock, call):
+    call.channels.fails = ChainUnreachableError("the chain is gone")
     with pytest.raises(ChainUnreachableError, match="the chain is gone"):
-        await ask("close", channel_id=CHANNEL)
+        await call("close", channel_id=CHANNEL)
 
 
-async def test_a_dispute_tells_its_transaction_if_there_is_one(autojump_clock, ask):
-    told = await ask("dispute", channel_id=CHANNEL)
-    assert told == {
+async def test_dispute_returns_transaction_or_none(autojump_clock, call):
+    result = await call("dispute", channel_id=CHANNEL)
+    assert result == {
         "tx": {"tx_hash": "0xee", "block_number": 9, "gas_used": 100, "fee_wei": 700}
     }
-    ask.channels.receipt = None
-    assert await ask("dispute", channel_id=CHANNEL) == {"tx": None}
+    call.channels.receipt = None
+    assert await call("dispute", channel_id=CHANNEL) == {"tx": None}
 
 
-async def test_a_part_is_withdrawn(autojump_clock, ask):
-    told = await ask("withdraw", channel_id=CHANNEL, to_payee=5)
-    assert told["tx"]["tx_hash"] == "0xee"
-    assert ask.channels.calls == [("withdraw", CHANNEL, 0, 5)]
+async def test_withdraw_returns_transaction(autojump_clock, call):
+    result = await call("withdraw", channel_id=CHANNEL, to_payee=5)
+    assert result["tx"]["tx_hash"] == "0xee"
+    assert call.channels.calls == [("withdraw", CHANNEL, 0, 5)]
 
 
 @pytest.mark.parametrize(
-    ("method", "params", "says"),
+    ("method", "params", "message"),
     [
-        ("show", {}, "channel_id: missing"),
+        ("show", {}, "channel_id: must be a non-empty string"),
         ("show", {"channel_id": "mine"}, "channel_id: not a channel id"),
-        ("close", {"channel_id": CHANNEL, "force": 1}, "force: 1 is neither"),
-        ("close", {"channel_id": CHANNEL, "wait": "no"}, "wait: 'no' is neither"),
-        ("dispute", {}, "channel_id: missing"),
-        ("withdraw", {"channel_id": CHANNEL}, "nothing is to be paid out"),
-        ("withdraw", {"channel_id": CHANNEL, "to_payee": -1}, "to_payee: -1 is not"),
-        ("withdraw", {"channel_id": CHANNEL, "to_payer": 1.5}, "to_payer: 1.5 is not"),
-        ("withdraw", {"channel_id": CHANNEL, "to_payer": 1 << 63}, "is not an integer"),
-        ("withdraw", {"to_payer": 1}, "channel_id: missing"),
+        (
+            "close",
+            {"channel_id": CHANNEL, "force": 1},
+            "force: must be true or false, got 1",
+        ),
+        (
+            "close",
+            {"channel_id": CHANNEL, "wait": "no"},
+            "wait: must be true or false, got 'no'",
+        ),
+        ("dispute", {}, "channel_id: must be a non-empty string"),
+        ("withdraw", {"channel_id": CHANNEL}, "at least one must be > 0"),
+        (
+            "withdraw",
+            {"channel_id": CHANNEL, "to_payee": -1},
+            "to_payee: must be .*, got -1",
+        ),
+        (
+            "withdraw",
+            {"channel_id": CHANNEL, "to_payer": 1.5},
+            "to_payer: must be .*, got 1.5",
+        ),
+        (
+            "withdraw",
+            {"channel_id": CHANNEL, "to_payer": 1 << 63},
+            "must be an integer",
+        ),
+        ("withdraw", {"to_payer": 1}, "channel_id: must be a non-empty string"),
     ],
 )
-async def test_what_cannot_be_is_refused_and_nothing_done(
-    autojump_clock, ask, method, params, says
+async def test_invalid_params_are_rejected_without_side_effects(
+    autojump_clock, call, method, params, message
 ):
-    with pytest.raises(InvalidQueryError, match=says):
-        await ask(method, **params)
-    assert ask.channels.calls == []
+    with pytest.raises(InvalidQueryError, match=message):
+        await call(method, **params)
+    assert call.channels.calls == []
 
 
 @pytest.mark.parametrize("method", ["show", "close"])
-async def test_an_unknown_channel_is_named(autojump_clock, ask, method):
+async def test_unknown_channel_error_includes_id(autojump_clock, call, method):
     unknown = new_channel_id()
     with pytest.raises(ChannelNotFoundError, match=unknown):
-        await ask(method, channel_id=unknown)
+        await call(method, channel_id=unknown)

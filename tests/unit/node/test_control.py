@@ -1,4 +1,4 @@
-"""node.control.server: requests and answers on a real Unix socket."""
+"""The control server's protocol, on a real Unix socket."""
 
 import json
 import logging
@@ -40,16 +40,16 @@ async def crash(params, progress):
 
 
 class Work:
-    """A method that tells, on being told to, and can be seen to end."""
+    """A control method that blocks until released, and records how it ended."""
 
     def __init__(self):
-        self.begun, self.may_go_on, self.ended = (trio.Event() for _ in range(3))
+        self.started, self.released, self.ended = (trio.Event() for _ in range(3))
         self.is_cancelled = self.is_done = False
 
     async def __call__(self, params, progress):
-        self.begun.set()
+        self.started.set()
         try:
-            await self.may_go_on.wait()
+            await self.released.wait()
             for _ in range(3):
                 await progress("half", "half way")
             self.is_done = True
@@ -72,7 +72,7 @@ async def client(tmp_path, nursery):
         yield stream
 
 
-async def ask(client, line):
+async def request(client, line):
     data = line if isinstance(line, bytes) else json.dumps(line).encode()
     await client.send_all(data + b"\n")
     replies, buffer = [], b""
@@ -86,8 +86,8 @@ async def ask(client, line):
                 return replies
 
 
-async def test_progress_comes_before_the_result(client):
-    replies = await ask(client, {"id": 7, "method": "echo", "params": {"a": 1}})
+async def test_progress_precedes_result(client):
+    replies = await request(client, {"id": 7, "method": "echo", "params": {"a": 1}})
 
     assert replies == [
         {"id": 7, "progress": {"stage": "half", "text": "half way"}},
@@ -95,23 +95,23 @@ async def test_progress_comes_before_the_result(client):
     ]
 
 
-async def test_an_error_of_ours_is_answered_with_its_code(client):
-    (reply,) = await ask(client, {"id": 1, "method": "lose"})
+async def test_zerostate_error_response_includes_code(client):
+    (reply,) = await request(client, {"id": 1, "method": "lose"})
 
     assert reply["error"] == {"code": "peer_lost", "message": "gone", "data": {}}
 
 
-async def test_a_command_error_brings_what_is_known(client):
-    (reply,) = await ask(client, {"id": 1, "method": "report"})
+async def test_command_error_response_includes_hint_and_data(client):
+    (reply,) = await request(client, {"id": 1, "method": "report"})
 
     assert reply["error"]["code"] == "trap"
     assert reply["error"]["hint"] == "fix the module"
     assert reply["error"]["data"] == {"trace_id": "ab"}
 
 
-async def test_a_bug_is_answered_and_the_node_stays_up(client, caplog):
-    (reply,) = await ask(client, {"id": 1, "method": "crash"})
-    (again,) = await ask(client, {"id": 2, "method": "lose"})
+async def test_unexpected_exception_returns_internal_error(client, caplog):
+    (reply,) = await request(client, {"id": 1, "method": "crash"})
+    (again,) = await request(client, {"id": 2, "method": "lose"})
 
     assert reply["error"]["code"] == "internal"
     assert "ZeroDivisionError" in caplog.text
@@ -129,19 +129,19 @@ async def test_a_bug_is_answered_and_the_node_stays_up(client, caplog):
         b'{"method":"echo","params":1}',
     ],
 )
-async def test_what_is_no_request_is_answered_with_what_is_wrong(client, line):
-    (reply,) = await ask(client, line)
+async def test_malformed_request_returns_invalid_query(client, line):
+    (reply,) = await request(client, line)
 
     assert reply["error"]["code"] == "invalid_query"
 
 
-async def test_an_endless_line_ends_the_connection(client):
+async def test_oversized_request_closes_connection(client):
     with trio.fail_after(5), pytest.raises(trio.BrokenResourceError):
         while True:
             await client.send_all(b"x" * (MAX_REQUEST_BYTES // 4))
 
 
-async def test_the_socket_is_private_and_gone_afterwards(tmp_path):
+async def test_socket_is_private_and_removed_on_exit(tmp_path):
     path = tmp_path / "control.sock"
     async with trio.open_nursery() as nursery:
         await nursery.start(ControlServer(path, METHODS).serve)
@@ -152,56 +152,56 @@ async def test_the_socket_is_private_and_gone_afterwards(tmp_path):
 
 
 @pytest.fixture
-async def begin(tmp_path, nursery):
-    """Return how to let somebody begin some work: the stream of that caller."""
+async def start_work(tmp_path, nursery):
+    """Return a function that starts a blocking request and returns the client's stream."""
     work, path = Work(), tmp_path / "control.sock"
     methods = {**METHODS, "work": work, "lasting": work}
     server = ControlServer(path, methods, outlasting={"lasting"})
     await nursery.start(server.serve)
 
-    async def begin(method="work"):
+    async def start_work(method="work"):
         stream = await trio.open_unix_socket(str(path))
         await stream.send_all(json.dumps({"method": method}).encode() + b"\n")
         with trio.fail_after(5):
-            await work.begun.wait()
+            await work.started.wait()
         return stream
 
-    begin.work = work
-    return begin
+    start_work.work = work
+    return start_work
 
 
-async def test_what_a_caller_who_is_gone_has_asked_for_is_called_off(begin):
-    caller = await begin()
+async def test_request_is_cancelled_on_disconnect(start_work):
+    caller = await start_work()
     await caller.aclose()
 
     with trio.fail_after(5):
-        await begin.work.ended.wait()
-    assert begin.work.is_cancelled
+        await start_work.work.ended.wait()
+    assert start_work.work.is_cancelled
 
 
-async def test_a_caller_who_is_gone_after_having_said_more_is_noticed(begin):
-    caller = await begin()
+async def test_disconnect_is_detected_with_unread_data(start_work):
+    caller = await start_work()
     await caller.send_all(b'{"id": 2, "method": "lose"}\n')
     await wait_all_tasks_blocked(0.01)
     await caller.aclose()
 
     with trio.fail_after(5):
-        await begin.work.ended.wait()
-    assert begin.work.is_cancelled
+        await start_work.work.ended.wait()
+    assert start_work.work.is_cancelled
 
 
-async def test_who_only_has_nothing_more_to_say_gets_its_answer(begin):
-    async with await begin() as caller:
+async def test_half_closed_client_receives_responses(start_work):
+    async with await start_work() as caller:
         await caller.send_all(b'{"id": 2, "method": "lose"}\n')
         await caller.send_eof()
         await wait_all_tasks_blocked(0.01)
-        begin.work.may_go_on.set()
+        start_work.work.released.set()
 
-        heard = b""
+        received = b""
         with trio.fail_after(5):
             async for chunk in caller:
-                heard += chunk
-    replies = [json.loads(line) for line in heard.splitlines()]
+                received += chunk
+    replies = [json.loads(line) for line in received.splitlines()]
     assert [list(reply)[1] for reply in replies] == [
         *["progress"] * 3,
         "result",
@@ -210,15 +210,15 @@ async def test_who_only_has_nothing_more_to_say_gets_its_answer(begin):
     assert replies[-1]["id"] == 2
 
 
-async def test_some_work_goes_on_when_its_caller_is_gone(begin):
-    caller = await begin("lasting")
+async def test_outlasting_method_continues_after_disconnect(start_work):
+    caller = await start_work("lasting")
     await caller.aclose()
     await wait_all_tasks_blocked(0.01)
-    begin.work.may_go_on.set()
+    start_work.work.released.set()
 
     with trio.fail_after(5):
-        await begin.work.ended.wait()
-    assert begin.work.is_done
+        await start_work.work.ended.wait()
+    assert start_work.work.is_done
 
 
 def open_files():
@@ -226,8 +226,8 @@ def open_files():
 
 
 @contextmanager
-def no_file_left():
-    """Leave this process no room for one more file."""
+def exhausted_descriptors():
+    """Exhaust this process's file descriptors."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     with ExitStack() as stack:
         stack.callback(resource.setrlimit, resource.RLIMIT_NOFILE, (soft, hard))
@@ -240,27 +240,27 @@ def no_file_left():
         yield
 
 
-async def test_without_a_file_left_the_node_stays_up_and_says_so_once(
+async def test_descriptor_exhaustion_is_logged_once_and_survived(
     tmp_path, nursery, caplog
 ):
     path = tmp_path / "control.sock"
     await nursery.start(ControlServer(path, METHODS).serve)
     client = trio.socket.socket(trio.socket.AF_UNIX, trio.socket.SOCK_STREAM)
-    with no_file_left():
+    with exhausted_descriptors():
         await client.connect(str(path))
         await trio.sleep(2.5 * ACCEPT_PAUSE_S)
 
     async with trio.SocketStream(client) as stream:
-        (reply,) = await ask(stream, {"id": 1, "method": "lose"})
+        (reply,) = await request(stream, {"id": 1, "method": "lose"})
     assert reply["error"]["code"] == "peer_lost"
-    told = [one for one in caplog.records if one.levelno == logging.WARNING]
-    assert len(told) == 1
-    assert "Too many open files" in told[0].message
+    warnings = [
+        record for record in caplog.records if record.levelno == logging.WARNING
+    ]
+    assert len(warnings) == 1
+    assert "Too many open files" in warnings[0].message
 
 
-async def test_connections_beyond_the_limit_wait_without_taking_a_file(
-    tmp_path, nursery
-):
+async def test_excess_connections_wait_without_using_descriptors(tmp_path, nursery):
     path = str(tmp_path / "control.sock")
     await nursery.start(ControlServer(tmp_path / "control.sock", METHODS).serve)
     before = len(open_files())
@@ -274,11 +274,11 @@ async def test_connections_beyond_the_limit_wait_without_taking_a_file(
         assert len(open_files()) - before == len(clients) + MAX_CONNECTIONS
 
         await clients[0].aclose()
-        (reply,) = await ask(clients[MAX_CONNECTIONS], {"id": 5, "method": "lose"})
+        (reply,) = await request(clients[MAX_CONNECTIONS], {"id": 5, "method": "lose"})
         assert reply["id"] == 5
 
 
-def test_hint_of_a_failed_task_survives_a_restart():
+def test_failed_task_hint_survives_restart():
     stored = TaskRecord(hint="wait").as_bytes({}, ("peer_lost", "gone"))
 
     assert TaskRecord.from_bytes(stored).hint == "wait"

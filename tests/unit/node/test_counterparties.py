@@ -1,4 +1,4 @@
-"""node.channels: who agreed on a channel is one only once its deposit was seen."""
+"""A peer becomes a counterparty only once its channel's deposit is confirmed."""
 
 import pytest
 
@@ -20,22 +20,22 @@ async def agree_without_a_deposit(world, pair) -> None:
         await pair.open(1000)
 
 
-async def test_an_agreed_channel_makes_no_counterpart_before_it_is_funded(world):
+async def test_on_chain_channel_adds_counterparty_only_when_funded(world):
     async with world.started() as pair:
-        told = {"payer": [], "payee": []}
+        notified = {"payer": [], "payee": []}
         pair.payer.opened, pair.payee.opened = (
-            told["payer"].append,
-            told["payee"].append,
+            notified["payer"].append,
+            notified["payee"].append,
         )
         await agree_without_a_deposit(world, pair)
-        assert told == {"payer": [], "payee": []}
+        assert notified == {"payer": [], "payee": []}
         world.blocks.is_mining = True
         world.blocks.mine()
         await pair.open(1000)
-        assert told == {"payer": [PAYEE.peer_id], "payee": [PAYER.peer_id]}
+        assert notified == {"payer": [PAYEE.peer_id], "payee": [PAYER.peer_id]}
 
 
-async def test_a_restart_makes_no_counterpart_of_who_has_not_funded(world):
+async def test_load_skips_unfunded_on_chain_channel(world):
     async with world.started() as pair:
         await agree_without_a_deposit(world, pair)
     async with world.started() as pair:
@@ -47,7 +47,7 @@ async def test_a_restart_makes_no_counterpart_of_who_has_not_funded(world):
         assert PAYER.peer_id not in await Counterparties.load(pair.payee)
 
 
-async def test_a_funded_channel_makes_a_counterpart_also_after_its_end(world):
+async def test_load_includes_funded_channel_after_settlement(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         assert PAYER.peer_id in await Counterparties.load(pair.payee)
@@ -58,10 +58,10 @@ async def test_a_funded_channel_makes_a_counterpart_also_after_its_end(world):
         assert PAYEE.peer_id in await Counterparties.load(pair.payer)
 
 
-async def test_a_promise_makes_a_counterpart_when_it_is_agreed_on(tmp_path):
+async def test_off_chain_channel_adds_counterparty_on_agreement(tmp_path):
     async with open_pair(tmp_path) as pair:
-        told = []
-        pair.payee.opened = told.append
+        notified = []
+        pair.payee.opened = notified.append
         await pair.payer.open_channel(PAYEE.peer_id, Minor(1000))
-        assert told == [PAYER.peer_id]
+        assert notified == [PAYER.peer_id]
         assert PAYER.peer_id in await Counterparties.load(pair.payee)

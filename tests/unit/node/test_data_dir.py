@@ -1,4 +1,4 @@
-"""node.storage.data_dir: one running node a directory."""
+"""Locking of a node's data directory."""
 
 import os
 import subprocess
@@ -10,7 +10,7 @@ from zerostate.errors import ConfigError, StoreLockedError
 from zerostate.node.storage.data_dir import LOCK_NAME, hold_data_dir
 
 
-def test_a_second_node_is_told_who_holds_the_directory(tmp_path):
+def test_lock_error_names_holder_pid(tmp_path):
     directory = tmp_path / "new" / "data"
     with hold_data_dir(directory):
         assert directory.stat().st_mode & 0o777 == 0o700
@@ -18,13 +18,13 @@ def test_a_second_node_is_told_who_holds_the_directory(tmp_path):
             pytest.raises(StoreLockedError, match=rf"process {os.getpid()}\)"),
             hold_data_dir(directory),
         ):
-            """Never comes here."""
+            """Unreachable."""
 
     with hold_data_dir(directory):
-        """Free again."""
+        """The lock was released."""
 
 
-def test_a_killed_node_leaves_no_lock_behind(tmp_path):
+def test_lock_is_released_when_holder_is_killed(tmp_path):
     program = (
         "import sys, pathlib, os, signal\n"
         "from zerostate.node.storage.data_dir import hold_data_dir\n"
@@ -41,10 +41,10 @@ def test_a_killed_node_leaves_no_lock_behind(tmp_path):
         assert (tmp_path / LOCK_NAME).read_text() == f"{os.getpid()}\n"
 
 
-def test_a_directory_that_cannot_be_made_is_a_configuration_error(tmp_path):
+def test_uncreatable_directory_raises_config_error(tmp_path):
     (tmp_path / "file").write_text("")
     with (
         pytest.raises(ConfigError, match="data_dir: "),
         hold_data_dir(tmp_path / "file" / "data"),
     ):
-        """Never comes here."""
+        """Unreachable."""

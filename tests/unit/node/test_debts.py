@@ -1,4 +1,4 @@
-"""node.task.payment: what could not be paid is paid later."""
+"""`Debts`: retries of failed payments."""
 
 import pytest
 import trio
@@ -34,7 +34,7 @@ TERMS = PriceTerms(base=10, per_gigafuel=0, max_total=100)
 
 
 class FakeArchive:
-    """Keeps files in memory: the clock is virtual, a disk is not."""
+    """In-memory archive, because disk I/O does not mix with a virtual clock."""
 
     def __init__(self):
         self.files = {}
@@ -49,7 +49,7 @@ class FakeArchive:
         self.files.pop((task_id, name), None)
 
     async def having(self, name):
-        return tuple(task_id for task_id, kept in self.files if kept == name)
+        return tuple(task_id for task_id, file_name in self.files if file_name == name)
 
 
 class FakeDht:
@@ -66,16 +66,16 @@ class FakePeers:
 
 
 class SlowDht:
-    """Finds nobody, and takes for ever to say so."""
+    """A DHT whose lookups never return."""
 
     def __init__(self):
         self.searched = []
-        self.searching = self.most = 0
+        self.searching = self.peak = 0
 
     async def find_peer(self, peer_id):
         self.searched.append(peer_id)
         self.searching += 1
-        self.most = max(self.most, self.searching)
+        self.peak = max(self.peak, self.searching)
         try:
             await trio.sleep_forever()
         finally:
@@ -83,18 +83,18 @@ class SlowDht:
 
 
 class SearchedPeers(FakePeers):
-    """Connected with all but those that are `absent`."""
+    """Connected to every peer except those in `absent`."""
 
     def __init__(self, absent):
         self.dht = SlowDht()
         self.absent = frozenset(absent)
 
     def connected(self):
-        return Everybody(self.absent)
+        return AllPeersExcept(self.absent)
 
 
-class Everybody:
-    """All peers but some."""
+class AllPeersExcept:
+    """The set of all peers except `absent`."""
 
     def __init__(self, absent):
         self.absent = absent
@@ -104,40 +104,40 @@ class Everybody:
 
 
 class FakePayments:
-    """Fails as often as `failures` says; notes what it pays, and when."""
+    """Raises `failures` in order, then succeeds; records payments and attempt times."""
 
     def __init__(self, *failures):
         self.failures = list(failures)
         self.paid = []
         self.tried_at_s = []
 
-    async def pay(self, owed, tell, *, within=None):
+    async def pay(self, owed, on_paid, *, within=None):
         self.tried_at_s.append(trio.current_time())
         if self.failures:
             raise self.failures.pop(0)
         self.paid.append((owed.task_id, owed.due, within))
-        tell(PaymentReport(new_channel_id(), owed.due, 1, verified=True))
+        on_paid(PaymentReport(new_channel_id(), owed.due, 1, verified=True))
 
 
 class Requester:
-    """One requester's debts, which outlive it."""
+    """A restartable requester with a persistent archive."""
 
     def __init__(self):
         self.archive, self.clock = FakeArchive(), FakeClock()
-        self.told = []
+        self.deferred_payments = []
 
     def start(self, *failures, peers=None):
         self.payments = FakePayments(*failures)
         debts = Debts(self.payments, self.archive, peers or FakePeers(), self.clock)
 
         async def paid_later(task_id, payment):
-            self.told.append((task_id, payment.amount))
+            self.deferred_payments.append((task_id, payment.amount))
 
         debts.paid_later = paid_later
         return debts
 
     async def owe(self, executor=PAYEE):
-        """Return what is owed for a task of which all proof is kept, and no debt."""
+        """Archive a task's evidence without a debt file, and return the amount owed."""
         receipt = sealed_receipt(new_task_id(), 10, executor=executor)
         owed = Owed.by(receipt, TERMS)
         module = {"module_sha256": "ab" * 32, "name": "it", "version": "1"}
@@ -148,7 +148,7 @@ class Requester:
         return owed
 
     async def keep_debt(self, debts, owed, within=NO_TRACE):
-        """Keep with the proof that it is to be paid."""
+        """Archive the debt file for `owed`."""
         for name, data in debts.file_for(owed, within).items():
             await self.archive.add(owed.task_id, name, data)
 
@@ -158,19 +158,19 @@ async def run_for(debts, seconds):
         await debts.run()
 
 
-async def test_what_is_paid_at_once_leaves_no_debt():
-    requester, told = Requester(), []
+async def test_immediate_payment_leaves_no_debt():
+    requester, payments = Requester(), []
     debts = requester.start()
     owed = await requester.owe()
     await requester.keep_debt(debts, owed)
-    await debts.pay(owed, told.append)
-    assert [payment.amount for payment in told] == [owed.due] == [10]
+    await debts.pay(owed, payments.append)
+    assert [payment.amount for payment in payments] == [owed.due] == [10]
     assert await requester.archive.having(DEBT_NAME) == ()
     assert len(debts) == 0
     assert set(debts.stats().values()) == {0}
 
 
-async def test_a_payment_that_failed_is_tried_again_less_and_less_often(autojump_clock):
+async def test_failed_payment_is_retried_with_backoff(autojump_clock):
     requester = Requester()
     gone = ChainUnreachableError("the chain is gone")
     debts = requester.start(gone, gone, gone)
@@ -184,7 +184,7 @@ async def test_a_payment_that_failed_is_tried_again_less_and_less_often(autojump
     assert [(task, due) for task, due, _ in requester.payments.paid] == [
         (owed.task_id, owed.due)
     ]
-    assert requester.told == [(owed.task_id, owed.due)]
+    assert requester.deferred_payments == [(owed.task_id, owed.due)]
     first, *later = requester.payments.tried_at_s
     expected = (FIRST_PAUSE_S, 2 * FIRST_PAUSE_S, 4 * FIRST_PAUSE_S)
     for pause_s, at_s in zip(expected, later, strict=True):
@@ -194,7 +194,7 @@ async def test_a_payment_that_failed_is_tried_again_less_and_less_often(autojump
     assert await requester.archive.having(DEBT_NAME) == ()
 
 
-async def test_a_payment_that_a_crash_cut_short_is_made_after_the_restart(
+async def test_interrupted_payment_is_made_after_restart(
     autojump_clock,
 ):
     requester = Requester()
@@ -204,7 +204,7 @@ async def test_a_payment_that_a_crash_cut_short_is_made_after_the_restart(
     assert [task for task, _, _ in requester.payments.paid] == [owed.task_id]
 
 
-async def test_it_is_paid_in_the_trace_of_its_task(autojump_clock):
+async def test_deferred_payment_continues_task_trace(autojump_clock):
     requester = Requester()
     traceparent = f"00-{'ab' * 16}-{'cd' * 8}-01"
     owed = await requester.owe()
@@ -214,13 +214,13 @@ async def test_it_is_paid_in_the_trace_of_its_task(autojump_clock):
     assert within.traceparent == traceparent
 
 
-def test_a_receipt_that_costs_nothing_is_no_debt():
+def test_free_receipt_creates_no_debt():
     free = PriceTerms(base=0, per_gigafuel=0, max_total=0)
     owed = Owed.by(sealed_receipt(new_task_id(), 0), free)
     assert Requester().start().file_for(owed, NO_TRACE) == {}
 
 
-async def test_what_waiting_does_not_mend_is_not_tried_again():
+async def test_permanent_error_is_not_retried():
     requester = Requester()
     debts = requester.start(PriceError("paid already, by another state"))
     owed = await requester.owe()
@@ -231,9 +231,7 @@ async def test_what_waiting_does_not_mend_is_not_tried_again():
     assert await requester.archive.having(DEBT_NAME) == ()
 
 
-async def test_a_debt_that_is_too_old_or_broken_is_given_up_with_a_count(
-    autojump_clock, caplog
-):
+async def test_expired_or_corrupt_debt_is_abandoned_and_counted(autojump_clock, caplog):
     requester = Requester()
     long_ago_ns = requester.clock.wall_ns() - round((MAX_AGE_S + 1) * NS_PER_S)
     for data in (Debt(long_ago_ns, "").as_bytes(), b"{}", b"["):
@@ -246,7 +244,7 @@ async def test_a_debt_that_is_too_old_or_broken_is_given_up_with_a_count(
     assert requester.payments.paid == []
 
 
-async def test_a_debt_whose_proof_made_room_for_newer_tasks_is_given_up_with_a_count(
+async def test_debt_with_evicted_evidence_is_abandoned_and_counted(
     autojump_clock, caplog
 ):
     requester = Requester()
@@ -258,12 +256,12 @@ async def test_a_debt_whose_proof_made_room_for_newer_tasks_is_given_up_with_a_c
     await run_for(debts, 1)
     assert (len(debts), debts.stats()["debts.given_up"]) == (0, 1)
     assert debts.stats()["debts.paid_later"] == 0
-    assert f"{owed.task_id} will not be paid: its proof has made room" in caplog.text
+    assert f"payment for {owed.task_id}: the task's evidence was evicted" in caplog.text
     assert await requester.archive.having(DEBT_NAME) == ()
 
 
 async def owing(requester, count):
-    """Let a requester owe for `count` tasks to as many executors; return to whom."""
+    """Create `count` debts to distinct executors, and return their ids."""
     executors = []
     for _ in range(count):
         owed = await requester.owe(Identity.generate())
@@ -273,7 +271,7 @@ async def owing(requester, count):
     return executors
 
 
-async def test_absent_executors_do_not_hold_up_the_others(autojump_clock):
+async def test_unreachable_executors_do_not_block_other_debts(autojump_clock):
     requester = Requester()
     *absent, _present = await owing(requester, MAX_CONCURRENT)
     debts = requester.start(peers=SearchedPeers(absent))
@@ -283,23 +281,23 @@ async def test_absent_executors_do_not_hold_up_the_others(autojump_clock):
     assert len(debts) == len(absent)
 
 
-async def test_only_a_few_debts_are_tried_at_once_and_each_once(autojump_clock):
+async def test_concurrent_retries_are_limited_and_not_duplicated(autojump_clock):
     requester = Requester()
     peers = SearchedPeers(await owing(requester, MAX_CONCURRENT + 2))
     debts = requester.start(peers=peers)
     await run_for(debts, 2 * REACH_S - LOOK_S)
 
     assert len(peers.dht.searched) == MAX_CONCURRENT + 2
-    assert len(requester.payments.paid) == peers.dht.most == MAX_CONCURRENT
+    assert len(requester.payments.paid) == peers.dht.peak == MAX_CONCURRENT
     assert len(debts) == 2
 
 
 @pytest.mark.parametrize("data", [b"", b"[1]", b'{"version": 2}', b"\xff"])
-def test_what_is_no_debt_is_refused(data):
-    with pytest.raises(StoreCorruptError, match="not a task's debt"):
+def test_from_bytes_rejects_invalid_debt(data):
+    with pytest.raises(StoreCorruptError, match="corrupt debt record"):
         Debt.from_bytes(data)
 
 
-def test_what_is_owed_is_what_the_terms_give_for_the_receipt():
+def test_amount_due_follows_terms_and_receipt():
     receipt = sealed_receipt(new_task_id(), 10)
     assert Owed.by(receipt, TERMS).due == Minor(10)

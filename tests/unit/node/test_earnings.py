@@ -1,4 +1,4 @@
-"""node.storage.earnings: what tasks have earned, kept through a restart and bounded."""
+"""The earnings ledger: persistence, eviction and unpaid task accounting."""
 
 import sqlite3
 from contextlib import closing
@@ -39,27 +39,29 @@ def earned(price=7, requester=ANN, **fields):
     return Earned(payment(price, **fields), requester, ended_unix_ns)
 
 
-class Paid:
-    """Tells the receipts that were paid, and counts who asks."""
+class FakeIsPaid:
+    """Fake `IsPaid` callback that counts its calls."""
 
     def __init__(self, *receipts):
         self.receipts = set(receipts)
-        self.asked = 0
+        self.calls = 0
 
     async def __call__(self, task_id, receipt_sha256):
-        self.asked += 1
+        self.calls += 1
         return receipt_sha256 in self.receipts
 
 
 def open_at(path, *, is_paid=None, clock=None):
-    return open_earnings(path, is_paid=is_paid or Paid(), clock=clock or FakeClock())
+    return open_earnings(
+        path, is_paid=is_paid or FakeIsPaid(), clock=clock or FakeClock()
+    )
 
 
-def made(connection, **settings):
-    return Earnings(connection, is_paid=Paid(), clock=FakeClock(), **settings)
+def make_earnings(connection, **settings):
+    return Earnings(connection, is_paid=FakeIsPaid(), clock=FakeClock(), **settings)
 
 
-async def test_what_was_earned_is_known_after_a_restart(tmp_path):
+async def test_earnings_survive_restart(tmp_path):
     task_id, path = new_task_id(), tmp_path / "earnings.db"
     async with open_at(path) as earnings:
         assert earnings.of(task_id) is None
@@ -70,11 +72,11 @@ async def test_what_was_earned_is_known_after_a_restart(tmp_path):
         assert len(earnings) == 1
 
 
-async def test_it_is_on_disk_as_soon_as_it_is_noted(tmp_path):
+async def test_note_is_durable_on_return(tmp_path):
     task_id, path = new_task_id(), tmp_path / "earnings.db"
     async with open_at(path) as earnings:
         await earnings.note(task_id, earned())
-        # Copied while it is open: what a process that is killed leaves behind.
+        # Copying the open database simulates a killed process.
         copy = tmp_path / "copy.db"
         for suffix in ("", "-wal"):
             data = path.with_name(path.name + suffix).read_bytes()
@@ -83,13 +85,13 @@ async def test_it_is_on_disk_as_soon_as_it_is_noted(tmp_path):
         assert earnings.of(task_id) == payment()
 
 
-async def test_a_task_that_is_free_earns_nothing(tmp_path):
+async def test_free_task_is_not_recorded(tmp_path):
     async with open_at(tmp_path / "earnings.db") as earnings:
         await earnings.note(new_task_id(), earned(0))
         assert len(earnings) == 0
 
 
-async def test_a_task_earns_once_by_the_first_receipt(tmp_path):
+async def test_first_receipt_of_task_wins(tmp_path):
     task_id = new_task_id()
     async with open_at(tmp_path / "earnings.db") as earnings:
         await earnings.note(task_id, earned(7))
@@ -97,38 +99,36 @@ async def test_a_task_earns_once_by_the_first_receipt(tmp_path):
         assert earnings.of(task_id) == payment(7)
 
 
-async def test_the_oldest_is_given_up_first_on_disk_too(tmp_path):
+async def test_oldest_entry_is_evicted_from_memory_and_disk(tmp_path):
     path, tasks = tmp_path / "earnings.db", [new_task_id() for _ in range(4)]
     connection = open_database(path, SCHEMA)
-    earnings = made(connection, max_earnings=2)
+    earnings = make_earnings(connection, max_earnings=2)
     for task_id in tasks:
         await earnings.note(task_id, earned())
     connection.close()
     async with open_at(path) as again:
         assert len(earnings) == len(again) == 2
-        for one in (earnings, again):
-            kept = [one.of(task_id) for task_id in tasks]
-            assert kept == [None, None, payment(), payment()]
+        for ledger in (earnings, again):
+            payments = [ledger.of(task_id) for task_id in tasks]
+            assert payments == [None, None, payment(), payment()]
 
 
-async def test_a_disk_that_refuses_is_logged_and_the_payment_still_accepted(
-    tmp_path, caplog
-):
+async def test_failed_write_is_logged_and_payment_still_accepted(tmp_path, caplog):
     task_id, path = new_task_id(), tmp_path / "earnings.db"
     open_database(path, SCHEMA).close()
     connection = sqlite3.connect(
         f"file:{path}?mode=ro", uri=True, isolation_level=None, check_same_thread=False
     )
-    earnings = made(connection)
+    earnings = make_earnings(connection)
     await earnings.note(task_id, earned())
     connection.close()
 
     assert earnings.of(task_id) == payment()
-    assert f"not noted yet what {task_id} earned" in caplog.text
+    assert f"failed to persist the earnings of {task_id}" in caplog.text
     assert earnings.stats() == {"earnings.not_kept": 1, "earnings.not_looked": 0}
 
 
-async def test_one_process_at_a_time_has_it(tmp_path):
+async def test_ledger_is_locked_against_second_open(tmp_path):
     path = tmp_path / "earnings.db"
     async with open_at(path):
         with pytest.raises(StoreLockedError, match="another process has it open"):
@@ -136,7 +136,7 @@ async def test_one_process_at_a_time_has_it(tmp_path):
                 pass
 
 
-async def test_a_file_that_is_none_is_refused_and_left_alone(tmp_path):
+async def test_non_database_file_is_rejected_and_unchanged(tmp_path):
     path = tmp_path / "earnings.db"
     path.write_bytes(b"no database" * 100)
 
@@ -146,7 +146,7 @@ async def test_a_file_that_is_none_is_refused_and_left_alone(tmp_path):
     assert path.read_bytes() == b"no database" * 100
 
 
-async def test_a_file_of_a_newer_program_is_refused(tmp_path):
+async def test_newer_schema_version_is_rejected(tmp_path):
     path = tmp_path / "earnings.db"
     with closing(sqlite3.connect(path)) as connection:
         connection.executescript("PRAGMA user_version = 99")
@@ -156,8 +156,8 @@ async def test_a_file_of_a_newer_program_is_refused(tmp_path):
             pass
 
 
-async def test_a_task_counts_against_its_requester_until_it_is_paid(tmp_path):
-    path, is_paid = tmp_path / "earnings.db", Paid()
+async def test_task_counts_against_requester_until_paid(tmp_path):
+    path, is_paid = tmp_path / "earnings.db", FakeIsPaid()
     first, second, other = (new_task_id() for _ in range(3))
     async with open_at(path, is_paid=is_paid) as earnings:
         await earnings.note(first, earned(receipt="1" * 64))
@@ -168,41 +168,41 @@ async def test_a_task_counts_against_its_requester_until_it_is_paid(tmp_path):
         await earnings.note_payments(ANN)
         assert earnings.unpaid(ANN) == {second}
         assert earnings.unpaid(BEN) == {other}
-        # Another payment for it is accepted no less: it is refused by the channel.
+        # The entry remains; the channel is what rejects a duplicate payment.
         assert earnings.of(first) == payment(receipt="1" * 64)
 
-    again = Paid()
+    again = FakeIsPaid()
     async with open_at(path, is_paid=again) as earnings:
         await earnings.note_payments(ANN)
         assert earnings.unpaid(ANN) == {second}
         assert earnings.unpaid(BEN) == {other}
-        assert again.asked == 1
+        assert again.calls == 1
 
 
-async def test_who_owes_most_is_named_and_all_that_is_owed_counted(tmp_path):
+async def test_all_unpaid_reports_totals_and_top_debtors(tmp_path):
     clock, many = FakeClock(), [PeerId(f"p{n}") for n in range(MAX_WORST)]
     async with open_at(tmp_path / "earnings.db", clock=clock) as earnings:
         assert earnings.all_unpaid() == Unpaid(0, 0, ())
         for requester in (BEN, *many, BEN, ANN, ANN, ANN):
             await earnings.note(new_task_id(), earned(requester=requester))
 
-        found = earnings.all_unpaid()
-        assert (found.tasks, found.requesters) == (MAX_WORST + 5, MAX_WORST + 2)
-        assert found.worst[:3] == ((ANN, 3), (BEN, 2), ("p0", 1))
-        assert len(found.worst) == MAX_WORST
+        summary = earnings.all_unpaid()
+        assert (summary.tasks, summary.requesters) == (MAX_WORST + 5, MAX_WORST + 2)
+        assert summary.worst[:3] == ((ANN, 3), (BEN, 2), ("p0", 1))
+        assert len(summary.worst) == MAX_WORST
         clock.advance(UNPAID_FOR_S + 1)
         assert earnings.all_unpaid() == Unpaid(0, 0, ())
 
 
-async def test_who_has_paid_is_found_out_without_a_further_task(tmp_path, caplog):
+async def test_run_detects_payments_in_background(tmp_path, caplog):
     broken, paid, last = (new_task_id() for _ in range(3))
-    looked = trio.Event()
+    checked = trio.Event()
 
     async def is_paid(task_id, _receipt):
         if task_id == broken:
             raise StoreUnavailableError("the disk is gone")
         if task_id == last:
-            looked.set()
+            checked.set()
         return task_id == paid
 
     async with open_at(tmp_path / "earnings.db", is_paid=is_paid) as earnings:
@@ -212,36 +212,36 @@ async def test_who_has_paid_is_found_out_without_a_further_task(tmp_path, caplog
         async with trio.open_nursery() as nursery:
             nursery.start_soon(earnings.run)
             with trio.fail_after(10):
-                await looked.wait()
+                await checked.wait()
             nursery.cancel_scope.cancel()
 
         assert earnings.all_unpaid() == Unpaid(2, 2, ((ANN, 1), (BEN, 1)))
         assert earnings.stats()["earnings.not_looked"] == 1
-        assert f"not known whether {ANN} has paid" in caplog.text
+        assert f"failed to check payments from {ANN}" in caplog.text
 
 
-async def test_what_is_being_noted_is_not_in_the_way_of_who_looks(tmp_path):
-    looked, task_id, path = trio.Event(), new_task_id(), tmp_path / "earnings.db"
+async def test_run_tolerates_concurrent_note(tmp_path):
+    checked, task_id, path = trio.Event(), new_task_id(), tmp_path / "earnings.db"
 
     async def is_paid(_task_id, _receipt):
-        looked.set()
+        checked.set()
         return False
 
     async with open_at(path, is_paid=is_paid) as earnings:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(earnings.note, task_id, earned())
-            while not len(earnings):  # in the middle of its writing
+            while not len(earnings):  # until the write is in progress
                 await trio.lowlevel.checkpoint()
             nursery.start_soon(earnings.run)
             with trio.fail_after(10):
-                await looked.wait()
+                await checked.wait()
             nursery.cancel_scope.cancel()
         assert earnings.is_kept(task_id)
     async with open_at(path) as earnings:
         assert earnings.of(task_id) == payment()
 
 
-async def test_what_could_not_be_paid_for_a_week_counts_no_longer(tmp_path):
+async def test_unpaid_task_stops_counting_after_a_week(tmp_path):
     clock, task_id = FakeClock(), new_task_id()
     async with open_at(tmp_path / "earnings.db", clock=clock) as earnings:
         await earnings.note(task_id, earned())
@@ -252,9 +252,9 @@ async def test_what_could_not_be_paid_for_a_week_counts_no_longer(tmp_path):
         assert earnings.of(task_id) == payment()
 
 
-async def test_what_is_given_up_counts_no_longer(tmp_path):
+async def test_evicted_entry_stops_counting_as_unpaid(tmp_path):
     connection = open_database(tmp_path / "earnings.db", SCHEMA)
-    earnings = made(connection, max_earnings=1)
+    earnings = make_earnings(connection, max_earnings=1)
     for task_id in (first := new_task_id(), second := new_task_id()):
         await earnings.note(task_id, earned())
     connection.close()
@@ -263,26 +263,24 @@ async def test_what_is_given_up_counts_no_longer(tmp_path):
     assert earnings.unpaid(ANN) == {second}
 
 
-async def test_a_disk_that_does_not_take_a_payment_finds_it_again_after_a_restart(
-    tmp_path, caplog
-):
+async def test_unpersisted_paid_flag_is_lost_on_restart(tmp_path, caplog):
     task_id, path = new_task_id(), tmp_path / "earnings.db"
     async with open_at(path) as earnings:
         await earnings.note(task_id, earned())
     connection = sqlite3.connect(
         f"file:{path}?mode=ro", uri=True, isolation_level=None, check_same_thread=False
     )
-    earnings = Earnings(connection, is_paid=Paid("a" * 64), clock=FakeClock())
+    earnings = Earnings(connection, is_paid=FakeIsPaid("a" * 64), clock=FakeClock())
     await earnings.note_payments(ANN)
     connection.close()
 
     assert earnings.unpaid(ANN) == set()
-    assert "not noted that 1 tasks are paid" in caplog.text
+    assert "failed to mark 1 tasks as paid" in caplog.text
     async with open_at(path) as earnings:
         assert earnings.unpaid(ANN) == {task_id}
 
 
-async def test_a_file_of_the_first_version_is_migrated_after_a_backup(tmp_path):
+async def test_version_1_database_is_backed_up_and_migrated(tmp_path):
     path, task_id = tmp_path / "earnings.db", new_task_id()
     first_version = Schema(SCHEMA.name, SCHEMA.migrations[:1])
     with closing(open_database(path, first_version)) as connection:
@@ -299,10 +297,10 @@ async def test_a_file_of_the_first_version_is_migrated_after_a_backup(tmp_path):
     assert path.with_name("earnings.db.v1.bak").exists()
 
 
-async def test_what_is_written_off_counts_against_nobody_and_may_still_be_paid(
+async def test_written_off_task_is_not_counted_but_still_payable(
     tmp_path,
 ):
-    clock, path, is_paid = FakeClock(), tmp_path / "earnings.db", Paid("1" * 64)
+    clock, path, is_paid = FakeClock(), tmp_path / "earnings.db", FakeIsPaid("1" * 64)
     paid, unwanted = new_task_id(), new_task_id()
     async with open_at(path, is_paid=is_paid, clock=clock) as earnings:
         await earnings.note(paid, earned(receipt="1" * 64))

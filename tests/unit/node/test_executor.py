@@ -1,4 +1,4 @@
-"""node.task.executor on a network in memory and a virtual clock; the runner is a fake."""
+"""`Executor` with a fake runner, an in-memory network and a virtual clock."""
 
 from dataclasses import replace
 
@@ -26,201 +26,195 @@ from zerostate.units import Minor
 
 
 @pytest.fixture
-async def asked():
-    async with open_asked() as asked:
-        yield asked
+async def harness():
+    async with open_asked() as harness:
+        yield harness
 
 
-async def test_a_task_is_run_as_requested_and_its_payment_expected(
-    asked, autojump_clock
-):
-    await asked.send()
+async def test_request_is_executed_and_payment_expected(harness, autojump_clock):
+    await harness.send()
 
-    (order,) = asked.runner.orders
-    assert (order.task_id, order.guild_id) == (asked.task_id, asked.guild_id)
-    assert order.requester == asked.requester.peer_id
+    (order,) = harness.runner.orders
+    assert (order.task_id, order.guild_id) == (harness.task_id, harness.guild_id)
+    assert order.requester == harness.requester.peer_id
     assert (order.manifest, order.module) == (b"manifest", b"module")
     assert order.input == INPUT
-    ((_, result),) = asked.results
-    assert (result.task_id, result.outcome) == (asked.task_id, "ok")
-    (receipt,) = asked.runner.receipts
+    ((_, result),) = harness.results
+    assert (result.task_id, result.outcome) == (harness.task_id, "ok")
+    (receipt,) = harness.runner.receipts
     assert (result.output, result.receipt) == (b"output", receipt)
     expected = ExpectedPayment(receipt_sha256(receipt), Minor(7))
-    assert asked.earnings.noted == {asked.task_id: expected}
+    assert harness.earnings.noted == {harness.task_id: expected}
 
 
-async def test_what_is_earned_is_noted_before_anybody_has_the_receipt(
-    asked, autojump_clock
-):
+async def test_earnings_are_recorded_before_receipt_is_sent(harness, autojump_clock):
     known = []
 
     async def taken():
-        known.append(asked.earnings.of(asked.task_id))
+        known.append(harness.earnings.of(harness.task_id))
 
-    asked.on_result = [taken]
-    await asked.send()
+    harness.on_result = [taken]
+    await harness.send()
 
-    assert known == [ExpectedPayment(receipt_sha256(*asked.runner.receipts), Minor(7))]
+    assert known == [
+        ExpectedPayment(receipt_sha256(*harness.runner.receipts), Minor(7))
+    ]
 
 
-async def test_a_task_may_be_paid_by_its_manifest_once_it_has_begun(
-    asked, autojump_clock
-):
-    asked.runner.takes_s = 150
-    sealed = seal_manifest(asked.requester.identity, manifest())
-    assert asked.executor.streams(asked.task_id) is None
-    await asked.send(manifest=sealed)
+async def test_streaming_payment_is_expected_once_task_starts(harness, autojump_clock):
+    harness.runner.takes_s = 150
+    sealed = seal_manifest(harness.requester.identity, manifest())
+    assert harness.executor.streams(harness.task_id) is None
+    await harness.send(manifest=sealed)
 
     stream = ExpectedStream(manifest_sha256(sealed), Minor(70))
-    assert asked.executor.streams(asked.task_id) == stream
+    assert harness.executor.streams(harness.task_id) == stream
     await trio.sleep(100)
-    assert asked.earnings.of(asked.task_id) is not None
-    # What was signed before the receipt came may still be on its way.
-    assert asked.executor.streams(asked.task_id) == stream
-    assert asked.executor.streams(new_task_id()) is None
+    assert harness.earnings.of(harness.task_id) is not None
+    # Payments signed before the receipt arrived may still be in flight.
+    assert harness.executor.streams(harness.task_id) == stream
+    assert harness.executor.streams(new_task_id()) is None
 
 
-async def test_of_tasks_that_ended_only_the_newest_are_known(asked, autojump_clock):
-    await asked.send(manifest=manifest())
-    assert asked.executor.streams(asked.task_id) is not None
+async def test_finished_task_streams_are_limited(harness, autojump_clock):
+    await harness.send(manifest=manifest())
+    assert harness.executor.streams(harness.task_id) is not None
     for _ in range(MAX_ENDED):
-        asked.executor._note_ended(new_task_id(), ExpectedStream("5a" * 32, Minor(1)))
-    assert asked.executor.streams(asked.task_id) is None
-    assert len(asked.executor._ended) == MAX_ENDED
+        harness.executor._record_finished(new_task_id(), ExpectedStream("5a" * 32, Minor(1)))
+    assert harness.executor.streams(harness.task_id) is None
+    assert len(harness.executor._ended) == MAX_ENDED
 
 
-async def test_a_failed_task_earns_what_its_receipt_says(asked, autojump_clock):
-    asked.runner.failure = TrapError("unreachable")
-    await asked.send()
+async def test_failed_task_earns_receipt_price(harness, autojump_clock):
+    harness.runner.failure = TrapError("unreachable")
+    await harness.send()
 
-    ((_, result),) = asked.results
-    (receipt,) = asked.runner.receipts
+    ((_, result),) = harness.results
+    (receipt,) = harness.runner.receipts
     assert (result.outcome, result.receipt) == ("trap", receipt)
     expected = ExpectedPayment(receipt_sha256(receipt), Minor(7))
-    assert asked.earnings.noted == {asked.task_id: expected}
+    assert harness.earnings.noted == {harness.task_id: expected}
 
 
-async def test_a_failed_task_is_answered_and_no_payment_expected(asked, autojump_clock):
-    asked.runner.failure = ExecutorBusyError("come again")
-    await asked.send()
+async def test_failure_without_receipt_expects_no_payment(harness, autojump_clock):
+    harness.runner.failure = ExecutorBusyError("come again")
+    await harness.send()
 
-    ((_, result),) = asked.results
+    ((_, result),) = harness.results
     assert (result.outcome, result.message) == ("executor_busy", "come again")
     assert (result.output, result.receipt) == (b"", b"")
-    assert asked.earnings.noted == {}
+    assert harness.earnings.noted == {}
 
 
-async def test_a_task_is_worked_on_no_longer_than_its_guild_lasts(
-    asked, autojump_clock
-):
-    asked.runner.takes_s = 1000
-    await asked.send()
-    assert asked.runner.orders
-    assert not asked.results
+async def test_task_is_aborted_when_guild_ends(harness, autojump_clock):
+    harness.runner.takes_s = 1000
+    await harness.send()
+    assert harness.runner.orders
+    assert not harness.results
 
-    await asked.guilds["requester"].dissolve(asked.guild_id)
+    await harness.guilds["requester"].dissolve(harness.guild_id)
     await trio.sleep(10)
 
-    assert not asked.results
-    assert not asked.runner.receipts
-    assert asked.earnings.noted == {}
+    assert not harness.results
+    assert not harness.runner.receipts
+    assert harness.earnings.noted == {}
 
 
-async def test_a_task_ends_when_its_requester_is_gone(asked, autojump_clock):
-    asked.runner.takes_s = 1000
-    await asked.send()
-    await asked.requester.host.vanish()
+async def test_task_is_aborted_when_requester_disconnects(harness, autojump_clock):
+    harness.runner.takes_s = 1000
+    await harness.send()
+    await harness.requester.host.vanish()
     await trio.sleep(1)
 
-    bid = asked.executor._bid(pb.TaskOffer(asks_again=True), asked.requester.peer_id)
+    bid = harness.executor._bid(
+        pb.TaskOffer(asks_again=True), harness.requester.peer_id
+    )
     assert bid.refusal != "executor_busy"
-    assert not asked.runner.receipts
-    assert asked.earnings.noted == {}
+    assert not harness.runner.receipts
+    assert harness.earnings.noted == {}
 
 
-async def test_who_asks_again_is_refused_unless_its_task_can_begin(autojump_clock):
-    async with open_asked(replace(TERMS, capacity=5)) as asked:
-        asked.runner.takes_s = 105
-        await asked.send()
+async def test_retrying_requester_is_declined_until_worker_is_free(autojump_clock):
+    async with open_asked(replace(TERMS, capacity=5)) as harness:
+        harness.runner.takes_s = 105
+        await harness.send()
 
-        assert (await asked.offer()).refusal == ""
-        assert (await asked.offer(asks_again=True)).refusal == "executor_busy"
+        assert (await harness.offer()).refusal == ""
+        assert (await harness.offer(asks_again=True)).refusal == "executor_busy"
         await trio.sleep(10)
-        called = asked.bids.pop()
-        assert called == pb.TaskBid(task_id=asked.task_id, has_room=True)
-        assert (await asked.offer(asks_again=True)).refusal == ""
+        called = harness.bids.pop()
+        assert called == pb.TaskBid(task_id=harness.task_id, has_room=True)
+        assert (await harness.offer(asks_again=True)).refusal == ""
 
 
-async def test_an_input_that_the_request_does_not_name_is_not_run(
-    asked, autojump_clock
-):
-    asked.input = INPUT + b"!"
-    await asked.send()
+async def test_input_with_wrong_hash_is_not_executed(harness, autojump_clock):
+    harness.input = INPUT + b"!"
+    await harness.send()
 
-    ((_, result),) = asked.results
+    ((_, result),) = harness.results
     assert result.outcome == "evidence"
-    assert "the input is not the one" in result.message
-    assert not asked.runner.orders
+    assert "the input does not match" in result.message
+    assert not harness.runner.orders
 
 
-async def test_a_request_that_names_another_trace_is_refused(asked, autojump_clock):
-    assert await asked.send_refused(trace_id="a" * 32) == {"handler.refused.evidence"}
+async def test_request_with_mismatched_trace_id_is_rejected(harness, autojump_clock):
+    assert await harness.send_refused(trace_id="a" * 32) == {"handler.refused.evidence"}
 
 
-async def test_a_request_that_names_another_guild_is_refused(asked, autojump_clock):
-    refused = await asked.send_refused(guild_id=new_guild_id())
+async def test_request_with_mismatched_guild_id_is_rejected(harness, autojump_clock):
+    refused = await harness.send_refused(guild_id=new_guild_id())
 
     assert refused == {"handler.refused.wire"}
 
 
-async def test_a_request_without_a_task_id_is_refused(asked, autojump_clock):
-    assert await asked.send_refused(task_id="1") == {"handler.refused.wire"}
+async def test_request_with_invalid_task_id_is_rejected(harness, autojump_clock):
+    assert await harness.send_refused(task_id="1") == {"handler.refused.wire"}
 
 
-async def not_expected():
+async def reject_result():
     raise NotAMemberError("no such task")
 
 
-async def answered_late():
+async def respond_late():
     await trio.sleep(RESULT_TIMEOUT_S / RESULT_ATTEMPTS + 1)
 
 
-async def never_answered():
+async def never_respond():
     await trio.sleep_forever()
 
 
-async def test_a_result_that_is_not_confirmed_in_time_is_sent_again_and_acted_on_once(
-    asked, autojump_clock
+async def test_unacknowledged_result_is_resent_and_handled_once(
+    harness, autojump_clock
 ):
-    asked.on_result = [answered_late]
-    await asked.send()
+    harness.on_result = [respond_late]
+    await harness.send()
 
-    assert len(asked.results) == 1
-    assert asked.peers.stats()["requests.sent_again"] == 1
-    assert asked.requester.node.stats()["requests.repeated"] == 1
-    assert len(asked.runner.orders) == 1
-    assert not [name for name in asked.peers.stats() if "handler." in name]
-
-
-async def test_a_result_is_given_up_after_the_last_attempt(asked, autojump_clock):
-    asked.on_result = [never_answered]
-    await asked.send()
-
-    assert asked.peers.stats()["requests.sent_again"] == RESULT_ATTEMPTS - 1
-    assert asked.peers.stats()["handler.refused.request_timeout"] == 1
+    assert len(harness.results) == 1
+    assert harness.peers.stats()["requests.sent_again"] == 1
+    assert harness.requester.node.stats()["requests.repeated"] == 1
+    assert len(harness.runner.orders) == 1
+    assert not [name for name in harness.peers.stats() if "handler." in name]
 
 
-async def test_a_second_request_in_another_trace_is_linked_and_refused(
-    asked, autojump_clock
+async def test_result_delivery_stops_after_last_attempt(harness, autojump_clock):
+    harness.on_result = [never_respond]
+    await harness.send()
+
+    assert harness.peers.stats()["requests.sent_again"] == RESULT_ATTEMPTS - 1
+    assert harness.peers.stats()["handler.refused.request_timeout"] == 1
+
+
+async def test_second_request_in_other_trace_is_linked_and_rejected(
+    harness, autojump_clock
 ):
-    await asked.send()
-    await asked.send()
+    await harness.send()
+    await harness.send()
 
-    assert len(asked.runner.orders) == 1
-    assert asked.peers.stats()["handler.refused.evidence"] == 1
+    assert len(harness.runner.orders) == 1
+    assert harness.peers.stats()["handler.refused.evidence"] == 1
     first, second = [
         span
-        for span in asked.recorder.spans
+        for span in harness.recorder.spans
         if span.name == "p2p.gossip.deliver"
         and span.attributes["message.type"] == "task_request"
     ]
@@ -231,49 +225,45 @@ async def test_a_second_request_in_another_trace_is_linked_and_refused(
 
 
 @pytest.mark.parametrize("takes_s", [1, 1000])
-async def test_a_task_that_was_run_or_still_is_does_not_run_again(
-    asked, autojump_clock, takes_s
-):
-    asked.runner.takes_s = takes_s
-    tracer = asked.requester.recorder.provider.get_tracer("test")
+async def test_duplicate_request_is_not_executed(harness, autojump_clock, takes_s):
+    harness.runner.takes_s = takes_s
+    tracer = harness.requester.recorder.provider.get_tracer("test")
     with tracer.start_as_current_span("both"):
-        await asked.send()
-        await asked.send()
+        await harness.send()
+        await harness.send()
 
-    assert len(asked.runner.orders) == 1
-    (_, result) = asked.results[-1 if takes_s == 1 else 0]
+    assert len(harness.runner.orders) == 1
+    (_, result) = harness.results[-1 if takes_s == 1 else 0]
     assert result.outcome == "executor_busy"
 
 
-async def test_a_result_that_is_refused_is_not_sent_again(asked, autojump_clock):
-    asked.on_result = [not_expected]
-    await asked.send()
+async def test_rejected_result_is_not_resent(harness, autojump_clock):
+    harness.on_result = [reject_result]
+    await harness.send()
 
-    assert len(asked.results) == 1
-    assert asked.peers.stats()["handler.refused.remote"] == 1
+    assert len(harness.results) == 1
+    assert harness.peers.stats()["handler.refused.remote"] == 1
 
 
-async def test_an_offer_is_answered_with_a_bid_at_the_executors_price(
-    asked, autojump_clock
-):
-    assert await asked.offer() == pb.TaskBid(
-        task_id=asked.task_id,
+async def test_offer_gets_bid_at_executor_price(harness, autojump_clock):
+    assert await harness.offer() == pb.TaskBid(
+        task_id=harness.task_id,
         price_base=10,
         price_per_gigafuel=20,
         price_max_total=70,
         tasks_ahead=0,
         valid_ms=30_000,
     )
-    assert not asked.runner.orders
+    assert not harness.runner.orders
 
 
-async def test_a_bid_is_in_the_offers_trace(asked, autojump_clock):
-    tracer = asked.requester.recorder.provider.get_tracer("test")
+async def test_bid_continues_offer_trace(harness, autojump_clock):
+    tracer = harness.requester.recorder.provider.get_tracer("test")
     with tracer.start_as_current_span("task"):
         trace_id = TraceCarrier.inject().trace_id
-        await asked.offer()
+        await harness.offer()
 
-    sent = asked.recorder.named("p2p.message.task_bid")
+    sent = harness.recorder.named("p2p.message.task_bid")
     assert (f"{sent.context.trace_id:032x}", sent.kind.name) == (trace_id, "CLIENT")
 
 
@@ -290,108 +280,104 @@ async def test_a_bid_is_in_the_offers_trace(asked, autojump_clock):
         ({"input_bytes": 101}, "manifest"),
     ],
 )
-async def test_an_offer_that_does_not_suit_is_declined_with_the_reason(
-    asked, autojump_clock, fields, refusal
+async def test_unacceptable_offer_is_declined_with_reason(
+    harness, autojump_clock, fields, refusal
 ):
-    assert await asked.offer(**fields) == pb.TaskBid(
-        task_id=asked.task_id, refusal=refusal
+    assert await harness.offer(**fields) == pb.TaskBid(
+        task_id=harness.task_id, refusal=refusal
     )
 
 
 @pytest.mark.parametrize("fields", [{"task_id": "1"}, {"guild_id": new_guild_id()}])
-async def test_an_offer_that_makes_no_sense_is_refused(asked, autojump_clock, fields):
-    assert await asked.offer_refused(**fields) == {"handler.refused.wire"}
+async def test_malformed_offer_is_rejected(harness, autojump_clock, fields):
+    assert await harness.offer_refused(**fields) == {"handler.refused.wire"}
 
 
-async def test_a_busy_executor_says_so_and_is_asked_again_when_it_is_free(
-    asked, autojump_clock
-):
-    asked.runner.takes_s = 150
-    await asked.send()
-    assert len(asked.runner.orders) == 1
+async def test_busy_executor_declines_until_free(harness, autojump_clock):
+    harness.runner.takes_s = 150
+    await harness.send()
+    assert len(harness.runner.orders) == 1
 
-    assert (await asked.offer()).refusal == "executor_busy"
-    first, asked.task_id = asked.task_id, new_task_id()
-    await asked.send()
-    outcomes = {result.task_id: result.outcome for _, result in asked.results}
-    assert outcomes == {asked.task_id: "executor_busy", first: "ok"}
-    assert len(asked.runner.orders) == 1
-    assert (await asked.offer()).refusal == ""
+    assert (await harness.offer()).refusal == "executor_busy"
+    first, harness.task_id = harness.task_id, new_task_id()
+    await harness.send()
+    outcomes = {result.task_id: result.outcome for _, result in harness.results}
+    assert outcomes == {harness.task_id: "executor_busy", first: "ok"}
+    assert len(harness.runner.orders) == 1
+    assert (await harness.offer()).refusal == ""
 
 
-async def owing(asked, count):
-    """Let the requester owe for `count` tasks."""
+async def owing(harness, count):
+    """Run `count` tasks without paying for them."""
     for _ in range(count):
-        asked.task_id = new_task_id()
-        await asked.send(manifest=manifest())
-    asked.task_id = new_task_id()
+        harness.task_id = new_task_id()
+        await harness.send(manifest=manifest())
+    harness.task_id = new_task_id()
 
 
-async def test_who_does_not_pay_gets_no_further_bid_and_no_further_task(
-    asked, autojump_clock
-):
-    await owing(asked, 2)
-    assert (await asked.offer()).refusal == ""
-    assert asked.earnings.looks == 0
+async def test_requester_at_credit_limit_is_declined(harness, autojump_clock):
+    await owing(harness, 2)
+    assert (await harness.offer()).refusal == ""
+    assert harness.earnings.looks == 0
 
-    await owing(asked, 1)
-    assert (await asked.offer()).refusal == "unpaid_tasks"
-    asked.accepted = trio.Event()
-    await asked.send(manifest=manifest())
+    await owing(harness, 1)
+    assert (await harness.offer()).refusal == "unpaid_tasks"
+    harness.accepted = trio.Event()
+    await harness.send(manifest=manifest())
 
-    (_, result) = asked.results[-1]
-    assert (result.task_id, result.outcome) == (asked.task_id, "unpaid_tasks")
-    assert "3 tasks of yours are under way or not paid, and 3 are" in result.message
-    assert not asked.accepted.is_set()
-    assert len(asked.runner.orders) == 3
+    (_, result) = harness.results[-1]
+    assert (result.task_id, result.outcome) == (harness.task_id, "unpaid_tasks")
+    assert "3 tasks are in progress or unpaid (limit 3)" in result.message
+    assert not harness.accepted.is_set()
+    assert len(harness.runner.orders) == 3
 
 
-async def test_who_has_paid_is_served_again(asked, autojump_clock):
-    await owing(asked, 3)
-    asked.earnings.paid = {next(iter(asked.earnings.owing))}
+async def test_payment_restores_credit(harness, autojump_clock):
+    await owing(harness, 3)
+    harness.earnings.paid = {next(iter(harness.earnings.owing))}
 
-    assert (await asked.offer()).refusal == ""
-    await asked.send(manifest=manifest())
-    assert len(asked.runner.orders) == 4
+    assert (await harness.offer()).refusal == ""
+    await harness.send(manifest=manifest())
+    assert len(harness.runner.orders) == 4
 
 
-async def test_a_task_under_way_counts_as_one_that_is_not_paid(autojump_clock):
-    async with open_asked(replace(TERMS, capacity=5)) as asked:
-        await owing(asked, 2)
-        asked.runner.takes_s = 150
-        await asked.send(manifest=manifest())
+async def test_running_task_counts_against_credit(autojump_clock):
+    async with open_asked(replace(TERMS, capacity=5)) as harness:
+        await owing(harness, 2)
+        harness.runner.takes_s = 150
+        await harness.send(manifest=manifest())
 
-        assert len(asked.earnings.owing) == 2
-        assert (await asked.offer()).refusal == "unpaid_tasks"
+        assert len(harness.earnings.owing) == 2
+        assert (await harness.offer()).refusal == "unpaid_tasks"
         await trio.sleep(100)
-        assert len(asked.earnings.owing) == 3
+        assert len(harness.earnings.owing) == 3
 
 
-async def test_tasks_that_cost_nothing_are_not_counted(autojump_clock):
-    async with open_asked(replace(TERMS, capacity=5, price=None)) as asked:
-        await owing(asked, 2)
-        asked.runner.takes_s = 150
+async def test_free_tasks_do_not_count_against_credit(autojump_clock):
+    async with open_asked(replace(TERMS, capacity=5, price=None)) as harness:
+        await owing(harness, 2)
+        harness.runner.takes_s = 150
         free = manifest(base=0, per_gigafuel=0, max_total=0)
-        await asked.send(manifest=free)
+        await harness.send(manifest=free)
 
-        assert len(asked.runner.orders) == 3
-        assert (await asked.offer()).refusal == ""
+        assert len(harness.runner.orders) == 3
+        assert (await harness.offer()).refusal == ""
 
 
-async def test_a_request_below_the_price_is_declined_without_its_input(
-    asked, autojump_clock
+async def test_underpriced_request_is_declined_before_fetching_input(
+    harness, autojump_clock
 ):
-    await asked.send(manifest=manifest(base=9))
+    await harness.send(manifest=manifest(base=9))
 
-    ((_, result),) = asked.results
+    ((_, result),) = harness.results
     assert (result.outcome, result.receipt) == ("price", b"")
-    assert "asked are 10 and 20 a gigafuel" in result.message
-    assert not asked.accepted.is_set()
-    assert not asked.runner.orders
+    assert "charges 10 plus 20 per gigafuel" in result.message
+    assert not harness.accepted.is_set()
+    assert not harness.runner.orders
 
 
-def wanting(**fields):
-    """Return a manifest at the executor's price that wants more than it gives."""
+def manifest_with(**fields):
+    """Return a manifest at the executor's price, with `fields` overridden."""
     return manifest().model_copy(update=fields)
 
 
@@ -399,44 +385,51 @@ def wanting(**fields):
     ("fields", "problem"),
     [
         (
-            {"manifest": wanting(limits=Limits(fuel=GIGAFUEL, wall_s=31.0))},
+            {"manifest": manifest_with(limits=Limits(fuel=GIGAFUEL, wall_s=31.0))},
             "limits.wall_s: 31.0; this executor's max_task_wall_s is 30.0",
         ),
         (
-            {"manifest": wanting(limits=Limits(fuel=GIGAFUEL, memory_bytes=65 << 20))},
+            {
+                "manifest": manifest_with(
+                    limits=Limits(fuel=GIGAFUEL, memory_bytes=65 << 20)
+                )
+            },
             "limits.memory_bytes",
         ),
-        ({"manifest": wanting(capabilities=("gpu",))}, "'gpu' is not offered here"),
+        (
+            {"manifest": manifest_with(capabilities=("gpu",))},
+            "'gpu' is not offered here",
+        ),
         ({"manifest": manifest(), "module_bytes": 101}, "module: 101 bytes"),
         ({"manifest": manifest(), "input_bytes": 101}, "input: 101 bytes"),
     ],
 )
-async def test_a_request_beyond_the_limits_is_declined_without_its_input(
-    asked, autojump_clock, fields, problem
+async def test_request_exceeding_limits_is_declined_before_fetching_input(
+    harness, autojump_clock, fields, problem
 ):
-    await asked.send(**fields)
+    await harness.send(**fields)
 
-    ((_, result),) = asked.results
+    ((_, result),) = harness.results
     assert (result.outcome, result.receipt) == ("manifest", b"")
     assert problem in result.message
-    assert not asked.accepted.is_set()
-    assert not asked.runner.orders
+    assert not harness.accepted.is_set()
+    assert not harness.runner.orders
 
 
-async def test_a_request_at_the_price_is_run(asked, autojump_clock):
-    await asked.send(manifest=manifest())
+async def test_request_at_executor_price_is_executed(harness, autojump_clock):
+    await harness.send(manifest=manifest())
 
-    assert len(asked.runner.orders) == 1
+    assert len(harness.runner.orders) == 1
 
 
-async def test_nothing_is_taken_on_a_disk_that_is_almost_full(autojump_clock):
-    async with open_asked() as asked:
-        asked.results_kept.full = StoreUnavailableError("3 MiB are free")
-        assert (await asked.offer()).refusal == "store_unavailable"
-        await asked.send()
-        ((_, result),) = asked.results
+async def test_low_disk_space_declines_offers_and_requests(autojump_clock):
+    async with open_asked() as harness:
+        harness.results_kept.full = StoreUnavailableError("3 MiB are free")
+        assert (await harness.offer()).refusal == "store_unavailable"
+        await harness.send()
+        ((_, result),) = harness.results
         assert (result.outcome, result.message) == (
             "store_unavailable",
             "3 MiB are free",
         )
-        assert not asked.runner.orders
+        assert not harness.runner.orders

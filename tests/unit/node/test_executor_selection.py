@@ -1,4 +1,4 @@
-"""node.task.hiring in virtual time: a refusal leads on to the other executors."""
+"""Executor selection in virtual time: falling back to other executors after a rejection."""
 
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -22,17 +22,17 @@ ANY_PRICE = {"capabilities": ("wasm",)}
 WITNESS = {"capabilities": ("witness",)}
 
 
-def asking(base):
+def priced_at(base):
     return {**ANY_PRICE, "price_base": base, "price_per_gigafuel": 0}
 
 
-class AmpleMeans:
+class UnlimitedFunds:
     async def require_means(self, _executor, _terms):
         """Every executor can be paid."""
 
 
 class Network:
-    """The requester "a", and executors that accept unless `refusals` has some left."""
+    """Requester "a", and executors that accept once their `refusals` are used up."""
 
     def __init__(self, world):
         self.world = world
@@ -42,13 +42,13 @@ class Network:
             world,
             history=ExecutorHistory(),
             begun=NothingBegun(),
-            payments=AmpleMeans(),
+            payments=UnlimitedFunds(),
         )
         self.hiring = executor_selection.Hiring(parts, Assignments(parts, late=None))
         for name in world.offers:
-            world.guilds[name].on_message("task_request", self._answering(name))
+            world.guilds[name].on_message("task_request", self._request_handler(name))
 
-    def _answering(self, name):
+    def _request_handler(self, name):
         async def on_request(_guild_id, message):
             task_id = pb.TaskRequest.FromString(message.body).task_id
             kind, body = "task_accept", pb.TaskAccept(task_id=task_id)
@@ -97,15 +97,15 @@ async def open_network(**offers):
 @pytest.mark.parametrize(
     "refusal", ["price", "manifest", "unpaid_tasks", "store_unavailable"]
 )
-async def test_the_first_to_join_does_not_decide_for_all(autojump_clock, refusal):
-    first = asking(101) if refusal == "price" else ANY_PRICE
+async def test_rejection_by_first_joiner_falls_back_to_second(autojump_clock, refusal):
+    first = priced_at(101) if refusal == "price" else ANY_PRICE
     async with open_network(first=first, second=ANY_PRICE) as network:
         network.refusals["first"] = [refusal]
         network.joins_late("second")
 
-        hired = await network.find()
+        accepted = await network.find()
 
-    assert hired.assignment.executor == id_of("second")
+    assert accepted.assignment.executor == id_of("second")
     assert network.stages == [
         "guild.formed",
         "task.declined",
@@ -114,43 +114,45 @@ async def test_the_first_to_join_does_not_decide_for_all(autojump_clock, refusal
     ]
 
 
-async def test_after_a_refusal_the_guild_has_as_many_members(autojump_clock):
-    async with open_network(first=asking(101), w=WITNESS, second=ANY_PRICE) as network:
+async def test_retry_guild_has_same_size(autojump_clock):
+    async with open_network(
+        first=priced_at(101), w=WITNESS, second=ANY_PRICE
+    ) as network:
         network.joins_late("second")
 
-        hired = await network.find(members=2)
+        accepted = await network.find(members=2)
 
-    assert hired.assignment.executor == id_of("second")
-    assert (network.guilds, len(hired.guild.members)) == (2, 3)
+    assert accepted.assignment.executor == id_of("second")
+    assert (network.guilds, len(accepted.guild.members)) == (2, 3)
 
 
-async def test_a_task_waits_for_the_busy_executor_that_it_can_afford(autojump_clock):
-    async with open_network(first=asking(101), second=ANY_PRICE) as network:
+async def test_task_waits_for_affordable_busy_executor(autojump_clock):
+    async with open_network(first=priced_at(101), second=ANY_PRICE) as network:
         network.refusals["second"] = ["executor_busy"] * 3
         network.joins_late("second")
 
-        hired = await network.find()
+        accepted = await network.find()
 
-    assert hired.assignment.executor == id_of("second")
+    assert accepted.assignment.executor == id_of("second")
     assert network.guilds == 5
 
 
-async def test_an_executor_at_work_for_us_may_join_very_late(autojump_clock):
-    async with open_network(first=asking(101), second=ANY_PRICE) as network:
+async def test_known_working_executor_may_join_late(autojump_clock):
+    async with open_network(first=priced_at(101), second=ANY_PRICE) as network:
         with network.hiring.at_work(await network.find(), network.task):
             until_s = trio.current_time() + 3 * executor_selection.FORMING_S
             network.world.network.loses = lambda _topic, _sender, receiver: (
                 receiver == id_of("second") and trio.current_time() < until_s
             )
 
-            hired = await network.find()
+            accepted = await network.find()
 
-    assert hired.assignment.executor == id_of("second")
+    assert accepted.assignment.executor == id_of("second")
 
 
 @pytest.mark.parametrize("late", ["cheap", "costly"])
-async def test_the_error_names_the_lowest_price_of_all_guilds(autojump_clock, late):
-    async with open_network(cheap=asking(101), costly=asking(999)) as network:
+async def test_error_suggests_lowest_price_across_guilds(autojump_clock, late):
+    async with open_network(cheap=priced_at(101), costly=priced_at(999)) as network:
         network.joins_late(late)
 
         with pytest.raises(NoExecutorError, match=r'none of 2 .* \(2\).*"base": 101,'):
@@ -159,8 +161,8 @@ async def test_the_error_names_the_lowest_price_of_all_guilds(autojump_clock, la
     assert network.guilds == 2
 
 
-async def test_the_error_repeats_why_an_earlier_guild_refused(autojump_clock):
-    async with open_network(small=ANY_PRICE, costly=asking(999)) as network:
+async def test_error_includes_rejections_from_earlier_guilds(autojump_clock):
+    async with open_network(small=ANY_PRICE, costly=priced_at(999)) as network:
         network.refusals["small"] = ["manifest"]
         network.joins_late("costly")
 
@@ -168,8 +170,8 @@ async def test_the_error_repeats_why_an_earlier_guild_refused(autojump_clock):
             await network.find()
 
 
-async def test_the_only_peers_refusal_is_reported_at_once(autojump_clock):
-    async with open_network(only=asking(101)) as network:
+async def test_sole_peer_rejection_is_raised_immediately(autojump_clock):
+    async with open_network(only=priced_at(101)) as network:
         began_s = trio.current_time()
 
         with pytest.raises(NoExecutorError, match=r"the only executor .*: price;"):
@@ -178,7 +180,7 @@ async def test_the_only_peers_refusal_is_reported_at_once(autojump_clock):
         assert trio.current_time() == began_s
 
 
-async def test_the_refusal_is_reported_if_no_other_executor_joins(autojump_clock):
+async def test_rejection_is_raised_if_no_other_executor_joins(autojump_clock):
     async with open_network(only=ANY_PRICE, w=WITNESS) as network:
         network.refusals["only"] = ["manifest"]
         began_s = trio.current_time()
@@ -191,8 +193,8 @@ async def test_the_refusal_is_reported_if_no_other_executor_joins(autojump_clock
         )
 
 
-async def test_the_search_ends_however_many_refuse(autojump_clock, monkeypatch):
+async def test_search_stops_after_max_refusals(autojump_clock, monkeypatch):
     monkeypatch.setattr(executor_selection, "MAX_REFUSALS", 2)
-    async with open_network(**dict.fromkeys("bcd", asking(101))) as network:
+    async with open_network(**dict.fromkeys("bcd", priced_at(101))) as network:
         with pytest.raises(NoExecutorError, match="none of 2 "):
             await network.find()

@@ -1,4 +1,4 @@
-"""node.storage.history: how executors did, in memory and on disk."""
+"""Executor history: reliability estimates and persistence."""
 
 import json
 import stat
@@ -26,18 +26,18 @@ from zerostate.node.storage.history import (
 ANN, BEN = (Identity(bytes([number]) * 32).peer_id for number in (1, 2))
 
 
-def test_nobody_knows_who_was_never_asked():
+def test_unknown_executor_has_reliability_one_half():
     assert Record().reliability == Fraction(1, 2)
 
 
-def test_reliability_is_by_laplaces_rule():
+def test_reliability_follows_rule_of_succession():
     record = Record(completed=3, failed=1, lost=1, late=1, declined=2)
 
     assert record.reliability == Fraction(4, 10)
     assert Record(lost=2).reliability == Fraction(1, 4)
 
 
-def test_what_was_lately_says_more_than_what_was_long_ago():
+def test_recent_outcomes_outweigh_old_ones():
     record = Record()
     for _ in range(10 * MAX_COUNTED_TASKS):
         record = record.plus("completed")
@@ -49,7 +49,7 @@ def test_what_was_lately_says_more_than_what_was_long_ago():
     assert record.reliability < Fraction(1, 2)
 
 
-def test_who_was_heard_of_longest_ago_is_forgotten_first():
+def test_least_recently_used_executor_is_evicted():
     history = ExecutorHistory()
     for number in range(MAX_EXECUTORS):
         history.note(f"peer-{number}", "completed")
@@ -62,7 +62,7 @@ def test_who_was_heard_of_longest_ago_is_forgotten_first():
     assert history.of("new") == Record(late=1)
 
 
-def test_what_is_written_is_read_again_in_the_same_order():
+def test_serialisation_round_trip_preserves_order():
     history = ExecutorHistory()
     for executor, ending in (
         (ANN, "completed"),
@@ -80,7 +80,7 @@ def test_what_is_written_is_read_again_in_the_same_order():
 GOOD = {"completed": 1, "failed": 0, "lost": 0, "late": 0}
 
 
-def test_a_file_from_before_declined_tasks_counted_has_none():
+def test_missing_declined_count_defaults_to_zero():
     document = {"version": 1, "executors": {ANN: GOOD}}
     history = ExecutorHistory.from_bytes(json.dumps(document).encode())
 
@@ -104,12 +104,12 @@ def test_a_file_from_before_declined_tasks_counted_has_none():
         json.dumps({"version": 1, "executors": {ANN: 1}}).encode(),
     ],
 )
-def test_what_is_no_history_is_refused(document):
+def test_from_bytes_rejects_invalid_history(document):
     with pytest.raises(StoreCorruptError):
         ExecutorHistory.from_bytes(document)
 
 
-async def test_a_history_outlives_a_restart(tmp_path):
+async def test_history_survives_restart(tmp_path):
     path = tmp_path / "executors.json"
     async with open_history(path) as history:
         history.note(ANN, "completed")
@@ -117,10 +117,10 @@ async def test_a_history_outlives_a_restart(tmp_path):
         assert history.of(ANN) == Record(completed=1)
 
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
-    assert [each.name for each in tmp_path.iterdir()] == ["executors.json"]
+    assert [entry.name for entry in tmp_path.iterdir()] == ["executors.json"]
 
 
-async def test_a_history_is_written_while_the_node_runs(tmp_path):
+async def test_history_is_written_in_background(tmp_path):
     path = tmp_path / "executors.json"
     async with open_history(path) as history:
         history.note(ANN, "lost")
@@ -130,20 +130,18 @@ async def test_a_history_is_written_while_the_node_runs(tmp_path):
         assert ExecutorHistory.from_bytes(path.read_bytes()).of(ANN) == Record(lost=1)
 
 
-async def test_at_the_end_nothing_is_written_while_a_write_is_under_way(
-    tmp_path, nursery
-):
+async def test_final_write_waits_for_write_in_progress(tmp_path, nursery):
     path = tmp_path / "executors.json"
-    begun, may_end, busy = threading.Event(), threading.Event(), threading.Lock()
-    at_once = []
+    started, may_end, busy = threading.Event(), threading.Event(), threading.Lock()
+    concurrent_writes = []
 
     def write(to, data):
         if not busy.acquire(blocking=False):
-            at_once.append(data)
+            concurrent_writes.append(data)
             return
         with ExitStack() as stack:
             stack.callback(busy.release)
-            begun.set()
+            started.set()
             may_end.wait(10)
             replace_file(to, data)
 
@@ -153,16 +151,16 @@ async def test_at_the_end_nothing_is_written_while_a_write_is_under_way(
 
     async with open_history(path, write=write) as history:
         history.note(ANN, "lost")
-        await trio.to_thread.run_sync(begun.wait, 10)
+        await trio.to_thread.run_sync(started.wait, 10)
         history.note(BEN, "late")
         nursery.start_soon(end_write)
 
-    assert at_once == []
-    kept = ExecutorHistory.from_bytes(path.read_bytes())
-    assert (kept.of(ANN), kept.of(BEN)) == (Record(lost=1), Record(late=1))
+    assert concurrent_writes == []
+    stored = ExecutorHistory.from_bytes(path.read_bytes())
+    assert (stored.of(ANN), stored.of(BEN)) == (Record(lost=1), Record(late=1))
 
 
-async def test_where_nothing_was_noted_nothing_is_written(tmp_path):
+async def test_unchanged_history_is_not_written(tmp_path):
     path = tmp_path / "executors.json"
     async with open_history(path):
         pass
@@ -171,7 +169,7 @@ async def test_where_nothing_was_noted_nothing_is_written(tmp_path):
 
 
 @pytest.mark.parametrize("content", [b"{", b" " * (MAX_FILE_BYTES + 1)])
-async def test_a_file_that_cannot_be_read_begins_anew_and_says_so(
+async def test_unreadable_file_logs_warning_and_resets_history(
     tmp_path, caplog, content
 ):
     path = tmp_path / "executors.json"
@@ -179,18 +177,18 @@ async def test_a_file_that_cannot_be_read_begins_anew_and_says_so(
     async with open_history(path) as history:
         history.note(ANN, "completed")
 
-    assert "begins anew" in caplog.text
+    assert "starting with an empty executor history" in caplog.text
     assert ExecutorHistory.from_bytes(path.read_bytes()).of(ANN).completed == 1
 
 
-async def test_a_disk_that_takes_nothing_costs_only_the_memory_of_it(tmp_path, caplog):
+async def test_write_failure_is_only_logged(tmp_path, caplog):
     async with open_history(tmp_path / "missing" / "executors.json") as history:
         history.note(ANN, "completed")
 
-    assert "is not kept" in caplog.text
+    assert "failed to save the executor history" in caplog.text
 
 
-def test_a_file_has_all_or_what_it_had(tmp_path):
+def test_failed_replace_file_leaves_contents_unchanged(tmp_path):
     path = tmp_path / "file"
     replace_file(path, b"first")
     (tmp_path / "file.new").mkdir()

@@ -1,4 +1,4 @@
-"""node.storage.begun: what a task consists of outlasts a restart, and no longer than it must."""
+"""Stored submissions of pending tasks: persistence and cleanup."""
 
 from pathlib import Path
 
@@ -41,18 +41,18 @@ def files_in(directory):
     ]
 
 
-async def test_a_submission_is_as_it_was_after_a_restart(tmp_path):
+async def test_submission_survives_restart(tmp_path):
     task_id = new_task_id()
     await BegunTasks(tmp_path).keep(task_id, BEGUN, (SUBMISSION, FILES))
     assert await BegunTasks(tmp_path).submission(task_id) == (SUBMISSION, FILES)
 
 
 @pytest.mark.parametrize("end", ["asked", "ended", "unknown"])
-async def test_a_submission_is_deleted_when_it_is_not_needed(tmp_path, end):
+async def test_submission_is_deleted_when_no_longer_needed(tmp_path, end):
     tasks, task_id, other = BegunTasks(tmp_path), new_task_id(), new_task_id()
-    for each in (task_id, other):
-        await tasks.keep(each, BEGUN, (SUBMISSION, FILES))
-    # Two submissions and their parts, which both have, once: each by three names.
+    for pending_id in (task_id, other):
+        await tasks.keep(pending_id, BEGUN, (SUBMISSION, FILES))
+    # Two submission files, plus one shared module and one shared input.
     assert len({path.stat().st_ino for path in files_in(tmp_path)}) == 4
     if end == "asked":
         await tasks.keep(task_id, asked(task_id))
@@ -68,9 +68,7 @@ async def test_a_submission_is_deleted_when_it_is_not_needed(tmp_path, end):
     assert files_in(tmp_path) == []
 
 
-async def test_a_submission_is_not_kept_on_a_disk_that_it_would_fill(
-    tmp_path, monkeypatch
-):
+async def test_submission_is_not_stored_when_disk_space_is_low(tmp_path, monkeypatch):
     monkeypatch.setattr("zerostate.node.storage.pending_tasks.MIN_FREE_BYTES", 1 << 62)
     tasks, task_id = BegunTasks(tmp_path), new_task_id()
     await tasks.keep(task_id, BEGUN, (SUBMISSION, FILES))
@@ -79,7 +77,7 @@ async def test_a_submission_is_not_kept_on_a_disk_that_it_would_fill(
 
 
 @pytest.mark.parametrize("document", [b"{", b"{}", b'{"version": 2}'])
-async def test_what_is_no_submission_is_refused(tmp_path, document):
+async def test_corrupt_submission_is_rejected(tmp_path, document):
     tasks, task_id = BegunTasks(tmp_path), new_task_id()
     await tasks.keep(task_id, BEGUN, (SUBMISSION, FILES))
     (tmp_path / SUBMISSIONS_NAME / task_id / "order").write_bytes(document)

@@ -1,4 +1,4 @@
-"""node.task.late_results: what comes when nobody waits for it takes a bounded room."""
+"""`LateResults`: buffer limits and sender checks."""
 
 from dataclasses import replace
 
@@ -19,7 +19,7 @@ def piece(task_id, offset=0):
     return pb.TaskResult(task_id=task_id, output=b"12", offset=offset, is_piece=True)
 
 
-async def test_the_oldest_long_output_makes_room_for_one_too_many(tmp_path):
+async def test_oldest_chunked_output_is_evicted(tmp_path):
     begun = BegunTasks(tmp_path)
     tasks = [new_task_id() for _ in range(MAX_IN_PIECES + 1)]
     for task_id in tasks:
@@ -29,11 +29,11 @@ async def test_the_oldest_long_output_makes_room_for_one_too_many(tmp_path):
         await late.take(piece(task_id), EXECUTOR.peer_id)
 
     await late.take(piece(tasks[-1], offset=2), EXECUTOR.peer_id)
-    with pytest.raises(WireError, match="0 bytes are here"):
+    with pytest.raises(WireError, match="offset 2; expected 0"):
         await late.take(piece(tasks[0], offset=2), EXECUTOR.peer_id)
 
 
-async def test_only_who_was_asked_may_send_a_result(tmp_path):
+async def test_result_from_unassigned_peer_is_rejected(tmp_path):
     begun, task_id = BegunTasks(tmp_path), new_task_id()
     archive = TaskArchive(tmp_path / "tasks")
     late = LateResults(begun, archive, proofs=None, debts=None)
@@ -44,8 +44,8 @@ async def test_only_who_was_asked_may_send_a_result(tmp_path):
             await late.take(piece(task_id), Identity.generate().peer_id)
 
 
-async def test_after_a_restart_too_only_who_has_earned_it_is_told_that_it_has(tmp_path):
-    """Who had the task first, and was given up, learns that its work is not paid."""
+async def test_only_final_executor_is_acknowledged_after_restart(tmp_path):
+    """A replaced executor must learn that its work will not be paid."""
     task_id, first = new_task_id(), Identity.generate()
     begun = BegunTasks(tmp_path / "begun")
     await begun.keep(task_id, asked(task_id))

@@ -1,4 +1,4 @@
-"""node.config: one file of settings, every problem at once."""
+"""Loading and validation of `NodeConfig`."""
 
 import json
 from pathlib import Path
@@ -22,14 +22,14 @@ def load(tmp_path, fields):
     return NodeConfig.load(path)
 
 
-def test_a_minimal_file_is_enough(tmp_path):
+def test_minimal_config_uses_defaults(tmp_path):
     config = load(tmp_path, {"service_name": "a", "data_dir": str(tmp_path)})
 
     assert config.control_socket == tmp_path / "control.sock"
     assert config.listen == ("/ip4/127.0.0.1/tcp/0",)
 
 
-def test_the_file_may_be_toml_or_have_comments(tmp_path):
+def test_toml_and_commented_json_are_supported(tmp_path):
     toml, commented = tmp_path / "node.toml", tmp_path / "node.json"
     toml.write_text('service_name = "a"\ndata_dir = "d"\n[p2p]\nping_misses = 4')
     commented.write_text(
@@ -40,7 +40,7 @@ def test_the_file_may_be_toml_or_have_comments(tmp_path):
     assert NodeConfig.load(toml).p2p_config.ping_misses == 4
 
 
-def test_blanks_around_a_text_do_not_belong_to_it(tmp_path):
+def test_whitespace_around_strings_is_stripped(tmp_path):
     peer_id = Identity.generate().peer_id
     config = load(
         tmp_path,
@@ -59,7 +59,7 @@ def test_blanks_around_a_text_do_not_belong_to_it(tmp_path):
     assert config.listen == ("/ip4/127.0.0.1/tcp/1",)
 
 
-def test_known_peers_are_checked(tmp_path):
+def test_known_peer_ids_are_validated(tmp_path):
     peer_id = Identity.generate().peer_id
     fields = {"service_name": "a", "data_dir": str(tmp_path)}
 
@@ -68,32 +68,32 @@ def test_known_peers_are_checked(tmp_path):
         load(tmp_path, {**fields, "known": ["nobody"]})
 
 
-def test_every_problem_is_reported_at_once(tmp_path):
+def test_all_problems_are_reported_together(tmp_path):
     fields = {"service_name": "", "export_delay_s": 0, "unknown": 1}
     with pytest.raises(ConfigError) as caught:
         load(tmp_path, fields)
 
-    places = {problem.split(":")[0] for problem in caught.value.problems}
-    assert places == {"service_name", "data_dir", "export_delay_s", "unknown"}
+    keys = {problem.split(":")[0] for problem in caught.value.problems}
+    assert keys == {"service_name", "data_dir", "export_delay_s", "unknown"}
 
 
 @pytest.mark.parametrize("text", ["", "{", "[]", " " * (MAX_CONFIG_BYTES + 1)])
-def test_a_file_that_is_no_json_object_is_refused(tmp_path, text):
+def test_invalid_or_oversized_document_is_rejected(tmp_path, text):
     with pytest.raises(ConfigError):
         load(tmp_path, text)
 
 
-def test_a_missing_file_is_named(tmp_path):
+def test_missing_file_error_includes_path(tmp_path):
     with pytest.raises(ConfigError, match=r"missing\.json"):
         NodeConfig.load(tmp_path / "missing.json")
 
 
-def test_a_directory_too_deep_for_a_socket_is_refused(tmp_path):
+def test_data_dir_too_long_for_socket_is_rejected(tmp_path):
     with pytest.raises(ConfigError, match="shorter directory"):
         load(tmp_path, {"service_name": "a", "data_dir": str(tmp_path / ("x" * 120))})
 
 
-def test_a_trust_policy_is_read_and_checked(tmp_path):
+def test_trust_policy_is_parsed_and_validated(tmp_path):
     fields = {"service_name": "a", "data_dir": str(tmp_path)}
     trust = {"known": "continue", "stranger": "ignore"}
     config = load(tmp_path, {**fields, "trust": trust})
@@ -103,7 +103,7 @@ def test_a_trust_policy_is_read_and_checked(tmp_path):
         load(tmp_path, {**fields, "trust": {"banned": "continue", "nobody": 1}})
 
 
-def test_the_network_is_configured_as_the_file_says(tmp_path):
+def test_p2p_config_reflects_settings(tmp_path):
     known, denied = (Identity.generate().peer_id for _ in range(2))
     address = f"/ip4/127.0.0.1/tcp/4001/p2p/{known}"
     config = load(
@@ -143,9 +143,7 @@ def test_the_network_is_configured_as_the_file_says(tmp_path):
         ({"ping_timeout_s": 1e9}, "not between"),
     ],
 )
-def test_what_is_wrong_with_the_networks_other_settings_is_told(
-    tmp_path, settings, problem
-):
+def test_invalid_p2p_setting_is_reported(tmp_path, settings, problem):
     fields = {"service_name": "a", "data_dir": str(tmp_path), "p2p": settings}
     with pytest.raises(ConfigError, match="p2p: ") as caught:
         load(tmp_path, fields)
@@ -183,7 +181,7 @@ def test_what_is_wrong_with_the_networks_other_settings_is_told(
         ("max_task_memory_bytes", (1 << 30) + 1),
     ],
 )
-def test_each_setting_of_the_service_is_checked(tmp_path, name, value):
+def test_invalid_node_setting_is_rejected(tmp_path, name, value):
     fields = {"service_name": "a", "data_dir": str(tmp_path), name: value}
     with pytest.raises(ConfigError, match=f"^{name}: "):
         load(tmp_path, fields)
@@ -193,19 +191,19 @@ def test_each_setting_of_the_service_is_checked(tmp_path, name, value):
     "name", ["loop_stuck_after_s", "export_delay_s", "heartbeat_interval_s"]
 )
 @pytest.mark.parametrize("number", ["1e400", "NaN", "-Infinity"])
-def test_a_time_without_end_is_refused(tmp_path, name, number):
+def test_non_finite_duration_is_rejected(tmp_path, name, number):
     text = f'{{"service_name": "a", "data_dir": "x", "{name}": {number}}}'
     with pytest.raises(ConfigError, match=f"^{name}: "):
         load(tmp_path, text)
 
 
-def test_what_a_layer_refuses_is_told_by_the_key_in_the_file(tmp_path):
+def test_layer_error_uses_config_file_key(tmp_path):
     fields = {"service_name": "a", "data_dir": str(tmp_path)}
     with pytest.raises(ConfigError, match=r"^price_base, price_per_gigafuel: "):
         load(tmp_path, {**fields, "price_base": 5})
 
 
-def test_what_a_peer_is_to_its_guilds_is_configured_as_the_file_says(tmp_path):
+def test_guild_config_reflects_settings(tmp_path):
     fields = {"service_name": "a", "data_dir": str(tmp_path)}
     offer = {"capabilities": ["wasm"], "price_base": 5, "price_per_gigafuel": 0}
     config = load(tmp_path, {**fields, **offer}).guild_config
@@ -221,13 +219,13 @@ def test_what_a_peer_is_to_its_guilds_is_configured_as_the_file_says(tmp_path):
 NODE = {"url": "http://127.0.0.1:8545", "contract": "0x" + "Ab" * 20}
 
 
-def test_without_a_chain_channels_are_promises(tmp_path):
+def test_payment_config_defaults_to_no_chain(tmp_path):
     config = load(tmp_path, {"service_name": "a", "data_dir": str(tmp_path)})
 
     assert config.payment_config == PaymentConfig(data_dir=tmp_path)
 
 
-def test_the_chain_is_configured_as_the_file_says(tmp_path):
+def test_payment_config_reflects_chain_settings(tmp_path):
     fields = {
         "service_name": "a",
         "data_dir": str(tmp_path),
@@ -257,7 +255,7 @@ def test_the_chain_is_configured_as_the_file_says(tmp_path):
     assert payment.passphrase_file == Path("/secret")
 
 
-def test_a_chain_of_no_id_is_the_embedded_one(tmp_path):
+def test_chain_id_defaults_to_embedded_chain(tmp_path):
     fields = {"service_name": "a", "data_dir": str(tmp_path), "chain": NODE}
 
     assert load(tmp_path, fields).payment_config.chain_id == 31337
@@ -287,17 +285,17 @@ def test_a_chain_of_no_id_is_the_embedded_one(tmp_path):
         ({**NODE, "data_dir": "/"}, ["data_dir: there is no such setting"]),
     ],
 )
-def test_all_that_is_wrong_with_a_chain_is_told_at_once(tmp_path, chain, problems):
+def test_all_chain_problems_are_reported_together(tmp_path, chain, problems):
     fields = {"service_name": "a", "data_dir": str(tmp_path), "chain": chain}
     with pytest.raises(ConfigError, match=r"^chain: ") as caught:
         load(tmp_path, fields)
 
-    (told,) = caught.value.problems
-    assert [problem in told for problem in problems] == [True] * len(problems)
-    assert told.count("; ") >= len(problems) - 1
+    (message,) = caught.value.problems
+    assert [problem in message for problem in problems] == [True] * len(problems)
+    assert message.count("; ") >= len(problems) - 1
 
 
-def test_a_chains_address_may_be_a_secret_and_is_never_shown(tmp_path):
+def test_chain_url_is_redacted_from_errors_and_repr(tmp_path):
     secret = {**NODE, "url": "ftp://token@node"}
     fields = {"service_name": "a", "data_dir": str(tmp_path)}
     with pytest.raises(ConfigError, match=r"chain: url: not an http") as caught:
@@ -322,13 +320,13 @@ def test_a_chains_address_may_be_a_secret_and_is_never_shown(tmp_path):
         ("chain", "http://127.0.0.1:8545"),
     ],
 )
-def test_each_setting_of_the_channels_is_checked(tmp_path, name, value):
+def test_invalid_channel_setting_is_rejected(tmp_path, name, value):
     fields = {"service_name": "a", "data_dir": str(tmp_path), name: value}
     with pytest.raises(ConfigError, match=f"^{name}: "):
         load(tmp_path, fields)
 
 
-def test_the_settings_that_the_document_shows_are_taken(tmp_path):
+def test_documented_payment_example_is_valid(tmp_path):
     shown = [
         block.text
         for block in blocks(ROOT / "docs" / "payment.md")

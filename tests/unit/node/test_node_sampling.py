@@ -1,4 +1,4 @@
-"""node.tracing: background work does not drown tasks."""
+"""The node's sampler, with its separate rate for background traces."""
 
 import pytest
 from opentelemetry.context import Context
@@ -13,17 +13,17 @@ ROOTS = 400
 MARKED = {attr.BACKGROUND: True}
 
 
-def share(sampler, name, attributes=None, *, context=None, links=()):
-    """Return which share of the spans that `sampler` is asked about is kept."""
+def sampled_fraction(sampler, name, attributes=None, *, context=None, links=()):
+    """Return the fraction of spans that `sampler` samples."""
     tracer = TracerProvider(sampler=ToSdk(sampler)).get_tracer("test")
-    kept = 0
+    sampled = 0
     for _ in range(ROOTS):
         span = tracer.start_span(
             name, context or Context(), attributes=attributes, links=links
         )
-        kept += span.is_recording()
+        sampled += span.is_recording()
         span.end()
-    return kept / ROOTS
+    return sampled / ROOTS
 
 
 @pytest.fixture(autouse=True)
@@ -36,58 +36,62 @@ def _no_sampler_in_the_environment(monkeypatch):
     ("name", "attributes"),
     [("guild.heartbeat", {}), ("p2p.health_check", MARKED), ("p2p.dht.get", MARKED)],
 )
-def test_background_roots_are_kept_at_their_own_rate(name, attributes):
-    assert share(node_sampler(None, 0.25), name, attributes) == pytest.approx(
-        0.25, abs=0.12
-    )
-    assert share(node_sampler(None, 0.0), name, attributes) == 0
-    assert share(node_sampler(None, 1.0), name, attributes) == 1
+def test_background_roots_use_background_rate(name, attributes):
+    assert sampled_fraction(
+        node_sampler(None, 0.25), name, attributes
+    ) == pytest.approx(0.25, abs=0.12)
+    assert sampled_fraction(node_sampler(None, 0.0), name, attributes) == 0
+    assert sampled_fraction(node_sampler(None, 1.0), name, attributes) == 1
 
 
 @pytest.mark.parametrize("name", ["task.run", "p2p.health_check", "p2p.dht.get"])
-def test_what_somebody_asked_for_is_kept_like_all_else(name):
-    assert share(node_sampler(None, 0.0), name) == 1
-    assert share(node_sampler(0.0, 1.0), name) == 0
+def test_user_initiated_roots_use_default_rate(name):
+    assert sampled_fraction(node_sampler(None, 0.0), name) == 1
+    assert sampled_fraction(node_sampler(0.0, 1.0), name) == 0
 
 
-def test_background_work_is_never_kept_more_often_than_other_work():
-    assert share(node_sampler(0.0, 1.0), "guild.heartbeat") == 0
-    assert share(node_sampler(0.25, 1.0), "guild.heartbeat") == pytest.approx(
-        0.25, abs=0.12
-    )
+def test_background_rate_is_capped_by_default_rate():
+    assert sampled_fraction(node_sampler(0.0, 1.0), "guild.heartbeat") == 0
+    assert sampled_fraction(
+        node_sampler(0.25, 1.0), "guild.heartbeat"
+    ) == pytest.approx(0.25, abs=0.12)
 
 
-def test_a_link_to_the_guilds_trace_does_not_change_the_rate():
+def test_link_does_not_affect_background_rate():
     linked = SpanContext(0xFF << 120, 1, is_remote=False)
     links = [Link(linked, {attr.LINK_TRUST: "own"})]
 
-    kept = share(node_sampler(None, 0.25), "guild.heartbeat", links=links)
+    sampled = sampled_fraction(node_sampler(None, 0.25), "guild.heartbeat", links=links)
 
-    assert kept == pytest.approx(0.25, abs=0.12)
+    assert sampled == pytest.approx(0.25, abs=0.12)
 
 
-def test_a_child_follows_its_parent_whatever_it_is_called():
+def test_child_span_follows_parent_decision():
     recorded = TracerProvider().get_tracer("test").start_span("parent")
 
     inside = set_span_in_context(recorded)
 
-    kept = share(node_sampler(None, 0.0), "guild.heartbeat", MARKED, context=inside)
-    assert kept == 1
+    sampled = sampled_fraction(
+        node_sampler(None, 0.0), "guild.heartbeat", MARKED, context=inside
+    )
+    assert sampled == 1
 
 
-def test_the_environments_sampler_holds_for_all_else(monkeypatch):
+def test_environment_sampler_applies_to_other_spans(monkeypatch):
     monkeypatch.setenv("OTEL_TRACES_SAMPLER", "always_off")
-    assert share(node_sampler(None, 1.0), "task.run") == 0
-    assert share(node_sampler(None, 1.0), "guild.heartbeat") == 0
+    assert sampled_fraction(node_sampler(None, 1.0), "task.run") == 0
+    assert sampled_fraction(node_sampler(None, 1.0), "guild.heartbeat") == 0
 
     monkeypatch.setenv("OTEL_TRACES_SAMPLER", "parentbased_traceidratio")
     monkeypatch.setenv("OTEL_TRACES_SAMPLER_ARG", "0.25")
-    assert share(node_sampler(None, 0.0), "task.run") == pytest.approx(0.25, abs=0.12)
-    assert share(node_sampler(None, 0.0), "guild.heartbeat") == 0
+    assert sampled_fraction(node_sampler(None, 0.0), "task.run") == pytest.approx(
+        0.25, abs=0.12
+    )
+    assert sampled_fraction(node_sampler(None, 0.0), "guild.heartbeat") == 0
 
 
-def test_an_unknown_sampler_in_the_environment_causes_a_warning(monkeypatch, caplog):
+def test_unknown_environment_sampler_logs_warning(monkeypatch, caplog):
     monkeypatch.setenv("OTEL_TRACES_SAMPLER", "sometimes")
 
-    assert share(node_sampler(None, 0.0), "task.run") == 1
+    assert sampled_fraction(node_sampler(None, 0.0), "task.run") == 1
     assert "OTEL_TRACES_SAMPLER: 'sometimes'" in caplog.text

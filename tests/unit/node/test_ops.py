@@ -1,4 +1,4 @@
-"""node.ops.vitals and its server: alive, ready, healthy, and in numbers."""
+"""The health and metrics server, and its status snapshots."""
 
 import socket
 import subprocess
@@ -79,43 +79,45 @@ def observed(telemetry):
     return ops
 
 
-def test_a_node_that_listens_is_alive_and_ready(telemetry):
+def test_listening_node_is_live_and_ready(telemetry):
     with client(observed(telemetry)) as http:
         for path in ("/healthz", "/readyz"):
-            answer = http.get(path)
-            assert (answer.status_code, answer.json()) == (200, {"status": "ok"})
-            assert answer.headers["cache-control"] == "no-store"
+            response = http.get(path)
+            assert (response.status_code, response.json()) == (200, {"status": "ok"})
+            assert response.headers["cache-control"] == "no-store"
         assert http.get("/").status_code == 404
         assert http.post("/healthz").status_code == 405
 
 
-def test_a_node_that_does_not_listen_yet_is_alive_and_not_ready(telemetry):
+def test_starting_node_is_live_but_not_ready(telemetry):
     with client(Ops(telemetry, stuck_after_s=60.0)) as http:
         assert http.get("/healthz").status_code == 200
         ready = http.get("/readyz")
         assert ready.status_code == 503
-        assert "does not listen" in ready.json()["reasons"][0]
+        assert "not listening" in ready.json()["reasons"][0]
         assert http.get("/health").json()["peers"] is None
         assert "zerostate_p2p" not in http.get("/metrics").text
 
 
-def test_ready_means_that_a_bootstrap_peer_was_reached_once(telemetry):
-    seen = [vitals(bootstrap=frozenset({CAROL}))]
+def test_readiness_requires_reaching_bootstrap_peer_once(telemetry):
+    snapshots = [vitals(bootstrap=frozenset({CAROL}))]
     ops = Ops(telemetry, stuck_after_s=60.0)
-    ops.observe(lambda: seen[-1])
+    ops.observe(lambda: snapshots[-1])
     with client(ops) as http:
         assert "bootstrap" in http.get("/readyz").json()["reasons"][0]
 
-        seen.append(vitals(bootstrap=frozenset({CAROL}), connected=frozenset({CAROL})))
-        ops.observe(lambda: seen[-1])
+        snapshots.append(
+            vitals(bootstrap=frozenset({CAROL}), connected=frozenset({CAROL}))
+        )
+        ops.observe(lambda: snapshots[-1])
         assert http.get("/readyz").status_code == 200
 
-        seen.append(vitals(bootstrap=frozenset({CAROL}), connected=frozenset()))
-        ops.observe(lambda: seen[-1])
+        snapshots.append(vitals(bootstrap=frozenset({CAROL}), connected=frozenset()))
+        ops.observe(lambda: snapshots[-1])
         assert http.get("/readyz").status_code == 200
 
 
-def test_a_loop_that_stands_still_is_told_while_it_stands_still(telemetry):
+def test_blocked_loop_is_reported_with_503(telemetry):
     now_s = [100.0]
     ops = Ops(telemetry, stuck_after_s=5.0, pulse=Pulse(lambda: now_s[0]))
     ops.observe(vitals)
@@ -127,13 +129,13 @@ def test_a_loop_that_stands_still_is_told_while_it_stands_still(telemetry):
         assert alive.status_code == ready.status_code == 503
         assert alive.json() == {
             "status": "stuck",
-            "reasons": ["the event loop has not turned for 5.5 s"],
+            "reasons": ["the event loop has been blocked for 5.5 s"],
         }
         assert http.get("/health").status_code == 503
         assert "zerostate_p2p_connected_peers 1.0" in http.get("/metrics").text
 
 
-def test_health_tells_of_each_part(telemetry):
+def test_health_reports_each_component(telemetry):
     with client(observed(telemetry)) as http:
         report = http.get("/health").json()
 
@@ -168,7 +170,7 @@ def test_health_tells_of_each_part(telemetry):
     assert report["telemetry"]["started"] == report["telemetry"]["ended"] == 1
 
 
-def test_who_runs_no_tasks_is_owed_nothing_for_any(telemetry):
+def test_non_executor_reports_no_unpaid_tasks(telemetry):
     ops = Ops(telemetry, stuck_after_s=60.0)
     ops.observe(lambda: vitals(unpaid=None))
     with client(ops) as http:
@@ -176,15 +178,15 @@ def test_who_runs_no_tasks_is_owed_nothing_for_any(telemetry):
         assert "unpaid_tasks" not in http.get("/metrics").text
 
 
-def test_the_metrics_are_what_promtool_takes_for_good_ones(telemetry):
+def test_metrics_pass_promtool_check(telemetry):
     promtool = require("promtool")
     with client(observed(telemetry)) as http:
-        answer = http.get("/metrics")
+        response = http.get("/metrics")
 
-    assert answer.headers["content-type"].startswith("text/plain; version=0.0.4")
+    assert response.headers["content-type"].startswith("text/plain; version=0.0.4")
     checked = subprocess.run(
         [promtool, "check", "metrics"],
-        input=answer.text,
+        input=response.text,
         capture_output=True,
         text=True,
         timeout=30,
@@ -204,12 +206,10 @@ def test_the_metrics_are_what_promtool_takes_for_good_ones(telemetry):
         f'zerostate_p2p_clock_offset_seconds{{peer_id="{BOB}"}} -0.0015',
         'otel_sdk_span_started_total{otel_span_sampling_result="RECORD_AND_SAMPLE"} 1.0',
     ):
-        assert line in answer.text.splitlines()
+        assert line in response.text.splitlines()
 
 
-def test_numbers_that_cannot_be_taken_are_counted_and_the_node_goes_on(
-    telemetry, caplog
-):
+def test_failed_snapshot_is_counted_and_logged(telemetry, caplog):
     ops = Ops(telemetry, stuck_after_s=60.0)
 
     def fail():
@@ -219,7 +219,7 @@ def test_numbers_that_cannot_be_taken_are_counted_and_the_node_goes_on(
     with client(ops) as http:
         assert http.get("/healthz").status_code == 200
         assert "zerostate_node_failed_ticks_total 1.0" in http.get("/metrics").text
-    assert "could not be taken" in caplog.text
+    assert "failed to take a status snapshot" in caplog.text
 
 
 @pytest.mark.parametrize(
@@ -234,52 +234,52 @@ def test_numbers_that_cannot_be_taken_are_counted_and_the_node_goes_on(
         ({"Origin": "http://127.0.0.1:16686"}, 403),
     ],
 )
-def test_only_programs_of_this_machine_are_answered(telemetry, headers, status):
+def test_guard_rejects_foreign_host_and_origin(telemetry, headers, status):
     with client(observed(telemetry)) as http:
         assert http.get("/health", headers=headers).status_code == status
 
 
-def test_a_head_without_end_is_refused_and_the_server_goes_on(telemetry):
+def test_oversized_request_head_returns_400(telemetry):
     with client(observed(telemetry)) as http:
-        where = (http.base_url.host, http.base_url.port)
-        with socket.create_connection(where, timeout=10) as endless:
+        address = (http.base_url.host, http.base_url.port)
+        with socket.create_connection(address, timeout=10) as endless:
             endless.sendall(b"GET / HTTP/1.1\r\nX-Long: " + b"x" * MAX_HEAD_BYTES)
             assert endless.recv(1024).startswith(b"HTTP/1.1 400 ")
         assert http.get("/healthz").status_code == 200
 
 
-def test_any_number_of_open_connections_keeps_nobody_out(telemetry):
+def test_idle_connections_do_not_block_requests(telemetry):
     with ExitStack() as held, client(observed(telemetry)) as http:
-        where = (http.base_url.host, http.base_url.port)
-        kept = http.get("/healthz")
+        address = (http.base_url.host, http.base_url.port)
+        first = http.get("/healthz")
         for number in range(5 * MAX_CONNECTIONS):
-            opened = held.enter_context(socket.create_connection(where, timeout=10))
-            # Some say nothing, some begin a request.
+            opened = held.enter_context(socket.create_connection(address, timeout=10))
+            # Half of the connections stay silent; the rest send a partial request.
             opened.sendall(b"GET /healthz HTTP/1.1\r\n" * (number % 2))
             if number % 8 == 0:
-                assert http.get("/healthz").status_code == kept.status_code == 200
+                assert http.get("/healthz").status_code == first.status_code == 200
 
 
-def test_a_port_that_is_taken_is_told(telemetry):
+def test_port_in_use_raises_error(telemetry):
     with socket.create_server(("127.0.0.1", 0)) as taken:
         address = ListenAddress("127.0.0.1", taken.getsockname()[1])
         with (
             pytest.raises(PortInUseError, match="ops_listen"),
             serve_ops(address, observed(telemetry)),
         ):
-            """Never comes here."""
+            """Unreachable."""
 
 
-def test_an_address_of_another_machine_is_told(telemetry):
+def test_non_local_address_raises_config_error(telemetry):
     address = ListenAddress("192.0.2.1", 0)
     with (
         pytest.raises(ConfigError, match="ops_listen"),
         serve_ops(address, observed(telemetry)),
     ):
-        """Never comes here."""
+        """Unreachable."""
 
 
-def test_the_port_is_free_again_after_the_block(telemetry):
+def test_port_is_released_on_exit(telemetry):
     with serve_ops(ANY_PORT, observed(telemetry)) as url:
         port = int(url.rpartition(":")[2])
     with serve_ops(ListenAddress("127.0.0.1", port), observed(telemetry)) as again:
@@ -295,7 +295,7 @@ def test_the_port_is_free_again_after_the_block(telemetry):
         ("0.0.0.0:8470", ListenAddress("0.0.0.0", 8470)),
     ],
 )
-def test_an_address_is_read(text, parsed):
+def test_listen_address_round_trips(text, parsed):
     assert ListenAddress.parse(text) == parsed
     assert ListenAddress.parse(str(parsed)) == parsed
     assert parsed.is_loopback == (parsed.host != "0.0.0.0")
@@ -304,14 +304,14 @@ def test_an_address_is_read(text, parsed):
 @pytest.mark.parametrize(
     "text", ["", "8470", "127.0.0.1", "host:80", "127.0.0.1:", "127.0.0.1:x", ":80"]
 )
-def test_what_is_no_address_is_refused(text):
-    with pytest.raises(ValueError, match="is not an IP address"):
+def test_invalid_listen_address_is_rejected(text):
+    with pytest.raises(ValueError, match="expected an IP address"):
         ListenAddress.parse(text)
-    with pytest.raises(ValueError, match="no port"):
+    with pytest.raises(ValueError, match="port must be <= 65535"):
         ListenAddress.parse("127.0.0.1:65536")
 
 
-async def test_the_pulse_tells_silence_and_lag(autojump_clock):
+async def test_pulse_measures_silence_and_lag(autojump_clock):
     pulse = Pulse(trio.current_time)
     ticks = []
 

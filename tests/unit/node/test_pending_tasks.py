@@ -1,4 +1,4 @@
-"""node.storage.begun: a task is known from before its id is told until its end is kept."""
+"""The pending task store: persistence, eviction and disk errors."""
 
 from dataclasses import replace
 
@@ -11,7 +11,7 @@ from zerostate.node.storage import pending_tasks
 from zerostate.node.storage.pending_tasks import Begun, BegunTasks
 
 
-async def test_what_is_known_of_a_task_outlasts_a_restart(tmp_path):
+async def test_pending_tasks_survive_restart(tmp_path):
     tasks, first, second = BegunTasks(tmp_path), new_task_id(), new_task_id()
     await tasks.keep(second, replace(asked(second), since_unix_ns=8))
     await tasks.keep(first, BEGUN)
@@ -26,9 +26,7 @@ async def test_what_is_known_of_a_task_outlasts_a_restart(tmp_path):
     assert list(BegunTasks(tmp_path).all()) == [second]
 
 
-async def test_a_disk_that_refuses_says_so_and_keeps_what_was_there(
-    tmp_path, monkeypatch
-):
+async def test_failed_write_raises_and_preserves_previous_state(tmp_path, monkeypatch):
     tasks, task_id = BegunTasks(tmp_path), new_task_id()
     await tasks.keep(task_id, BEGUN)
 
@@ -41,7 +39,7 @@ async def test_a_disk_that_refuses_says_so_and_keeps_what_was_there(
     assert tasks.get(task_id) == BegunTasks(tmp_path).get(task_id) == BEGUN
 
 
-async def test_the_oldest_makes_room(tmp_path, monkeypatch):
+async def test_oldest_task_is_evicted(tmp_path, monkeypatch):
     monkeypatch.setattr(pending_tasks, "MAX_BEGUN", 2)
     tasks, ids = BegunTasks(tmp_path), [new_task_id() for _ in range(3)]
     for task_id in ids:
@@ -50,7 +48,7 @@ async def test_the_oldest_makes_room(tmp_path, monkeypatch):
     assert len(BegunTasks(tmp_path)) == 2
 
 
-def test_what_is_no_begun_task_is_passed_over(tmp_path):
+def test_startup_skips_corrupt_and_unrelated_files(tmp_path):
     (tmp_path / new_task_id()).write_bytes(b"{")
     (tmp_path / "notes.txt").write_bytes(b"somebody's")
     assert len(BegunTasks(tmp_path)) == 0
@@ -61,23 +59,23 @@ def test_what_is_no_begun_task_is_passed_over(tmp_path):
 @pytest.mark.parametrize(
     "data", [b"", b"[]", b'{"version": 2}', BEGUN.as_bytes().replace(b"null", b"{}")]
 )
-def test_bytes_that_are_no_begun_task_are_refused(data):
+def test_from_bytes_rejects_invalid_task(data):
     with pytest.raises(StoreCorruptError):
         Begun.from_bytes(data)
 
 
 @pytest.mark.parametrize(("flags", "is_recorded"), [("00", False), ("01", True)])
-def test_whether_its_trace_is_recorded_is_known(flags, is_recorded):
+def test_is_recorded_reflects_sampled_flag(flags, is_recorded):
     carried = BEGUN.traceparent[:-2] + flags
     assert replace(BEGUN, traceparent=carried).is_recorded == is_recorded
     assert not replace(BEGUN, traceparent="").is_recorded
 
 
-async def test_no_task_is_begun_on_a_disk_that_is_almost_full(tmp_path):
+async def test_low_disk_space_rejects_new_tasks_only(tmp_path):
     task_id = new_task_id()
     await BegunTasks(tmp_path).keep(task_id, BEGUN)
     tasks = BegunTasks(tmp_path, min_free_bytes=1 << 62)
-    with pytest.raises(StoreUnavailableError, match="MiB are free on this disk"):
+    with pytest.raises(StoreUnavailableError, match="MiB of disk space is free"):
         await tasks.keep(new_task_id(), BEGUN)
     await tasks.keep(task_id, asked(task_id))
     assert list(BegunTasks(tmp_path).all()) == [task_id]

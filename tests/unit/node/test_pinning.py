@@ -1,4 +1,4 @@
-"""A task belongs to the trace of its first request."""
+"""`TaskTraces`: a task is pinned to the trace of its first request."""
 
 from zerostate.ids import PeerId, new_task_id
 from zerostate.node.channels import Counterparties
@@ -9,7 +9,7 @@ FIRST, OTHER = "1" * 32, "2" * 32
 TASK = new_task_id()
 
 
-def test_the_first_trace_is_the_tasks():
+def test_first_trace_id_is_pinned():
     traces = TaskTraces()
 
     assert traces.agrees(ALICE, TASK, OTHER)
@@ -20,7 +20,7 @@ def test_the_first_trace_is_the_tasks():
     assert traces.agrees(ALICE, TASK, FIRST)
 
 
-def test_a_message_without_a_trace_pins_nothing_and_is_in_no_other_trace():
+def test_empty_trace_id_matches_without_pinning():
     traces = TaskTraces()
 
     assert traces.pin(ALICE, TASK, "")
@@ -28,14 +28,14 @@ def test_a_message_without_a_trace_pins_nothing_and_is_in_no_other_trace():
     assert traces.pin(ALICE, TASK, "")
 
 
-def test_nobody_pins_anothers_task():
+def test_pins_are_scoped_by_requester():
     traces = TaskTraces()
     traces.pin(BOB, TASK, OTHER)
 
     assert traces.pin(ALICE, TASK, FIRST)
 
 
-def test_the_memory_is_bounded():
+def test_oldest_pin_is_evicted():
     traces = TaskTraces(limit=1)
     traces.pin(ALICE, TASK, FIRST)
     traces.pin(ALICE, new_task_id(), FIRST)
@@ -43,7 +43,7 @@ def test_the_memory_is_bounded():
     assert traces.agrees(ALICE, TASK, OTHER)
 
 
-def test_a_counterpart_is_known_from_when_its_channel_is_open():
+def test_counterparties_contains_initial_and_added_peers():
     counterparts = Counterparties([ALICE])
     assert ALICE in counterparts
     assert BOB not in counterparts

@@ -1,4 +1,4 @@
-"""node.task.proof: what an executor says a module printed, within what it can have."""
+"""Limits on the stdout and stderr that an executor reports."""
 
 import json
 
@@ -20,7 +20,7 @@ MANIFEST = Manifest(
 )
 
 
-def test_more_than_can_have_been_printed_is_cut():
+def test_oversized_streams_are_truncated():
     result = pb.TaskResult(
         outcome="trap",
         stderr=b"a" + b"\x1b" * MAX_STDERR_BYTES,
@@ -43,6 +43,6 @@ def test_more_than_can_have_been_printed_is_cut():
         pb.TaskResult(outcome="ok", output=b"1", stdout=b"beside a good output"),
     ],
 )
-def test_who_printed_nothing_leaves_no_files(result):
+def test_no_printed_output_yields_no_files(result):
     assert printed_in(result, MANIFEST) == NOTHING_PRINTED
     assert printed_in(result, MANIFEST).files() == {}

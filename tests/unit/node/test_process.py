@@ -1,4 +1,4 @@
-"""node.process: signals, as the process sends them to itself."""
+"""`cancel_on_signal`, with signals raised in this process."""
 
 import gc
 import signal
@@ -12,7 +12,7 @@ SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGALRM)
 
 
 @pytest.fixture(autouse=True)
-def signals_as_before():
+def restore_signals():
     before = {number: signal.getsignal(number) for number in SIGNALS}
     yield
     gc.unfreeze()
@@ -22,9 +22,7 @@ def signals_as_before():
 
 
 @pytest.mark.parametrize("second", [signal.SIGTERM, signal.SIGINT])
-async def test_the_first_signal_begins_the_end_and_the_others_change_nothing(
-    second, caplog
-):
+async def test_first_signal_cancels_and_later_signals_are_ignored(second, caplog):
     drained = False
     with trio.CancelScope() as scope, cancel_on_signal(scope):
         signal.raise_signal(signal.SIGINT)
@@ -40,12 +38,12 @@ async def test_the_first_signal_begins_the_end_and_the_others_change_nothing(
 
     assert scope.cancelled_caught
     assert drained
-    assert caplog.messages == ["already ending; it takes 5 s at most"]
+    assert caplog.messages == ["already shutting down; exiting within 5 s"]
     assert 0 < signal.getitimer(signal.ITIMER_REAL)[0] <= DRAIN_S
     assert gc.get_freeze_count() > 0
 
 
-async def test_without_a_signal_all_is_as_before():
+async def test_handlers_are_restored_without_signal():
     before = [signal.getsignal(number) for number in SIGNALS]
     with trio.CancelScope() as scope, cancel_on_signal(scope):
         assert signal.getsignal(signal.SIGINT) != before[1]

@@ -1,4 +1,4 @@
-"""node.task.proof: a receipt proves one task, and no other."""
+"""`check_receipt`: a receipt must match exactly one task."""
 
 import hashlib
 from dataclasses import fields, replace
@@ -89,13 +89,13 @@ def check_failed(receipt, outcome="trap"):
 
 
 def forged(receipt, signer):
-    """Return `receipt` under the signature of somebody whom it does not name."""
+    """Return `receipt` signed by a peer other than its executor."""
     own = seal_receipt(EXECUTOR, receipt)
     payload = unseal(own, domain=DOMAIN, payload_type=PAYLOAD_TYPE).payload
     return seal(signer, domain=DOMAIN, payload_type=PAYLOAD_TYPE, payload=payload)
 
 
-def test_a_receipt_of_the_task_is_returned_as_signed():
+def test_matching_receipt_is_returned():
     assert check_done(DONE) == DONE
     assert check_failed(FAILED) == FAILED
 
@@ -113,37 +113,37 @@ def test_a_receipt_of_the_task_is_returned_as_signed():
         ("output_sha256", "9" * 64),
     ],
 )
-def test_a_receipt_that_differs_in_one_field_proves_nothing(field, value):
+def test_receipt_with_mismatched_field_is_rejected(field, value):
     with pytest.raises(EvidenceError, match=f"prove this task: {field}: "):
         check_done(replace(DONE, **{field: value}))
 
 
-def test_a_receipt_that_another_peer_signed_for_itself_proves_nothing():
+def test_receipt_from_other_executor_is_rejected():
     with pytest.raises(EvidenceError, match=f"executor: '{OTHER.peer_id}'"):
         check_done(replace(DONE, executor=OTHER.peer_id), signer=OTHER)
 
 
-def test_a_receipt_that_another_peer_signed_in_the_executors_name_is_refused():
+def test_receipt_with_forged_signer_is_rejected():
     sealed = forged(DONE, OTHER)
 
     with pytest.raises(EvidenceError, match=f"{OTHER.peer_id} signed it"):
         check_receipt(sealed, EXPECTED, outcome="ok", output=OUTPUT)
 
 
-def test_the_outcome_beside_the_receipt_must_be_the_signed_one():
+def test_reported_outcome_must_match_receipt():
     with pytest.raises(EvidenceError, match="outcome: 'trap', not 'deadline'"):
         check_failed(FAILED, outcome="deadline")
 
 
 @pytest.mark.parametrize("price", [0, 19, 21, 1000])
-def test_a_good_result_costs_what_its_fuel_costs_by_the_terms(price):
+def test_price_must_match_terms_and_fuel(price):
     with pytest.raises(
         EvidenceError, match=f"price: {price}, though the terms make it 20"
     ):
         check_done(replace(DONE, price=Minor(price)))
 
 
-def test_no_fuel_costs_more_than_the_agreed_total():
+def test_price_is_capped_at_max_total():
     fuel_used = MANIFEST.limits.fuel
     check_done(replace(DONE, fuel_used=fuel_used, price=Minor(40)))
 
@@ -151,26 +151,26 @@ def test_no_fuel_costs_more_than_the_agreed_total():
         check_done(replace(DONE, fuel_used=fuel_used, price=Minor(60)))
 
 
-def test_a_failed_task_is_not_paid_for():
+def test_failed_task_must_be_free_by_default():
     with pytest.raises(EvidenceError, match="price: 20, though the terms make it 0"):
         check_failed(replace(FAILED, price=Minor(20)))
 
 
-def test_a_receipt_beyond_the_limits_of_the_manifest_proves_nothing():
+def test_receipt_exceeding_manifest_limits_is_rejected():
     limit = MANIFEST.limits.memory_bytes
 
     with pytest.raises(EvidenceError, match=f"though the limit is {limit}"):
         check_done(replace(DONE, memory_peak_bytes=limit + 1))
 
 
-def test_all_differences_are_told_at_once():
+def test_all_mismatches_are_reported_together():
     receipt = replace(DONE, trace_id=TraceIdHex("9" * 32), price=Minor(21))
 
     with pytest.raises(EvidenceError, match=r"trace_id: .*; price: 21, though the"):
         check_done(receipt)
 
 
-def test_every_field_of_a_receipt_that_the_requester_knows_is_compared():
+def test_every_known_receipt_field_is_compared():
     measured = {
         "exit_code",
         "fuel_used",
@@ -197,21 +197,21 @@ def test_every_field_of_a_receipt_that_the_requester_knows_is_compared():
 
     with pytest.raises(EvidenceError) as failure:
         check_receipt(seal_receipt(EXECUTOR, DONE), nothing, outcome="", output=b"")
-    # What the manifest says is compared only if it is the receipt's.
+    # Manifest fields are compared only if the manifest hash matches.
     with pytest.raises(EvidenceError) as breach:
         check_done(replace(DONE, module_sha256="9" * 64, price=Minor(21)))
 
-    told = f"{failure.value} {breach.value}"
-    assert {name for name in known if f" {name}: " in told} == known
+    messages = f"{failure.value} {breach.value}"
+    assert {name for name in known if f" {name}: " in messages} == known
 
 
 @pytest.mark.parametrize("data", [b"", b"\xff" * 40, bytes(2000)])
-def test_bytes_that_are_no_envelope_are_refused(data):
+def test_malformed_envelope_is_rejected(data):
     with pytest.raises(EnvelopeError):
         check_receipt(data, EXPECTED, outcome="ok", output=OUTPUT)
 
 
-def test_a_receipt_with_a_changed_byte_is_refused():
+def test_tampered_receipt_is_rejected():
     sealed = bytearray(seal_receipt(EXECUTOR, DONE))
     sealed[-1] ^= 1
 

@@ -24,19 +24,19 @@ from zerostate.node.task.queue import (
 BUSY = ExecutorBusyError("1 task is under way")
 
 
-class Fair:
-    """Executors that take as many tasks at once as there are `stands`."""
+class ExecutorPool:
+    """Simulated executors with `workers` slots in total."""
 
-    def __init__(self, stands, *, takes_s=10):
-        self.stands = self.free = stands
+    def __init__(self, workers, *, takes_s=10):
+        self.workers = self.free = workers
         self.takes_s = takes_s
-        self.queue = TaskQueue(lambda: self.free < self.stands)
-        self.taken = []
-        self.told = []
-        self.asked = 0
+        self.queue = TaskQueue(lambda: self.free < self.workers)
+        self.assigned = []
+        self.updates = []
+        self.attempts = 0
 
     async def progress(self, stage, text, data=None):
-        self.told.append((stage, text))
+        self.updates.append((stage, text))
 
     def place(self, needs=("wasm",), *, longest_s=1000.0, is_first=False):
         return self.queue.place(
@@ -51,49 +51,49 @@ class Fair:
         with self.place() as place:
             while True:
                 await place.turn()
-                self.asked += 1
+                self.attempts += 1
                 await trio.sleep(0.1)
                 if self.free:
                     break
                 await place.decline(BUSY)
             self.free -= 1
-        self.taken.append(name)
+        self.assigned.append(name)
         await trio.sleep(self.takes_s)
         self.free += 1
         self.queue.call()
 
 
-async def submit(fair, count):
+async def submit(pool, count):
     async with trio.open_nursery() as nursery:
         for number in range(count):
-            nursery.start_soon(fair.run, number)
+            nursery.start_soon(pool.run, number)
             await trio.testing.wait_all_tasks_blocked()
 
 
 async def test_fifty_tasks_share_three_executors(autojump_clock):
-    fair = Fair(3)
+    pool = ExecutorPool(3)
     began_s = trio.current_time()
-    await submit(fair, 50)
+    await submit(pool, 50)
 
-    assert sorted(fair.taken) == list(range(50))
-    assert trio.current_time() - began_s < 17 * (fair.takes_s + 0.5)
-    # While nobody is free, only the first in line asks, and rarely.
-    assert fair.asked < 50 * 4
-    assert len(fair.told) >= 46
+    assert sorted(pool.assigned) == list(range(50))
+    assert trio.current_time() - began_s < 17 * (pool.takes_s + 0.5)
+    # While all executors are busy, only the head of the line retries, with backoff.
+    assert pool.attempts < 50 * 4
+    assert len(pool.updates) >= 46
 
 
-async def test_tasks_are_taken_in_the_order_of_their_submission(autojump_clock):
-    fair = Fair(1)
-    await submit(fair, 10)
+async def test_tasks_are_assigned_in_submission_order(autojump_clock):
+    pool = ExecutorPool(1)
+    await submit(pool, 10)
 
-    first, *others = fair.taken
+    first, *others = pool.assigned
     assert first < MAX_LOOKING
     assert others == sorted(others)
 
 
-async def test_the_first_in_line_asks_again_after_growing_pauses(autojump_clock):
-    fair = Fair(1)
-    with fair.place() as place:
+async def test_head_of_line_retries_with_exponential_backoff(autojump_clock):
+    pool = ExecutorPool(1)
+    with pool.place() as place:
         pauses_s = []
         for _ in range(5):
             began_s = trio.current_time()
@@ -101,40 +101,42 @@ async def test_the_first_in_line_asks_again_after_growing_pauses(autojump_clock)
             pauses_s.append(trio.current_time() - began_s)
 
     growing_s = [FIRST_PAUSE_S * 2**number for number in range(5)]
-    assert pauses_s == pytest.approx([SHORTEST_PAUSE_S + one for one in growing_s])
+    assert pauses_s == pytest.approx(
+        [SHORTEST_PAUSE_S + backoff_s for backoff_s in growing_s]
+    )
     text = "next in the queue: 1 task is under way"
-    assert fair.told == [("task.queued", text)]
+    assert pool.updates == [("task.queued", text)]
 
 
-async def test_who_is_called_asks_at_once(autojump_clock):
-    fair = Fair(1)
+async def test_wake_up_skips_backoff(autojump_clock):
+    pool = ExecutorPool(1)
     task_id = new_task_id()
-    with fair.queue.place(task_id, (), longest_s=100, progress=fair.progress) as place:
+    with pool.queue.place(task_id, (), longest_s=100, progress=pool.progress) as place:
         began_s = trio.current_time()
         for _ in range(5):
             await place.turn()
-            # While it looked for an executor that has refused it.
-            fair.queue.call_for(task_id)
-            fair.queue.call_for(new_task_id())
+            # The wake-up arrives during an attempt that then fails.
+            pool.queue.call_for(task_id)
+            pool.queue.call_for(new_task_id())
             await place.decline(BUSY)
     took_s = trio.current_time() - began_s
     assert took_s == pytest.approx(5 * SHORTEST_PAUSE_S)
 
 
-async def test_who_needs_something_else_does_not_wait_in_the_same_line(autojump_clock):
-    fair = Fair(1)
+async def test_tasks_with_other_capabilities_use_separate_line(autojump_clock):
+    pool = ExecutorPool(1)
     with ExitStack() as stack:
-        first, *others = (stack.enter_context(fair.place()) for _ in range(3))
+        first, *others = (stack.enter_context(pool.place()) for _ in range(3))
         await first.decline(BUSY)
         with trio.move_on_after(10) as scope:
             await others[0].turn()
         assert scope.cancelled_caught
 
-        await stack.enter_context(fair.place(("gpu",))).turn()
+        await stack.enter_context(pool.place(("gpu",))).turn()
 
 
 @pytest.mark.parametrize(
-    ("why", "passes", "passes_during_work"),
+    ("error", "is_transient", "is_transient_while_working"),
     [
         (BUSY, True, True),
         (RemoteError("executor_busy", "no"), True, True),
@@ -146,44 +148,44 @@ async def test_who_needs_something_else_does_not_wait_in_the_same_line(autojump_
         (NoExecutorError("nobody can"), False, False),
     ],
 )
-async def test_only_what_passes_is_waited_for(
-    autojump_clock, why, passes, passes_during_work
+async def test_only_transient_errors_are_retried(
+    autojump_clock, error, is_transient, is_transient_while_working
 ):
-    for free, waits in ((1, passes), (0, passes_during_work)):
-        fair = Fair(1)
-        fair.free = free
-        with fair.place() as place:
+    for free, waits in ((1, is_transient), (0, is_transient_while_working)):
+        pool = ExecutorPool(1)
+        pool.free = free
+        with pool.place() as place:
             if waits:
-                await place.decline(why)
+                await place.decline(error)
             else:
-                with pytest.raises(type(why)):
-                    await place.decline(why)
-                assert not fair.told
+                with pytest.raises(type(error)):
+                    await place.decline(error)
+                assert not pool.updates
 
 
-async def test_a_task_that_has_waited_too_long_says_why_it_was_declined(autojump_clock):
-    fair = Fair(1)
-    with fair.place(longest_s=5) as first, fair.place(longest_s=5) as second:
+async def test_queue_timeout_raises_last_rejection(autojump_clock):
+    pool = ExecutorPool(1)
+    with pool.place(longest_s=5) as first, pool.place(longest_s=5) as second:
         with pytest.raises(ExecutorBusyError, match="1 task is under way"):
             while True:
                 await first.decline(BUSY)
         assert trio.current_time() == 5
-        with pytest.raises(ExecutorBusyError, match="the tasks ahead of it"):
+        with pytest.raises(ExecutorBusyError, match="behind earlier tasks"):
             await second.turn()
 
 
-def test_what_tasks_hold_in_memory_is_bounded():
+def test_memory_held_by_tasks_is_limited():
     queue = TaskQueue(lambda: False)
     with queue.holding(MAX_HELD_BYTES):
-        with pytest.raises(NoExecutorError, match="1024 MiB together"):
+        with pytest.raises(NoExecutorError, match="already use 1024 MiB"):
             queue.holding(1).__enter__()
     with queue.holding(1):
         pass
 
 
-async def test_a_task_that_lost_its_executor_goes_before_the_others(autojump_clock):
-    fair = Fair(1)
-    with fair.place() as first, fair.place() as second:
-        with fair.place(is_first=True) as lost:
+async def test_is_first_inserts_at_head_of_line(autojump_clock):
+    pool = ExecutorPool(1)
+    with pool.place() as first, pool.place() as second:
+        with pool.place(is_first=True) as lost:
             assert [place.ahead for place in (lost, first, second)] == [0, 1, 2]
         assert [place.ahead for place in (first, second)] == [0, 1]

@@ -1,4 +1,4 @@
-"""node.channels: channels are compared when a counterpart comes back."""
+"""Channel synchronisation when a counterparty reconnects."""
 
 from contextlib import asynccontextmanager
 
@@ -10,15 +10,15 @@ from zerostate.node.channels import MAX_CONCURRENT, Reconnections
 
 
 class Channels:
-    """Notes with whom channels were compared; each takes a second."""
+    """Records synchronisations, each of which takes one second."""
 
     def __init__(self):
-        self.begun = []
+        self.started = []
         self.done = []
         self.error = None
 
     async def synchronise(self, peer_id):
-        self.begun.append(peer_id)
+        self.started.append(peer_id)
         await trio.sleep(1)
         if self.error is not None:
             raise self.error
@@ -34,7 +34,7 @@ async def running(channels, counterparts):
         nursery.cancel_scope.cancel()
 
 
-async def test_only_counterparts_are_asked(autojump_clock):
+async def test_only_counterparties_are_synchronised(autojump_clock):
     channels = Channels()
     async with running(channels, {"a", "b"}) as reconnections:
         for peer_id in ("a", "stranger", "b"):
@@ -44,7 +44,7 @@ async def test_only_counterparts_are_asked(autojump_clock):
     assert sorted(channels.done) == ["a", "b"]
 
 
-async def test_who_comes_again_meanwhile_is_asked_again(autojump_clock):
+async def test_queued_reconnections_are_coalesced(autojump_clock):
     channels = Channels()
     async with running(channels, {"a"}) as reconnections:
         reconnections.arrived("a")
@@ -57,7 +57,7 @@ async def test_who_comes_again_meanwhile_is_asked_again(autojump_clock):
     assert channels.done == ["a", "a"]
 
 
-async def test_who_comes_back_while_being_asked_is_asked_once_more(autojump_clock):
+async def test_reconnection_during_sync_triggers_another_sync(autojump_clock):
     channels = Channels()
     async with running(channels, {"a"}) as reconnections:
         reconnections.arrived("a")
@@ -68,30 +68,28 @@ async def test_who_comes_back_while_being_asked_is_asked_once_more(autojump_cloc
     assert channels.done == ["a", "a"]
 
 
-async def test_few_are_asked_at_once(autojump_clock):
+async def test_concurrent_synchronisations_are_limited(autojump_clock):
     channels = Channels()
     peers = [str(number) for number in range(2 * MAX_CONCURRENT)]
     async with running(channels, set(peers)) as reconnections:
         for peer_id in peers:
             reconnections.arrived(peer_id)
         await trio.sleep(0.5)
-        assert sorted(channels.begun) == peers[:MAX_CONCURRENT]
+        assert sorted(channels.started) == peers[:MAX_CONCURRENT]
         await trio.sleep(2)
 
     assert sorted(channels.done) == peers
 
 
 @pytest.mark.parametrize("error", [PeerLostError("gone"), RuntimeError("a bug")])
-async def test_what_fails_is_logged_and_counted_and_the_next_is_asked(
-    autojump_clock, caplog, error
-):
+async def test_failed_sync_is_logged_and_counted(autojump_clock, caplog, error):
     channels = Channels()
     channels.error = error
     async with running(channels, {"a", "b"}) as reconnections:
         reconnections.arrived("a")
         await trio.sleep(1.5)
         assert reconnections.failed == 1
-        assert "channels with a are not compared" in caplog.text
+        assert "failed to synchronise channels with a" in caplog.text
         channels.error = None
         reconnections.arrived("b")
         await trio.sleep(1.5)

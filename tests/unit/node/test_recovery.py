@@ -1,4 +1,4 @@
-"""node.control.resumption: after a restart, tasks stand in the queue as before."""
+"""Requeueing of pending tasks after a restart."""
 
 from dataclasses import replace
 from types import SimpleNamespace
@@ -14,7 +14,7 @@ from zerostate.testing import FakeClock
 
 
 class Queue:
-    """Takes tasks in the order in which they come, each after a while."""
+    """Fake task commands that record the order in which tasks are requeued."""
 
     def __init__(self):
         self.line = []
@@ -27,7 +27,7 @@ class Queue:
         self.line.append(task_id)
 
 
-async def test_tasks_that_no_executor_had_are_in_the_queue_in_their_order(tmp_path):
+async def test_unassigned_tasks_are_requeued_in_submission_order(tmp_path):
     begun, queue = BegunTasks(tmp_path), Queue()
     clock = FakeClock()
     ids = [new_task_id() for _ in range(5)]
@@ -36,8 +36,8 @@ async def test_tasks_that_no_executor_had_are_in_the_queue_in_their_order(tmp_pa
         await begun.keep(task_id, replace(BEGUN, since_unix_ns=since_unix_ns))
 
     layers = SimpleNamespace(begun=BegunTasks(tmp_path), clock=clock, upkeep=Upkeep())
-    resumption = Resumption(layers, queue)
-    await resumption.take_up()
-    await resumption.run()
+    recovery = Resumption(layers, queue)
+    await recovery.take_up()
+    await recovery.run()
 
     assert queue.line == ids[::-1]

@@ -1,4 +1,4 @@
-"""node.task.results: what a task came to is kept until its requester has taken it."""
+"""The executor's result outbox: persistence and redelivery."""
 
 from dataclasses import replace
 
@@ -32,7 +32,7 @@ def result(price=10):
 
 
 class Disk:
-    """An executor's directory, on which it starts again and again."""
+    """An executor's data directory, reused across restarts."""
 
     def __init__(self, directory):
         self.directory = directory
@@ -68,7 +68,7 @@ def disk(tmp_path):
     return Disk(tmp_path)
 
 
-async def test_a_result_outlasts_a_restart_until_it_is_taken(disk):
+async def test_result_survives_restart_until_delivered(disk):
     done = result()
     async with disk.earnings() as earnings:
         await disk.results(earnings).keep(done)
@@ -84,7 +84,7 @@ async def test_a_result_outlasts_a_restart_until_it_is_taken(disk):
         assert len(results) == len(disk.results(earnings)) == 0
 
 
-async def test_what_is_being_sent_is_not_sent_beside_that(disk):
+async def test_result_in_flight_is_not_resent(disk):
     async with disk.earnings() as earnings:
         results, done = disk.results(earnings), result()
         await results.keep(done)
@@ -101,7 +101,7 @@ async def test_what_is_being_sent_is_not_sent_beside_that(disk):
         (RemoteError("not_a_member", "had it before"), 1),
     ],
 )
-async def test_only_who_does_not_want_a_result_is_not_sent_it_again(
+async def test_delivery_is_retried_unless_requester_rejects_result(
     disk, mock_clock, failure, times
 ):
     async with disk.earnings() as earnings:
@@ -118,7 +118,7 @@ async def test_only_who_does_not_want_a_result_is_not_sent_it_again(
         assert len(results) == 0
 
 
-async def test_a_crash_before_the_earnings_are_noted_does_not_lose_them(disk):
+async def test_restore_recovers_lost_earnings(disk):
     done = result()
     async with disk.earnings() as earnings:
         await disk.results(earnings).keep(done)
@@ -128,43 +128,45 @@ async def test_a_crash_before_the_earnings_are_noted_does_not_lose_them(disk):
         assert earnings.of(done.task_id).price == 10
 
 
-async def test_a_result_stays_until_what_it_earns_is_noted(disk):
+async def test_result_is_retained_until_earnings_are_persisted(disk):
     async with disk.earnings() as earnings:
         results, done = disk.results(earnings), result()
-        earnings._connection.execute("PRAGMA query_only = 1")  # a disk that refuses
+        earnings._connection.execute("PRAGMA query_only = 1")  # simulate a full disk
         await results.keep(done)
         assert earnings.of(done.task_id).price == Minor(10)
         await results.end(done.task_id, is_wanted=True)
         assert len(results) == 1
 
-        earnings._connection.execute("PRAGMA query_only = 0")  # and has room again
+        earnings._connection.execute(
+            "PRAGMA query_only = 0"
+        )  # the disk has space again
         with trio.move_on_after(5):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(earnings.run)
-                while not earnings.is_kept(done.task_id):  # noqa: ASYNC110  # what others write has no event
+                while not earnings.is_kept(done.task_id):  # noqa: ASYNC110  # no event to wait on
                     await trio.sleep(0.01)
                 nursery.cancel_scope.cancel()
         await results.end(done.task_id, is_wanted=True)
         assert len(results) == 0
 
 
-async def test_a_result_waits_for_room_on_the_disk(disk, autojump_clock, monkeypatch):
-    """Sent before, it would be paid for, and forgotten by a crash."""
-    done, write, refusals = result(), module.write_over, [0, 1]
+async def test_keep_retries_until_write_succeeds(disk, autojump_clock, monkeypatch):
+    """A result sent before it is stored could be paid for, and then lost in a crash."""
+    done, write, errnos = result(), module.write_over, [0, 1]
 
-    def refuse_twice(*args):
-        if refusals:
-            raise OSError(refusals.pop(), "full")
+    def fail_twice(*args):
+        if errnos:
+            raise OSError(errnos.pop(), "full")
         write(*args)
 
-    monkeypatch.setattr(module, "write_over", refuse_twice)
+    monkeypatch.setattr(module, "write_over", fail_twice)
     async with disk.earnings() as earnings:
         await disk.results(earnings).keep(done)
         assert trio.current_time() >= 2 * module.WRITE_PAUSE_S
         assert len(disk.results(earnings)) == 1
 
 
-async def test_the_oldest_results_make_room(disk, monkeypatch):
+async def test_oldest_result_is_evicted(disk, monkeypatch):
     first, second = result(), result()
     monkeypatch.setattr(module, "MAX_BYTES", 2 * first.ByteSize() - 1)
     async with disk.earnings() as earnings:
@@ -174,7 +176,7 @@ async def test_the_oldest_results_make_room(disk, monkeypatch):
         assert len(results) == 1
 
 
-async def test_what_is_no_result_is_given_up(disk):
+async def test_restore_discards_corrupt_results(disk):
     (disk.directory / "results").mkdir()
     (disk.directory / "results" / new_task_id()).write_bytes(b"\xff")
     (disk.directory / "results" / new_task_id()).write_bytes(b"")
@@ -184,7 +186,7 @@ async def test_what_is_no_result_is_given_up(disk):
         assert len(results) == 0
 
 
-async def test_what_is_not_wanted_is_not_owed_for_also_after_a_restart(disk):
+async def test_declined_result_is_written_off_persistently(disk):
     async with disk.earnings() as earnings:
         await disk.results(earnings).keep(result())
     disk.is_wanted = False
@@ -198,21 +200,21 @@ async def test_what_is_not_wanted_is_not_owed_for_also_after_a_restart(disk):
         assert len(disk.results(earnings)) == 0
 
 
-@pytest.mark.parametrize("answer", [None, NotAMemberError, StoreUnavailableError])
-async def test_a_result_stays_when_its_task_is_asked_for_again(autojump_clock, answer):
-    async def not_kept():
+@pytest.mark.parametrize("error_type", [None, NotAMemberError, StoreUnavailableError])
+async def test_result_is_retained_after_duplicate_request(autojump_clock, error_type):
+    async def fail_to_store():
         raise StoreUnavailableError("the disk is full")
 
-    async def answer_the_refusal():
-        if answer is not None:
-            raise answer("no")
+    async def respond_to_rejection():
+        if error_type is not None:
+            raise error_type("no")
 
-    async with open_asked() as asked:
-        asked.on_result = [not_kept, answer_the_refusal]
-        tracer = asked.requester.recorder.provider.get_tracer("test")
+    async with open_asked() as harness:
+        harness.on_result = [fail_to_store, respond_to_rejection]
+        tracer = harness.requester.recorder.provider.get_tracer("test")
         with tracer.start_as_current_span("both"):
-            await asked.send()
-            await asked.send()
+            await harness.send()
+            await harness.send()
 
-        assert [one.outcome for _, one in asked.results] == ["ok", "executor_busy"]
-        assert asked.results_kept.task_ids == {asked.task_id}
+        assert [sent.outcome for _, sent in harness.results] == ["ok", "executor_busy"]
+        assert harness.results_kept.task_ids == {harness.task_id}

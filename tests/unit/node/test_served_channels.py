@@ -1,4 +1,4 @@
-"""node.channels: what counterparties ask, before and after the node is ready."""
+"""Dispatch of channel requests, before and after the node is ready."""
 
 import pytest
 import trio
@@ -20,7 +20,7 @@ TYPES = [
 
 
 class Channels:
-    """Answers with what it was asked; reaches a chain unless told otherwise."""
+    """Fake channel manager that echoes requests, or raises `failure`."""
 
     def __init__(self):
         self.reached = 0
@@ -28,12 +28,12 @@ class Channels:
         self.failures = {"chain_unreachable": 2}
 
     def __getattr__(self, name):
-        async def answer(author, body):
+        async def respond(author, body):
             if self.failure is not None:
                 raise self.failure
             return f"{name} {author} {body.decode()}".encode()
 
-        return answer
+        return respond
 
     async def reach_chain(self):
         self.reached += 1
@@ -42,7 +42,7 @@ class Channels:
 
 
 class Peers:
-    """Keeps the handlers."""
+    """Records registered handlers."""
 
     def __init__(self):
         self.handlers = {}
@@ -58,8 +58,8 @@ def channels():
 
 @pytest.fixture
 def payments(channels):
-    nobody = Reconnections(channels.synchronise, lambda _peer_id: False)
-    return Payments(channels, Counterparties(), nobody)
+    reconnections = Reconnections(channels.synchronise, lambda _peer_id: False)
+    return Payments(channels, Counterparties(), reconnections)
 
 
 def message(message_type):
@@ -77,34 +77,34 @@ def message(message_type):
     )
 
 
-async def test_each_type_goes_to_its_own_answer(autojump_clock, payments):
+async def test_each_message_type_is_dispatched_to_its_handler(autojump_clock, payments):
     peers = Peers()
     payments.serve(peers)
     payments.begin()
 
     assert list(peers.handlers) == TYPES
     for message_type, handle in peers.handlers.items():
-        told = await handle(message(message_type))
-        assert told.decode() == f"on_{message_type} peer body"
+        response = await handle(message(message_type))
+        assert response.decode() == f"on_{message_type} peer body"
 
 
-async def test_who_asks_before_the_node_is_ready_waits(autojump_clock, payments):
+async def test_requests_block_until_node_is_ready(autojump_clock, payments):
     peers = Peers()
     payments.serve(peers)
-    answered = []
+    responses = []
 
-    async def ask():
-        answered.append(await peers.handlers["payment_update"](message("x")))
+    async def request():
+        responses.append(await peers.handlers["payment_update"](message("x")))
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(ask)
+        nursery.start_soon(request)
         await trio.sleep(1)
-        assert answered == []
+        assert responses == []
         payments.begin()
-    assert answered == [b"on_payment_update peer body"]
+    assert responses == [b"on_payment_update peer body"]
 
 
-async def test_a_refusal_is_passed_on(autojump_clock, channels, payments):
+async def test_handler_error_is_propagated(autojump_clock, channels, payments):
     peers = Peers()
     payments.serve(peers)
     payments.begin()
@@ -114,7 +114,7 @@ async def test_a_refusal_is_passed_on(autojump_clock, channels, payments):
         await peers.handlers["channel_open"](message("x"))
 
 
-async def test_a_chain_that_is_away_is_logged_and_harms_nothing(
+async def test_unreachable_chain_is_only_logged(
     autojump_clock, caplog, channels, payments
 ):
     channels.failure = ChainUnreachableError("nobody is there")
@@ -122,10 +122,10 @@ async def test_a_chain_that_is_away_is_logged_and_harms_nothing(
     await payments.reach_chain()
 
     assert channels.reached == 1
-    assert "the chain cannot be reached now: nobody is there" in caplog.text
+    assert "failed to connect to the chain: nobody is there" in caplog.text
 
 
-def test_what_failed_in_the_background_is_counted(payments):
+def test_stats_include_background_failures(payments):
     assert payments.stats() == {
         "channels.not_compared": 0,
         "channels.failed.chain_unreachable": 2,

@@ -1,4 +1,4 @@
-"""node.submission: the manifest of a task, as far as its requester wrote one."""
+"""Loading of submissions: manifest defaults, files and size limits."""
 
 from pathlib import Path
 
@@ -23,16 +23,16 @@ async def manifest(directory: Path, **fields: object):
     return (await read_files(submission)).manifest
 
 
-async def test_blanks_around_a_capability_do_not_belong_to_it(tmp_path):
-    found = await manifest(tmp_path, capabilities=[" wasm", "gpu\n"])
+async def test_whitespace_around_capabilities_is_stripped(tmp_path):
+    loaded = await manifest(tmp_path, capabilities=[" wasm", "gpu\n"])
 
-    assert found.capabilities == ("wasm", "gpu")
+    assert loaded.capabilities == ("wasm", "gpu")
 
 
-async def test_terms_that_are_left_out_of_the_price_have_their_defaults(tmp_path):
-    found = await manifest(tmp_path, price={"max_total": 5000})
+async def test_omitted_price_terms_use_defaults(tmp_path):
+    loaded = await manifest(tmp_path, price={"max_total": 5000})
 
-    assert found.price.model_dump(exclude={"on_failure"}) == {
+    assert loaded.price.model_dump(exclude={"on_failure"}) == {
         **DEFAULT_PRICE,
         "max_total": 5000,
     }
@@ -41,13 +41,13 @@ async def test_terms_that_are_left_out_of_the_price_have_their_defaults(tmp_path
 @pytest.mark.parametrize(
     "wanted", ["wasm", [1], [" "]], ids=["text", "number", "blank"]
 )
-async def test_what_is_no_list_of_capabilities_is_refused(tmp_path, wanted):
+async def test_invalid_capabilities_are_rejected(tmp_path, wanted):
     with pytest.raises(ManifestError, match="capabilities"):
         await manifest(tmp_path, capabilities=wanted)
 
 
-class Submitted:
-    """Submits `module` with what a test names."""
+class SubmissionBuilder:
+    """Creates a module file, and loads submissions for it."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -66,18 +66,18 @@ class Submitted:
         )
 
 
-async def test_a_task_without_input_gets_none(tmp_path):
-    read = await Submitted(tmp_path).read()
+async def test_input_defaults_to_empty(tmp_path):
+    read = await SubmissionBuilder(tmp_path).read()
     assert (read.input, read.manifest.files) == (b"", False)
 
 
-async def test_files_come_in_a_bundle_with_the_input(tmp_path):
-    submitted = Submitted(tmp_path)
+async def test_files_are_bundled_with_input(tmp_path):
+    builder = SubmissionBuilder(tmp_path)
     files = {
-        "größe und.txt": submitted.file("größe und.txt", b"5"),
-        "data/empty": submitted.file("empty", b""),
+        "größe und.txt": builder.file("größe und.txt", b"5"),
+        "data/empty": builder.file("empty", b""),
     }
-    read = await submitted.read(submitted.file("input", b"stdin"), files=files)
+    read = await builder.read(builder.file("input", b"stdin"), files=files)
 
     bundle = unpack(read.input)
     assert read.manifest.files
@@ -88,34 +88,34 @@ async def test_files_come_in_a_bundle_with_the_input(tmp_path):
     }
 
 
-async def test_a_directory_for_the_output_makes_files_of_it(tmp_path):
-    submitted = Submitted(tmp_path)
-    read = await submitted.read(output_dir=tmp_path / "new")
+async def test_output_dir_enables_files_and_must_be_empty(tmp_path):
+    builder = SubmissionBuilder(tmp_path)
+    read = await builder.read(output_dir=tmp_path / "new")
     assert read.manifest.files
     with pytest.raises(OutputError, match="not empty"):
-        await submitted.read(output_dir=tmp_path)
+        await builder.read(output_dir=tmp_path)
 
 
-async def test_what_cannot_be_a_file_of_a_task_is_refused(tmp_path):
-    submitted = Submitted(tmp_path)
+async def test_invalid_file_name_or_path_is_rejected(tmp_path):
+    builder = SubmissionBuilder(tmp_path)
     with pytest.raises(BundleError, match="must be relative"):
-        await submitted.read(files={"../up": submitted.module})
+        await builder.read(files={"../up": builder.module})
     with pytest.raises(InputFileError, match="Is a directory"):
-        await submitted.read(files={"directory": tmp_path})
+        await builder.read(files={"directory": tmp_path})
 
 
-async def test_all_files_of_a_task_together_are_bounded(tmp_path):
-    submitted = Submitted(tmp_path)
-    half = submitted.file("half", b"")
+async def test_total_size_is_limited(tmp_path):
+    builder = SubmissionBuilder(tmp_path)
+    half = builder.file("half", b"")
     with half.open("r+b") as file:
         file.truncate(MAX_TASK_BYTES // 2)
-    with pytest.raises(InputFileError, match="more than 64 MiB together"):
-        await submitted.read(half, files={"half": half})
+    with pytest.raises(InputFileError, match="exceed 64 MiB in total"):
+        await builder.read(half, files={"half": half})
 
 
-async def test_a_module_that_no_executor_takes_is_refused_at_once(tmp_path):
-    submitted = Submitted(tmp_path)
-    with submitted.module.open("r+b") as file:
+async def test_oversized_module_is_rejected(tmp_path):
+    builder = SubmissionBuilder(tmp_path)
+    with builder.module.open("r+b") as file:
         file.truncate(MAX_MODULE_BYTES + 1)
     with pytest.raises(InputFileError, match=f"larger than {MAX_MODULE_BYTES:,} bytes"):
-        await submitted.read()
+        await builder.read()

@@ -1,4 +1,4 @@
-"""node.control.tasks: tasks of the node's own, and what it tells of them."""
+"""Control API methods for tasks."""
 
 from functools import partial
 
@@ -18,34 +18,34 @@ from zerostate.errors import (
 from zerostate.ids import TaskId, new_channel_id, new_task_id
 from zerostate.node.control.record import MAX_STAGES
 from zerostate.node.control.server import CommandError
-from zerostate.node.control.tasks import MAX_UNDER_WAY, NOW_S
+from zerostate.node.control.tasks import MAX_UNDER_WAY, STATUS_INTERVAL_S
 from zerostate.node.task.report import PaymentReport
 from zerostate.units import NS_PER_S
 
 
 @pytest.mark.parametrize("ending", [None, ("trap", "it did")], ids=["well", "badly"])
-async def test_where_its_trace_is_stands_in_all_that_is_told(autojump_clock, ending):
+async def test_submit_and_result_include_trace_url(autojump_clock, ending):
     async with open_desk() as desk:
         desk.requester.ending = ending
-        begun = await desk.ask("task_submit", **TASK)
-        told = {"trace_id": TRACE, "trace_url": f"http://page/{TRACE}"}
-        assert begun == {"task_id": begun["task_id"], **told}
+        started = await desk.ask("task_submit", **TASK)
+        trace_fields = {"trace_id": TRACE, "trace_url": f"http://page/{TRACE}"}
+        assert started == {"task_id": started["task_id"], **trace_fields}
         try:
-            ended = await desk.ask("task_result", task_id=begun["task_id"])
+            ended = await desk.ask("task_result", task_id=started["task_id"])
         except CommandError as exc:
             ended = exc.data
-        assert ended.items() >= told.items()
+        assert ended.items() >= trace_fields.items()
 
 
-async def test_a_trace_that_nobody_records_is_nowhere(autojump_clock):
+async def test_unsampled_trace_has_no_url(autojump_clock):
     async with open_desk() as desk:
         desk.requester.is_recorded = False
-        begun = await desk.ask("task_submit", **TASK)
+        started = await desk.ask("task_submit", **TASK)
 
-        assert (begun["trace_id"], begun["trace_url"]) == (TRACE, None)
+        assert (started["trace_id"], started["trace_url"]) == (TRACE, None)
 
 
-async def test_a_task_goes_on_in_the_background_and_is_told_to_whoever_asks(
+async def test_task_runs_in_background_and_reports_status_and_result(
     autojump_clock,
 ):
     async with open_desk() as desk:
@@ -53,16 +53,16 @@ async def test_a_task_goes_on_in_the_background_and_is_told_to_whoever_asks(
         await trio.sleep(0.25)
         status = await desk.ask("task_status", task_id=task_id)
         assert (status["task_id"], status["state"]) == (task_id, "running")
-        assert [one["text"] for one in status["stages"]] == ["text 0"]
-        begun_ns = desk.clock.wall_ns()
+        assert [stage["text"] for stage in status["stages"]] == ["text 0"]
+        started_ns = desk.clock.wall_ns()
         desk.clock.advance(7)
 
         result = await desk.ask("task_result", task_id=task_id)
         assert trio.current_time() == pytest.approx(1)
         assert (result["task"]["id"], result["task"]["outcome"]) == (task_id, "ok")
         assert desk.told == [
-            ("stage.0", "text 0", {"n": 0, "at_unix_ns": begun_ns}),
-            ("stage.1", "text 1", {"n": 1, "at_unix_ns": begun_ns + 7 * NS_PER_S}),
+            ("stage.0", "text 0", {"n": 0, "at_unix_ns": started_ns}),
+            ("stage.1", "text 1", {"n": 1, "at_unix_ns": started_ns + 7 * NS_PER_S}),
         ]
         assert (await desk.ask("task_status", task_id=task_id))["state"] == "done"
         assert await desk.ask("task_result", task_id=task_id) == result
@@ -70,7 +70,7 @@ async def test_a_task_goes_on_in_the_background_and_is_told_to_whoever_asks(
         assert submission.deadline_s == 5
 
 
-async def test_a_failed_task_says_why_together_with_its_report(autojump_clock):
+async def test_failed_task_result_includes_error_and_report(autojump_clock):
     async with open_desk() as desk:
         desk.requester.ending = ("trap", "unreachable")
         task_id = await desk.submit()
@@ -89,7 +89,7 @@ PAYMENT = PaymentReport(new_channel_id(), 10, 1, verified=True)
 
 @pytest.mark.parametrize("is_restarted", [False, True])
 @pytest.mark.parametrize(("outcome", "state"), [("ok", "done"), ("trap", "failed")])
-async def test_a_task_that_was_paid_after_its_end_says_so(
+async def test_deferred_payment_updates_record(
     is_restarted, outcome, state, autojump_clock
 ):
     async with open_desk() as desk:
@@ -112,10 +112,10 @@ async def test_a_task_that_was_paid_after_its_end_says_so(
 
 
 @pytest.mark.parametrize("hindrance", ["a full disk", "the task has not ended"])
-async def test_a_late_payment_that_cannot_be_noted_must_be_reported_again(
+async def test_unrecordable_deferred_payment_raises_for_retry(
     hindrance, autojump_clock
 ):
-    """Or its debt would be forgotten, and the task called unpaid for ever."""
+    """Otherwise the debt would be dropped, and the task reported as unpaid forever."""
     async with open_desk() as desk:
         desk.requester.ending = ("peer_lost", "done, and not paid yet")
         desk.requester.outcome = "ok"
@@ -123,7 +123,7 @@ async def test_a_late_payment_that_cannot_be_noted_must_be_reported_again(
         if hindrance == "a full disk":
             await trio.sleep(10)
             desk.archive.is_full = True
-        with pytest.raises(StoreUnavailableError, match="it is paid, but"):
+        with pytest.raises(StoreUnavailableError, match="the task is paid, but"):
             await desk.commands.paid_later(task_id, PAYMENT)
 
         await trio.sleep(10)
@@ -133,10 +133,10 @@ async def test_a_late_payment_that_cannot_be_noted_must_be_reported_again(
 
         status = await desk.ask("task_status", task_id=task_id)
         assert status["state"] == "done"
-        assert [one["stage"] for one in status["stages"]].count("payment.done") == 1
+        assert [stage["stage"] for stage in status["stages"]].count("payment.done") == 1
 
 
-async def test_that_a_task_was_paid_later_may_be_unknown_to_its_node():
+async def test_deferred_payment_for_unknown_task_is_ignored():
     async with open_desk() as desk:
         await desk.commands.paid_later(new_task_id(), PAYMENT)
         broken = new_task_id()
@@ -145,7 +145,7 @@ async def test_that_a_task_was_paid_later_may_be_unknown_to_its_node():
         assert desk.archive.records == {broken: b"{"}
 
 
-async def test_a_bug_ends_its_task_and_is_counted(autojump_clock, caplog):
+async def test_unexpected_exception_fails_task_and_is_counted(autojump_clock, caplog):
     async with open_desk() as desk:
         desk.requester.ending = RuntimeError("a bug")
         task_id = await desk.submit()
@@ -154,19 +154,21 @@ async def test_a_bug_ends_its_task_and_is_counted(autojump_clock, caplog):
             await desk.ask("task_result", task_id=task_id)
         assert failure.value.reported_code == "internal"
         assert desk.commands.stats() == {"tasks.under_way": 0, "tasks.crashed": 1}
-        assert f"{task_id} was ended by a bug" in caplog.text
+        assert f"{task_id} aborted by an internal error" in caplog.text
 
 
-async def test_who_waits_too_short_is_told_that_the_task_goes_on(autojump_clock):
+async def test_result_timeout_leaves_task_running(autojump_clock):
     async with open_desk() as desk:
         task_id = await desk.submit()
 
-        with pytest.raises(TaskDeadlineError, match=r"within 0.5 s; it continues"):
+        with pytest.raises(
+            TaskDeadlineError, match=r"within 0.5 s and is still running"
+        ):
             await desk.ask("task_result", task_id=task_id, wait_s=0.5)
         assert (await desk.ask("task_result", task_id=task_id))["task"]
 
 
-async def test_who_goes_away_while_it_waits_leaves_the_task_alone(autojump_clock):
+async def test_cancelled_result_request_leaves_task_running(autojump_clock):
     async with open_desk() as desk:
         task_id = await desk.submit()
         with trio.move_on_after(0.5):
@@ -175,22 +177,22 @@ async def test_who_goes_away_while_it_waits_leaves_the_task_alone(autojump_clock
         assert (await desk.ask("task_result", task_id=task_id))["task"]
 
 
-async def test_one_task_too_many_is_refused_until_another_has_ended(autojump_clock):
+async def test_submit_is_rejected_at_task_limit(autojump_clock):
     async with open_desk() as desk:
         for _ in range(MAX_UNDER_WAY):
             await desk.submit()
 
-        with pytest.raises(NoExecutorError, match="which is the limit; wait"):
+        with pytest.raises(NoExecutorError, match="running or queued tasks reached"):
             await desk.submit()
         await trio.sleep(2)
         await desk.submit()
 
 
-async def test_a_queued_task_tells_how_many_are_ahead(autojump_clock):
+async def test_queued_task_reports_position(autojump_clock):
     async with open_desk() as desk:
         desk.requester.takes_s = 100
         task_id = await desk.submit()
-        with standing(desk, new_task_id()), standing(desk, task_id) as place:
+        with enqueued(desk, new_task_id()), enqueued(desk, task_id) as place:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(partial(desk.ask, "task_result", task_id=task_id))
                 nursery.start_soon(place.decline, ExecutorBusyError("busy"))
@@ -198,7 +200,7 @@ async def test_a_queued_task_tells_how_many_are_ahead(autojump_clock):
                 status = await desk.ask("task_status", task_id=task_id)
 
                 assert (status["state"], status["tasks_ahead"]) == ("queued", 1)
-                await trio.sleep(NOW_S)
+                await trio.sleep(STATUS_INTERVAL_S)
                 nursery.cancel_scope.cancel()
         assert ("task.now", AHEAD, {"tasks_ahead": 1}) in desk.told
         status = await desk.ask("task_status", task_id=task_id)
@@ -208,13 +210,13 @@ async def test_a_queued_task_tells_how_many_are_ahead(autojump_clock):
 AHEAD = "queued behind 1 of your tasks"
 
 
-def standing(desk, task_id):
+def enqueued(desk, task_id):
     return desk.requester.queue.place(
         task_id, (), longest_s=100, progress=desk.progress
     )
 
 
-async def test_a_long_transfer_is_told(autojump_clock):
+async def test_transfer_progress_is_reported(autojump_clock):
     async with open_desk() as desk:
         desk.requester.takes_s = 2
         desk.requester.moving = "1 of 2 MiB are sent"
@@ -223,11 +225,11 @@ async def test_a_long_transfer_is_told(autojump_clock):
         await desk.ask("task_result", task_id=task_id)
 
         assert status["transfer"] == desk.requester.moving
-        told = [text for stage, text, _ in desk.told if stage == "task.now"]
-        assert told == [desk.requester.moving]
+        updates = [text for stage, text, _ in desk.told if stage == "task.now"]
+        assert updates == [desk.requester.moving]
 
 
-async def test_a_cancelled_task_has_ended_for_all(autojump_clock):
+async def test_cancel_is_idempotent_and_persistent(autojump_clock):
     async with open_desk() as desk:
         desk.requester.takes_s = 100
         task_id = await desk.submit()
@@ -246,7 +248,7 @@ async def test_a_cancelled_task_has_ended_for_all(autojump_clock):
             desk.restart()
 
 
-async def test_a_task_whose_result_has_come_is_not_cancelled(autojump_clock):
+async def test_cancel_fails_after_result_arrives(autojump_clock):
     async with open_desk() as desk:
         task_id = await desk.submit()
         desk.requester.reports[0].outcome = "ok"
@@ -257,7 +259,7 @@ async def test_a_task_whose_result_has_come_is_not_cancelled(autojump_clock):
             await desk.ask("task_cancel", task_id=task_id)
 
 
-async def test_the_oldest_task_that_has_ended_is_forgotten_first(autojump_clock):
+async def test_oldest_finished_record_is_evicted(autojump_clock):
     async with open_desk() as desk:
         desk.requester.takes_s = 100
         slow = await desk.submit()
@@ -276,14 +278,14 @@ async def test_the_oldest_task_that_has_ended_is_forgotten_first(autojump_clock)
 
 
 @pytest.mark.parametrize("ending", [None, ("trap", "unreachable")])
-async def test_a_task_that_has_ended_is_told_alike_after_a_restart(
+async def test_finished_task_is_reported_identically_after_restart(
     autojump_clock, ending
 ):
     async with open_desk() as desk:
         desk.requester.ending = ending
         task_id = await desk.submit()
 
-        async def told():
+        async def snapshot():
             desk.told = []
             status = await desk.ask("task_status", task_id=task_id)
             try:
@@ -293,13 +295,13 @@ async def test_a_task_that_has_ended_is_told_alike_after_a_restart(
             return status, result, desk.told
 
         await trio.sleep(2)
-        before = await told()
+        before = await snapshot()
         assert before[0]["state"] == ("failed" if ending else "done")
         desk.restart()
-        assert await told() == before
+        assert await snapshot() == before
 
 
-async def test_a_task_that_was_under_way_at_a_restart_is_not_known(autojump_clock):
+async def test_running_task_record_is_not_persisted(autojump_clock):
     async with open_desk() as desk:
         task_id = await desk.submit()
         desk.restart()
@@ -321,18 +323,16 @@ async def test_a_task_that_was_under_way_at_a_restart_is_not_known(autojump_cloc
     ],
     ids=range(7),
 )
-async def test_a_record_that_cannot_be_read_is_a_task_that_is_not_known(
-    autojump_clock, data
-):
+async def test_corrupt_record_raises_task_not_found(autojump_clock, data):
     async with open_desk() as desk:
         task_id = new_task_id()
         desk.archive.records[task_id] = data
 
-        with pytest.raises(TaskNotFoundError, match=r"not a (task's record|stage)"):
+        with pytest.raises(TaskNotFoundError, match="corrupt task record"):
             await desk.ask("task_status", task_id=task_id)
 
 
-async def test_stages_without_end_are_not_all_remembered(autojump_clock):
+async def test_recorded_stages_are_limited(autojump_clock):
     async with open_desk() as desk:
         desk.requester.stages = 3 * MAX_STAGES
         task_id = await desk.submit()
@@ -346,7 +346,7 @@ async def test_stages_without_end_are_not_all_remembered(autojump_clock):
     [(TaskId(f"task-{0:032x}"), TaskNotFoundError), ("mine", InvalidQueryError)],
 )
 @pytest.mark.parametrize("method", ["task_status", "task_result"])
-async def test_what_is_no_task_of_this_node_is_refused(
+async def test_unknown_or_invalid_task_id_is_rejected(
     autojump_clock, method, task_id, error
 ):
     async with open_desk() as desk:
@@ -354,13 +354,15 @@ async def test_what_is_no_task_of_this_node_is_refused(
             await desk.ask(method, task_id=task_id)
 
 
-async def test_a_task_without_a_module_is_refused(autojump_clock):
+async def test_submit_requires_module_path(autojump_clock):
     async with open_desk() as desk:
-        with pytest.raises(InvalidQueryError, match="module_path: missing"):
+        with pytest.raises(
+            InvalidQueryError, match="module_path: must be a non-empty string"
+        ):
             await desk.ask("task_submit", **(TASK | {"module_path": None}))
 
 
-async def test_the_newest_tasks_are_listed_first_also_after_a_restart(autojump_clock):
+async def test_list_returns_newest_first_after_restart(autojump_clock):
     async with open_desk() as desk:
         ids = [(await desk.submit(), desk.clock.advance(1))[0] for _ in range(3)]
         await trio.sleep(2)

@@ -28,36 +28,36 @@ from zerostate.node.task.transfer import (
 REQUESTER = PeerId("requester")
 
 
-def some(size_bytes, seed=0):
-    """Return bytes of which no two pieces are alike."""
+def random_bytes(size_bytes, seed=0):
+    """Return pseudo-random bytes, so that no two chunks are equal."""
     return hashlib.shake_128(bytes([seed])).digest(size_bytes)
 
 
 class Requester:
-    """Answers an executor from `files`, or with `answers`."""
+    """Serves `responses` in order, then chunks of `files`."""
 
-    def __init__(self, module, task_input, *answers):
+    def __init__(self, module, task_input, *responses):
         self.files = SimpleNamespace(module=module, input=task_input)
-        self.answers = list(answers)
-        self.asked = []
-        self.comes_back = True
+        self.responses = list(responses)
+        self.offsets = []
+        self.reconnects = True
 
     async def request(self, peer_id, message_type, body, *, timeout_s):
         assert (peer_id, message_type) == (REQUESTER, "task_accept")
         accept = pb.TaskAccept.FromString(body)
-        self.asked.append(accept.offset)
-        if self.answers:
-            answer = self.answers.pop(0)
-            if isinstance(answer, Exception):
-                raise answer
-            return answer.SerializeToString()
+        self.offsets.append(accept.offset)
+        if self.responses:
+            response = self.responses.pop(0)
+            if isinstance(response, Exception):
+                raise response
+            return response.SerializeToString()
         return input_for(accept, self.files).SerializeToString()
 
     def connected(self):
-        return {REQUESTER} if self.comes_back else set()
+        return {REQUESTER} if self.reconnects else set()
 
     async def wait_here(self, _peer_id):
-        if not self.comes_back:
+        if not self.reconnects:
             await trio.sleep_forever()
 
     @property
@@ -88,45 +88,43 @@ class Requester:
         (PIECE_BYTES + 1, 0, 2),
     ],
 )
-async def test_module_and_input_arrive_as_they_were(
-    module_bytes, input_bytes, messages
-):
-    files = some(module_bytes), some(input_bytes, seed=1)
+async def test_module_and_input_round_trip(module_bytes, input_bytes, messages):
+    files = random_bytes(module_bytes), random_bytes(input_bytes, seed=1)
     requester = Requester(*files)
     assert await requester.fetch() == files
-    assert len(requester.asked) == messages
+    assert len(requester.offsets) == messages
 
 
 @pytest.mark.parametrize("error", [PeerLostError, PeerUnreachableError])
-async def test_a_piece_is_asked_for_again_when_the_requester_is_back(
-    error, autojump_clock
-):
-    files = b"", some(2 * PIECE_BYTES + 1)
+async def test_chunk_is_requested_again_after_reconnect(error, autojump_clock):
+    files = b"", random_bytes(2 * PIECE_BYTES + 1)
     first = pb.TaskInput(piece=files[1][:PIECE_BYTES])
     requester = Requester(*files, first, error("gone"), error("still gone"))
 
     assert await requester.fetch() == files
-    assert requester.asked == [0, *[PIECE_BYTES] * 3, 2 * PIECE_BYTES]
+    assert requester.offsets == [0, *[PIECE_BYTES] * 3, 2 * PIECE_BYTES]
 
 
-async def test_a_requester_that_does_not_come_back_is_lost(autojump_clock):
-    first = pb.TaskInput(piece=some(PIECE_BYTES))
-    requester = Requester(b"", some(PIECE_BYTES + 1), first, PeerLostError("gone"))
-    requester.comes_back = False
+async def test_fetch_fails_if_requester_does_not_reconnect(autojump_clock):
+    first = pb.TaskInput(piece=random_bytes(PIECE_BYTES))
+    requester = Requester(
+        b"", random_bytes(PIECE_BYTES + 1), first, PeerLostError("gone")
+    )
+    requester.reconnects = False
 
     with pytest.raises(PeerLostError, match="gone"):
         await requester.fetch()
     assert trio.current_time() >= RETURN_S
 
 
-async def test_a_requester_without_pieces_sends_all_at_once():
-    files = some(3 * PIECE_BYTES), some(PIECE_BYTES, seed=1)
-    whole = pb.TaskInput(module=files[0], input=files[1])
-    assert await Requester(*files, whole).fetch() == files
+async def test_fetch_accepts_unchunked_response():
+    files = random_bytes(3 * PIECE_BYTES), random_bytes(PIECE_BYTES, seed=1)
+    unchunked = pb.TaskInput(module=files[0], input=files[1])
+    assert await Requester(*files, unchunked).fetch() == files
 
 
-def test_an_executor_without_pieces_gets_all_at_once_if_it_fits():
-    files = SimpleNamespace(module=some(MAX_WHOLE_BYTES - 1), input=b"i")
+def test_executor_without_chunking_gets_single_message_up_to_limit():
+    files = SimpleNamespace(module=random_bytes(MAX_WHOLE_BYTES - 1), input=b"i")
     assert input_for(pb.TaskAccept(), files).module == files.module
     files.input = b"in"
     with pytest.raises(MessageTooLargeError, match=f"the limit is {MAX_WHOLE_BYTES}"):
@@ -134,22 +132,22 @@ def test_an_executor_without_pieces_gets_all_at_once_if_it_fits():
 
 
 @pytest.mark.parametrize("piece", [b"", b"1234567890"])
-async def test_a_requester_that_sends_something_else_is_not_believed(piece):
-    answers = pb.TaskInput(piece=b"12"), pb.TaskInput(piece=piece)
-    with pytest.raises(WireError, match=f"a piece of {len(piece)} bytes at 2 of 5"):
-        await Requester(b"", b"", *answers).fetch(module_bytes=5)
+async def test_chunk_with_invalid_size_is_rejected(piece):
+    responses = pb.TaskInput(piece=b"12"), pb.TaskInput(piece=piece)
+    with pytest.raises(WireError, match=f"chunk size {len(piece)} at offset 2 of 5"):
+        await Requester(b"", b"", *responses).fetch(module_bytes=5)
 
 
-async def test_no_more_is_fetched_than_a_task_may_have():
+async def test_oversized_task_is_not_fetched():
     requester = Requester(b"", b"", pb.TaskInput(piece=b"12"))
     with pytest.raises(WireError, match=f"the limit is {MAX_TASK_BYTES}"):
         await requester.fetch(input_bytes=MAX_TASK_BYTES + MAX_NAMES_BYTES + 1)
-    assert requester.asked == [0]
+    assert requester.offsets == [0]
 
 
-def test_a_piece_behind_the_end_does_not_exist():
-    files = SimpleNamespace(module=some(PIECE_BYTES + 1), input=b"")
-    with pytest.raises(WireError, match="no piece begins at"):
+def test_offset_past_end_is_rejected():
+    files = SimpleNamespace(module=random_bytes(PIECE_BYTES + 1), input=b"")
+    with pytest.raises(WireError, match="is out of range"):
         input_for(pb.TaskAccept(in_pieces=True, offset=PIECE_BYTES + 1), files)
 
 
@@ -157,8 +155,8 @@ def test_a_piece_behind_the_end_does_not_exist():
 @pytest.mark.parametrize(
     "size", [0, MAX_UNSPLIT_BYTES, MAX_UNSPLIT_BYTES + 1, 9 * PIECE_BYTES]
 )
-def test_an_output_arrives_as_it_was(outcome, name, size):
-    data = some(size)
+def test_output_round_trips(outcome, name, size):
+    data = random_bytes(size)
     result = pb.TaskResult(outcome=outcome, receipt=b"receipt", **{name: data})
     *pieces, last = split_result(result)
     if size <= MAX_UNSPLIT_BYTES:
@@ -175,14 +173,14 @@ def test_an_output_arrives_as_it_was(outcome, name, size):
     assert (getattr(last, name), last.receipt) == (data, b"receipt")
 
 
-def test_output_is_taken_in_order_and_up_to_its_limit():
+def test_output_chunks_must_be_ordered_and_within_limit():
     output = OutputPieces(PIECE_BYTES)
-    with pytest.raises(WireError, match="a piece at 1; 0 bytes are here"):
+    with pytest.raises(WireError, match="chunk offset 1; expected 0"):
         output.add(pb.TaskResult(offset=1, output=b"2"))
-    with pytest.raises(WireError, match="0 of 1 bytes are here"):
+    with pytest.raises(WireError, match="received 0 of 1 bytes"):
         output.complete(pb.TaskResult(offset=1))
-    piece = some(PIECE_BYTES)
-    with pytest.raises(WireError, match="more output than"):
+    piece = random_bytes(PIECE_BYTES)
+    with pytest.raises(WireError, match="output exceeds the limit"):
         while output.add(pb.TaskResult(offset=output.size_bytes, output=piece)):
             pass
     assert output.size_bytes == PIECE_BYTES + MAX_NAMES_BYTES

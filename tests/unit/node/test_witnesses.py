@@ -1,4 +1,4 @@
-"""node.task.proof on a network in memory: who signs what, and who is asked."""
+"""Receipt witnessing, on an in-memory network."""
 
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
@@ -28,8 +28,8 @@ class Case:
         self.requester, self.executor, *self.witnesses = peers
         self.guild = guild
         self.own = [
-            Witness(each.node, theirs, each.identity, FakeClock(), max_seen=2)
-            for each, theirs in zip(self.witnesses, guilds[2:], strict=True)
+            Witness(peer.node, guild_service, peer.identity, FakeClock(), max_seen=2)
+            for peer, guild_service in zip(self.witnesses, guilds[2:], strict=True)
         ]
 
     def receipt(self, **fields):
@@ -58,7 +58,7 @@ class Case:
         return seal_receipt(self.executor.identity, replace(receipt, **fields))
 
     async def show(self, receipt, *, author=None, witness=None):
-        """Show a receipt to a witness; return why it does not sign, or None."""
+        """Present a receipt to a witness; return the error code, or None if it signs."""
         node = (author or self.requester).node
         body = pb.ReceiptShown(receipt=receipt).SerializeToString()
         try:
@@ -70,7 +70,7 @@ class Case:
         open_witness(pb.ReceiptSeen.FromString(reply).statement, receipt=receipt)
         return None
 
-    async def ask(self, receipt):
+    async def request_statement(self, receipt):
         return await ask_witnesses(
             self.requester.node, self.guild, receipt, open_receipt(receipt)
         )
@@ -95,7 +95,7 @@ async def open_case():
             for peer, offers in zip(peers, OFFERS, strict=True)
         ]
         guild = await guilds[0].create(wanted=("wasm", "witness"), members=3)
-        # Whoever joined first has yet to hear of the others.
+        # Wait until the first member has learned about the others.
         await trio.testing.wait_all_tasks_blocked()
         yield Case(peers, guilds, guild)
 
@@ -106,22 +106,22 @@ async def case():
         yield case
 
 
-async def test_a_witness_signs_what_it_was_shown(case, autojump_clock):
+async def test_witness_signs_receipt(case, autojump_clock):
     receipt = case.receipt()
-    statement, found = await case.ask(receipt)
+    statement, parsed = await case.request_statement(receipt)
 
-    assert open_witness(statement, receipt=receipt) == found
-    assert found.witness in {each.peer_id for each in case.witnesses}
-    assert found.seen_unix_ns == FakeClock().wall_ns()
+    assert open_witness(statement, receipt=receipt) == parsed
+    assert parsed.witness in {peer.peer_id for peer in case.witnesses}
+    assert parsed.seen_unix_ns == FakeClock().wall_ns()
 
 
-async def test_the_same_receipt_is_signed_again(case, autojump_clock):
+async def test_same_receipt_is_signed_again(case, autojump_clock):
     receipt = case.receipt()
 
     assert [await case.show(receipt) for _ in range(2)] == [None, None]
 
 
-async def test_a_second_receipt_for_one_task_is_not_signed(case, autojump_clock):
+async def test_conflicting_receipt_is_rejected(case, autojump_clock):
     task_id = new_task_id()
 
     assert await case.show(case.receipt(task_id=task_id)) is None
@@ -129,7 +129,7 @@ async def test_a_second_receipt_for_one_task_is_not_signed(case, autojump_clock)
     assert await case.show(case.receipt()) is None
 
 
-async def test_what_a_witness_remembers_is_bounded(case, autojump_clock):
+async def test_oldest_seen_receipt_is_evicted(case, autojump_clock):
     task_id = new_task_id()
     for receipt in (case.receipt(task_id=task_id), case.receipt(), case.receipt()):
         assert await case.show(receipt) is None
@@ -138,50 +138,50 @@ async def test_what_a_witness_remembers_is_bounded(case, autojump_clock):
     assert len(case.own[0]._seen) == 2
 
 
-async def test_only_the_requester_may_show_a_receipt(case, autojump_clock):
+async def test_only_requester_may_present_receipt(case, autojump_clock):
     assert await case.show(case.receipt(), author=case.executor) == "evidence"
 
 
-async def test_a_receipt_of_another_guild_is_not_signed(case, autojump_clock):
+async def test_receipt_from_other_guild_is_rejected(case, autojump_clock):
     receipt = case.receipt(guild_id=new_guild_id())
 
     assert await case.show(receipt) == "not_a_member"
 
 
 @pytest.mark.parametrize("receipt", [b"", b"\xff" * 100])
-async def test_what_is_no_receipt_is_not_signed(case, autojump_clock, receipt):
+async def test_malformed_receipt_is_rejected(case, autojump_clock, receipt):
     assert await case.show(receipt) in {"envelope", "evidence"}
 
 
-async def test_the_next_witness_is_asked_if_one_is_frozen(case, autojump_clock):
+async def test_next_witness_is_tried_after_timeout(case, autojump_clock):
     first, second = [m.peer_id for m in case.guild.offering("witness")]
-    by_id = {each.peer_id: each for each in case.witnesses}
+    by_id = {peer.peer_id: peer for peer in case.witnesses}
     by_id[first].host.freeze()
     began_s = trio.current_time()
-    _, found = await case.ask(case.receipt())
+    _, parsed = await case.request_statement(case.receipt())
 
-    assert found.witness == second
+    assert parsed.witness == second
     assert trio.current_time() - began_s == pytest.approx(WITNESS_TIMEOUT_S, abs=0.5)
 
 
-async def test_a_statement_that_another_peer_signed_is_not_taken(case, autojump_clock):
+async def test_statement_signed_by_other_peer_is_rejected(case, autojump_clock):
     stranger, receipt = case.executor.identity.generate(), case.receipt()
 
-    async def lend(message):
+    async def sign_as_stranger(message):
         shown = pb.ReceiptShown.FromString(message.body).receipt
         statement = seal_witness(stranger, shown, seen_unix_ns=NOW_NS)
         return pb.ReceiptSeen(statement=statement).SerializeToString()
 
     for witness in case.witnesses:
-        witness.node.handle("receipt_witness", lend)
+        witness.node.handle("receipt_witness", sign_as_stranger)
 
-    assert await case.ask(receipt) is None
+    assert await case.request_statement(receipt) is None
 
 
-async def test_without_a_witness_there_is_none(case, autojump_clock):
+async def test_guild_without_witness_yields_no_statement(case, autojump_clock):
     parties = tuple(m for m in case.guild.members if "witness" not in m.capabilities)
     guild = replace(case.guild, members=parties)
 
     receipt = case.receipt()
-    said = open_receipt(receipt)
-    assert await ask_witnesses(case.requester.node, guild, receipt, said) is None
+    opened = open_receipt(receipt)
+    assert await ask_witnesses(case.requester.node, guild, receipt, opened) is None
