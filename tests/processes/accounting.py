@@ -45,7 +45,7 @@ def assert_requests_arrived(stored: StoredTraces) -> None:
         )
         assert handlers or span.is_error, (
             f"{span.service}: {span.name} was lost, but not reported as failed\n"
-            f"{stored[span.trace_id].drawn()}"
+            f"{stored[span.trace_id].format_tree()}"
         )
 
 
@@ -81,7 +81,7 @@ def assert_report_agrees(
 
     `names` maps peer ids to names, and `members` is the requested guild size.
     """
-    tree = trace.drawn()
+    tree = trace.format_tree()
     [root] = trace.roots
     assert (root.name, root.service) == ("task.run", result.requester), tree
     assert root.tags["task.id"] == result.report["task"]["id"]
@@ -118,7 +118,7 @@ def members_of(guild_id: str, *traces: StoredTrace) -> set[str]:
     }
 
 
-def assert_reported_well(results: Sequence[TaskResult]) -> None:
+def assert_all_succeeded(results: Sequence[TaskResult]) -> None:
     """Assert that every task was completed, verified and paid."""
     for result in results:
         assert result.error_code is None, result.error_message

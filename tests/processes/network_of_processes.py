@@ -16,13 +16,13 @@ from kit.nobody import NOBODY
 from kit.processes.held_ports import held_ports
 from kit.processes.stack import StackProcess
 from processes.peer_process import (
+    ControlError,
+    OnProgress,
     PeerPlan,
     PeerProcess,
-    RefusedError,
-    Tell,
-    tell_nobody,
+    ignore_progress,
 )
-from processes.stored_traces import StoredTraces, assert_books_balance
+from processes.stored_traces import StoredTraces, assert_ledger_balances
 from zerostate.node.storage.identity import load_or_create
 
 SettingsOf = Callable[[int, Sequence[PeerProcess]], Mapping[str, Any]]
@@ -35,7 +35,7 @@ WORD_COUNT = TASKS / "word_count.wasm"
 LOOP = TASKS / "loop.wasm"
 """Runs until it is stopped."""
 
-STARTING_AT_ONCE = 4
+START_BATCH_SIZE = 4
 """Starting more peers concurrently starves them, and the watchdogs of running peers."""
 
 EXPORT_DELAY_S = 0.2
@@ -103,15 +103,15 @@ class ProcessNetwork:
         return next(peer for peer in self.peers if peer.name == name)
 
     def start(self, *peers: PeerProcess) -> None:
-        """Start stopped peers in batches of `STARTING_AT_ONCE`, and wait until they are ready."""
-        for first in range(0, len(peers), STARTING_AT_ONCE):
-            wave = peers[first : first + STARTING_AT_ONCE]
+        """Start stopped peers in batches of `START_BATCH_SIZE`, and wait until they are ready."""
+        for first in range(0, len(peers), START_BATCH_SIZE):
+            wave = peers[first : first + START_BATCH_SIZE]
             for peer in wave:
                 peer.start(self._configs[peer.name])
             for peer in wave:
                 peer.wait_ready()
 
-    def make_whole(self) -> None:
+    def heal(self) -> None:
         """Restart killed peers, resume frozen ones, and wait for all connections.
 
         Only for peers that were started with ``kept``.
@@ -164,15 +164,15 @@ class ProcessNetwork:
         module: Path = WORD_COUNT,
         deadline_s: float = 30.0,
         manifest: Mapping[str, Any] = MappingProxyType({}),
-        tell: Tell = tell_nobody,
+        on_progress: OnProgress = ignore_progress,
     ) -> TaskResult:
         """Run one task; a failure is returned, not raised."""
         started_s = time.monotonic()
         code, message = None, ""
         try:
-            report = requester.call_telling(
+            report = requester.call_with_progress(
                 "submit",
-                tell,
+                on_progress,
                 deadline_s + 60.0,
                 module_path=str(module),
                 input_path=str(self.input_path),
@@ -180,7 +180,7 @@ class ProcessNetwork:
                 deadline_s=deadline_s,
                 manifest=dict(manifest),
             )
-        except RefusedError as exc:
+        except ControlError as exc:
             report, code, message = exc.data, exc.code, str(exc)
         took_s = time.monotonic() - started_s
         return TaskResult(requester.name, report, code, message, took_s)
@@ -238,7 +238,7 @@ class ProcessNetwork:
             is_complete = not any(trace.unexplained_orphans(lost) for trace in stored)
             if late or (quiet and is_complete):
                 if quiet:
-                    assert_books_balance(ledger, stored)
+                    assert_ledger_balances(ledger, stored)
                 return stored
             time.sleep(QUIET_POLL_S)
 
@@ -263,7 +263,7 @@ class ProcessNetwork:
     def close(self) -> None:
         """Stop every peer."""
         for peer in self.peers:
-            peer.tell_to_end()
+            peer.terminate()
         for peer in self.peers:
             peer.end()
         self._workers.shutdown(cancel_futures=True)
@@ -359,7 +359,7 @@ def wait_until(
 def _reaches(dialer: PeerProcess, listener: PeerProcess) -> bool:
     try:
         dialer.call("connect", address=listener.address)
-    except RefusedError as exc:
+    except ControlError as exc:
         if exc.code != "peer_unreachable":
             raise
         return False

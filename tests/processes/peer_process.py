@@ -30,14 +30,14 @@ END_TIMEOUT_S = 10.0
 _PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
 
-Tell = Callable[[str, str], None]
+OnProgress = Callable[[str, str], None]
 """Progress callback that receives the stage and its text."""
 
 
-def tell_nobody(_stage: str, _text: str) -> None: ...
+def ignore_progress(_stage: str, _text: str) -> None: ...
 
 
-class RefusedError(Exception):
+class ControlError(Exception):
     """An error response from the node."""
 
     def __init__(self, code: str, message: str, data: Mapping[str, Any]) -> None:
@@ -114,12 +114,12 @@ class PeerProcess:
         self, method: str, *, timeout_s: float = CALL_TIMEOUT_S, **params: object
     ) -> dict[str, Any]:
         """Call a control method on a new connection, and return its result."""
-        return self.call_telling(method, tell_nobody, timeout_s, **params)
+        return self.call_with_progress(method, ignore_progress, timeout_s, **params)
 
-    def call_telling(
+    def call_with_progress(
         self,
         method: str,
-        tell: Tell,
+        on_progress: OnProgress,
         timeout_s: float = CALL_TIMEOUT_S,
         **params: object,
     ) -> dict[str, Any]:
@@ -133,14 +133,16 @@ class PeerProcess:
             for line in connection.makefile("rb"):
                 response = json.loads(line)
                 if "progress" in response:
-                    tell(response["progress"]["stage"], response["progress"]["text"])
+                    on_progress(
+                        response["progress"]["stage"], response["progress"]["text"]
+                    )
                     connection.settimeout(max(0.01, deadline_s - time.monotonic()))
                     continue
                 if "error" in response:
                     error = response["error"]
-                    raise RefusedError(error["code"], error["message"], error["data"])
+                    raise ControlError(error["code"], error["message"], error["data"])
                 return response["result"]
-        raise RefusedError("no_answer", f"{self.name} closed its control socket", {})
+        raise ControlError("no_answer", f"{self.name} closed its control socket", {})
 
     def stats(self) -> dict[str, int]:
         """Return the node's counters."""
@@ -186,7 +188,7 @@ class PeerProcess:
         process.kill()
         process.wait(END_TIMEOUT_S)
 
-    def tell_to_end(self) -> None:
+    def terminate(self) -> None:
         """Send SIGTERM, resuming a frozen process first; see `end`."""
         if self._process is None:
             return
@@ -202,7 +204,7 @@ class PeerProcess:
         process = self._process
         if process is None:
             return
-        self.tell_to_end()
+        self.terminate()
         with suppress(subprocess.TimeoutExpired):
             process.wait(END_TIMEOUT_S)
         if process.poll() is None:

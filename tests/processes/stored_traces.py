@@ -118,7 +118,7 @@ class StoredTrace:
     def children(self, parent: StoredSpan) -> list[StoredSpan]:
         return [span for span in self.spans if span.parent_id == parent.span_id]
 
-    def drawn(self) -> str:
+    def format_tree(self) -> str:
         """Return the trace as a tree, for a failure's message."""
         ids = {span.span_id for span in self.spans}
 
@@ -180,20 +180,20 @@ class StoredTraces:
                 traces.setdefault(other, []).append(trace)
         return traces
 
-    def assert_whole(self, lost: Mapping[str, str] = MappingProxyType({})) -> None:
+    def assert_complete(self, lost: Mapping[str, str] = MappingProxyType({})) -> None:
         """Assert that each trace has one root and no `StoredTrace.unexplained_orphans`."""
         for trace in self:
             unexplained = trace.unexplained_orphans(lost)
             assert not unexplained, (
                 f"{trace.trace_id} lacks parents of "
                 f"{[f'{span.service}: {span.name}' for span in unexplained]}\n"
-                f"{trace.drawn()}"
+                f"{trace.format_tree()}"
             )
             if not trace.orphans:
-                assert len(trace.roots) == 1, f"{trace.trace_id}\n{trace.drawn()}"
+                assert len(trace.roots) == 1, f"{trace.trace_id}\n{trace.format_tree()}"
 
 
-def assert_books_balance(ledger: Mapping[str, Any], stored: StoredTraces) -> None:
+def assert_ledger_balances(ledger: Mapping[str, Any], stored: StoredTraces) -> None:
     """Assert that every span that the stack received was stored and read back.
 
     `stored` must have been read while `ledger` was unchanged.

@@ -44,7 +44,7 @@ def test_cheapest_executor_wins_and_all_bids_are_traced(network):
 
     assert {executor_of(network, result) for result in results} == {"cheap"}
     assert {result.report["payment"]["amount"] for result in results} == {101}
-    stored.assert_whole()
+    stored.assert_complete()
     for result in results:
         trace = stored[result.trace_id]
         assert_report_agrees(result, trace, network.names, members=MEMBERS)
@@ -68,7 +68,7 @@ def test_next_best_bidder_runs_task_when_winner_freezes(
 
     requester = network["requester"]
     try:
-        result = network.submit(requester, members=MEMBERS, tell=freeze_the_best)
+        result = network.submit(requester, members=MEMBERS, on_progress=freeze_the_best)
     finally:
         network["cheap"].thaw()
 

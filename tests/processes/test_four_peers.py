@@ -4,9 +4,9 @@ import pytest
 
 from processes.accounting import (
     EXECUTION,
+    assert_all_succeeded,
     assert_gossip_arrived,
     assert_report_agrees,
-    assert_reported_well,
     assert_requests_arrived,
 )
 from processes.network_of_processes import network_of
@@ -31,8 +31,8 @@ def test_four_peers_run_twenty_tasks_with_complete_traces(tmp_path):
         stored = network.stored_traces()
         stats = network.stats()
 
-    assert_reported_well(results)
-    stored.assert_whole()
+    assert_all_succeeded(results)
+    stored.assert_complete()
     for result in results:
         trace = stored[result.trace_id]
         assert_report_agrees(result, trace, network.names, members=MEMBERS)

@@ -10,7 +10,7 @@ import pytest
 from kit.processes.forked import ForkedProcess
 from processes.hostile_peer import main
 from processes.network_of_processes import network_of, wait_until
-from processes.peer_process import PeerPlan, PeerProcess, RefusedError
+from processes.peer_process import ControlError, PeerPlan, PeerProcess
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(180)]
 
@@ -132,7 +132,7 @@ def test_message_sealed_with_old_epoch_key_is_rejected(network):
 def create_guild(victim):
     """Create a guild, retrying until the announcement reaches the new peer."""
     for _ in range(ANNOUNCEMENTS - 1):
-        with suppress(RefusedError):
+        with suppress(ControlError):
             return victim.call("guild_create", wanted=["hostile"], members=1)
     return victim.call("guild_create", wanted=["hostile"], members=1)
 

@@ -108,11 +108,11 @@ async def test_task_is_paid_after_both_peers_restart(network, tmp_path):
         await layers.peers.connect(executor.address)
         paid = []
 
-        async def paid_later(task_id, payment):
+        async def on_deferred_payment(task_id, payment):
             paid.append((task_id, payment.amount))
             running.cancel()
 
-        layers.debts.paid_later = paid_later
+        layers.debts.on_deferred_payment = on_deferred_payment
         with trio.fail_after(60), trio.CancelScope() as running:
             await layers.debts.run()
     assert paid == [(report.task_id, report.receipt.price)]

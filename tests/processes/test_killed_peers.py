@@ -48,7 +48,7 @@ def running(tmp_path_factory):
 
 @pytest.fixture
 def network(running) -> ProcessNetwork:
-    running.make_whole()
+    running.heal()
     return running
 
 
@@ -60,7 +60,7 @@ def start_long_task(network, requester):
         members=2,
         module=LOOP,
         manifest=LONG_TASK,
-        tell=lambda stage, _text: stages.append(stage),
+        on_progress=lambda stage, _text: stages.append(stage),
     )
     wait_until(lambda: "task.accepted" in stages or task.done(), "the task accepted")
     assert not task.done(), task.result()
@@ -99,11 +99,11 @@ def test_killed_executor_is_detected_immediately_and_can_rejoin(network):
     # There is no other executor.
     result = task.result(30)
     assert result.error_code == "peer_lost"
-    network.make_whole()
+    network.heal()
     run_one_task(network, requester)
 
     stored = network.stored_traces()
-    stored.assert_whole(network.killed)
+    stored.assert_complete(network.killed)
     trace = stored[result.trace_id]
     [root] = trace.roots
     [waiting] = trace.named("task.result")

@@ -87,7 +87,7 @@ def test_relayed_task_records_relay_path_in_trace(network):
     assert paths(network, "executor") == {relay: None, requester: relay}
 
     stored = network.stored_traces()
-    stored.assert_whole()
+    stored.assert_complete()
     through = (executor, requester, relay)
     trace = stored[result.trace_id]
     # The peer that receives the announcement dials the announcer.
@@ -144,4 +144,4 @@ def test_relayed_peers_disconnect_and_recover_with_relay(network):
     run_one_task(network)
     assert paths(network, "requester")[network["executor"].peer_id] == relay.peer_id
     stored = network.stored_traces()
-    stored.assert_whole(network.killed)
+    stored.assert_complete(network.killed)

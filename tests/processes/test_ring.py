@@ -3,9 +3,9 @@
 import pytest
 
 from processes.accounting import (
+    assert_all_succeeded,
     assert_gossip_arrived,
     assert_report_agrees,
-    assert_reported_well,
     assert_requests_arrived,
 )
 from processes.network_of_processes import network_of
@@ -33,8 +33,8 @@ def test_guild_forms_across_ring_via_forwarded_gossip(tmp_path):
         names = network.names
         connected_after = connected(executor)
 
-    assert_reported_well([result])
-    stored.assert_whole()
+    assert_all_succeeded([result])
+    stored.assert_complete()
     trace = stored[result.trace_id]
     assert_report_agrees(result, trace, names, members=1)
     deliveries = [

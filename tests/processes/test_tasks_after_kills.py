@@ -17,7 +17,7 @@ from processes.network_of_processes import (
     network_of,
     wait_until,
 )
-from processes.peer_process import PeerPlan, PeerProcess, RefusedError
+from processes.peer_process import ControlError, PeerPlan, PeerProcess
 
 pytestmark = pytest.mark.e2e
 
@@ -131,12 +131,12 @@ def test_each_task_is_paid_once_under_random_failures(
             with full_disk(network[victims[0].name]):
                 try:
                     tasks.append(submit(network))
-                except RefusedError:
+                except ControlError:
                     refused += 1
                 time.sleep(random.uniform(0, MAX_FAILURE_DELAY_S))
         for victim in victims:
             network[victim.name].kill()
-        network.make_whole()
+        network.heal()
     ended = Counter(reconcile(network, tasks).values())
     sys.stdout.write(f"seed {seed}: {dict(ended)}, and {refused} refused\n")
 
@@ -148,21 +148,21 @@ def test_tasks_are_recovered_and_paid_once_after_kills_and_full_disks(
     requester, executor = network["requester"], network["executor"]
     tasks = [submit(network)]
     requester.kill()  # only the task id is guaranteed to be persisted
-    network.make_whole()
+    network.heal()
 
     tasks.append(submit(network))
     wait_until(
         lambda: "receipt.verified" in stages(requester, tasks[-1]), "its receipt"
     )
     executor.kill()
-    network.make_whole()
+    network.heal()
 
     with full_disk(requester):
-        with pytest.raises(RefusedError, match="cannot start tasks"):
+        with pytest.raises(ControlError, match="cannot start tasks"):
             submit(network)
     tasks.append(submit(network))
     with full_disk(executor):
         requester.kill()
-    network.make_whole()
+    network.heal()
     tasks.append(submit(network))
     reconcile(network, tasks)

@@ -10,9 +10,9 @@ import pytest
 
 from processes.accounting import (
     EXECUTION,
+    assert_all_succeeded,
     assert_gossip_arrived,
     assert_report_agrees,
-    assert_reported_well,
     assert_requests_arrived,
     guilds_of,
     members_of,
@@ -69,8 +69,8 @@ def test_twelve_peers_run_two_hundred_tasks_with_complete_traces(tmp_path):
         assert_memory_is_flat(network, began_s + STEADY_STATE_AFTER_S)
         assert_no_peer_lost(network.stats())
 
-    assert_reported_well(results)
-    stored.assert_whole()
+    assert_all_succeeded(results)
+    stored.assert_complete()
     for result in results:
         trace = stored[result.trace_id]
         assert_report_agrees(result, trace, network.names, members=MEMBERS)
@@ -86,8 +86,8 @@ def test_stranger_spans_form_separate_traces_linked_both_ways(tmp_path):
         stored = network.stored_traces()
         stats = network.stats()
 
-        assert_reported_well(results)
-        stored.assert_whole()
+        assert_all_succeeded(results)
+        stored.assert_complete()
         paid = paid_by_requester(stored, results)
         linked_joins = 0
         for result in results:
@@ -107,12 +107,12 @@ def test_stranger_spans_form_separate_traces_linked_both_ways(tmp_path):
                     began_us <= member_until_us(stored, other).get(service, 0)
                     for other in results
                     if other.requester == result.requester and other is not result
-                ), trace.drawn()
+                ), trace.format_tree()
             for guild_id in guilds_of(trace):
                 strangers = members_of(guild_id, *linked)
                 others = members_of(guild_id, trace)
-                assert not strangers & others, trace.drawn()
-            assert len(strangers | others) == MEMBERS, trace.drawn()
+                assert not strangers & others, trace.format_tree()
+            assert len(strangers | others) == MEMBERS, trace.format_tree()
             ids = {other.trace_id for other in linked}
             assert ids <= links_of(network.stack, result.trace_id, "in")
             for trace_id in ids:
@@ -184,7 +184,7 @@ def assert_memory_is_flat(network: ProcessNetwork, from_s: float) -> None:
     results += network.submit_many(requesters, STEADY_TASKS, members=MEMBERS)
     grown_bytes = growth(network, steady_bytes)
     print_figures(results, grown_bytes.values())
-    assert_reported_well(results)
+    assert_all_succeeded(results)
     assert max(grown_bytes.values()) <= MAX_STEADY_GROWTH_BYTES, grown_bytes
 
 

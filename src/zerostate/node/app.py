@@ -21,27 +21,27 @@ from zerostate.guild import (
 )
 from zerostate.node.channels import open_payments
 from zerostate.node.config import NodeConfig
-from zerostate.node.control.node import OUTLASTING, Commands
-from zerostate.node.control.recovery import Resumption
+from zerostate.node.control.node import NON_CANCELLABLE, Commands
+from zerostate.node.control.recovery import TaskRecovery
 from zerostate.node.control.server import ControlServer
 from zerostate.node.control.tasks import TaskCommands
 from zerostate.node.layers import Layers
-from zerostate.node.ops.status_snapshot import Ops, take_vitals
+from zerostate.node.ops.status_snapshot import NodeStatus, snapshot_status
 from zerostate.node.storage.archive import TaskArchive
 from zerostate.node.storage.bans import Bans
 from zerostate.node.storage.data_dir import IDENTITY_NAME, hold_data_dir
 from zerostate.node.storage.earnings import Earnings, open_earnings
 from zerostate.node.storage.history import open_history
 from zerostate.node.storage.identity import load_or_create
-from zerostate.node.storage.pending_tasks import BegunTasks
+from zerostate.node.storage.pending_tasks import PendingTaskStore
 from zerostate.node.task.admission import ExecutorTerms
 from zerostate.node.task.bids import Price
-from zerostate.node.task.context import ExecutorParts, Parts
+from zerostate.node.task.context import ExecutorContext, RequesterContext
 from zerostate.node.task.executor import Executor
 from zerostate.node.task.payment import Debts, TaskPayments
 from zerostate.node.task.proof import WITNESSES, Witness
 from zerostate.node.task.requester import Requester
-from zerostate.node.task.results import Results, bring_late
+from zerostate.node.task.results import ResultOutbox, deliver_late_result
 from zerostate.node.tracing import NodeTracer, node_sampler
 from zerostate.p2p import P2PTracer, PeerNode, open_peer_node
 from zerostate.p2p.background import Upkeep, open_background, start_clean
@@ -59,7 +59,7 @@ from zerostate.units import Minor
 BANS_NAME: Final = "bans.json"
 """File in the data directory that stores peer bans."""
 
-BEGUN_NAME: Final = "begun"
+PENDING_NAME: Final = "begun"
 """Subdirectory of the data directory that stores pending tasks."""
 
 EARNINGS_NAME: Final = "earnings.db"
@@ -122,16 +122,18 @@ async def _serve(
         _open_ops(config, telemetry) as (ops, ops_url),
         open_layers(config, identity, telemetry.provider) as layers,
     ):
-        ops.observe(lambda: take_vitals(config.bootstrap, layers))
+        ops.observe(lambda: snapshot_status(config.bootstrap, layers))
         async with trio.open_nursery() as nursery:
             tasks = TaskCommands(layers, nursery, trace_url=telemetry.trace_url)
-            layers.debts.paid_later = tasks.paid_later
-            layers.requester.late.came = tasks.came
-            recovery = Resumption(layers, tasks)
-            await recovery.take_up()
+            layers.debts.on_deferred_payment = tasks.on_deferred_payment
+            layers.requester.late.on_late_result = tasks.on_late_result
+            recovery = TaskRecovery(layers, tasks)
+            await recovery.restore()
             commands = Commands(layers, tasks, config, telemetry)
             server = ControlServer(
-                config.control_socket, commands.methods(), outlasting=OUTLASTING
+                config.control_socket,
+                commands.methods(),
+                non_cancellable=NON_CANCELLABLE,
             )
             await nursery.start(server.serve)
             await on_ready(Ready(layers.peers, ops_url))
@@ -149,9 +151,9 @@ async def _serve(
 @asynccontextmanager
 async def _open_ops(
     config: NodeConfig, telemetry: TelemetryHandle
-) -> AsyncIterator[tuple[Ops, str | None]]:
+) -> AsyncIterator[tuple[NodeStatus, str | None]]:
     """Start the health server before the peer listens; the URL is None if it is disabled."""
-    ops = Ops(telemetry, stuck_after_s=config.loop_stuck_after_s)
+    ops = NodeStatus(telemetry, stuck_after_s=config.loop_stuck_after_s)
     address = config.ops_address
     if address is None:
         yield ops, None
@@ -161,7 +163,7 @@ async def _open_ops(
 
     with serve_ops(address, ops) as url:
         async with open_background() as nursery:
-            nursery.start_soon(ops.beat)
+            nursery.start_soon(ops.run)
             yield ops, url
 
 
@@ -238,10 +240,10 @@ async def open_layers(
                     clock=clock,
                 )
             )
-            results = Results(config.data_dir / RESULTS_NAME, earnings, clock)
+            results = ResultOutbox(config.data_dir / RESULTS_NAME, earnings, clock)
             await results.restore()
             executor = Executor(
-                ExecutorParts(
+                ExecutorContext(
                     peers=peers,
                     guilds=guilds,
                     runner=runner,
@@ -252,7 +254,7 @@ async def open_layers(
             )
             background = await stack.enter_async_context(open_background())
             send_results = partial(
-                results.run, peers.connected, partial(bring_late, peers)
+                results.run, peers.connected, partial(deliver_late_result, peers)
             )
             start_clean(background, upkeep.run, "sending results", send_results)
             counts.append(earnings.stats)
@@ -269,10 +271,10 @@ async def open_layers(
         task_payments = TaskPayments(
             channels, tracer=payment_tracer, deposit=Minor(config.channel_deposit)
         )
-        begun = BegunTasks(config.data_dir / BEGUN_NAME)
+        pending = PendingTaskStore(config.data_dir / PENDING_NAME)
         debts = Debts(task_payments, archive, peers, clock)
         counts.append(debts.stats)
-        parts = Parts(
+        parts = RequesterContext(
             peers=peers,
             guilds=guilds,
             identity=identity,
@@ -280,7 +282,7 @@ async def open_layers(
             debts=debts,
             history=history,
             archive=archive,
-            begun=begun,
+            pending=pending,
             clock=clock,
             tracer=NodeTracer(provider),
         )
@@ -291,7 +293,7 @@ async def open_layers(
             guilds=guilds,
             requester=Requester(parts),
             archive=archive,
-            begun=begun,
+            pending=pending,
             payments=payments,
             debts=debts,
             earnings=earnings,
@@ -317,7 +319,7 @@ def _execution_config(config: NodeConfig) -> ExecutionConfig:
 def _executor_terms(config: NodeConfig, execution: ExecutionConfig) -> ExecutorTerms:
     return ExecutorTerms(
         capabilities=config.capabilities,
-        price=Price.if_named(config.price_base, config.price_per_gigafuel),
+        price=Price.if_set(config.price_base, config.price_per_gigafuel),
         max_module_bytes=execution.max_module_bytes,
         max_input_bytes=execution.max_input_bytes,
         max_wall_s=execution.max_task_wall_s,

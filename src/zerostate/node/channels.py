@@ -69,7 +69,7 @@ class Counterparties:
 
 
 @final
-class Reconnections:
+class ChannelSynchroniser:
     """Worker pool that synchronises channels whenever a counterparty connects.
 
     Attributes:
@@ -127,7 +127,7 @@ class Payments:
         self,
         channels: ChannelManager,
         counterparties: Counterparties,
-        reconnections: Reconnections,
+        reconnections: ChannelSynchroniser,
     ) -> None:
         self.channels: Final = channels
         self.counterparties: Final = counterparties
@@ -208,7 +208,9 @@ async def open_payments(
     ) as channels:
         counterparties = await Counterparties.load(channels)
         channels.opened = counterparties.add
-        reconnections = Reconnections(channels.synchronise, counterparties.__contains__)
+        reconnections = ChannelSynchroniser(
+            channels.synchronise, counterparties.__contains__
+        )
         payments = Payments(channels, counterparties, reconnections)
         payments.serve(peers)
         peers.relations.is_counterpart = counterparties.__contains__

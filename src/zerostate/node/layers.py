@@ -9,7 +9,7 @@ from zerostate.node.channels import Payments
 from zerostate.node.storage.archive import TaskArchive
 from zerostate.node.storage.bans import Bans
 from zerostate.node.storage.earnings import Earnings
-from zerostate.node.storage.pending_tasks import BegunTasks
+from zerostate.node.storage.pending_tasks import PendingTaskStore
 from zerostate.node.task.payment import Debts
 from zerostate.node.task.requester import Requester
 from zerostate.p2p import PeerNode
@@ -30,7 +30,7 @@ class Layers:
 
     archive: TaskArchive
 
-    begun: BegunTasks
+    pending: PendingTaskStore
 
     payments: Payments
 

@@ -24,7 +24,7 @@ MAX_TASK_BYTES: Final = 64 << 20
 MAX_NAME_CHARS: Final = 64
 """Maximum length of a manifest name derived from a file name."""
 
-LONGEST_IN_QUEUE_S: Final = 1800.0
+DEFAULT_QUEUE_TIMEOUT_S: Final = 1800.0
 """Default queue timeout."""
 
 _INVALID_NAME_CHARS: Final = re.compile(r"[^a-z0-9._-]+")
@@ -52,7 +52,7 @@ class TaskSubmission:
     """Input files, keyed by the names under which the module sees them."""
     output_dir: Path | None = None
     """Empty or missing directory for the files that the module writes."""
-    queue_s: float = LONGEST_IN_QUEUE_S
+    queue_s: float = DEFAULT_QUEUE_TIMEOUT_S
     """Timeout for finding a free executor."""
 
 

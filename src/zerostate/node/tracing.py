@@ -67,14 +67,14 @@ class NodeTracer(LayerTracer):
 
 
 @final
-class TaskNotes:
+class TaskSpanRecorder:
     """Records executor selection details on a task's root span."""
 
     def __init__(self, span: Span) -> None:
         self._span = span
 
     @property
-    def are_recorded(self) -> bool:
+    def is_recorded(self) -> bool:
         """Whether the span is sampled."""
         return self._span.get_span_context().trace_flags.sampled
 
@@ -123,7 +123,7 @@ class TaskTraces:
             self._traces.popitem(last=False)
         return True
 
-    def has_answer(self, requester: PeerId, message: Message) -> bool:
+    def matches_message(self, requester: PeerId, message: Message) -> bool:
         """Return whether an executor's message is in the trace of `requester`'s task."""
         try:
             # The task id is field 1 of every executor message.

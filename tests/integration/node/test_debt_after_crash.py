@@ -9,7 +9,7 @@ from kit.node.task_world import IDENTITIES, TASKS, open_world
 from zerostate.clock import SystemClock
 from zerostate.node.storage.archive import DEBT_NAME, RECEIPT_NAME
 from zerostate.node.storage.history import ExecutorHistory
-from zerostate.node.task.context import Parts
+from zerostate.node.task.context import RequesterContext
 from zerostate.node.task.payment import Debts, TaskPayments
 from zerostate.node.task.requester import Requester
 from zerostate.node.tracing import NodeTracer
@@ -27,9 +27,9 @@ class CrashingArchive:
         self.archive = archive
         self.crash = trio.CancelScope()
 
-    async def keep(self, *args):
+    async def save(self, *args):
         try:
-            return await self.archive.keep(*args)
+            return await self.archive.save(*args)
         finally:
             self.crash.cancel()
 
@@ -44,7 +44,7 @@ async def run_until_archived(world, module, manifest):
     provider = world.recorders["requester"].provider
     channels, tracer = layers.payments.channels, PaymentTracer(provider)
     payments = TaskPayments(channels, tracer=tracer, deposit=Minor(1000))
-    parts = Parts(
+    parts = RequesterContext(
         peers=peers,
         guilds=layers.guilds,
         identity=IDENTITIES["requester"],
@@ -52,7 +52,7 @@ async def run_until_archived(world, module, manifest):
         debts=Debts(payments, archive, peers, clock),
         history=ExecutorHistory(),
         archive=archive,
-        begun=layers.begun,
+        pending=layers.pending,
         clock=clock,
         tracer=NodeTracer(provider),
     )
@@ -60,7 +60,7 @@ async def run_until_archived(world, module, manifest):
     with archive.crash:
         await world.run((TASKS / module).read_bytes(), manifest=manifest)
     assert archive.crash.cancelled_caught
-    assert await layers.archive.having(RECEIPT_NAME)
+    assert await layers.archive.tasks_with_file(RECEIPT_NAME)
     assert await paid_by(world) == 0
 
 
@@ -73,15 +73,15 @@ async def pay_debts(layers):
     """Run the debt loop, as a restarted node does, until no debts remain."""
     paid = []
 
-    async def paid_later(task_id, payment):
+    async def on_deferred_payment(task_id, payment):
         paid.append((task_id, payment.amount))
 
-    layers.debts.paid_later = paid_later
+    layers.debts.on_deferred_payment = on_deferred_payment
     with trio.fail_after(30):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(layers.debts.run)
-            while await layers.archive.having(DEBT_NAME):
-                pass  # `having` is a checkpoint
+            while await layers.archive.tasks_with_file(DEBT_NAME):
+                pass  # `tasks_with_file` is a checkpoint
             nursery.cancel_scope.cancel()
     return paid
 
@@ -93,14 +93,14 @@ async def test_task_interrupted_before_payment_is_paid_once_after_restart(
     async with open_world(tmp_path) as world:
         await run_until_archived(world, module, MANIFEST)
         layers = world.layers["requester"]
-        (task_id,) = await layers.archive.having(DEBT_NAME)
+        (task_id,) = await layers.archive.tasks_with_file(DEBT_NAME)
 
         assert await pay_debts(layers) == [(task_id, 10)]
-        assert await layers.archive.having(DEBT_NAME) == ()
+        assert await layers.archive.tasks_with_file(DEBT_NAME) == ()
         assert await paid_by(world) == 10
 
 
 async def test_interrupted_free_failure_leaves_no_debt(tmp_path):
     async with open_world(tmp_path) as world:
         await run_until_archived(world, "trap.wasm", {"price": PRICE})
-        assert await world.layers["requester"].archive.having(DEBT_NAME) == ()
+        assert await world.layers["requester"].archive.tasks_with_file(DEBT_NAME) == ()

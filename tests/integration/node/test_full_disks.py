@@ -14,19 +14,19 @@ MODULE = (TASKS / "sha256.wasm").read_bytes()
 @pytest.fixture(autouse=True)
 def fast_retries(monkeypatch):
     """Shorten the executor's result retry intervals."""
-    monkeypatch.setattr(results, "LOOK_S", 0.05)
-    monkeypatch.setattr(results, "FIRST_PAUSE_S", 0.05)
+    monkeypatch.setattr(results, "POLL_INTERVAL_S", 0.05)
+    monkeypatch.setattr(results, "INITIAL_BACKOFF_S", 0.05)
 
 
 class FullDisk:
-    """Replacement for `TaskArchive.keep` that fails while `is_full` is set."""
+    """Replacement for `TaskArchive.save` that fails while `is_full` is set."""
 
     def __init__(self, archive, failure_value):
-        self.keep, self.failure_value = archive.keep, failure_value
+        self.save, self.failure_value = archive.save, failure_value
         self.is_full = True
 
     async def __call__(self, *args):
-        return self.failure_value if self.is_full else await self.keep(*args)
+        return self.failure_value if self.is_full else await self.save(*args)
 
 
 async def paid_by(layers):
@@ -39,14 +39,14 @@ async def test_result_is_resent_until_requester_can_store_it(
 ):
     if is_long:
         # Force chunked transfer.
-        monkeypatch.setattr(transfer, "MAX_UNSPLIT_BYTES", 1)
-        monkeypatch.setattr(transfer, "PIECE_BYTES", 50)
+        monkeypatch.setattr(transfer, "MAX_UNCHUNKED_OUTPUT_BYTES", 1)
+        monkeypatch.setattr(transfer, "CHUNK_BYTES", 50)
     async with open_world(tmp_path) as world:
         layers = world.layers["requester"]
-        disk = layers.archive.keep = FullDisk(layers.archive, None)
+        disk = layers.archive.save = FullDisk(layers.archive, None)
         report = await world.run(MODULE, manifest={"price": PRICE})
         assert report.is_outstanding
-        assert list(layers.begun.all()) == [report.task_id]
+        assert list(layers.pending.all()) == [report.task_id]
 
         received = trio.Event()
 
@@ -56,13 +56,15 @@ async def test_result_is_resent_until_requester_can_store_it(
             received.set()
             return True
 
-        layers.requester.late.came = on_late_result
+        layers.requester.late.on_late_result = on_late_result
         disk.is_full = False
         with trio.fail_after(20):
             await received.wait()
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(layers.debts.run)
-                while len(layers.begun) or await layers.archive.having(DEBT_NAME):
-                    pass  # `having` is a checkpoint
+                while len(layers.pending) or await layers.archive.tasks_with_file(
+                    DEBT_NAME
+                ):
+                    pass  # `tasks_with_file` is a checkpoint
                 nursery.cancel_scope.cancel()
         assert await paid_by(layers) == 10

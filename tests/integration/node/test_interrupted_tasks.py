@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from kit.node.task_world import IDENTITIES, TASKS, open_world
-from zerostate.node.control.recovery import Resumption
+from zerostate.node.control.recovery import TaskRecovery
 from zerostate.node.control.server import CommandError
 from zerostate.node.control.tasks import TaskCommands
 
@@ -21,10 +21,10 @@ async def recovered_commands(layers):
     """Run task recovery as at node startup, and yield the task commands."""
     async with trio.open_nursery() as nursery:
         tasks = TaskCommands(layers, nursery)
-        layers.debts.paid_later = tasks.paid_later
-        layers.requester.late.came = tasks.came
-        recovery = Resumption(layers, tasks)
-        await recovery.take_up()
+        layers.debts.on_deferred_payment = tasks.on_deferred_payment
+        layers.requester.late.on_late_result = tasks.on_late_result
+        recovery = TaskRecovery(layers, tasks)
+        await recovery.restore()
         nursery.start_soon(layers.debts.run)
         nursery.start_soon(recovery.run)
         with trio.fail_after(60):
@@ -48,13 +48,13 @@ class CrashAfter:
 
     def __init__(self, store, method, times=1):
         self.store, self.method, self.left = store, method, times
-        self.keep = getattr(store, method)
+        self.save = getattr(store, method)
         self.dead = trio.Event()
 
     async def __call__(self, *args):
         if self.dead.is_set():
             await trio.sleep_forever()
-        result = await self.keep(*args)
+        result = await self.save(*args)
         self.left -= 1
         if not self.left:
             self.dead.set()
@@ -67,7 +67,7 @@ async def submit_and_die(layers, directory, store, method, times):
     killed = CrashAfter(store, method, times)
     setattr(store, method, killed)
     async with recovered_commands(layers) as tasks:
-        if store is layers.begun and times == 1:
+        if store is layers.pending and times == 1:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(tasks.submit, submission(directory), ignore_progress)
                 await killed.dead.wait()
@@ -75,8 +75,8 @@ async def submit_and_die(layers, directory, store, method, times):
         else:
             await tasks.submit(submission(directory), ignore_progress)
             await killed.dead.wait()
-    setattr(store, method, killed.keep)
-    (task_id,) = layers.begun.all()
+    setattr(store, method, killed.save)
+    (task_id,) = layers.pending.all()
     layers.requester._assignments._assigned.pop(task_id, None)
     return task_id
 
@@ -94,8 +94,8 @@ async def paid_by(layers):
 async def test_unassigned_task_runs_after_restart(tmp_path):
     async with open_world(tmp_path) as world:
         layers = world.layers["requester"]
-        task_id = await submit_and_die(layers, tmp_path, layers.begun, "keep", 1)
-        trace_id = layers.begun.get(task_id).trace_id
+        task_id = await submit_and_die(layers, tmp_path, layers.pending, "save", 1)
+        trace_id = layers.pending.get(task_id).trace_id
         # The user may have deleted the original files.
         (tmp_path / "input").unlink()
         async with recovered_commands(layers) as tasks:
@@ -103,26 +103,26 @@ async def test_unassigned_task_runs_after_restart(tmp_path):
         assert result["task"]["output_preview"] == "0 2 9\n"
         assert result["payment"]["amount"] == await paid_by(layers) == 10
         assert result["trace_id"] == trace_id
-        assert len(layers.begun) == 0
+        assert len(layers.pending) == 0
 
 
 async def test_task_without_stored_submission_fails_free_of_charge(tmp_path):
     async with open_world(tmp_path) as world:
         layers = world.layers["requester"]
-        task_id = await submit_and_die(layers, tmp_path, layers.begun, "keep", 1)
-        layers.begun._submissions.drop(task_id)
+        task_id = await submit_and_die(layers, tmp_path, layers.pending, "save", 1)
+        layers.pending._submissions.drop(task_id)
         async with recovered_commands(layers) as tasks:
             with pytest.raises(CommandError, match="nothing was charged") as failure:
                 await tasks.result({"task_id": task_id}, ignore_progress)
             assert failure.value.reported_code == "task_interrupted"
             assert failure.value.data["trace_id"] != "0" * 32
-        assert len(layers.begun) == 0
+        assert len(layers.pending) == 0
 
 
 async def test_archived_result_is_reported_and_paid_once_after_restart(tmp_path):
     async with open_world(tmp_path) as world:
         layers = world.layers["requester"]
-        task_id = await submit_and_die(layers, tmp_path, layers.archive, "keep", 1)
+        task_id = await submit_and_die(layers, tmp_path, layers.archive, "save", 1)
         assert await paid_by(layers) == 0
         async with recovered_commands(layers) as tasks:
             result = await tasks.result({"task_id": task_id}, ignore_progress)
@@ -131,7 +131,7 @@ async def test_archived_result_is_reported_and_paid_once_after_restart(tmp_path)
             assert result["receipt"]["verified"]
             await until_paid(tasks, task_id)
         assert await paid_by(layers) == 10
-        assert len(layers.begun) == 0
+        assert len(layers.pending) == 0
 
 
 async def test_unrecorded_payment_is_not_repeated_after_restart(tmp_path):

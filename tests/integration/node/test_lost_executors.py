@@ -5,7 +5,7 @@ import trio
 from kit.node.task_world import IDENTITIES, open_world
 from kit.stack.stored_story import story_of
 from zerostate.execution.examples import sha256_module
-from zerostate.node.storage.earnings import Unpaid
+from zerostate.node.storage.earnings import UnpaidSummary
 
 PRICE = {"price": {"base": 11, "per_gigafuel": 0, "max_total": 11}}
 TWO_EXECUTORS = {
@@ -60,13 +60,13 @@ async def test_executor_reconnecting_with_result_is_paid(tmp_path):
     async with open_world(tmp_path) as world:
         executor = IDENTITIES["executor"].peer_id
         earnings = world.layers["executor"].earnings
-        note = earnings.note
+        record = earnings.record
 
         async def note_and_vanish(*earned):
-            await note(*earned)
+            await record(*earned)
             await world.network.find(executor).vanish()
 
-        earnings.note = note_and_vanish
+        earnings.record = note_and_vanish
         record_progress = world.progress
 
         async def progress(stage, text, data=None):
@@ -113,18 +113,18 @@ async def test_executor_reconnecting_after_failover_writes_off_task(
 ):
     async with open_world(tmp_path, **TWO_EXECUTORS) as world:
         earnings = world.layers["executor"].earnings
-        note, write_off = earnings.note, earnings.write_off
+        record, write_off = earnings.record, earnings.write_off
         written_off = trio.Event()
 
         async def note_and_vanish(*earned):
-            await note(*earned)
+            await record(*earned)
             await world.network.find(FIRST).vanish()
 
         async def write_off_and_notify(task_id):
             await write_off(task_id)
             written_off.set()
 
-        earnings.note, earnings.write_off = note_and_vanish, write_off_and_notify
+        earnings.record, earnings.write_off = note_and_vanish, write_off_and_notify
         record_progress = world.progress
 
         async def progress(stage, text, data=None):
@@ -140,6 +140,6 @@ async def test_executor_reconnecting_after_failover_writes_off_task(
         assert await paid_by(world) == {SECOND: 11}
         with trio.fail_after(10):
             await written_off.wait()
-        assert earnings.all_unpaid() == Unpaid(0, 0, (), unwanted=1)
+        assert earnings.all_unpaid() == UnpaidSummary(0, 0, (), unwanted=1)
         assert await paid_by(world) == {SECOND: 11}
         assert_verified(world, report)

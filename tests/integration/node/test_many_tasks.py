@@ -7,7 +7,7 @@ import trio
 import wasmtime
 
 from kit.node.task_world import TASKS, open_world
-from zerostate.node.task.transfer import MAX_UNSPLIT_BYTES
+from zerostate.node.task.transfer import MAX_UNCHUNKED_OUTPUT_BYTES
 from zerostate.semconv import attributes as attr
 
 SHA256 = (TASKS / "sha256.wasm").read_bytes()
@@ -48,7 +48,7 @@ async def test_tasks_queue_for_single_worker(tmp_path):
 
 
 async def test_large_input_and_output_round_trip(tmp_path):
-    size_bytes = MAX_UNSPLIT_BYTES + 5
+    size_bytes = MAX_UNCHUNKED_OUTPUT_BYTES + 5
     task_input = hashlib.shake_128(b"").digest(size_bytes)
     async with open_world(tmp_path) as world:
         report = await world.run(

@@ -1,9 +1,9 @@
 """The executor's per-requester credit limit."""
 
 from kit.node.task_world import TASKS, open_world
-from zerostate.node.ops.status_snapshot import take_vitals
-from zerostate.node.storage.earnings import Unpaid
-from zerostate.node.task.requester import UNPAID_YET
+from zerostate.node.ops.status_snapshot import snapshot_status
+from zerostate.node.storage.earnings import UnpaidSummary
+from zerostate.node.task.requester import DEFERRED_PAYMENT_PREFIX
 
 WORD_COUNT = (TASKS / "word_count.wasm").read_bytes()
 MANIFEST = {"price": {"base": 10, "per_gigafuel": 0, "max_total": 10}}
@@ -11,7 +11,7 @@ MANIFEST = {"price": {"base": 10, "per_gigafuel": 0, "max_total": 10}}
 
 def unpaid_summary(world, name):
     """Return the unpaid task summary from a peer's status snapshot."""
-    return take_vitals((), world.layers[name]).unpaid
+    return snapshot_status((), world.layers[name]).unpaid
 
 
 async def test_paying_requester_never_reaches_credit_limit(tmp_path):
@@ -29,7 +29,7 @@ async def test_requester_at_credit_limit_is_rejected_until_it_pays(tmp_path):
         assert [report.payment for report in unpaid] == [None, None]
         for report in unpaid:
             assert report.outcome == "ok"
-            assert report.error_message.startswith(f"{UNPAID_YET}: ")
+            assert report.error_message.startswith(f"{DEFERRED_PAYMENT_PREFIX}: ")
             assert "when it is paid" in report.error_hint
             assert (report.error_code, report.receipt_verified) == ("price", True)
         rejected = await world.run(WORD_COUNT, manifest=MANIFEST)
@@ -38,7 +38,9 @@ async def test_requester_at_credit_limit_is_rejected_until_it_pays(tmp_path):
         assert "2 tasks are in progress or unpaid" in rejected.error_message
         assert rejected.receipt is None
         requester = world.layers["requester"].peers.peer_id
-        assert unpaid_summary(world, "executor") == Unpaid(2, 1, ((requester, 2),))
+        assert unpaid_summary(world, "executor") == UnpaidSummary(
+            2, 1, ((requester, 2),)
+        )
         assert unpaid_summary(world, "requester") is None
 
         payee_channels.expects = earned

@@ -20,10 +20,10 @@ from zerostate.execution.signed_manifest import seal_manifest
 from zerostate.guild import GuildConfig, GuildTracer, open_guilds
 from zerostate.ids import new_task_id
 from zerostate.node import messages_pb2 as pb
-from zerostate.node.storage.earnings import Earned
+from zerostate.node.storage.earnings import LedgerEntry
 from zerostate.node.task.admission import ExecutorTerms
 from zerostate.node.task.bids import Price
-from zerostate.node.task.context import ExecutorParts
+from zerostate.node.task.context import ExecutorContext
 from zerostate.node.task.executor import Executor
 from zerostate.payment import ExpectedPayment
 from zerostate.telemetry import TraceCarrier
@@ -132,14 +132,14 @@ class FakeEarnings:
     def of(self, task_id):
         return self.noted.get(task_id)
 
-    async def note(self, task_id, earned):
+    async def record(self, task_id, earned):
         self.noted[task_id] = earned.payment
         self.owing[task_id] = earned.requester
 
     def unpaid(self, requester):
         return {task_id for task_id, owner in self.owing.items() if owner == requester}
 
-    async def note_payments(self, requester):
+    async def refresh_payments(self, requester):
         self.looks += 1
         for task_id in self.paid & self.owing.keys():
             del self.owing[task_id]
@@ -151,19 +151,19 @@ class FakeResults:
     def __init__(self, earnings):
         self.earnings = earnings
         self.full = None
-        """Error to raise from `require_room`."""
+        """Error to raise from `require_free_space`."""
         self.task_ids = set()
 
-    def require_room(self):
+    def require_free_space(self):
         if self.full is not None:
             raise self.full
 
-    async def keep(self, result):
+    async def save(self, result):
         receipt = open_receipt(result.receipt)
         payment = ExpectedPayment(receipt_sha256(result.receipt), receipt.price)
-        earned = Earned(payment, receipt.requester, receipt.ended_unix_ns)
+        earned = LedgerEntry(payment, receipt.requester, receipt.ended_unix_ns)
         self.task_ids.add(receipt.task_id)
-        await self.earnings.note(receipt.task_id, earned)
+        await self.earnings.record(receipt.task_id, earned)
 
     def sending(self, _task_id):
         return nullcontext()
@@ -172,7 +172,7 @@ class FakeResults:
         self.task_ids.discard(task_id)
 
 
-class Asked:
+class ExecutorHarness:
     """A requester connected to one executor; records the executor's responses."""
 
     def __init__(self, requester, executor, guilds, guild_id, terms):
@@ -183,15 +183,15 @@ class Asked:
         self.guild_id = guild_id
         self.runner = FakeRunner(executor.identity)
         self.earnings = FakeEarnings()
-        self.results_kept = FakeResults(self.earnings)
+        self.outbox = FakeResults(self.earnings)
         self.executor = Executor(
-            ExecutorParts(
+            ExecutorContext(
                 peers=executor.node,
                 guilds=guilds["executor"],
                 runner=self.runner,
                 terms=terms,
                 earnings=self.earnings,
-                results=self.results_kept,
+                results=self.outbox,
             )
         )
         self.task_id = new_task_id()
@@ -287,7 +287,7 @@ class Asked:
 
 
 @asynccontextmanager
-async def open_asked(terms=TERMS):
+async def open_executor(terms=TERMS):
     async with open_memory_peers(2, clock=FakeClock()) as peers:
         requester, executor = peers
         async with (
@@ -296,7 +296,7 @@ async def open_asked(terms=TERMS):
         ):
             formed = await requester_guilds.create(wanted=("wasm",), members=1)
             guilds = {"requester": requester_guilds, "executor": executor_guilds}
-            yield Asked(requester, executor, guilds, formed.guild_id, terms)
+            yield ExecutorHarness(requester, executor, guilds, formed.guild_id, terms)
 
 
 def guilds_of(peer, **settings):

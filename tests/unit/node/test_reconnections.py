@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from zerostate.errors import PeerLostError
-from zerostate.node.channels import MAX_CONCURRENT, Reconnections
+from zerostate.node.channels import MAX_CONCURRENT, ChannelSynchroniser
 
 
 class Channels:
@@ -27,7 +27,7 @@ class Channels:
 
 @asynccontextmanager
 async def running(channels, counterparts):
-    reconnections = Reconnections(channels.synchronise, counterparts.__contains__)
+    reconnections = ChannelSynchroniser(channels.synchronise, counterparts.__contains__)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(reconnections.run)
         yield reconnections

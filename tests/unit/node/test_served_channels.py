@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from zerostate.errors import ChainUnreachableError, PaymentError
-from zerostate.node.channels import Counterparties, Payments, Reconnections
+from zerostate.node.channels import ChannelSynchroniser, Counterparties, Payments
 from zerostate.p2p import Message
 from zerostate.telemetry import TraceCarrier
 
@@ -58,7 +58,7 @@ def channels():
 
 @pytest.fixture
 def payments(channels):
-    reconnections = Reconnections(channels.synchronise, lambda _peer_id: False)
+    reconnections = ChannelSynchroniser(channels.synchronise, lambda _peer_id: False)
     return Payments(channels, Counterparties(), reconnections)
 
 

@@ -14,7 +14,7 @@ from zerostate.node.control.server import (
     Params,
     flag,
     identifier,
-    whole_number,
+    integer,
 )
 from zerostate.node.progress import Progress
 from zerostate.p2p.background import open_background, start_clean
@@ -96,7 +96,7 @@ class ChannelCommands:
     ) -> Mapping[str, object]:
         """Withdraw ``to_payer`` and ``to_payee`` from a channel without closing it."""
         amounts = {
-            name: Minor(whole_number(params, name, 0, MAX_AMOUNT, minimum=0))
+            name: Minor(integer(params, name, 0, MAX_AMOUNT, minimum=0))
             for name in ("to_payer", "to_payee")
         }
         if not any(amounts.values()):

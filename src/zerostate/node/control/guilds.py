@@ -11,12 +11,12 @@ from zerostate.node.control.server import (
     Method,
     Params,
     identifier,
+    integer,
     number,
-    whole_number,
 )
 from zerostate.node.progress import Progress
 
-MAX_FORMING_S: Final = 600.0
+MAX_FORMATION_TIMEOUT_S: Final = 600.0
 """Maximum ``timeout_s`` of ``guild_create``."""
 
 
@@ -56,14 +56,12 @@ class GuildCommands:
         try:
             formed = await self._guilds.create(
                 wanted=_wanted(params),
-                members=whole_number(params, "members", 1),
+                members=integer(params, "members", 1),
                 ttl_s=None if ttl_s is None else number(params, "ttl_s"),
                 max_members=(
-                    None
-                    if max_members is None
-                    else whole_number(params, "max_members", 2)
+                    None if max_members is None else integer(params, "max_members", 2)
                 ),
-                timeout_s=number(params, "timeout_s", 10.0, MAX_FORMING_S),
+                timeout_s=number(params, "timeout_s", 10.0, MAX_FORMATION_TIMEOUT_S),
             )
         except ValueError as exc:
             raise InvalidQueryError(str(exc)) from exc

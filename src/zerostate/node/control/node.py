@@ -20,7 +20,7 @@ from zerostate.telemetry import TelemetryHandle
 MAX_FLUSH_S: Final = 30.0
 """Maximum ``timeout_s`` of ``flush``."""
 
-OUTLASTING: Final = frozenset(
+NON_CANCELLABLE: Final = frozenset(
     {
         "submit",
         "peer_ban",

@@ -20,7 +20,7 @@ MAX_STAGES: Final = 100
 CANCELLED: Final = "cancelled"
 """State and error code of a task that its requester cancelled."""
 
-MAX_REMEMBERED: Final = 1_000
+MAX_CACHED_RECORDS: Final = 1_000
 """Maximum number of records cached in memory, a few KB each.
 
 The oldest finished task is evicted first, and is then read from the archive.
@@ -69,7 +69,7 @@ class TaskRecord:
         self.changed.set()
         self.changed = trio.Event()
 
-    def reach(self, stage: Stage) -> None:
+    def add_stage(self, stage: Stage) -> None:
         """Append a stage, unless `MAX_STAGES` is reached."""
         if len(self.stages) < MAX_STAGES:
             self.stages.append(stage)
@@ -133,15 +133,15 @@ class TaskRecord:
 class TaskRecords:
     """Task records, cached in memory and persisted in the archive when a task finishes.
 
-    `max_remembered` limits the cache size. Records of running tasks are never evicted.
+    `max_cached` limits the cache size. Records of running tasks are never evicted.
     """
 
-    def __init__(self, archive: TaskArchive, max_remembered: int) -> None:
+    def __init__(self, archive: TaskArchive, max_cached: int) -> None:
         self._archive = archive
-        self._max_remembered = max_remembered
+        self._max_cached = max_cached
         self._tasks: OrderedDict[TaskId, TaskRecord] = OrderedDict()
 
-    def under_way(self) -> int:
+    def count_in_progress(self) -> int:
         """Return the number of unfinished tasks."""
         return sum(task.result is None for task in self._tasks.values())
 
@@ -153,7 +153,7 @@ class TaskRecords:
             for other_id, record in self._tasks.items()
             if record.result is not None
         ]
-        for other_id in ended[: max(0, len(self._tasks) - self._max_remembered)]:
+        for other_id in ended[: max(0, len(self._tasks) - self._max_cached)]:
             del self._tasks[other_id]
         return task
 
@@ -188,7 +188,7 @@ class TaskRecords:
     async def all(self) -> dict[TaskId, TaskRecord]:
         """Return all readable records."""
         records = dict(self._tasks)
-        for task_id in await self._archive.having(RECORD_NAME):
+        for task_id in await self._archive.tasks_with_file(RECORD_NAME):
             if task_id not in records:
                 with suppress(TaskNotFoundError):
                     records[task_id] = await self.find(task_id) or TaskRecord()
@@ -204,11 +204,11 @@ class TaskRecords:
         """Record a task's outcome; return whether it was persisted."""
         # Persist first, so that an outcome that a client has seen survives a restart.
         data = task.as_bytes(result, error)
-        is_kept = bool(task.stages) and await self._archive.add(
+        is_persisted = bool(task.stages) and await self._archive.add(
             task_id, RECORD_NAME, data
         )
         task.end(result, error)
-        return is_kept
+        return is_persisted
 
 
 def _stage(document: object) -> Stage:

@@ -11,13 +11,13 @@ from zerostate.ids import TaskId
 from zerostate.node.control.tasks import TaskCommands
 from zerostate.node.layers import Layers
 from zerostate.node.storage.earnings import MAX_AGE_S
-from zerostate.node.storage.pending_tasks import Begun, ExpectedTask
+from zerostate.node.storage.pending_tasks import ExpectedTask, PendingTask
 from zerostate.node.task.proof import manifest_of
 from zerostate.node.task.report import TaskReport
-from zerostate.node.task.transfer import reach
+from zerostate.node.task.transfer import try_connect
 from zerostate.units import NS_PER_S
 
-ANSWER_S: Final = 30.0
+RESULT_WAIT_S: Final = 30.0
 """Timeout for a connected executor to deliver a result; it retries every few seconds."""
 
 MAX_CONCURRENT: Final = 8
@@ -27,24 +27,24 @@ _logger: Final = logging.getLogger("zerostate.node")
 
 
 @final
-class Resumption:
+class TaskRecovery:
     """Resolves the outcome of each pending task, or fails the task as interrupted."""
 
     def __init__(self, layers: Layers, tasks: TaskCommands) -> None:
         self._layers: Final = layers
         self._tasks: Final = tasks
-        self._unresolved: Final[dict[TaskId, Begun]] = {}
+        self._unresolved: Final[dict[TaskId, PendingTask]] = {}
         self._limiter: Final = trio.CapacityLimiter(MAX_CONCURRENT)
 
-    async def take_up(self) -> None:
+    async def restore(self) -> None:
         """Restore the records of tasks that were pending before the restart."""
         since_ns = self._layers.clock.wall_ns() - round(MAX_AGE_S * NS_PER_S)
-        for task_id, begun in self._layers.begun.all().items():
-            is_result_expected = await self._tasks.resume(task_id, begun)
-            if is_result_expected and begun.since_unix_ns >= since_ns:
-                self._unresolved[task_id] = begun
+        for task_id, pending in self._layers.pending.all().items():
+            is_result_expected = await self._tasks.resume(task_id, pending)
+            if is_result_expected and pending.since_unix_ns >= since_ns:
+                self._unresolved[task_id] = pending
             else:
-                await self._layers.begun.end(task_id)
+                await self._layers.pending.end(task_id)
 
     async def run(self) -> None:
         """Resolve all restored tasks, then return.
@@ -52,26 +52,28 @@ class Resumption:
         Unassigned tasks are requeued in their original order.
         """
         async with trio.open_nursery() as nursery:
-            for task_id, begun in self._unresolved.items():
-                if begun.asked is None:
-                    await self._tasks.run_again(task_id, begun)
+            for task_id, pending in self._unresolved.items():
+                if pending.asked is None:
+                    await self._tasks.run_again(task_id, pending)
                 else:
-                    resume = partial(self._resume, task_id, begun.asked, begun)
+                    resume = partial(self._resume, task_id, pending.asked, pending)
                     nursery.start_soon(self._layers.upkeep.run, task_id, resume)
 
-    async def _resume(self, task_id: TaskId, asked: ExpectedTask, begun: Begun) -> None:
+    async def _resume(
+        self, task_id: TaskId, asked: ExpectedTask, pending: PendingTask
+    ) -> None:
         async with self._limiter:
             try:
                 if await self._layers.requester.late.find(task_id):
                     return
             except StoreError as exc:
                 _logger.warning("cannot read the stored result of %s: %s", task_id, exc)
-            await reach(self._layers.peers, asked.executor)
-        if await self._tasks.has_ended(task_id, ANSWER_S):
+            await try_connect(self._layers.peers, asked.executor)
+        if await self._tasks.has_ended(task_id, RESULT_WAIT_S):
             return
         report = TaskReport(
             task_id,
-            begun.trace_id,
+            pending.trace_id,
             executor=asked.executor,
             program=manifest_of(asked).name,
             is_outstanding=True,
@@ -82,4 +84,4 @@ class Resumption:
                 " has arrived since; a late result will still be stored and paid"
             )
         )
-        await self._tasks.keep(report)
+        await self._tasks.save(report)

@@ -54,7 +54,7 @@ Further connections wait in the listen queue; beyond `BACKLOG`, ``connect`` bloc
 BACKLOG: Final = 128
 """Length of the listen queue (the traditional ``somaxconn`` on Linux)."""
 
-ACCEPT_PAUSE_S: Final = 0.1
+ACCEPT_RETRY_DELAY_S: Final = 0.1
 """Delay before retrying ``accept`` after running out of file descriptors or memory."""
 
 RECHECK_S: Final = 0.5
@@ -110,16 +110,16 @@ class ControlServer:
         path: Path,
         methods: Mapping[str, Method],
         *,
-        outlasting: Collection[str] = (),
+        non_cancellable: Collection[str] = (),
     ) -> None:
         """Configure the server; call `serve` to start it.
 
-        Methods named in `outlasting` continue after their client disconnects, and their
+        Methods named in `non_cancellable` continue after their client disconnects, and their
         progress is discarded. All others are cancelled.
         """
         self._path = path
         self._methods = methods
-        self._outlasting = outlasting
+        self._non_cancellable = non_cancellable
 
     async def serve(
         self, *, task_status: "TaskStatus[None]" = trio.TASK_STATUS_IGNORED
@@ -172,10 +172,10 @@ class ControlServer:
                         " every %s s",
                         self._path,
                         os.strerror(exc.errno),
-                        ACCEPT_PAUSE_S,
+                        ACCEPT_RETRY_DELAY_S,
                     )
                 is_logged = True
-            await trio.sleep(ACCEPT_PAUSE_S)
+            await trio.sleep(ACCEPT_RETRY_DELAY_S)
 
     async def _serve_connection(
         self, stream: trio.SocketStream, slots: trio.Semaphore
@@ -206,7 +206,7 @@ class ControlServer:
 
         try:
             request_id, name, params = self._parse(line)
-            if name in self._outlasting:
+            if name in self._non_cancellable:
                 result = await self._methods[name](params, _ignore_disconnect(progress))
             else:
                 call = partial(self._methods[name], params, progress)
@@ -252,7 +252,7 @@ async def _cancel_on_disconnect(
     """
 
     async def watch() -> None:
-        await wait_gone(stream.socket)
+        await wait_disconnected(stream.socket)
         nursery.cancel_scope.cancel()
 
     async with open_background() as nursery:
@@ -292,7 +292,7 @@ async def _lines(stream: trio.SocketStream) -> AsyncGenerator[bytes, None]:
             return
 
 
-async def wait_gone(sock: trio.socket.SocketType) -> None:
+async def wait_disconnected(sock: trio.socket.SocketType) -> None:
     """Wait until the client closes a Unix stream socket, without reading from it.
 
     A half-close (``shutdown``) does not count, because the client still expects a
@@ -344,7 +344,7 @@ def number(
     return float(value)
 
 
-def whole_number(
+def integer(
     params: Params,
     name: str,
     default: int,

@@ -4,8 +4,8 @@ from pathlib import Path
 from typing import Final
 
 from zerostate.errors import InvalidQueryError
-from zerostate.node.control.server import Params, number, text, whole_number
-from zerostate.node.submission import LONGEST_IN_QUEUE_S, TaskSubmission
+from zerostate.node.control.server import Params, integer, number, text
+from zerostate.node.submission import DEFAULT_QUEUE_TIMEOUT_S, TaskSubmission
 
 MAX_DEADLINE_S: Final = 3600.0
 """Maximum ``deadline_s`` of a task."""
@@ -35,12 +35,12 @@ def submission_of(params: Params) -> TaskSubmission:
         module_path=Path(text(params, "module_path")),
         input_path=_path(params, "input_path"),
         manifest=manifest,
-        members=whole_number(params, "members", 1, MAX_TASK_MEMBERS),
+        members=integer(params, "members", 1, MAX_TASK_MEMBERS),
         deadline_s=number(params, "deadline_s", 60.0, MAX_DEADLINE_S),
         output_path=_path(params, "output_path"),
         files={name: Path(text(files, name)) for name in files},
         output_dir=_path(params, "output_dir"),
-        queue_s=number(params, "queue_s", LONGEST_IN_QUEUE_S, MAX_QUEUE_S),
+        queue_s=number(params, "queue_s", DEFAULT_QUEUE_TIMEOUT_S, MAX_QUEUE_S),
     )
 
 

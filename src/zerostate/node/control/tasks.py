@@ -23,7 +23,7 @@ from zerostate.errors import (
 from zerostate.ids import TaskId, new_task_id, parse_task_id
 from zerostate.node.control.record import (
     CANCELLED,
-    MAX_REMEMBERED,
+    MAX_CACHED_RECORDS,
     Stage,
     TaskRecord,
     TaskRecords,
@@ -33,20 +33,20 @@ from zerostate.node.control.server import (
     Method,
     Params,
     identifier,
+    integer,
     number,
-    whole_number,
 )
 from zerostate.node.control.task_request import MAX_DEADLINE_S, submission_of
 from zerostate.node.layers import Layers
 from zerostate.node.progress import Progress
-from zerostate.node.storage.pending_tasks import Begun
-from zerostate.node.task.queue import place_in_words
+from zerostate.node.storage.pending_tasks import PendingTask
+from zerostate.node.task.queue import format_position
 from zerostate.node.task.report import PaymentReport, TaskReport
-from zerostate.node.task.requester import Keep
+from zerostate.node.task.requester import SaveReport
 from zerostate.p2p.background import start_clean
 from zerostate.semconv import attributes as attr
 
-MAX_UNDER_WAY: Final = 1_000
+MAX_IN_PROGRESS: Final = 1_000
 """Maximum number of running and queued tasks; further submissions are rejected."""
 
 DEFAULT_LISTED: Final = 20
@@ -55,7 +55,7 @@ DEFAULT_LISTED: Final = 20
 STATUS_INTERVAL_S: Final = 1.0
 """Interval for reporting a task's queue position or transfer progress to the client."""
 
-Run = Callable[[Progress, TaskReport, Keep], Awaitable[object]]
+Run = Callable[[Progress, TaskReport, SaveReport], Awaitable[object]]
 """Runs a task to completion."""
 
 _logger: Final = logging.getLogger("zerostate.node")
@@ -78,13 +78,13 @@ class TaskCommands:
         nursery: trio.Nursery,
         *,
         trace_url: Callable[[str], str | None] = lambda _: None,
-        max_remembered: int = MAX_REMEMBERED,
+        max_cached: int = MAX_CACHED_RECORDS,
     ) -> None:
         """Run tasks in `nursery`, and persist their outcomes in the archive.
 
         `trace_url` maps a trace id to its URL in the web UI, if one is configured.
         """
-        self._records = TaskRecords(layers.archive, max_remembered)
+        self._records = TaskRecords(layers.archive, max_cached)
         self._requester = layers.requester
         self._nursery = nursery
         self._clock = layers.clock
@@ -104,16 +104,16 @@ class TaskCommands:
     def stats(self) -> dict[str, int]:
         """Return the numbers of tasks in progress and of tasks aborted by internal errors."""
         return {
-            "tasks.under_way": self._records.under_way(),
+            "tasks.under_way": self._records.count_in_progress(),
             "tasks.crashed": self._crashed,
         }
 
     async def submit(self, params: Params, _progress: Progress) -> Mapping[str, object]:
         """Start a task and return its ids; see `submission_of` for the parameters."""
         submission = submission_of(params)
-        if self._records.under_way() >= MAX_UNDER_WAY:
+        if self._records.count_in_progress() >= MAX_IN_PROGRESS:
             raise NoExecutorError(
-                f"limit of {MAX_UNDER_WAY} running or queued tasks reached; retry later"
+                f"limit of {MAX_IN_PROGRESS} running or queued tasks reached; retry later"
             )
         report = TaskReport(new_task_id())
         task = self._records.begin(report.task_id)
@@ -167,7 +167,7 @@ class TaskCommands:
         self, params: Params, _progress: Progress
     ) -> Mapping[str, object]:
         """Return the latest ``limit`` tasks, newest first, including those from before a restart."""
-        limit = whole_number(params, "limit", DEFAULT_LISTED, MAX_REMEMBERED)
+        limit = integer(params, "limit", DEFAULT_LISTED, MAX_CACHED_RECORDS)
         records = await self._records.all()
         newest = sorted(
             ((task_id, record) for task_id, record in records.items() if record.stages),
@@ -188,7 +188,7 @@ class TaskCommands:
         return {
             "task_id": task_id,
             "state": "queued" if is_queued else task.state,
-            **(running.report.in_short() if running else known),
+            **(running.report.summary() if running else known),
             "begun_unix_ns": task.stages[0].at_unix_ns,
         }
 
@@ -208,7 +208,7 @@ class TaskCommands:
             )
         return _result_or_raise(task)
 
-    async def resume(self, task_id: TaskId, begun: Begun) -> bool:
+    async def resume(self, task_id: TaskId, pending: PendingTask) -> bool:
         """Restore the record of a pending task; return whether a result may still arrive.
 
         The task is reported as running unless it had already failed.
@@ -217,14 +217,14 @@ class TaskCommands:
             stored = await self._records.find(task_id)
             if stored is not None and stored.result is not None:
                 has_receipt = stored.result.get("receipt") is not None
-                return not has_receipt and begun.asked is not None
+                return not has_receipt and pending.asked is not None
         task = self._records.begin(task_id)
-        ids = {"trace_id": begun.trace_id, "task_id": task_id}
+        ids = {"trace_id": pending.trace_id, "task_id": task_id}
         text = f"{task_id} started"
-        task.reach(Stage("task.started", text, ids, begun.since_unix_ns))
-        if begun.asked is not None:
+        task.add_stage(Stage("task.started", text, ids, pending.since_unix_ns))
+        if pending.asked is not None:
             text = "node restarted; waiting for the result"
-            task.reach(Stage("task.resumed", text, None, self._clock.wall_ns()))
+            task.add_stage(Stage("task.resumed", text, None, self._clock.wall_ns()))
         return True
 
     async def has_ended(self, task_id: TaskId, wait_s: float) -> bool:
@@ -252,7 +252,9 @@ class TaskCommands:
             raise TaskEndedError(f"cannot cancel {task_id}: it has already {outcome}")
         return {"task_id": task_id, "state": task.state}
 
-    async def paid_later(self, task_id: TaskId, payment: PaymentReport) -> None:
+    async def on_deferred_payment(
+        self, task_id: TaskId, payment: PaymentReport
+    ) -> None:
         """Record a deferred payment, and clear the payment error of a successful task.
 
         Raises:
@@ -271,7 +273,7 @@ class TaskCommands:
             return  # interrupted by a crash: there is a receipt but no report
         if all(stage.stage != "payment.done" for stage in task.stages):
             text = f"paid {payment.amount}"
-            task.reach(Stage("payment.done", text, None, self._clock.wall_ns()))
+            task.add_stage(Stage("payment.done", text, None, self._clock.wall_ns()))
         result = {**task.result, "payment": asdict(payment)}
         match result:
             case {"task": {"outcome": "ok"}}:
@@ -283,14 +285,14 @@ class TaskCommands:
                 "the task is paid, but its record cannot be written"
             )
 
-    async def run_again(self, task_id: TaskId, begun: Begun) -> None:
+    async def run_again(self, task_id: TaskId, pending: PendingTask) -> None:
         """Requeue a task that was unassigned when the node stopped; see `resume`.
 
         Returns once the task is queued or has failed.
         """
         task = self._records[task_id]
         stages = len(task.stages)
-        report = TaskReport(task_id, begun.trace_id)
+        report = TaskReport(task_id, pending.trace_id)
         start_clean(self._nursery, self._run, self._requester.run_again, report, task)
         await task.wait_stage(after=stages)
 
@@ -299,35 +301,35 @@ class TaskCommands:
             stage: str, text: str, data: Mapping[str, object] | None = None, /
         ) -> None:
             _logger.info("%s", text, extra={attr.TASK_ID: report.task_id})
-            task.reach(Stage(stage, text, data, self._clock.wall_ns()))
+            task.add_stage(Stage(stage, text, data, self._clock.wall_ns()))
 
         running = self._running[report.task_id] = _Running(report)
         try:
             with running.scope as scope:
-                await run(progress, report, self.keep)
+                await run(progress, report, self.save)
             if scope.cancelled_caught:
                 self._requester.cancel(report.task_id)
                 report.error_code = CANCELLED
                 report.error_message = "cancelled by its requester"
-                if await self.keep(report):
+                if await self.save(report):
                     await self._requester.forget(report.task_id)
         except Exception as exc:  # a failing task must not stop the node
             _logger.exception("%s aborted by an internal error", report.task_id)
             self._crashed += 1
             report.fail(InternalError(str(exc)))
-            await self.keep(report)
+            await self.save(report)
         finally:
             del self._running[report.task_id]
 
-    async def came(self, report: TaskReport) -> bool:
-        """Record a late result; see `keep`."""
+    async def on_late_result(self, report: TaskReport) -> bool:
+        """Record a late result; see `save`."""
         task = self._records.get(report.task_id)
         if task is not None:
             text = "late result received"
-            task.reach(Stage("result.late", text, None, self._clock.wall_ns()))
-        return await self.keep(report)
+            task.add_stage(Stage("result.late", text, None, self._clock.wall_ns()))
+        return await self.save(report)
 
-    async def keep(self, report: TaskReport) -> bool:
+    async def save(self, report: TaskReport) -> bool:
         """Record a task's outcome, replacing any earlier one; return whether it was persisted."""
         task = None
         with suppress(TaskNotFoundError):
@@ -361,7 +363,7 @@ class TaskCommands:
             ahead = self._requester.queue.ahead_of(task_id)
             status = self._requester.transfer(task_id)
             if ahead is not None:
-                status = place_in_words(ahead)
+                status = format_position(ahead)
             if status not in (None, last):
                 await progress("task.now", status, {"tasks_ahead": ahead})
             last = status

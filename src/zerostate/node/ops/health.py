@@ -2,8 +2,8 @@
 
 from typing import Final
 
-from zerostate.node.ops.status_snapshot import Ops, Vitals
-from zerostate.node.storage.earnings import Unpaid
+from zerostate.node.ops.status_snapshot import NodeStatus, StatusSnapshot
+from zerostate.node.storage.earnings import UnpaidSummary
 from zerostate.p2p import HealthReport
 from zerostate.telemetry.export.snapshot import LedgerSnapshot
 from zerostate.units import NS_PER_S
@@ -12,38 +12,38 @@ MAX_LISTED_PEERS: Final = 256
 """Maximum number of peers listed, in order of peer id."""
 
 
-def health_report(ops: Ops) -> dict[str, object]:
+def health_report(ops: NodeStatus) -> dict[str, object]:
     stuck, missing = ops.stuck(), ops.missing()
-    pulse, vitals = ops.pulse, ops.vitals
+    monitor, snapshot = ops.monitor, ops.snapshot
     return {
         "status": "stuck" if stuck else "not ready" if missing else "ok",
         "reasons": missing,
         "loop": {
-            "silence_s": round(pulse.silence_s(), 3),
-            "lag_s": round(pulse.lag_s(), 6),
-            "worst_lag_s": round(pulse.worst_lag_s(), 6),
+            "silence_s": round(monitor.silence_s(), 3),
+            "lag_s": round(monitor.lag_s(), 6),
+            "worst_lag_s": round(monitor.worst_lag_s(), 6),
         },
-        "peers": None if vitals is None else _peers(vitals),
-        "guilds": None if vitals is None else _guilds(vitals),
-        "payments": None if vitals is None else _payments(vitals),
+        "peers": None if snapshot is None else _peers(snapshot),
+        "guilds": None if snapshot is None else _guilds(snapshot),
+        "payments": None if snapshot is None else _payments(snapshot),
         "telemetry": _telemetry(ops.telemetry.stats()),
     }
 
 
-def _guilds(vitals: Vitals) -> dict[str, object]:
-    return {"count": vitals.guilds, "counters": dict(vitals.guild_counts)}
+def _guilds(snapshot: StatusSnapshot) -> dict[str, object]:
+    return {"count": snapshot.guilds, "counters": dict(snapshot.guild_counts)}
 
 
-def _payments(vitals: Vitals) -> dict[str, object]:
+def _payments(snapshot: StatusSnapshot) -> dict[str, object]:
     return {
-        "debts": vitals.debts,
-        "unpaid": None if vitals.unpaid is None else _unpaid(vitals.unpaid),
-        "unwanted": None if vitals.unpaid is None else vitals.unpaid.unwanted,
-        "counters": dict(vitals.payment_counts),
+        "debts": snapshot.debts,
+        "unpaid": None if snapshot.unpaid is None else _unpaid(snapshot.unpaid),
+        "unwanted": None if snapshot.unpaid is None else snapshot.unpaid.unwanted,
+        "counters": dict(snapshot.payment_counts),
     }
 
 
-def _unpaid(unpaid: Unpaid) -> dict[str, object]:
+def _unpaid(unpaid: UnpaidSummary) -> dict[str, object]:
     return {
         "tasks": unpaid.tasks,
         "requesters": unpaid.requesters,
@@ -53,20 +53,20 @@ def _unpaid(unpaid: Unpaid) -> dict[str, object]:
     }
 
 
-def _peers(vitals: Vitals) -> dict[str, object]:
+def _peers(snapshot: StatusSnapshot) -> dict[str, object]:
     return {
-        "peer_id": vitals.peer_id,
-        "addresses": list(vitals.addresses),
-        "as_of_unix_ns": vitals.at_unix_ns,
-        "connected": len(vitals.connected),
+        "peer_id": snapshot.peer_id,
+        "addresses": list(snapshot.addresses),
+        "as_of_unix_ns": snapshot.at_unix_ns,
+        "connected": len(snapshot.connected),
         "bootstrap": {
-            "configured": len(vitals.bootstrap),
-            "connected": len(vitals.bootstrap & vitals.connected),
+            "configured": len(snapshot.bootstrap),
+            "connected": len(snapshot.bootstrap & snapshot.connected),
         },
-        "counters": dict(vitals.p2p_counts),
+        "counters": dict(snapshot.p2p_counts),
         "reports": [
-            _peer(vitals.health[peer_id])
-            for peer_id in sorted(vitals.health)[:MAX_LISTED_PEERS]
+            _peer(snapshot.health[peer_id])
+            for peer_id in sorted(snapshot.health)[:MAX_LISTED_PEERS]
         ],
     }
 

@@ -15,7 +15,7 @@ from prometheus_client.registry import Collector
 from typing_extensions import override
 
 import zerostate
-from zerostate.node.ops.status_snapshot import Ops, Vitals
+from zerostate.node.ops.status_snapshot import NodeStatus, StatusSnapshot
 from zerostate.p2p.health import ROUND_TRIP_BOUNDS_S
 from zerostate.telemetry.export.metrics import KINDS, MetricKind, MetricPoint
 from zerostate.telemetry.export.snapshot import Histogram
@@ -31,12 +31,12 @@ MAX_EVENT_SERIES: Final = 512
 """Maximum number of event series per layer, in order of name."""
 
 
-def render_metrics(ops: Ops) -> bytes:
+def render_metrics(ops: NodeStatus) -> bytes:
     """Render all metrics. Layer metrics are absent until the node is listening."""
     telemetry = ops.telemetry.metrics()
     registry = CollectorRegistry()
     registry.register(
-        _StaticCollector([*_node(ops), *_layers(ops.vitals), *_telemetry(telemetry)])
+        _StaticCollector([*_node(ops), *_layers(ops.snapshot), *_telemetry(telemetry)])
     )
     return generate_latest(registry)
 
@@ -52,25 +52,25 @@ class _StaticCollector(Collector):
         yield from self._metrics
 
 
-def _node(ops: Ops) -> Iterator[Metric]:
-    pulse = ops.pulse
+def _node(ops: NodeStatus) -> Iterator[Metric]:
+    monitor = ops.monitor
     yield InfoMetricFamily(
         "zerostate_node", "Node build information", {"version": zerostate.__version__}
     )
     yield GaugeMetricFamily(
         "zerostate_node_loop_lag_seconds",
         "Delay of the most recent event loop tick",
-        pulse.lag_s(),
+        monitor.lag_s(),
     )
     yield GaugeMetricFamily(
         "zerostate_node_loop_worst_lag_seconds",
         "Maximum event loop tick delay in the last minute",
-        pulse.worst_lag_s(),
+        monitor.worst_lag_s(),
     )
     yield GaugeMetricFamily(
         "zerostate_node_loop_silence_seconds",
         "Time since the last event loop tick",
-        pulse.silence_s(),
+        monitor.silence_s(),
     )
     yield CounterMetricFamily(
         "zerostate_node_failed_ticks",
@@ -79,44 +79,44 @@ def _node(ops: Ops) -> Iterator[Metric]:
     )
 
 
-def _layers(vitals: Vitals | None) -> Iterator[Metric]:
-    if vitals is None:
+def _layers(snapshot: StatusSnapshot | None) -> Iterator[Metric]:
+    if snapshot is None:
         return
     yield GaugeMetricFamily(
         "zerostate_node_snapshot_timestamp_seconds",
         "Time of the last status snapshot",
-        vitals.at_unix_ns / NS_PER_S,
+        snapshot.at_unix_ns / NS_PER_S,
     )
     yield GaugeMetricFamily(
-        "zerostate_p2p_connected_peers", "Connected peers", len(vitals.connected)
+        "zerostate_p2p_connected_peers", "Connected peers", len(snapshot.connected)
     )
-    yield _events("zerostate_p2p_events", "Peer-to-peer events", vitals.p2p_counts)
-    yield _round_trips(vitals)
-    yield from _clocks(vitals)
+    yield _events("zerostate_p2p_events", "Peer-to-peer events", snapshot.p2p_counts)
+    yield _round_trips(snapshot)
+    yield from _clocks(snapshot)
     yield GaugeMetricFamily(
-        "zerostate_guild_guilds", "Open guilds that this peer is in", vitals.guilds
+        "zerostate_guild_guilds", "Open guilds that this peer is in", snapshot.guilds
     )
-    yield _events("zerostate_guild_events", "Guild events", vitals.guild_counts)
+    yield _events("zerostate_guild_events", "Guild events", snapshot.guild_counts)
     yield GaugeMetricFamily(
         "zerostate_payment_debts",
         "Completed tasks that this peer has yet to pay for",
-        vitals.debts,
+        snapshot.debts,
     )
-    if vitals.unpaid is not None:
+    if snapshot.unpaid is not None:
         yield GaugeMetricFamily(
             "zerostate_payment_unpaid_tasks",
             "Executed tasks with no confirmed payment",
-            vitals.unpaid.tasks,
+            snapshot.unpaid.tasks,
         )
         yield GaugeMetricFamily(
             "zerostate_payment_unwanted_tasks",
             "Executed tasks whose requester no longer wanted the result",
-            vitals.unpaid.unwanted,
+            snapshot.unpaid.unwanted,
         )
     yield _events(
         "zerostate_payment_events",
         "Background payment events",
-        vitals.payment_counts,
+        snapshot.payment_counts,
     )
 
 
@@ -127,8 +127,8 @@ def _events(name: str, text: str, counts: Mapping[str, int]) -> Metric:
     return family
 
 
-def _round_trips(vitals: Vitals) -> Metric:
-    counts, sum_s = vitals.round_trips.counts, vitals.round_trips.sum_s
+def _round_trips(snapshot: StatusSnapshot) -> Metric:
+    counts, sum_s = snapshot.round_trips.counts, snapshot.round_trips.sum_s
     return HistogramMetricFamily(
         "zerostate_p2p_round_trip_seconds",
         "Round-trip time of successful health checks",
@@ -137,7 +137,7 @@ def _round_trips(vitals: Vitals) -> Metric:
     )
 
 
-def _clocks(vitals: Vitals) -> Iterator[Metric]:
+def _clocks(snapshot: StatusSnapshot) -> Iterator[Metric]:
     offset = GaugeMetricFamily(
         "zerostate_p2p_clock_offset_seconds",
         "Clock reported by a connected peer minus the local clock",
@@ -148,8 +148,8 @@ def _clocks(vitals: Vitals) -> Iterator[Metric]:
         "Error bound of the measured clock offset",
         labels=["peer_id"],
     )
-    for peer_id in sorted(vitals.health)[:MAX_PEER_SERIES]:
-        report = vitals.health[peer_id]
+    for peer_id in sorted(snapshot.health)[:MAX_PEER_SERIES]:
+        report = snapshot.health[peer_id]
         if report.clock_offset_ns is not None and report.clock_error_ns is not None:
             offset.add_metric([peer_id], report.clock_offset_ns / NS_PER_S)
             error.add_metric([peer_id], report.clock_error_ns / NS_PER_S)

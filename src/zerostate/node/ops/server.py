@@ -1,7 +1,7 @@
 """HTTP server for ``/healthz``, ``/readyz``, ``/health`` and ``/metrics``.
 
 The server runs its own event loop in a separate thread, so that it still responds when
-the node's loop is blocked. It reads the `Vitals` snapshot that the node publishes at
+the node's loop is blocked. It reads the `StatusSnapshot` snapshot that the node publishes at
 each tick, every half second.
 """
 
@@ -29,7 +29,7 @@ from zerostate.errors import ConfigError, PortInUseError
 from zerostate.node.ops.address import ListenAddress
 from zerostate.node.ops.health import health_report
 from zerostate.node.ops.metrics import CONTENT_TYPE, render_metrics
-from zerostate.node.ops.status_snapshot import Ops
+from zerostate.node.ops.status_snapshot import NodeStatus
 
 MAX_CONNECTIONS: Final = 32
 """Maximum number of open connections.
@@ -99,7 +99,7 @@ def _is_loopback_host(host: str) -> bool:
 
 @final
 class _Endpoints:
-    def __init__(self, ops: Ops) -> None:
+    def __init__(self, ops: NodeStatus) -> None:
         self._ops = ops
 
     async def healthz(self, _request: Request) -> Response:
@@ -133,7 +133,7 @@ def _probe_response(status: str, reasons: list[str]) -> Response:
 
 
 @contextmanager
-def serve_ops(address: ListenAddress, ops: Ops) -> Iterator[str]:
+def serve_ops(address: ListenAddress, ops: NodeStatus) -> Iterator[str]:
     """Serve `ops` from a background thread for the duration of the context.
 
     Yields:
@@ -160,7 +160,7 @@ def serve_ops(address: ListenAddress, ops: Ops) -> Iterator[str]:
         thread.join(STOP_TIMEOUT_S)
 
 
-def _application(address: ListenAddress, ops: Ops) -> OpsGuard:
+def _application(address: ListenAddress, ops: NodeStatus) -> OpsGuard:
     endpoints = _Endpoints(ops)
     routes = [
         Route("/healthz", endpoints.healthz),

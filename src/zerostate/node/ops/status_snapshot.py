@@ -11,7 +11,7 @@ import trio
 
 from zerostate.ids import PeerId
 from zerostate.node.layers import Layers
-from zerostate.node.storage.earnings import Unpaid
+from zerostate.node.storage.earnings import UnpaidSummary
 from zerostate.p2p import HealthReport
 from zerostate.p2p.address import parse_peer_address
 from zerostate.p2p.health import RoundTrips
@@ -27,7 +27,7 @@ _logger: Final = logging.getLogger("zerostate.node.ops")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Vitals:
+class StatusSnapshot:
     """Immutable snapshot of the node's status, taken on the event loop at each tick."""
 
     at_unix_ns: int
@@ -59,16 +59,16 @@ class Vitals:
     debts: int
     """Number of completed tasks that this peer has yet to pay for."""
 
-    unpaid: Unpaid | None
+    unpaid: UnpaidSummary | None
     """Executed tasks that are unpaid; None on a non-executor."""
 
 
-def take_vitals(bootstrap: Iterable[str], layers: Layers) -> Vitals:
+def snapshot_status(bootstrap: Iterable[str], layers: Layers) -> StatusSnapshot:
     """Take a status snapshot. Must be called on the node's event loop."""
     peers = layers.peers
     connected = peers.connected()
     reports = peers.health.reports()
-    return Vitals(
+    return StatusSnapshot(
         at_unix_ns=layers.clock.wall_ns(),
         peer_id=peers.peer_id,
         addresses=peers.addresses,
@@ -88,7 +88,7 @@ def take_vitals(bootstrap: Iterable[str], layers: Layers) -> Vitals:
 
 
 @final
-class Pulse:
+class LoopMonitor:
     """Event loop lag monitor, readable from any thread."""
 
     def __init__(self, monotonic_s: Callable[[], float] = time.monotonic) -> None:
@@ -96,7 +96,7 @@ class Pulse:
         self._ticked_at_s = monotonic_s()
         self._lags_s: deque[float] = deque([0.0], maxlen=LAG_WINDOW_TICKS)
 
-    async def beat(self, on_tick: Callable[[], None]) -> None:
+    async def run(self, on_tick: Callable[[], None]) -> None:
         """Tick until cancelled, and call `on_tick` each time."""
         while True:
             on_tick()
@@ -120,7 +120,7 @@ class Pulse:
 
 
 @final
-class Ops:
+class NodeStatus:
     """Node status, written by the event loop and read by other threads.
 
     The loop is considered stuck when it has not ticked for `stuck_after_s`.
@@ -134,26 +134,26 @@ class Ops:
         telemetry: TelemetryHandle,
         *,
         stuck_after_s: float,
-        pulse: Pulse | None = None,
+        monitor: LoopMonitor | None = None,
     ) -> None:
-        self.pulse: Final = pulse if pulse is not None else Pulse()
+        self.monitor: Final = monitor if monitor is not None else LoopMonitor()
         self.telemetry: Final = telemetry
         self.failed_ticks = 0
         self._stuck_after_s = stuck_after_s
-        self._take_snapshot: Callable[[], Vitals] | None = None
-        self._vitals: Vitals | None = None
+        self._take_snapshot: Callable[[], StatusSnapshot] | None = None
+        self._snapshot: StatusSnapshot | None = None
         self._was_bootstrapped = False
 
     @property
-    def vitals(self) -> Vitals | None:
+    def snapshot(self) -> StatusSnapshot | None:
         """The latest snapshot; None until the node is listening."""
-        return self._vitals
+        return self._snapshot
 
-    async def beat(self) -> None:
+    async def run(self) -> None:
         """Tick and refresh the snapshot until cancelled."""
-        await self.pulse.beat(self._refresh)
+        await self.monitor.run(self._refresh)
 
-    def observe(self, take_snapshot: Callable[[], Vitals]) -> None:
+    def observe(self, take_snapshot: Callable[[], StatusSnapshot]) -> None:
         """Call `take_snapshot` for a snapshot at each tick. This marks the node as listening."""
         self._take_snapshot = take_snapshot
         self._refresh()
@@ -162,17 +162,17 @@ class Ops:
         if self._take_snapshot is None:
             return
         try:
-            self._vitals = self._take_snapshot()
+            self._snapshot = self._take_snapshot()
         except Exception:  # a failed snapshot must not stop the node
             self.failed_ticks += 1
             _logger.exception("failed to take a status snapshot")
             return
-        if self._vitals.bootstrap & self._vitals.connected:
+        if self._snapshot.bootstrap & self._snapshot.connected:
             self._was_bootstrapped = True
 
     def stuck(self) -> str | None:
         """Return the reason why the liveness check fails, or None."""
-        silence_s = self.pulse.silence_s()
+        silence_s = self.monitor.silence_s()
         if silence_s <= self._stuck_after_s:
             return None
         return f"the event loop has been blocked for {silence_s:.1f} s"
@@ -184,8 +184,8 @@ class Ops:
         through it.
         """
         missing = [reason for reason in [self.stuck()] if reason]
-        if self._vitals is None:
+        if self._snapshot is None:
             missing.append("the node is not listening yet")
-        elif self._vitals.bootstrap and not self._was_bootstrapped:
+        elif self._snapshot.bootstrap and not self._was_bootstrapped:
             missing.append("no bootstrap peer has been reached yet")
         return missing

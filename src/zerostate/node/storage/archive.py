@@ -19,7 +19,7 @@ from zerostate.node.storage.disk import (
     DIRECTORY_MODE,
     DRAFT_SUFFIX,
     SPARE_NAMES,
-    SpareFiles,
+    SharedFileStore,
 )
 
 MAX_TASKS: Final = 1_000
@@ -103,8 +103,8 @@ class TaskArchive:
         self._max_tasks = max_tasks
         self._max_bytes = max_bytes
         self._max_spare_bytes = max_spare_bytes
-        self._spare = SpareFiles(self._directory / SHARED_NAME)
-        self._one_at_a_time = trio.CapacityLimiter(1)
+        self._spare = SharedFileStore(self._directory / SHARED_NAME)
+        self._io_limiter = trio.CapacityLimiter(1)
         try:
             self._directory.mkdir(mode=DIRECTORY_MODE, parents=True, exist_ok=True)
             _remove_drafts(self._directory)
@@ -112,9 +112,9 @@ class TaskArchive:
             self._spare.restore(self._directory / task_id for task_id in self._sizes)
         except OSError as exc:
             raise ConfigError(f"data_dir: {directory}: {exc.strerror}") from exc
-        self._make_room(0)
+        self._evict_to_fit(0)
 
-    async def keep(
+    async def save(
         self,
         task_id: TaskId,
         files: Mapping[str, bytes],
@@ -126,16 +126,16 @@ class TaskArchive:
         skipped if space is short, and evicted before any evidence.
         """
         return await trio.to_thread.run_sync(
-            self._store, task_id, files, spare or {}, limiter=self._one_at_a_time
+            self._store, task_id, files, spare or {}, limiter=self._io_limiter
         )
 
     async def add(self, task_id: TaskId, name: str, data: bytes) -> bool:
         """Add or replace one file of a task; return False after logging a failure."""
         return await trio.to_thread.run_sync(
-            self._add, task_id, name, data, limiter=self._one_at_a_time
+            self._add, task_id, name, data, limiter=self._io_limiter
         )
 
-    def place_of(self, task_id: TaskId) -> Path:
+    def directory_of(self, task_id: TaskId) -> Path:
         """Return the directory of an archived task."""
         return self._directory / task_id
 
@@ -150,22 +150,22 @@ class TaskArchive:
         """
         path = self._directory / task_id / name
         return await trio.to_thread.run_sync(
-            _read, path, max_bytes, limiter=self._one_at_a_time
+            _read, path, max_bytes, limiter=self._io_limiter
         )
 
     async def remove(self, task_id: TaskId, name: str) -> None:
         """Delete a task's file if it exists. A failure is logged, not raised."""
         await trio.to_thread.run_sync(
-            self._remove, task_id, name, limiter=self._one_at_a_time
+            self._remove, task_id, name, limiter=self._io_limiter
         )
 
-    async def having(self, name: str) -> tuple[TaskId, ...]:
+    async def tasks_with_file(self, name: str) -> tuple[TaskId, ...]:
         """Return the ids of the tasks that have a file called `name`, oldest first."""
         return await trio.to_thread.run_sync(
-            self._having, name, limiter=self._one_at_a_time
+            self._tasks_with_file, name, limiter=self._io_limiter
         )
 
-    def _having(self, name: str) -> tuple[TaskId, ...]:
+    def _tasks_with_file(self, name: str) -> tuple[TaskId, ...]:
         return tuple(task_id for task_id in self._sizes if self._has(task_id, name))
 
     def _remove(self, task_id: TaskId, name: str) -> None:
@@ -188,7 +188,7 @@ class TaskArchive:
         # Remove the task from the index, so that it cannot evict itself.
         old_size = self._sizes.pop(task_id)
         size = old_size - _size(task_dir / name) + len(data)
-        self._make_room(size)
+        self._evict_to_fit(size)
         try:
             write_over(task_dir / name, data)
         except OSError as exc:
@@ -207,7 +207,7 @@ class TaskArchive:
         task_dir = self._directory / task_id
         draft = self._directory / (task_id + DRAFT_SUFFIX)
         backup = self._directory / (task_id + _BACKUP_SUFFIX)
-        has_room = self._make_room(size, spare)
+        has_room = self._evict_to_fit(size, spare)
         try:
             draft.mkdir(mode=DIRECTORY_MODE)
             for name, data in files.items():
@@ -245,7 +245,9 @@ class TaskArchive:
                 "failed to archive the module and input of %s: %s", task_id, exc
             )
 
-    def _make_room(self, size: int, spare: Mapping[str, bytes] | None = None) -> bool:
+    def _evict_to_fit(
+        self, size: int, spare: Mapping[str, bytes] | None = None
+    ) -> bool:
         """Evict tasks until `size` more bytes fit; return whether `spare` also fits."""
         while self._sizes and (
             len(self._sizes) >= self._max_tasks
@@ -253,7 +255,7 @@ class TaskArchive:
         ):
             self._evict_one()
         available_bytes = self._max_bytes - sum(self._sizes.values()) - size
-        return self._spare.make_room(
+        return self._spare.evict_to_fit(
             spare or {}, min(available_bytes, self._max_spare_bytes)
         )
 

@@ -37,7 +37,9 @@ DIRECTORY_MODE: Final = 0o700
 _SHARED_MODE: Final = 0o400
 
 
-def require_room(directory: Path, *, min_free_bytes: int = MIN_FREE_BYTES) -> None:
+def require_free_space(
+    directory: Path, *, min_free_bytes: int = MIN_FREE_BYTES
+) -> None:
     """Raise `StoreUnavailableError` if the disk is too full to store and pay for a task."""
     try:
         free_bytes = shutil.disk_usage(directory).free
@@ -72,7 +74,7 @@ def load_json(data: bytes, kind: str) -> object:
 
 
 @final
-class SpareFiles:
+class SharedFileStore:
     """Content-addressed store for task modules and inputs. Not thread-safe.
 
     Task directories hard-link to the shared files, so a crash leaves at most an
@@ -113,7 +115,7 @@ class SpareFiles:
                 del self._inodes[name]
                 _unlink(self._directory / name)
 
-    def make_room(self, files: Mapping[str, bytes], limit_bytes: int) -> bool:
+    def evict_to_fit(self, files: Mapping[str, bytes], limit_bytes: int) -> bool:
         """Evict the oldest tasks' files until `files` fit in `limit_bytes`; return whether they do.
 
         Nothing is evicted on behalf of `files` if they alone exceed the limit.

@@ -81,13 +81,13 @@ This matches the period in which a requester retries payment. A requester that n
 received the result cannot pay at all.
 """
 
-MAX_WORST: Final = 8
+MAX_TOP_DEBTORS: Final = 8
 """Number of top debtors that `Earnings.all_unpaid` lists."""
 
-LOOK_S: Final = 10.0
+POLL_INTERVAL_S: Final = 10.0
 """Interval between rounds of payment checks."""
 
-LOOK_PAUSE_S: Final = 0.1
+CHECK_DELAY_S: Final = 0.1
 """Delay between requesters within a round.
 
 Peer ids are free to create, so disk load must not grow with the number of debtors.
@@ -101,7 +101,7 @@ _logger: Final = logging.getLogger("zerostate.node")
 
 @final
 @dataclass(frozen=True, slots=True)
-class Earned:
+class LedgerEntry:
     """Ledger entry for one completed task."""
 
     payment: ExpectedPayment
@@ -113,13 +113,13 @@ class Earned:
 
 @final
 @dataclass(frozen=True, slots=True)
-class Unpaid:
+class UnpaidSummary:
     """Summary of completed tasks with no confirmed payment."""
 
     tasks: int
     requesters: int
     worst: tuple[tuple[PeerId, int], ...]
-    """Up to `MAX_WORST` requesters with their unpaid task counts, highest first."""
+    """Up to `MAX_TOP_DEBTORS` requesters with their unpaid task counts, highest first."""
     unwanted: int = 0
     """Number of written-off tasks, not included in `tasks`; see `Earnings.write_off`."""
 
@@ -141,17 +141,17 @@ class Earnings:
         self._is_paid = is_paid
         self._clock = clock
         self._max = max_earnings
-        self._one_at_a_time = trio.CapacityLimiter(1)
-        self._earned: OrderedDict[TaskId, Earned] = OrderedDict()
-        self._unpaid: dict[PeerId, dict[TaskId, Earned]] = {}
-        self._unwanted: dict[TaskId, Earned] = {}
+        self._io_limiter = trio.CapacityLimiter(1)
+        self._earned: OrderedDict[TaskId, LedgerEntry] = OrderedDict()
+        self._unpaid: dict[PeerId, dict[TaskId, LedgerEntry]] = {}
+        self._unwanted: dict[TaskId, LedgerEntry] = {}
         for task_id, earned, is_known_paid, is_unwanted in _read_rows(connection):
             self._earned[task_id] = earned
             if is_unwanted:
                 self._unwanted[task_id] = earned
             elif not is_known_paid:
                 self._count(task_id, earned)
-        self._not_written: dict[TaskId, Earned] = {}
+        self._not_written: dict[TaskId, LedgerEntry] = {}
         """Entries that have not been persisted yet."""
         self._failed_writes = 0
         self._failed_checks = 0
@@ -174,24 +174,26 @@ class Earnings:
     def unpaid(self, requester: PeerId) -> AbstractSet[TaskId]:
         """Return a requester's unpaid tasks from the last `UNPAID_FOR_S`.
 
-        Some may have been paid since the last call to `note_payments`.
+        Some may have been paid since the last call to `refresh_payments`.
         """
         tasks = self._unpaid.get(requester, {})
         for task_id in self._expired(tasks):
             self._uncount(task_id, tasks[task_id])
         return tasks.keys()
 
-    def all_unpaid(self) -> Unpaid:
+    def all_unpaid(self) -> UnpaidSummary:
         """Summarise the unpaid tasks of all requesters; see `unpaid` and `run`."""
         counts = [
             (len(self.unpaid(requester)), requester)
             for requester in tuple(self._unpaid)
         ]
         owing = [(tasks, requester) for tasks, requester in counts if tasks]
-        worst = heapq.nsmallest(MAX_WORST, owing, key=lambda item: (-item[0], item[1]))
+        worst = heapq.nsmallest(
+            MAX_TOP_DEBTORS, owing, key=lambda item: (-item[0], item[1])
+        )
         for task_id in self._expired(self._unwanted):
             del self._unwanted[task_id]
-        return Unpaid(
+        return UnpaidSummary(
             tasks=sum(tasks for tasks, _ in owing),
             requesters=len(owing),
             worst=tuple((requester, tasks) for tasks, requester in worst),
@@ -202,23 +204,23 @@ class Earnings:
         """Periodically retry failed writes and check for payments, until cancelled.
 
         Otherwise, payments are only checked for requesters at their limit; see
-        `Credit.look`.
+        `CreditLimiter.refresh`.
         """
         while True:
             for task_id, earned in tuple(self._not_written.items()):
                 await self._persist(task_id, earned)
             for requester in tuple(self._unpaid):
                 try:
-                    await self.note_payments(requester)
+                    await self.refresh_payments(requester)
                 except StoreError as exc:
                     self._failed_checks += 1
                     _logger.warning(
                         "failed to check payments from %s: %s", requester, exc
                     )
-                await trio.sleep(LOOK_PAUSE_S)
-            await trio.sleep(LOOK_S)
+                await trio.sleep(CHECK_DELAY_S)
+            await trio.sleep(POLL_INTERVAL_S)
 
-    async def note_payments(self, requester: PeerId) -> None:
+    async def refresh_payments(self, requester: PeerId) -> None:
         """Check which of a requester's tasks are paid, and update the ledger.
 
         If the update cannot be persisted, the check is repeated after a restart.
@@ -239,7 +241,7 @@ class Earnings:
             await trio.to_thread.run_sync(
                 self._write_paid,
                 [task_id for task_id, _ in paid],
-                limiter=self._one_at_a_time,
+                limiter=self._io_limiter,
             )
         except StoreUnavailableError as exc:
             _logger.warning("failed to mark %d tasks as paid: %s", len(paid), exc)
@@ -262,19 +264,19 @@ class Earnings:
         self._uncount(task_id, earned)
         self._unwanted[task_id] = earned
         await trio.to_thread.run_sync(
-            self._write_off, task_id, earned, limiter=self._one_at_a_time
+            self._write_off, task_id, earned, limiter=self._io_limiter
         )
         self._not_written.pop(task_id, None)
 
-    def is_kept(self, task_id: TaskId) -> bool:
+    def is_persisted(self, task_id: TaskId) -> bool:
         """Return whether the task's entry, if any, has been persisted."""
         return task_id not in self._not_written
 
-    async def note(self, task_id: TaskId, earned: Earned) -> None:
+    async def record(self, task_id: TaskId, earned: LedgerEntry) -> None:
         """Add and persist an entry, so that payment for the task is accepted.
 
         Free and duplicate tasks are ignored. A failed write is logged, counted and
-        retried by `run`; see `is_kept`.
+        retried by `run`; see `is_persisted`.
         """
         if earned.payment.price <= 0 or task_id in self._earned:
             return
@@ -294,11 +296,11 @@ class Earnings:
         await self._persist(task_id, earned, evicted)
 
     async def _persist(
-        self, task_id: TaskId, earned: Earned, evicted: Iterable[TaskId] = ()
+        self, task_id: TaskId, earned: LedgerEntry, evicted: Iterable[TaskId] = ()
     ) -> None:
         try:
             await trio.to_thread.run_sync(
-                self._write, task_id, earned, evicted, limiter=self._one_at_a_time
+                self._write, task_id, earned, evicted, limiter=self._io_limiter
             )
         except StoreUnavailableError as exc:
             self._failed_writes += 1
@@ -312,19 +314,19 @@ class Earnings:
         """Close the database after pending writes have finished."""
         with trio.CancelScope(shield=True):
             await trio.to_thread.run_sync(
-                self._connection.close, limiter=self._one_at_a_time
+                self._connection.close, limiter=self._io_limiter
             )
 
-    def _expired(self, tasks: Mapping[TaskId, Earned]) -> list[TaskId]:
+    def _expired(self, tasks: Mapping[TaskId, LedgerEntry]) -> list[TaskId]:
         """Return the tasks that ended more than `UNPAID_FOR_S` ago."""
         since_ns = self._clock.wall_ns() - round(UNPAID_FOR_S * NS_PER_S)
         return [task_id for task_id in tasks if tasks[task_id].ended_unix_ns < since_ns]
 
-    def _count(self, task_id: TaskId, earned: Earned) -> None:
+    def _count(self, task_id: TaskId, earned: LedgerEntry) -> None:
         if earned.requester is not None:
             self._unpaid.setdefault(earned.requester, {})[task_id] = earned
 
-    def _uncount(self, task_id: TaskId, earned: Earned) -> None:
+    def _uncount(self, task_id: TaskId, earned: LedgerEntry) -> None:
         if earned.requester is None or earned.requester not in self._unpaid:
             return
         tasks = self._unpaid[earned.requester]
@@ -339,7 +341,7 @@ class Earnings:
                 [(task_id,) for task_id in task_ids],
             )
 
-    def _write_off(self, task_id: TaskId, earned: Earned) -> None:
+    def _write_off(self, task_id: TaskId, earned: LedgerEntry) -> None:
         self._write(task_id, earned, ())
         with mapped_errors(SCHEMA.name), transaction(self._connection):
             self._connection.execute(
@@ -347,11 +349,11 @@ class Earnings:
             )
 
     def _write(
-        self, task_id: TaskId, earned: Earned, evicted: Iterable[TaskId]
+        self, task_id: TaskId, earned: LedgerEntry, evicted: Iterable[TaskId]
     ) -> None:
         with mapped_errors(SCHEMA.name), transaction(self._connection):
             self._connection.execute(
-                # `run` and `note` may insert the same entry concurrently.
+                # `run` and `record` may insert the same entry concurrently.
                 "INSERT INTO earnings "
                 "(task_id, receipt_sha256, price, requester, ended_unix_ns) "
                 "VALUES (?, ?, ?, ?, ?) ON CONFLICT (task_id) DO NOTHING",
@@ -402,7 +404,7 @@ def _open(path: Path, is_paid: IsPaid, clock: Clock) -> Earnings:
 
 def _read_rows(
     connection: sqlite3.Connection,
-) -> Iterator[tuple[TaskId, Earned, bool, bool]]:
+) -> Iterator[tuple[TaskId, LedgerEntry, bool, bool]]:
     """Yield ``(task_id, entry, is_paid, is_written_off)`` for each row, oldest first."""
     rows = connection.execute(
         "SELECT task_id, receipt_sha256, price, requester, ended_unix_ns, paid, "
@@ -410,5 +412,5 @@ def _read_rows(
     )
     for task_id, digest, price, requester, ended_unix_ns, paid, unwanted in rows:
         payment = ExpectedPayment(digest, Minor(price))
-        earned = Earned(payment, requester, ended_unix_ns)
+        earned = LedgerEntry(payment, requester, ended_unix_ns)
         yield TaskId(task_id), earned, bool(paid), bool(unwanted)

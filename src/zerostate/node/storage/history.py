@@ -27,10 +27,10 @@ MAX_COUNTED_TASKS: Final = 128
 MAX_FILE_BYTES: Final = 1 << 20
 """Read limit for the history file. A full history is about 140 KB."""
 
-WRITE_PAUSE_S: Final = 1.0
+WRITE_DELAY_S: Final = 1.0
 """Minimum interval between writes, to limit disk I/O. A crash loses this much history."""
 
-Ending = Literal["completed", "failed", "lost", "late", "declined"]
+AssignmentOutcome = Literal["completed", "failed", "lost", "late", "declined"]
 """The outcome of assigning a task to an executor:
 
 * ``completed``: the executor returned a valid receipt, even if the module failed;
@@ -40,7 +40,7 @@ Ending = Literal["completed", "failed", "lost", "late", "declined"]
 * ``declined``: the executor bid on the task, but then declined it.
 """
 
-ENDINGS: Final[tuple[Ending, ...]] = get_args(Ending)
+OUTCOMES: Final[tuple[AssignmentOutcome, ...]] = get_args(AssignmentOutcome)
 
 _VERSION: Final = 1
 
@@ -71,9 +71,9 @@ class Record:
         """
         return Fraction(self.completed + 1, self.tasks + 2)
 
-    def plus(self, ending: Ending) -> Self:
+    def plus(self, ending: AssignmentOutcome) -> Self:
         """Return a copy with one more task counted under `ending`."""
-        counts = {name: getattr(self, name) for name in ENDINGS}
+        counts = {name: getattr(self, name) for name in OUTCOMES}
         if self.tasks >= MAX_COUNTED_TASKS:
             counts = {name: count // 2 for name, count in counts.items()}
         counts[ending] += 1
@@ -100,7 +100,7 @@ class ExecutorHistory:
         """Return an executor's `Record.reliability`."""
         return self.of(executor).reliability
 
-    def note(self, executor: PeerId, ending: Ending) -> None:
+    def record(self, executor: PeerId, ending: AssignmentOutcome) -> None:
         """Record the outcome of a task assigned to `executor`."""
         self._records[executor] = self.of(executor).plus(ending)
         self._records.move_to_end(executor)
@@ -181,7 +181,7 @@ class _HistoryWriter:
             if data != self._last_attempted:
                 await trio.to_thread.run_sync(self._write, data)
             await changed.wait()
-            await trio.sleep(WRITE_PAUSE_S)
+            await trio.sleep(WRITE_DELAY_S)
 
     def finish(self) -> None:
         """Write any pending changes synchronously."""
@@ -218,7 +218,7 @@ def _read(path: Path) -> bytes:
 def _record(counts: Mapping[str, object]) -> Record:
     # Files from older versions have no "declined" count.
     known = {"declined": 0, **counts}
-    return Record(**{ending: _count(known[ending]) for ending in ENDINGS})
+    return Record(**{ending: _count(known[ending]) for ending in OUTCOMES})
 
 
 def _count(value: object) -> int:

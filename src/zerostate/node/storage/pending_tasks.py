@@ -28,13 +28,13 @@ from zerostate.node.storage.disk import (
     INPUT_NAME,
     MIN_FREE_BYTES,
     MODULE_NAME,
-    SpareFiles,
+    SharedFileStore,
     load_json,
-    require_room,
+    require_free_space,
 )
 from zerostate.node.submission import TaskFiles, TaskSubmission
 
-MAX_BEGUN: Final = 1_000
+MAX_PENDING: Final = 1_000
 """Maximum number of pending tasks, a few KB each (mostly the manifest).
 
 The oldest is evicted first, since its result is overdue by a thousand later tasks.
@@ -70,7 +70,7 @@ class ExpectedTask:
 
 @final
 @dataclass(frozen=True, slots=True)
-class Begun:
+class PendingTask:
     """Persistent state of a task that has no result yet."""
 
     since_unix_ns: int
@@ -112,7 +112,7 @@ class Begun:
 
 
 @final
-class BegunTasks:
+class PendingTaskStore:
     """A node's pending tasks, stored as one private file each.
 
     Args:
@@ -128,7 +128,7 @@ class BegunTasks:
     ) -> None:
         self._directory: Final = directory
         self._min_free_bytes: Final = min_free_bytes
-        self._one_at_a_time: Final = trio.CapacityLimiter(1)
+        self._io_limiter: Final = trio.CapacityLimiter(1)
         try:
             directory.mkdir(mode=DIRECTORY_MODE, parents=True, exist_ok=True)
             self._tasks: Final = _load_all(directory)
@@ -141,17 +141,17 @@ class BegunTasks:
     def __len__(self) -> int:
         return len(self._tasks)
 
-    def get(self, task_id: TaskId) -> Begun | None:
+    def get(self, task_id: TaskId) -> PendingTask | None:
         return self._tasks.get(task_id)
 
-    def all(self) -> Mapping[TaskId, Begun]:
+    def all(self) -> Mapping[TaskId, PendingTask]:
         """Return all pending tasks, oldest first."""
         return dict(self._tasks)
 
-    async def keep(
+    async def save(
         self,
         task_id: TaskId,
-        begun: Begun,
+        pending: PendingTask,
         submitted: tuple[TaskSubmission, TaskFiles] | None = None,
     ) -> None:
         """Persist the current state of a task.
@@ -163,10 +163,10 @@ class BegunTasks:
             StoreUnavailableError: The write failed; the previous state is unchanged.
         """
         await trio.to_thread.run_sync(
-            self._persist, task_id, begun, submitted, limiter=self._one_at_a_time
+            self._persist, task_id, pending, submitted, limiter=self._io_limiter
         )
-        self._tasks[task_id] = begun
-        while len(self._tasks) > MAX_BEGUN:
+        self._tasks[task_id] = pending
+        while len(self._tasks) > MAX_PENDING:
             await self.end(next(iter(self._tasks)))
 
     async def submission(
@@ -178,41 +178,39 @@ class BegunTasks:
             StoreError: The submission is unreadable.
         """
         return await trio.to_thread.run_sync(
-            self._submissions.read, task_id, limiter=self._one_at_a_time
+            self._submissions.read, task_id, limiter=self._io_limiter
         )
 
     def cancel(self, task_id: TaskId) -> None:
         """Clear a task's executor assignment, in memory only."""
-        begun = self._tasks.get(task_id)
-        if begun is not None:
-            self._tasks[task_id] = replace(begun, asked=None)
+        pending = self._tasks.get(task_id)
+        if pending is not None:
+            self._tasks[task_id] = replace(pending, asked=None)
 
     async def end(self, task_id: TaskId) -> None:
         """Remove a task whose outcome has been persisted elsewhere."""
         self._tasks.pop(task_id, None)
-        await trio.to_thread.run_sync(
-            self._remove, task_id, limiter=self._one_at_a_time
-        )
+        await trio.to_thread.run_sync(self._remove, task_id, limiter=self._io_limiter)
 
     def _persist(
         self,
         task_id: TaskId,
-        begun: Begun,
+        pending: PendingTask,
         submitted: tuple[TaskSubmission, TaskFiles] | None,
     ) -> None:
         if task_id not in self._tasks:
-            require_room(self._directory, min_free_bytes=self._min_free_bytes)
+            require_free_space(self._directory, min_free_bytes=self._min_free_bytes)
         if submitted is not None:
-            self._submissions.keep(task_id, *submitted)
+            self._submissions.save(task_id, *submitted)
         try:
-            write_over(self._directory / task_id, begun.as_bytes())
+            write_over(self._directory / task_id, pending.as_bytes())
         except OSError as exc:
             if submitted is not None:
                 self._submissions.drop(task_id)
             raise StoreUnavailableError(
                 f"{self._directory}: {exc.strerror}; cannot start tasks"
             ) from exc
-        if begun.asked is not None:
+        if pending.asked is not None:
             self._submissions.drop(task_id)
 
     def _remove(self, task_id: TaskId) -> None:
@@ -257,14 +255,14 @@ def _length(value: object) -> int | None:
     return value if isinstance(value, int) else None
 
 
-def _load_all(directory: Path) -> OrderedDict[TaskId, Begun]:
+def _load_all(directory: Path) -> OrderedDict[TaskId, PendingTask]:
     tasks = []
     for path in directory.iterdir():
         # Ignore temporary and unrelated files.
         with suppress(ValueError):
             task_id = parse_task_id(path.name)
             try:
-                tasks.append((task_id, Begun.from_bytes(path.read_bytes())))
+                tasks.append((task_id, PendingTask.from_bytes(path.read_bytes())))
             except StoreCorruptError as exc:
                 _logger.warning("skipping pending task %s: %s", path, exc)
     tasks.sort(key=lambda item: item[1].since_unix_ns)
@@ -287,7 +285,7 @@ class Submissions:
 
     def __init__(self, directory: Path, known: Container[str]) -> None:
         self._directory: Final = directory
-        self._shared: Final = SpareFiles(directory / _SHARED_NAME)
+        self._shared: Final = SharedFileStore(directory / _SHARED_NAME)
         directory.mkdir(mode=DIRECTORY_MODE, parents=True, exist_ok=True)
         task_dirs = [path for path in directory.iterdir() if path.name != _SHARED_NAME]
         for task_dir in task_dirs:
@@ -295,7 +293,7 @@ class Submissions:
                 shutil.rmtree(task_dir, ignore_errors=True)
         self._shared.restore(path for path in task_dirs if path.name in known)
 
-    def keep(
+    def save(
         self, task_id: TaskId, submission: TaskSubmission, files: TaskFiles
     ) -> None:
         """Store a submission. On failure, log a warning: the task runs but is not recoverable."""
@@ -303,7 +301,7 @@ class Submissions:
         task_dir = self._directory / task_id
         try:
             needed_bytes = MIN_FREE_BYTES + files.size_bytes
-            require_room(self._directory, min_free_bytes=needed_bytes)
+            require_free_space(self._directory, min_free_bytes=needed_bytes)
             draft.mkdir(mode=DIRECTORY_MODE)
             write_new(draft / _SUBMISSION_NAME, _submission_document(submission, files))
             parts = {MODULE_NAME: files.module, INPUT_NAME: files.input}

@@ -14,13 +14,13 @@ from zerostate.node.storage.earnings import Earnings
 from zerostate.node.task.bids import BidTerms, Price
 from zerostate.payment import ExpectedStream
 
-GONE_AFTER_S: Final = 15.0
+STALE_AFTER_S: Final = 15.0
 """A requester that has not retried for this long is dropped from the queue.
 
 Requesters retry every ten seconds, and need additional time to form a guild.
 """
 
-OFFERED_S: Final = 3.0
+RESERVATION_S: Final = 3.0
 """How long a free worker is reserved for the requester at the head of the queue."""
 
 MAX_WAITING: Final = 1_024
@@ -102,25 +102,25 @@ class ExecutorTerms:
 
 
 @final
-class Credit:
+class CreditLimiter:
     """Limits each requester to `max_tasks` in-progress or unpaid tasks."""
 
     def __init__(self, earnings: Earnings, *, max_tasks: int) -> None:
         self._earnings = earnings
         self._max = max_tasks
-        self._under_way: dict[TaskId, PeerId] = {}
+        self._in_progress: dict[TaskId, PeerId] = {}
 
-    async def look(self, requester: PeerId) -> None:
+    async def refresh(self, requester: PeerId) -> None:
         """Refresh the payment status of a requester that is at its limit.
 
         Raises:
             StoreError: The channels cannot be read.
         """
         if self._used(requester) >= self._max:
-            await self._earnings.note_payments(requester)
+            await self._earnings.refresh_payments(requester)
 
     def check(self, requester: PeerId) -> None:
-        """Raise `UnpaidTasksError` if the requester is at its limit. Call `look` first."""
+        """Raise `UnpaidTasksError` if the requester is at its limit. Call `refresh` first."""
         used = self._used(requester)
         if used >= self._max:
             raise UnpaidTasksError(
@@ -129,7 +129,7 @@ class Credit:
             )
 
     @contextmanager
-    def given(
+    def reserve(
         self, requester: PeerId, task_id: TaskId, stream: ExpectedStream | None
     ) -> Iterator[None]:
         """Count a task against the requester's credit for the duration of the context.
@@ -138,15 +138,17 @@ class Credit:
         is None).
         """
         if stream is not None and stream.max_total > 0:
-            self._under_way[task_id] = requester
+            self._in_progress[task_id] = requester
         try:
             yield
         finally:
-            self._under_way.pop(task_id, None)
+            self._in_progress.pop(task_id, None)
 
     def _used(self, requester: PeerId) -> int:
         in_progress = {
-            task_id for task_id, owner in self._under_way.items() if owner == requester
+            task_id
+            for task_id, owner in self._in_progress.items()
+            if owner == requester
         }
         # A task whose receipt is signed but not yet sent is in both sets.
         return len(in_progress | self._earnings.unpaid(requester))
@@ -154,7 +156,7 @@ class Credit:
 
 @final
 @dataclass(slots=True)
-class _Waiting:
+class _QueuedRequester:
     """Queue entry of a requester that was declined because no worker was free."""
 
     task_id: str
@@ -168,11 +170,11 @@ class _Waiting:
 
 
 @final
-class Turns:
+class RequesterQueue:
     """FIFO queue of requesters, with one entry each regardless of their number of tasks."""
 
     def __init__(self) -> None:
-        self._queue: dict[PeerId, _Waiting] = {}
+        self._queue: dict[PeerId, _QueuedRequester] = {}
 
     def ahead_of(self, requester: PeerId, task_id: str, *, free: int) -> int:
         """Enqueue `requester` if necessary, and return the number of requesters ahead of it.
@@ -182,7 +184,7 @@ class Turns:
         self._expire()
         now_s = trio.current_time()
         if requester not in self._queue and len(self._queue) < MAX_WAITING:
-            self._queue[requester] = _Waiting(task_id, now_s)
+            self._queue[requester] = _QueuedRequester(task_id, now_s)
         ahead = 0
         for peer_id, waiting in self._queue.items():
             if peer_id == requester:
@@ -212,6 +214,6 @@ class Turns:
         self._queue = {
             peer_id: waiting
             for peer_id, waiting in self._queue.items()
-            if now_s - waiting.requested_s < GONE_AFTER_S
-            and (waiting.offered_s is None or now_s - waiting.offered_s < OFFERED_S)
+            if now_s - waiting.requested_s < STALE_AFTER_S
+            and (waiting.offered_s is None or now_s - waiting.offered_s < RESERVATION_S)
         }

@@ -24,22 +24,27 @@ from zerostate.node import messages_pb2 as pb
 from zerostate.node.progress import Progress
 from zerostate.node.storage.pending_tasks import ExpectedTask
 from zerostate.node.submission import TaskFiles
-from zerostate.node.task.bids import Bid, Choice, agreed
-from zerostate.node.task.context import Parts
-from zerostate.node.task.report import TaskReport, failure_of, is_silence
-from zerostate.node.task.transfer import OutputPieces, input_for, is_back, parse
-from zerostate.node.tracing import TaskNotes
+from zerostate.node.task.bids import Bid, BidRanking, agreed
+from zerostate.node.task.context import RequesterContext
+from zerostate.node.task.report import TaskReport, failure_of, is_no_response
+from zerostate.node.task.transfer import (
+    OutputAssembler,
+    input_for,
+    parse,
+    wait_for_reconnect,
+)
+from zerostate.node.tracing import TaskSpanRecorder
 from zerostate.p2p import Message
 from zerostate.units import NS_PER_S
 
 MAX_ASSIGNED: Final = 64
 """Maximum number of concurrently assigned tasks; further tasks are queued."""
 
-MAX_UNANSWERED: Final = 3
+MAX_UNRESPONSIVE: Final = 3
 """Maximum number of unresponsive bidders tried per task. Each costs about four seconds."""
 
-MAX_ASKING_S: Final = 12.0
-"""Time budget for trying bidders, equal to `MAX_UNANSWERED` timeouts.
+ASSIGNMENT_BUDGET_S: Final = 12.0
+"""Time budget for trying bidders, equal to `MAX_UNRESPONSIVE` timeouts.
 
 The budget is in time rather than attempts, so bidders that decline immediately cannot
 crowd out those ranked after them.
@@ -68,7 +73,7 @@ class Assignment:
     persist_error: StoreUnavailableError | None = None
     """The error that prevented persisting the acceptance, so that no input was sent."""
 
-    answered: trio.Event = field(default_factory=trio.Event)
+    responded: trio.Event = field(default_factory=trio.Event)
     """Set when the executor accepts or declines."""
 
     returned: trio.Event = field(default_factory=trio.Event)
@@ -77,7 +82,7 @@ class Assignment:
     ended: trio.Event = field(default_factory=trio.Event)
     result: pb.TaskResult | None = None
 
-    is_kept: bool = True
+    is_persisted: bool = True
     """Whether the result was persisted. If not, the executor must resend it."""
 
     taken: trio.Event = field(default_factory=trio.Event)
@@ -95,7 +100,7 @@ class Assignment:
         """The signed manifest, as sent to the executor."""
         return self.asked.manifest
 
-    output: OutputPieces = field(init=False)
+    output: OutputAssembler = field(init=False)
     """Output chunks received so far."""
 
     sent_bytes: int = 0
@@ -105,7 +110,7 @@ class Assignment:
     """Time at which the last input or output chunk was transferred."""
 
     def __post_init__(self) -> None:
-        self.output = OutputPieces(self.files.manifest.limits.output_bytes)
+        self.output = OutputAssembler(self.files.manifest.limits.output_bytes)
 
     @property
     def is_transferring(self) -> bool:
@@ -127,7 +132,7 @@ class Assignment:
 class Assignments:
     """A requester's active assignments, and the handlers for messages from executors."""
 
-    def __init__(self, parts: Parts, late: LateResultHandler) -> None:
+    def __init__(self, parts: RequesterContext, late: LateResultHandler) -> None:
         """Register the handlers. Results without an active assignment are passed to `late`."""
         self._parts = parts
         self._late = late
@@ -141,15 +146,15 @@ class Assignments:
         self,
         guild_id: GuildId,
         files: TaskFiles,
-        choice: Choice,
+        choice: BidRanking,
         *,
         report: TaskReport,
-        notes: TaskNotes,
+        notes: TaskSpanRecorder,
         progress: Progress,
     ) -> Assignment:
         """Try bidders in rank order until one accepts. The caller must call `release`.
 
-        Stops after `MAX_UNANSWERED` timeouts or `MAX_ASKING_S`. Each failed attempt is
+        Stops after `MAX_UNRESPONSIVE` timeouts or `ASSIGNMENT_BUDGET_S`. Each failed attempt is
         reported to `progress` and `notes`; timeouts and declined bids also count in the
         executor history. Once the next bidder is tried, the previous one can no longer
         accept.
@@ -163,12 +168,14 @@ class Assignments:
             raise ExecutorBusyError(f"{MAX_ASSIGNED} tasks are already in progress")
         last_error: ZeroStateError = NoExecutorError("all bids have expired")
         attempts = timeouts = 0
-        until_ns = self._parts.clock.monotonic_ns() + round(MAX_ASKING_S * NS_PER_S)
+        until_ns = self._parts.clock.monotonic_ns() + round(
+            ASSIGNMENT_BUDGET_S * NS_PER_S
+        )
         for bid in choice.ranked:
             now_ns = self._parts.clock.monotonic_ns()
-            if timeouts == MAX_UNANSWERED or (attempts and now_ns >= until_ns):
+            if timeouts == MAX_UNRESPONSIVE or (attempts and now_ns >= until_ns):
                 break
-            if not bid.stands(now_ns):
+            if not bid.is_valid(now_ns):
                 continue
             if attempts:
                 text = f"{report.executor} did not accept ({last_error}); trying the next bidder"
@@ -185,7 +192,7 @@ class Assignments:
                 ManifestError,  # exceeds this executor's limits
             ) as exc:
                 last_error = exc
-                timeouts += is_silence(exc)
+                timeouts += is_no_response(exc)
                 self._record_declined(bid, report.task_id, exc)
                 notes.declined(bid.executor, exc)
         raise last_error
@@ -199,7 +206,7 @@ class Assignments:
         assignment.taken.set()
         return None if assignment.result is not None else assignment.executor
 
-    def expect_back(self, lost: Assignment) -> Assignment:
+    def expect_return(self, lost: Assignment) -> Assignment:
         """Continue to accept a result from a lost executor until another one accepts the task.
 
         Returns:
@@ -209,8 +216,8 @@ class Assignments:
         self._lost_assignments[lost.asked.task_id] = resumed
         return resumed
 
-    def expect_no_more(self, resumed: Assignment) -> None:
-        """Undo `expect_back`. An executor that has already returned stays assigned."""
+    def stop_expecting(self, resumed: Assignment) -> None:
+        """Undo `expect_return`. An executor that has already returned stays assigned."""
         if self._lost_assignments.get(resumed.asked.task_id) is resumed:
             del self._lost_assignments[resumed.asked.task_id]
 
@@ -238,7 +245,7 @@ class Assignments:
             async def watch() -> None:
                 nonlocal is_lost
                 await self._parts.peers.wait_lost(assignment.executor)
-                while assignment.is_transferring and await is_back(
+                while assignment.is_transferring and await wait_for_reconnect(
                     self._parts.peers, assignment.executor
                 ):
                     await self._parts.peers.wait_lost(assignment.executor)
@@ -290,13 +297,13 @@ class Assignments:
                 bid.executor,
                 "task_request",
                 request.SerializeToString(),
-                confirmed=assignment.answered,
+                confirmed=assignment.responded,
             )
         except P2PError:
             if not assignment.is_being_accepted:
                 raise
             # The executor may already be running it, so let `wait_for_result` decide.
-            await assignment.answered.wait()
+            await assignment.responded.wait()
         if assignment.persist_error is not None:
             raise assignment.persist_error
         if not assignment.is_accepted and assignment.result is not None:
@@ -307,10 +314,10 @@ class Assignments:
         self, bid: Bid, task_id: TaskId, failure: ZeroStateError
     ) -> None:
         _logger.warning("%s did not accept %s: %s", bid.executor, task_id, failure)
-        if is_silence(failure):
-            self._parts.history.note(bid.executor, "lost")
+        if is_no_response(failure):
+            self._parts.history.record(bid.executor, "lost")
         elif bid.is_for_the_task:
-            self._parts.history.note(bid.executor, "declined")
+            self._parts.history.record(bid.executor, "declined")
 
     async def _on_accept(self, message: Message) -> bytes:
         accept = parse(pb.TaskAccept, message.body)
@@ -318,19 +325,19 @@ class Assignments:
         # Stop accepting the lost executor's result, or the two would race for payment.
         self._lost_assignments.pop(assignment.asked.task_id, None)
         assignment.is_being_accepted = True
-        begun = self._parts.begun.get(assignment.asked.task_id)
-        if begun is not None and not assignment.is_accepted:
+        pending = self._parts.pending.get(assignment.asked.task_id)
+        if pending is not None and not assignment.is_accepted:
             try:
                 # Persist before sending the input, so that the debt survives a restart.
-                await self._parts.begun.keep(
-                    assignment.asked.task_id, replace(begun, asked=assignment.asked)
+                await self._parts.pending.save(
+                    assignment.asked.task_id, replace(pending, asked=assignment.asked)
                 )
             except StoreUnavailableError as exc:
                 assignment.persist_error = exc
-                assignment.answered.set()
+                assignment.responded.set()
                 raise
         assignment.is_accepted = True
-        assignment.answered.set()
+        assignment.responded.set()
         piece = input_for(accept, assignment.files)
         if accept.offset >= assignment.sent_bytes and piece.piece:
             # Repeated requests for the same chunk must not extend the deadline.
@@ -357,18 +364,18 @@ class Assignments:
         elif not is_duplicate:
             assignment.output.complete(result)
             assignment.result = result
-            assignment.answered.set()
+            assignment.responded.set()
             assignment.ended.set()
         if self._lost_assignments.get(assignment.asked.task_id) is assignment:
             # No other executor can accept the task now; this one will be paid.
             self._assigned[assignment.asked.task_id] = assignment
-            self.expect_no_more(assignment)
+            self.stop_expecting(assignment)
             assignment.returned.set()
         if assignment.is_accepted and not result.is_piece:
             # The executor deletes the result once it is acknowledged, so persist it
             # first.
             await assignment.taken.wait()
-            if not assignment.is_kept:
+            if not assignment.is_persisted:
                 raise StoreUnavailableError("failed to store the result; resend it")
         return pb.Ack(duplicate=is_duplicate).SerializeToString()
 

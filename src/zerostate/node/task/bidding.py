@@ -27,12 +27,12 @@ from zerostate.node import messages_pb2 as pb
 from zerostate.node.submission import TaskFiles
 from zerostate.node.task.bids import (
     Bid,
+    BidRanking,
     BidTerms,
-    Choice,
     choose,
     standing_bid,
 )
-from zerostate.node.task.context import Parts
+from zerostate.node.task.context import RequesterContext
 from zerostate.node.task.report import known_code
 from zerostate.node.task.transfer import parse
 from zerostate.p2p import Message, Published
@@ -41,7 +41,7 @@ from zerostate.units import NS_PER_MS
 BID_WINDOW_S: Final = 1.5
 """How long to wait for further bids after the first."""
 
-LONGEST_WINDOW_S: Final = 4.0
+FIRST_BID_TIMEOUT_S: Final = 4.0
 """Timeout for the first bid. It matches the timeout for an executor to accept a task."""
 
 RESEND_S: Final = 1.0
@@ -91,12 +91,12 @@ class _Offer:
 
 
 @final
-class Market:
+class Auction:
     """Runs the auctions for a requester's tasks."""
 
     def __init__(
         self,
-        parts: Parts,
+        parts: RequesterContext,
         *,
         has_room: Callable[[TaskId], None],
         limit: int = MAX_OFFERS,
@@ -116,7 +116,7 @@ class Market:
         *,
         task_id: TaskId,
         refused: Collection[tuple[Member, ZeroStateError]] = (),
-    ) -> Choice:
+    ) -> BidRanking:
         """Return the acceptable bids, best first. There is always at least one.
 
         A sole candidate is not contacted: the price with which it joined the guild is
@@ -206,7 +206,7 @@ class Market:
         async with trio.open_nursery() as nursery:
             for executor in offer.candidates:
                 nursery.start_soon(self._resend_offer, offer, published, executor)
-            with trio.move_on_after(LONGEST_WINDOW_S):
+            with trio.move_on_after(FIRST_BID_TIMEOUT_S):
                 while not offer.bids and not offer.is_complete:
                     await offer.changed.wait()
             with trio.move_on_after(BID_WINDOW_S):

@@ -12,7 +12,7 @@ from zerostate.ids import PeerId
 Fault = Literal["capability", "price", "expired"]
 """The reason why a bid is ineligible."""
 
-CHEAPEST_SHARE: Final = Fraction(1, 4)
+PRICE_FLOOR_SHARE: Final = Fraction(1, 4)
 """Price floor for ranking, as a fraction of the task's offer at its fuel limit.
 
 Without it, a bid of zero would win however unreliable the bidder is.
@@ -32,7 +32,7 @@ class Price:
     """Price per billion units of fuel, charged pro rata."""
 
     @classmethod
-    def if_named(cls, base: int | None, per_gigafuel: int | None) -> Self | None:
+    def if_set(cls, base: int | None, per_gigafuel: int | None) -> Self | None:
         """Return a price if both components are set, otherwise None."""
         return None if base is None or per_gigafuel is None else cls(base, per_gigafuel)
 
@@ -91,14 +91,14 @@ class Bid:
         """Whether this is a response to the task's offer rather than a standing bid."""
         return self.expires_ns is not None
 
-    def stands(self, now_ns: int) -> bool:
+    def is_valid(self, now_ns: int) -> bool:
         """Return whether the bid is still valid at `now_ns`."""
         return self.expires_ns is None or now_ns < self.expires_ns
 
 
 @final
 @dataclass(frozen=True, slots=True)
-class Choice:
+class BidRanking:
     """The result of ranking bids."""
 
     ranked: tuple[Bid, ...]
@@ -113,7 +113,7 @@ def standing_bid(member: Member, manifest: Manifest) -> Bid:
 
     A member without a price accepts the task's offer.
     """
-    price = Price.if_named(member.price_base, member.price_per_gigafuel)
+    price = Price.if_set(member.price_base, member.price_per_gigafuel)
     terms = BidTerms.asked(price, manifest)
     return Bid(member.peer_id, terms, member.capabilities)
 
@@ -124,13 +124,13 @@ def choose(
     manifest: Manifest,
     *,
     now_ns: int,
-) -> Choice:
+) -> BidRanking:
     """Filter and rank the bids for a task.
 
     A bid is ineligible if it lacks a required capability, exceeds the requester's terms
     or has expired. Eligible bids are ordered by:
 
-    1. lowest expected cost: the price at the fuel limit, floored at `CHEAPEST_SHARE` of
+    1. lowest expected cost: the price at the fuel limit, floored at `PRICE_FLOOR_SHARE` of
        the task's offer, divided by the bidder's reliability;
     2. highest reliability;
     3. lowest price at the fuel limit;
@@ -148,7 +148,7 @@ def choose(
         now_ns: Current monotonic time.
     """
     fuel = manifest.limits.fuel
-    price_floor = CHEAPEST_SHARE * manifest.price.price(fuel)
+    price_floor = PRICE_FLOOR_SHARE * manifest.price.price(fuel)
     faults: dict[PeerId, Fault] = {}
     eligible: list[Bid] = []
     for bid in bids:
@@ -174,7 +174,7 @@ def choose(
             bid.executor,
         )
 
-    return Choice(tuple(sorted(eligible, key=preference)), faults)
+    return BidRanking(tuple(sorted(eligible, key=preference)), faults)
 
 
 def agreed(bid: Bid, manifest: Manifest) -> Manifest:
@@ -196,4 +196,4 @@ def _fault(bid: Bid, manifest: Manifest, now_ns: int) -> Fault | None:
         return "capability"
     if not bid.terms.is_within(manifest.price):
         return "price"
-    return None if bid.stands(now_ns) else "expired"
+    return None if bid.is_valid(now_ns) else "expired"

@@ -11,16 +11,16 @@ from zerostate.guild import GuildService
 from zerostate.node.storage.archive import TaskArchive
 from zerostate.node.storage.earnings import Earnings
 from zerostate.node.storage.history import ExecutorHistory
-from zerostate.node.storage.pending_tasks import BegunTasks
+from zerostate.node.storage.pending_tasks import PendingTaskStore
 from zerostate.node.task.admission import ExecutorTerms
 from zerostate.node.task.payment import Debts, TaskPayments
-from zerostate.node.task.results import Results
+from zerostate.node.task.results import ResultOutbox
 from zerostate.node.tracing import NodeTracer, TaskTraces
 from zerostate.p2p import Message, PeerNode
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Parts:
+class RequesterContext:
     """The dependencies of a requester."""
 
     peers: PeerNode
@@ -30,7 +30,7 @@ class Parts:
     debts: Debts
     history: ExecutorHistory
     archive: TaskArchive
-    begun: BegunTasks
+    pending: PendingTaskStore
     clock: Clock
     tracer: NodeTracer
 
@@ -39,11 +39,11 @@ class Parts:
     @property
     def continues(self) -> Callable[[Message], bool]:
         """Predicate that checks whether an executor's message is in its task's trace."""
-        return partial(self.traces.has_answer, self.peers.peer_id)
+        return partial(self.traces.matches_message, self.peers.peer_id)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ExecutorParts:
+class ExecutorContext:
     """The dependencies of an executor."""
 
     peers: PeerNode
@@ -53,4 +53,4 @@ class ExecutorParts:
 
     earnings: Earnings
 
-    results: Results
+    results: ResultOutbox

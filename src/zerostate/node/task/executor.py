@@ -30,9 +30,9 @@ from zerostate.execution.runner import TaskExecution, TaskOrder
 from zerostate.execution.signed_manifest import manifest_sha256, open_manifest
 from zerostate.ids import GuildId, PeerId, TaskId, TraceIdHex, parse_task_id
 from zerostate.node import messages_pb2 as pb
-from zerostate.node.task.admission import Credit, Turns
-from zerostate.node.task.context import ExecutorParts
-from zerostate.node.task.results import bring
+from zerostate.node.task.admission import CreditLimiter, RequesterQueue
+from zerostate.node.task.context import ExecutorContext
+from zerostate.node.task.results import deliver_result
 from zerostate.node.task.transfer import fetch_input, parse
 from zerostate.node.tracing import TaskTraces
 from zerostate.p2p import Message
@@ -64,14 +64,14 @@ _logger: Final = logging.getLogger("zerostate.node")
 class Executor:
     """Executes tasks requested by members of this peer's guilds."""
 
-    def __init__(self, parts: ExecutorParts) -> None:
+    def __init__(self, parts: ExecutorContext) -> None:
         self._parts = parts
         guilds, terms = parts.guilds, parts.terms
         self._in_progress: dict[TaskId, ExpectedStream | None] = {}
         self._ended: OrderedDict[TaskId, ExpectedStream] = OrderedDict()
-        self._credit = Credit(parts.earnings, max_tasks=terms.max_unpaid_tasks)
+        self._credit = CreditLimiter(parts.earnings, max_tasks=terms.max_unpaid_tasks)
         self._traces = TaskTraces()
-        self._turns = Turns()
+        self._turns = RequesterQueue()
         guilds.join_last_if(lambda: len(self._in_progress) >= terms.workers)
         guilds.on_message(
             "task_offer", self._on_offer, continues=self._is_offered_in_its_trace
@@ -89,7 +89,7 @@ class Executor:
 
     async def _on_offer(self, guild_id: GuildId, message: Message) -> None:
         offer = _parse_task(pb.TaskOffer, message, guild_id)
-        await self._credit.look(message.author)
+        await self._credit.refresh(message.author)
         bid = self._bid(offer, message.author)
         await self._parts.peers.request(
             message.author,
@@ -100,7 +100,7 @@ class Executor:
 
     def _bid(self, offer: pb.TaskOffer, requester: PeerId) -> pb.TaskBid:
         try:
-            self._parts.results.require_room()
+            self._parts.results.require_free_space()
             self._credit.check(requester)
             terms = self._parts.terms.check(
                 open_manifest(offer.manifest, requester=requester),
@@ -132,12 +132,12 @@ class Executor:
         task_id = parse_task_id(request.task_id)
         # Await this first: there must be no checkpoint between the checks and the
         # start.
-        await self._credit.look(requester)
+        await self._credit.refresh(requester)
         if not self._traces.pin(requester, task_id, request.trace_id):
             raise EvidenceError(f"{task_id} belongs to the trace of its first request")
         try:
             self._check_new(task_id)
-            self._parts.results.require_room()
+            self._parts.results.require_free_space()
             self._credit.check(requester)
             stream = self._check_terms(request, requester)
             # Check capacity last, so that only otherwise acceptable tasks are queued.
@@ -152,7 +152,7 @@ class Executor:
             _logger.info("%s declined: %s", task_id, exc)
             result: pb.TaskResult | None = _failure(task_id, exc)
         else:
-            with self._credit.given(requester, task_id, stream):
+            with self._credit.reserve(requester, task_id, stream):
                 result = await self._accept(request, guild_id, requester, stream)
             await self._notify_next()
         if result is None:
@@ -161,11 +161,11 @@ class Executor:
         if not result.receipt:
             # An earlier request may have stored a result under the same id. Delivering
             # this rejection must not mark that result as delivered.
-            await bring(self._parts.peers, requester, result)
+            await deliver_result(self._parts.peers, requester, result)
             return
         with self._parts.results.sending(task_id):
             try:
-                is_wanted = await bring(self._parts.peers, requester, result)
+                is_wanted = await deliver_result(self._parts.peers, requester, result)
             except RemoteError as exc:
                 if exc.remote_code == NotAMemberError.code:
                     await self._parts.results.end(task_id, is_wanted=True)
@@ -328,7 +328,7 @@ class Executor:
             )
         if result.receipt:
             # Persist the result before the receipt is sent.
-            await self._parts.results.keep(result)
+            await self._parts.results.save(result)
         return result
 
     async def _execute_in_guild(self, order: TaskOrder) -> TaskExecution:

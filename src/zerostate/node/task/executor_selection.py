@@ -21,21 +21,21 @@ from zerostate.ids import PeerId
 from zerostate.node.progress import Progress
 from zerostate.node.submission import TaskFiles, TaskSubmission
 from zerostate.node.task.assignment import Assignment, Assignments
-from zerostate.node.task.bidding import Market
-from zerostate.node.task.bids import Choice
-from zerostate.node.task.context import Parts
+from zerostate.node.task.bidding import Auction
+from zerostate.node.task.bids import BidRanking
+from zerostate.node.task.context import RequesterContext
 from zerostate.node.task.proof import WITNESSES
-from zerostate.node.task.queue import Place, TaskQueue
+from zerostate.node.task.queue import QueueEntry, TaskQueue
 from zerostate.node.task.report import TaskReport
-from zerostate.node.tracing import TaskNotes
+from zerostate.node.tracing import TaskSpanRecorder
 
 WANTED: Final = (EXECUTES, WITNESSES)
 """Capabilities that a task's guild recruits in addition to the task's own."""
 
-FORMING_S: Final = 10.0
+FORMATION_TIMEOUT_S: Final = 10.0
 """Timeout for forming a task's guild."""
 
-FORMING_AFTER_REFUSAL_S: Final = 5.0
+RETRY_FORMATION_TIMEOUT_S: Final = 5.0
 """Formation timeout after a rejection, long enough for two announcements.
 
 If no other peer joins, the rejection is reported.
@@ -60,14 +60,14 @@ class Task:
     files: TaskFiles
     progress: Progress
     report: TaskReport
-    notes: TaskNotes
-    patience_s: float = 0.0
+    notes: TaskSpanRecorder
+    grace_s: float = 0.0
     """Grace period during which the task also waits for disconnected executors."""
 
 
 @final
 @dataclass(frozen=True, slots=True)
-class Hired:
+class AcceptedTask:
     """An assignment that an executor accepted, and its guild."""
 
     guild: Membership
@@ -88,7 +88,7 @@ class _Search:
 
     last_refusal: ZeroStateError | None = None
 
-    def note(
+    def record(
         self, refusal: ZeroStateError, guild: Membership, files: TaskFiles
     ) -> None:
         self.last_refusal = refusal
@@ -114,7 +114,7 @@ class _Search:
 
 
 @final
-class Withheld:
+class BufferedProgress:
     """Progress callback that buffers stages, to be reported only if the attempt succeeds."""
 
     def __init__(self) -> None:
@@ -132,23 +132,23 @@ class Withheld:
 
 
 @final
-class Hiring:
+class ExecutorSelector:
     """Finds executors for a requester's tasks.
 
     Attributes:
         queue: Tasks waiting for a free executor.
     """
 
-    def __init__(self, parts: Parts, assignments: Assignments) -> None:
+    def __init__(self, parts: RequesterContext, assignments: Assignments) -> None:
         self._peers: Final = parts.peers
         self._guilds: Final = parts.guilds
         self._payments: Final = parts.payments
         self._assignments: Final = assignments
         self._at_work: Final[list[PeerId]] = []
         self.queue: Final = TaskQueue(lambda: bool(self._at_work))
-        self._market: Final = Market(parts, has_room=self.queue.call_for)
+        self._auction: Final = Auction(parts, has_room=self.queue.call_for)
 
-    async def find(self, task: Task, *, is_first: bool = False) -> Hired:
+    async def find(self, task: Task, *, is_first: bool = False) -> AcceptedTask:
         """Return an executor that has accepted the task, queueing until one is free.
 
         A guild whose executors are busy is dissolved, so a queued task uses none of
@@ -159,19 +159,19 @@ class Hiring:
         Raises:
             ZeroStateError: No executor accepted the task.
         """
-        with self.queue.place(
+        with self.queue.enqueue(
             task.report.task_id,
             task.files.manifest.capabilities,
-            longest_s=task.submission.queue_s,
+            timeout_s=task.submission.queue_s,
             progress=task.progress,
             is_first=is_first,
-            patience_s=task.patience_s,
-        ) as place:
-            return await self._find_from(place, task)
+            grace_s=task.grace_s,
+        ) as entry:
+            return await self._find_from(entry, task)
 
     async def find_another(
-        self, task: Task, lost: Hired, cause: ZeroStateError
-    ) -> Hired:
+        self, task: Task, lost: AcceptedTask, cause: ZeroStateError
+    ) -> AcceptedTask:
         """Find a replacement for an executor that disconnected.
 
         The original executor is returned if it starts sending its result before another
@@ -180,7 +180,7 @@ class Hiring:
         Raises:
             PeerLostError: No replacement was found. The message includes `cause`.
         """
-        assignment = self._assignments.expect_back(lost.assignment)
+        assignment = self._assignments.expect_return(lost.assignment)
         lost_executor = assignment.executor
         # Exclude the creator and the lost executor.
         members = max(1, len(lost.guild.members) - 2)
@@ -188,7 +188,7 @@ class Hiring:
         await task.progress(
             "task.lost", f"{lost_executor} disconnected; searching for another executor"
         )
-        replacement: Hired | None = None
+        replacement: AcceptedTask | None = None
         failure: ZeroStateError | None = None
         try:
             async with trio.open_nursery() as nursery:
@@ -204,19 +204,19 @@ class Hiring:
                     failure = exc
                 nursery.cancel_scope.cancel()
         finally:
-            self._assignments.expect_no_more(assignment)
+            self._assignments.stop_expecting(assignment)
         if assignment.returned.is_set():
             task.report.executor = lost_executor
             await task.progress(
                 "task.returned", f"{lost_executor} reconnected with the result"
             )
-            return Hired(lost.guild, assignment)
+            return AcceptedTask(lost.guild, assignment)
         if replacement is not None:
             return replacement
         raise PeerLostError(f"{cause}, and no other executor accepted it: {failure}")
 
     @contextmanager
-    def at_work(self, hired: Hired, task: Task) -> Iterator[None]:
+    def at_work(self, hired: AcceptedTask, task: Task) -> Iterator[None]:
         """Mark the executor as working within the context, and dissolve the guild on exit."""
         self._at_work.append(hired.assignment.executor)
         try:
@@ -225,25 +225,25 @@ class Hiring:
             self._at_work.remove(hired.assignment.executor)
             self._leave(hired.guild, task)
 
-    async def _find_from(self, place: Place, task: Task) -> Hired:
+    async def _find_from(self, entry: QueueEntry, task: Task) -> AcceptedTask:
         search, executor = _Search(), task.report.executor
         while True:
-            await place.turn()
+            await entry.turn()
             # Of the retries, report only the one that succeeds.
-            buffered = Withheld()
-            attempt = replace(task, progress=buffered) if place.has_waited else task
+            buffered = BufferedProgress()
+            attempt = replace(task, progress=buffered) if entry.has_waited else task
             guild: Membership | None = None
             try:
                 guild = await self._form(task, search)
                 assignment = await self._assign_or_leave(guild, attempt, search)
             except ZeroStateError as exc:
-                if place.can_outwait(exc):
+                if entry.is_retryable(exc):
                     task.report.executor = executor
-                    await place.decline(exc)
+                    await entry.decline(exc)
                     continue
                 if guild is None or not isinstance(exc, _REFUSALS):
                     raise
-                search.note(exc, guild, task.files)
+                search.record(exc, guild, task.files)
                 if not search.can_retry(self._peers.connected()):
                     raise
                 task.report.executor = executor
@@ -252,7 +252,7 @@ class Hiring:
                 )
             else:
                 await buffered.report(task.progress)
-                return Hired(guild, assignment)
+                return AcceptedTask(guild, assignment)
 
     async def _form(self, task: Task, search: _Search) -> Membership:
         """Form a guild that includes an executor that has not declined the task.
@@ -271,7 +271,9 @@ class Hiring:
                 members=task.submission.members,
                 needs=needs,
                 passed_over=frozenset(search.refused),
-                timeout_s=FORMING_S if refusal is None else FORMING_AFTER_REFUSAL_S,
+                timeout_s=FORMATION_TIMEOUT_S
+                if refusal is None
+                else RETRY_FORMATION_TIMEOUT_S,
             )
         except GuildNotFormedError as exc:
             if refusal is None:
@@ -320,11 +322,13 @@ class Hiring:
         await task.progress("task.accepted", text)
         return assignment
 
-    async def _choose(self, guild: Membership, task: Task, search: _Search) -> Choice:
-        """Return the acceptable bids; see `Market.choose`."""
+    async def _choose(
+        self, guild: Membership, task: Task, search: _Search
+    ) -> BidRanking:
+        """Return the acceptable bids; see `Auction.choose`."""
         candidates = search.candidates(guild, task.files)
         task.notes.candidates(len(candidates))
-        choice = await self._market.choose(
+        choice = await self._auction.choose(
             guild,
             candidates,
             task.files,

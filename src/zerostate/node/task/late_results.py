@@ -28,14 +28,14 @@ from zerostate.node.storage.archive import (
     STDOUT_NAME,
     TaskArchive,
 )
-from zerostate.node.storage.pending_tasks import Begun, BegunTasks
+from zerostate.node.storage.pending_tasks import PendingTask, PendingTaskStore
 from zerostate.node.task.payment import Debts
-from zerostate.node.task.proof import TaskProofs, judge
+from zerostate.node.task.proof import TaskProofs, verify_result
 from zerostate.node.task.report import TaskReport
-from zerostate.node.task.transfer import OutputPieces
+from zerostate.node.task.transfer import OutputAssembler
 from zerostate.telemetry import TraceCarrier
 
-MAX_IN_PIECES: Final = 4
+MAX_BUFFERED_OUTPUTS: Final = 4
 """Maximum number of chunked outputs buffered in memory concurrently.
 
 The oldest is evicted, and its executor resends it from the start.
@@ -61,18 +61,18 @@ class LateResults:
 
     def __init__(
         self,
-        begun: BegunTasks,
+        pending: PendingTaskStore,
         archive: TaskArchive,
         proofs: TaskProofs,
         debts: Debts,
     ) -> None:
-        self.came: LateResultCallback = _ignore_report
-        self._begun: Final = begun
+        self.on_late_result: LateResultCallback = _ignore_report
+        self._begun: Final = pending
         self._archive: Final = archive
         self._proofs: Final = proofs
         self._debts: Final = debts
         self._lock: Final = trio.Lock()
-        self._pieces: Final[dict[TaskId, OutputPieces]] = {}
+        self._pieces: Final[dict[TaskId, OutputAssembler]] = {}
 
     async def take(self, result: pb.TaskResult, author: PeerId) -> bool:
         """Persist a late result and schedule its payment.
@@ -88,24 +88,27 @@ class LateResults:
         """
         task_id = TaskId(result.task_id)
         async with self._lock:
-            begun = self._begun.get(task_id)
-            asked = begun.asked if begun else None
-            if begun is None and await self._has_receipt(task_id, author):
+            pending = self._begun.get(task_id)
+            asked = pending.asked if pending else None
+            if pending is None and await self._has_receipt(task_id, author):
                 return False
-            if begun is None or asked is None or asked.executor != author:
+            if pending is None or asked is None or asked.executor != author:
                 raise NotAMemberError(
                     f"{author} is not the executor of {task_id[:80]!r}"
                 )
             if result.is_piece:
-                if task_id not in self._pieces and len(self._pieces) == MAX_IN_PIECES:
+                if (
+                    task_id not in self._pieces
+                    and len(self._pieces) == MAX_BUFFERED_OUTPUTS
+                ):
                     del self._pieces[next(iter(self._pieces))]
-                self._pieces.setdefault(task_id, OutputPieces()).add(result)
+                self._pieces.setdefault(task_id, OutputAssembler()).add(result)
                 return True
-            self._pieces.pop(task_id, OutputPieces()).complete(result)
-            if await self._recover(task_id, begun):
+            self._pieces.pop(task_id, OutputAssembler()).complete(result)
+            if await self._recover(task_id, pending):
                 return False
-            report = _report_of(task_id, begun)
-            within = TraceCarrier(begun.traceparent)
+            report = _report_of(task_id, pending)
+            within = TraceCarrier(pending.traceparent)
             try:
                 await self._proofs.take(result, asked, report, within=within)
             except ZeroStateError as exc:
@@ -131,15 +134,15 @@ class LateResults:
             StoreError: The archived result is unreadable.
         """
         async with self._lock:
-            begun = self._begun.get(task_id)
-            return begun is not None and await self._recover(task_id, begun)
+            pending = self._begun.get(task_id)
+            return pending is not None and await self._recover(task_id, pending)
 
-    async def _recover(self, task_id: TaskId, begun: Begun) -> bool:
+    async def _recover(self, task_id: TaskId, pending: PendingTask) -> bool:
         receipt = await self._archive.read(task_id, RECEIPT_NAME)
-        if begun.asked is None or receipt is None:
+        if pending.asked is None or receipt is None:
             return False
-        report = _report_of(task_id, begun)
-        report.kept_in = self._archive.place_of(task_id)
+        report = _report_of(task_id, pending)
+        report.kept_in = self._archive.directory_of(task_id)
         result = pb.TaskResult(
             task_id=task_id,
             outcome=open_receipt(receipt).outcome,
@@ -149,12 +152,12 @@ class LateResults:
             stdout=await self._read_archived(task_id, STDOUT_NAME),
         )
         try:
-            judge(result, begun.asked, report)
+            verify_result(result, pending.asked, report)
         except ZeroStateError as exc:
             report.fail(exc)
         if report.owed is not None:
             # If it was already paid, the payment attempt detects that.
-            within = TraceCarrier(begun.traceparent)
+            within = TraceCarrier(pending.traceparent)
             await self._debts.renew(report.owed, within)
         await self._end(report)
         return True
@@ -163,13 +166,13 @@ class LateResults:
         return await self._archive.read(task_id, name, max_bytes=MAX_BYTES) or b""
 
     async def _end(self, report: TaskReport) -> None:
-        if await self.came(report):
+        if await self.on_late_result(report):
             await self._begun.end(report.task_id)
         await self._debts.pay_soon(report.task_id)
 
 
-def _report_of(task_id: TaskId, begun: Begun) -> TaskReport:
-    executor = begun.asked.executor if begun.asked else None
+def _report_of(task_id: TaskId, pending: PendingTask) -> TaskReport:
+    executor = pending.asked.executor if pending.asked else None
     return TaskReport(
-        task_id, begun.trace_id, is_recorded=begun.is_recorded, executor=executor
+        task_id, pending.trace_id, is_recorded=pending.is_recorded, executor=executor
     )

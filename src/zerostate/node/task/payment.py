@@ -30,20 +30,20 @@ from zerostate.node.storage.archive import (
 )
 from zerostate.node.storage.disk import load_json
 from zerostate.node.storage.earnings import MAX_AGE_S
-from zerostate.node.task.report import Owed, PaymentReport
-from zerostate.node.task.transfer import reach
+from zerostate.node.task.report import AmountDue, PaymentReport
+from zerostate.node.task.transfer import try_connect
 from zerostate.p2p import PeerNode
 from zerostate.payment import ChannelManager, PaymentTracer
 from zerostate.telemetry import TraceCarrier
 from zerostate.units import NS_PER_S, Minor
 
-LOOK_S: Final = 5.0
+POLL_INTERVAL_S: Final = 5.0
 """Interval for polling for debts that are due for a retry."""
 
-FIRST_PAUSE_S: Final = 15.0
+INITIAL_BACKOFF_S: Final = 15.0
 """Initial backoff after a failed payment; it doubles with each attempt."""
 
-MAX_PAUSE_S: Final = 900.0
+MAX_BACKOFF_S: Final = 900.0
 """Maximum backoff."""
 
 MAX_CONCURRENT: Final = 4
@@ -63,7 +63,7 @@ _VERSION: Final = 1
 
 _logger: Final = logging.getLogger("zerostate.node")
 
-PaidLater = Callable[[TaskId, PaymentReport], Awaitable[None]]
+DeferredPaymentCallback = Callable[[TaskId, PaymentReport], Awaitable[None]]
 """Callback for a deferred payment.
 
 If it raises, the debt is retained and the callback is retried; the task is not paid twice.
@@ -96,7 +96,7 @@ class TaskPayments:
 
     async def pay(
         self,
-        owed: Owed,
+        owed: AmountDue,
         on_paid: Callable[[PaymentReport], None],
         *,
         within: TraceCarrier | None = None,
@@ -180,7 +180,7 @@ class _RetryState:
     at_s: float = 0.0
     """Time of the next attempt on the trio clock; infinite while one is in progress."""
 
-    backoff_s: float = FIRST_PAUSE_S
+    backoff_s: float = INITIAL_BACKOFF_S
 
 
 @final
@@ -200,7 +200,7 @@ class Debts:
         peers: PeerNode,
         clock: Clock,
     ) -> None:
-        self.paid_later: PaidLater = _ignore_payment
+        self.on_deferred_payment: DeferredPaymentCallback = _ignore_payment
         self._payments: Final = payments
         self._archive: Final = archive
         self._peers: Final = peers
@@ -217,11 +217,11 @@ class Debts:
         """Return the number of unpaid tasks."""
         return len(self._waiting)
 
-    def has_one_for(self, task_id: TaskId) -> bool:
+    def is_retrying(self, task_id: TaskId) -> bool:
         """Return whether a retry is scheduled for the task's payment."""
         return task_id in self._waiting
 
-    def file_for(self, owed: Owed, within: TraceCarrier) -> Mapping[str, bytes]:
+    def file_for(self, owed: AmountDue, within: TraceCarrier) -> Mapping[str, bytes]:
         """Return the archive file that records a debt, or no files if the task is free.
 
         It must be archived atomically with the receipt, or a crash could lose the debt.
@@ -232,7 +232,9 @@ class Debts:
         debt = Debt(self._clock.wall_ns(), within.traceparent)
         return {DEBT_NAME: debt.as_bytes()}
 
-    async def pay(self, owed: Owed, on_paid: Callable[[PaymentReport], None]) -> None:
+    async def pay(
+        self, owed: AmountDue, on_paid: Callable[[PaymentReport], None]
+    ) -> None:
         """Pay a debt that was archived with `file_for`; see `TaskPayments.pay`.
 
         Raises:
@@ -245,12 +247,12 @@ class Debts:
             await self._forget(owed.task_id)
             raise
         except ZeroStateError:
-            at_s = trio.current_time() + FIRST_PAUSE_S
+            at_s = trio.current_time() + INITIAL_BACKOFF_S
             self._waiting[owed.task_id] = _RetryState(at_s)
             raise
         await self._forget(owed.task_id)
 
-    async def renew(self, owed: Owed, within: TraceCarrier) -> None:
+    async def renew(self, owed: AmountDue, within: TraceCarrier) -> None:
         """Recreate the debt file of a task whose receipt is archived."""
         for name, data in self.file_for(owed, within).items():
             await self._archive.add(owed.task_id, name, data)
@@ -263,7 +265,7 @@ class Debts:
 
     async def run(self) -> None:
         """Retry outstanding payments with exponential backoff, until cancelled."""
-        for task_id in await self._archive.having(DEBT_NAME):
+        for task_id in await self._archive.tasks_with_file(DEBT_NAME):
             self._waiting.setdefault(task_id, _RetryState())
         limiter = trio.CapacityLimiter(MAX_CONCURRENT)
         async with trio.open_nursery() as nursery:
@@ -273,7 +275,7 @@ class Debts:
                     if attempts.at_s <= now_s:
                         attempts.at_s = math.inf
                         nursery.start_soon(self._retry, task_id, attempts, limiter)
-                with trio.move_on_after(LOOK_S):
+                with trio.move_on_after(POLL_INTERVAL_S):
                     await self._is_due.wait()
                 self._is_due = trio.Event()
 
@@ -284,7 +286,7 @@ class Debts:
             if self._waiting.get(task_id) is attempts:
                 await self._attempt(task_id, attempts.backoff_s)
         attempts.at_s = trio.current_time() + attempts.backoff_s
-        attempts.backoff_s = min(2 * attempts.backoff_s, MAX_PAUSE_S)
+        attempts.backoff_s = min(2 * attempts.backoff_s, MAX_BACKOFF_S)
 
     async def _attempt(self, task_id: TaskId, backoff_s: float) -> None:
         try:
@@ -317,15 +319,15 @@ class Debts:
             raise StoreCorruptError("the task's evidence was evicted from the archive")
         debt = Debt.from_bytes(data)
         manifest = open_manifest(sealed, requester=self._peers.peer_id)
-        owed = Owed.by(receipt, manifest.price)
+        owed = AmountDue.by(receipt, manifest.price)
         age_s = (self._clock.wall_ns() - debt.since_unix_ns) / NS_PER_S
         if age_s > MAX_AGE_S:
             raise PriceError(f"{owed.due} to {owed.executor} could not be paid in time")
-        await reach(self._peers, owed.executor)
+        await try_connect(self._peers, owed.executor)
         payments: list[PaymentReport] = []
         within = TraceCarrier(debt.traceparent)
         await self._payments.pay(owed, payments.append, within=within)
-        await self.paid_later(task_id, *payments)
+        await self.on_deferred_payment(task_id, *payments)
         _logger.info("%s is paid now", task_id)
 
     async def _forget(self, task_id: TaskId) -> None:

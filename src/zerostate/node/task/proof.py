@@ -32,7 +32,7 @@ from zerostate.node.storage.archive import (
 )
 from zerostate.node.storage.pending_tasks import ExpectedTask
 from zerostate.node.task.payment import Debts
-from zerostate.node.task.report import Owed, TaskReport, failure_of
+from zerostate.node.task.report import AmountDue, TaskReport, failure_of
 from zerostate.node.task.transfer import parse
 from zerostate.p2p import Message, PeerNode
 from zerostate.telemetry import TraceCarrier
@@ -45,7 +45,7 @@ WITNESSES: Final = "witness"
 MAX_SEEN: Final = 10_000
 """Number of receipts that a witness remembers (about 3 MB); the oldest is evicted first."""
 
-MAX_ASKED: Final = 2
+MAX_WITNESS_ATTEMPTS: Final = 2
 """Maximum number of witnesses tried, in sequence, per receipt."""
 
 WITNESS_TIMEOUT_S: Final = 2.0
@@ -80,7 +80,7 @@ class TaskProofs:
             expected: The values that the receipt must match.
             report: Updated with the findings, even if the task failed.
             within: Trace context for the payment.
-            again: Files needed to replay the task; see `TaskArchive.keep`.
+            again: Files needed to replay the task; see `TaskArchive.save`.
 
         Raises:
             EvidenceError: The receipt does not match the task.
@@ -88,7 +88,7 @@ class TaskProofs:
             ZeroStateError: The task failed with this error on the executor.
         """
         try:
-            judge(result, expected, report)
+            verify_result(result, expected, report)
         finally:
             await self._archive_result(result, expected, report, within, again)
 
@@ -110,10 +110,12 @@ class TaskProofs:
         }
         if report.owed is not None:
             files |= self._debts.file_for(report.owed, within)
-        report.kept_in = await self._archive.keep(report.task_id, files, again)
+        report.kept_in = await self._archive.save(report.task_id, files, again)
 
 
-def judge(result: pb.TaskResult, expected: ExpectedTask, report: TaskReport) -> None:
+def verify_result(
+    result: pb.TaskResult, expected: ExpectedTask, report: TaskReport
+) -> None:
     """Verify the receipt, and raise the executor's error if any; see `TaskProofs.take`."""
     report.outcome = result.outcome
     manifest = manifest_of(expected)
@@ -125,7 +127,7 @@ def judge(result: pb.TaskResult, expected: ExpectedTask, report: TaskReport) -> 
             result.receipt, expected, outcome=result.outcome, output=result.output
         )
         report.receipt_verified = True
-        report.owed = Owed.by(result.receipt, manifest.price, report.receipt)
+        report.owed = AmountDue.by(result.receipt, manifest.price, report.receipt)
     if result.outcome != "ok":
         raise failure_of(result)
     if not report.receipt_verified:
@@ -245,7 +247,7 @@ async def ask_witnesses(
 ) -> tuple[bytes, ReceiptWitness] | None:
     """Obtain a statement about the sealed `receipt` from a witness in `guild`.
 
-    Tries up to `MAX_ASKED` witnesses, for `WITNESS_TIMEOUT_S` each, and logs failures.
+    Tries up to `MAX_WITNESS_ATTEMPTS` witnesses, for `WITNESS_TIMEOUT_S` each, and logs failures.
     Returns None if none signs.
     """
     parties = {opened.executor, opened.requester}
@@ -253,7 +255,7 @@ async def ask_witnesses(
     witnesses = [
         m.peer_id for m in guild.offering(WITNESSES) if m.peer_id not in parties
     ]
-    for witness in witnesses[:MAX_ASKED]:
+    for witness in witnesses[:MAX_WITNESS_ATTEMPTS]:
         try:
             return await _request_statement(peers, witness, body, receipt, opened)
         except ZeroStateError as exc:

@@ -21,21 +21,21 @@ from zerostate.errors import (
 )
 from zerostate.ids import TaskId
 from zerostate.node.progress import Progress
-from zerostate.node.task.report import is_silence
+from zerostate.node.task.report import is_no_response
 
-MAX_LOOKING: Final = 4
+MAX_SEARCHING: Final = 4
 """Maximum number of tasks per line that search concurrently. Each search forms a guild."""
 
-SHORTEST_PAUSE_S: Final = 0.1
+MIN_RETRY_DELAY_S: Final = 0.1
 """Minimum delay between two attempts of a task."""
 
-FIRST_PAUSE_S: Final = 0.25
+INITIAL_BACKOFF_S: Final = 0.25
 """Initial backoff when no executor is free; it doubles with each attempt.
 
 The wait ends early when one of our tasks finishes or an executor reports a free worker.
 """
 
-LONGEST_PAUSE_S: Final = 10.0
+MAX_BACKOFF_S: Final = 10.0
 """Maximum backoff."""
 
 MAX_HELD_BYTES: Final = 1 << 30
@@ -47,21 +47,21 @@ class _Line:
     """The queued tasks that require the same capabilities."""
 
     def __init__(self) -> None:
-        self.places: dict[Place, None] = {}
-        self.width = MAX_LOOKING
+        self.entries: dict[QueueEntry, None] = {}
+        self.width = MAX_SEARCHING
         """Number of tasks allowed to search: 1 after a busy response, plus 1 per success."""
 
-    def active(self) -> Iterator["Place"]:
+    def active(self) -> Iterator["QueueEntry"]:
         """Return the entries that are allowed to search for an executor."""
-        return islice(self.places, self.width)
+        return islice(self.entries, self.width)
 
     def call(self) -> None:
-        for place in self.active():
-            place.woken.set()
+        for entry in self.active():
+            entry.woken.set()
 
 
 @final
-class Place:
+class QueueEntry:
     """One task's entry in a line."""
 
     def __init__(
@@ -75,7 +75,7 @@ class Place:
         self._deadline_s = deadline_s
         self._progress = progress
         self._expects_executor = expects_executor
-        self._backoff_s = FIRST_PAUSE_S
+        self._backoff_s = INITIAL_BACKOFF_S
         self._last_error: ZeroStateError | None = None
         self.woken = trio.Event()
         """Set to wake the task for another attempt."""
@@ -85,7 +85,7 @@ class Place:
     @property
     def ahead(self) -> int:
         """Number of tasks ahead of this one."""
-        return next(n for n, place in enumerate(self._line.places) if place is self)
+        return next(n for n, entry in enumerate(self._line.entries) if entry is self)
 
     def wake_line(self) -> None:
         """Wake the tasks at the head of this entry's line."""
@@ -104,7 +104,7 @@ class Place:
         # Reset now, so that a wake-up during a failed attempt is not lost.
         self.woken = trio.Event()
 
-    def can_outwait(self, error: ZeroStateError) -> bool:
+    def is_retryable(self, error: ZeroStateError) -> bool:
         """Return whether `error` is transient, so that the task should stay queued."""
         return _is_transient(error, expects_executor=self._expects_executor())
 
@@ -114,20 +114,20 @@ class Place:
         Raises:
             ZeroStateError: `error`, if it is permanent or the queue timeout has expired.
         """
-        if not self.can_outwait(error):
+        if not self.is_retryable(error):
             raise error
         self._last_error = error
         self._line.width = 1
         await self._report_queued(str(error))
         # Rate-limit retries, however often executors report a free worker.
-        await trio.sleep(SHORTEST_PAUSE_S)
+        await trio.sleep(MIN_RETRY_DELAY_S)
         await self._wait_woken(trio.current_time() + self._backoff_s)
-        self._backoff_s = min(2 * self._backoff_s, LONGEST_PAUSE_S)
+        self._backoff_s = min(2 * self._backoff_s, MAX_BACKOFF_S)
 
     async def _report_queued(self, reason: str) -> None:
         if not self.has_waited:
             self.has_waited = True
-            text = f"{place_in_words(self.ahead)}: {reason}"
+            text = f"{format_position(self.ahead)}: {reason}"
             await self._progress("task.queued", text)
 
     async def _wait_woken(self, until_s: float) -> None:
@@ -149,7 +149,7 @@ class TaskQueue:
     def __init__(self, is_at_work: Callable[[], bool]) -> None:
         self._is_at_work = is_at_work
         self._lines: dict[tuple[str, ...], _Line] = {}
-        self._places: dict[TaskId, Place] = {}
+        self._entries: dict[TaskId, QueueEntry] = {}
         self._held_bytes = 0
 
     @contextmanager
@@ -171,16 +171,16 @@ class TaskQueue:
             self._held_bytes -= size_bytes
 
     @contextmanager
-    def place(
+    def enqueue(
         self,
         task_id: TaskId,
         needs: tuple[str, ...],
         *,
-        longest_s: float,
+        timeout_s: float,
         progress: Progress,
         is_first: bool = False,
-        patience_s: float = 0.0,
-    ) -> Iterator[Place]:
+        grace_s: float = 0.0,
+    ) -> Iterator[QueueEntry]:
         """Enqueue a task for the duration of the context, which should end on assignment.
 
         Args:
@@ -191,37 +191,37 @@ class TaskQueue:
             is_first: Whether to insert the task at the head of its line.
             patience_s: Grace period during which it also waits for absent executors.
         """
-        grace_until_s = trio.current_time() + patience_s
+        grace_until_s = trio.current_time() + grace_s
 
         def expects_executor() -> bool:
             return self._is_at_work() or trio.current_time() < grace_until_s
 
         line = self._lines.setdefault(needs, _Line())
-        deadline_s = trio.current_time() + longest_s
-        place = Place(line, deadline_s, progress, expects_executor)
-        line.places = (
-            {place: None, **line.places} if is_first else {**line.places, place: None}
+        deadline_s = trio.current_time() + timeout_s
+        entry = QueueEntry(line, deadline_s, progress, expects_executor)
+        line.entries = (
+            {entry: None, **line.entries} if is_first else {**line.entries, entry: None}
         )
-        self._places[task_id] = place
+        self._entries[task_id] = entry
         try:
-            yield place
-            line.width = min(line.width + 1, MAX_LOOKING)
+            yield entry
+            line.width = min(line.width + 1, MAX_SEARCHING)
         finally:
-            del self._places[task_id], line.places[place]
-            if not line.places:
+            del self._entries[task_id], line.entries[entry]
+            if not line.entries:
                 del self._lines[needs]
             line.call()
 
     def ahead_of(self, task_id: TaskId) -> int | None:
         """Return the number of tasks ahead of a task, or None if it is not waiting."""
-        place = self._places.get(task_id)
-        return place.ahead if place is not None and place.has_waited else None
+        entry = self._entries.get(task_id)
+        return entry.ahead if entry is not None and entry.has_waited else None
 
     def call_for(self, task_id: TaskId) -> None:
         """Wake the head of a task's line, if the task is queued."""
-        place = self._places.get(task_id)
-        if place is not None:
-            place.wake_line()
+        entry = self._entries.get(task_id)
+        if entry is not None:
+            entry.wake_line()
 
     def call(self) -> None:
         """Wake the head of every line, because an executor may have become free."""
@@ -240,10 +240,11 @@ def _is_transient(error: ZeroStateError, *, expects_executor: bool) -> bool:
     if code in {ExecutorBusyError.code, OverloadedError.code}:
         return True
     return expects_executor and (
-        code in {UnpaidTasksError.code, GuildNotFormedError.code} or is_silence(error)
+        code in {UnpaidTasksError.code, GuildNotFormedError.code}
+        or is_no_response(error)
     )
 
 
-def place_in_words(ahead: int) -> str:
+def format_position(ahead: int) -> str:
     """Return a human-readable queue position."""
     return f"queued behind {ahead} of your tasks" if ahead else "next in the queue"

@@ -25,7 +25,7 @@ from zerostate.execution.captured_output import NOTHING_PRINTED, Printed
 from zerostate.execution.manifest import PriceTerms
 from zerostate.ids import ChannelId, PeerId, TaskId
 from zerostate.node import messages_pb2 as pb
-from zerostate.node.storage.history import Ending
+from zerostate.node.storage.history import AssignmentOutcome
 from zerostate.units import Minor
 
 PREVIEW_BYTES: Final = 256
@@ -49,7 +49,7 @@ class PaymentReport:
 
 @final
 @dataclass(frozen=True, slots=True)
-class Owed:
+class AmountDue:
     """The amount due for a completed task."""
 
     task_id: TaskId
@@ -100,7 +100,7 @@ class TaskReport:
     receipt: Receipt | None = None
     receipt_verified: bool = False
     """Whether the signed receipt was verified against this task."""
-    owed: Owed | None = None
+    owed: AmountDue | None = None
     """The amount due to the executor; None until a receipt is verified."""
     witness: PeerId | None = None
     """The third-party peer that countersigned the receipt."""
@@ -120,7 +120,7 @@ class TaskReport:
         self.error_message = str(failure)
         self.error_hint = failure.hint
 
-    def in_short(self) -> dict[str, object]:
+    def summary(self) -> dict[str, object]:
         """Return the summary fields for the task list."""
         return {
             "program": self.program,
@@ -192,7 +192,9 @@ def known_code(code: str) -> str:
     return code if code in ERROR_CODES else RemoteError.code
 
 
-def ending_of(failure: ZeroStateError | None, *, is_proved: bool) -> Ending:
+def classify_outcome(
+    failure: ZeroStateError | None, *, is_proved: bool
+) -> AssignmentOutcome:
     """Classify the outcome of an accepted task for the executor history.
 
     `failure` is None on success, and `is_proved` is whether a receipt was verified.
@@ -206,13 +208,13 @@ def ending_of(failure: ZeroStateError | None, *, is_proved: bool) -> Ending:
     return "completed"
 
 
-def is_silence(failure: ZeroStateError) -> bool:
+def is_no_response(failure: ZeroStateError) -> bool:
     """Return whether `failure` is a missing response rather than an explicit rejection."""
     return isinstance(failure, _NO_RESPONSE_ERRORS)
 
 
-def went_away(failure: ZeroStateError) -> bool:
+def is_disconnect(failure: ZeroStateError) -> bool:
     """Return whether the connection to an executor was lost, as detected by either side."""
     if isinstance(failure, RemoteError):
         return failure.remote_code == PeerLostError.code
-    return is_silence(failure)
+    return is_no_response(failure)

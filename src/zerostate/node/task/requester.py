@@ -17,18 +17,23 @@ from zerostate.node.outputs import save_output
 from zerostate.node.progress import Progress
 from zerostate.node.storage.archive import WITNESS_NAME
 from zerostate.node.storage.disk import INPUT_NAME, MODULE_NAME
-from zerostate.node.storage.pending_tasks import Begun
+from zerostate.node.storage.pending_tasks import PendingTask
 from zerostate.node.submission import TaskFiles, TaskSubmission, read_files
 from zerostate.node.task.assignment import Assignment, Assignments
-from zerostate.node.task.context import Parts
-from zerostate.node.task.executor_selection import Hired, Hiring, Task
+from zerostate.node.task.context import RequesterContext
+from zerostate.node.task.executor_selection import AcceptedTask, ExecutorSelector, Task
 from zerostate.node.task.late_results import LateResults
 from zerostate.node.task.proof import TaskProofs, ask_witnesses
-from zerostate.node.task.report import PaymentReport, TaskReport, ending_of, went_away
-from zerostate.node.tracing import TaskNotes
+from zerostate.node.task.report import (
+    PaymentReport,
+    TaskReport,
+    classify_outcome,
+    is_disconnect,
+)
+from zerostate.node.tracing import TaskSpanRecorder
 from zerostate.telemetry import TraceCarrier
 
-UNPAID_YET: Final = (
+DEFERRED_PAYMENT_PREFIX: Final = (
     "completed but not paid yet; the node will retry (see /health, payments.debts)"
 )
 """Error message prefix for a successful task whose payment was deferred."""
@@ -41,10 +46,10 @@ _UNPAID_HINT: Final = (
 MAX_EXECUTORS: Final = 3
 """Maximum number of executors tried in turn, so that a module cannot crash them all."""
 
-RETURN_S: Final = 60.0
+RECONNECT_GRACE_S: Final = 60.0
 """Grace period after a restart in which resumed tasks wait for executors to reconnect."""
 
-Keep = Callable[[TaskReport], Awaitable[bool]]
+SaveReport = Callable[[TaskReport], Awaitable[bool]]
 """Persists a task's final report; returns whether it succeeded."""
 
 _logger: Final = logging.getLogger("zerostate.node")
@@ -62,14 +67,14 @@ class Requester:
         late: Handler for results that arrive after their task has stopped waiting.
     """
 
-    def __init__(self, parts: Parts) -> None:
+    def __init__(self, parts: RequesterContext) -> None:
         self._parts: Final = parts
         self._proofs = TaskProofs(parts.archive, parts.debts)
         self.late: Final = LateResults(
-            parts.begun, parts.archive, self._proofs, parts.debts
+            parts.pending, parts.archive, self._proofs, parts.debts
         )
         self._assignments = Assignments(parts, self.late.take)
-        self._selector = Hiring(parts, self._assignments)
+        self._selector = ExecutorSelector(parts, self._assignments)
         self.queue: Final = self._selector.queue
 
     async def run(
@@ -77,7 +82,7 @@ class Requester:
         submission: TaskSubmission,
         progress: Progress,
         report: TaskReport | None = None,
-        keep: Keep = _ignore_report,
+        keep: SaveReport = _ignore_report,
     ) -> TaskReport:
         """Run one task to completion, in a trace whose root span is ``task.run``.
 
@@ -97,10 +102,10 @@ class Requester:
             # Read the files before publishing the id; the client may then modify them.
             files = await read_files(submission)
             carrier = TraceCarrier.inject()
-            begun = Begun(
+            pending = PendingTask(
                 self._parts.clock.wall_ns(), report.trace_id, carrier.traceparent
             )
-            await self._parts.begun.keep(report.task_id, begun, (submission, files))
+            await self._parts.pending.save(report.task_id, pending, (submission, files))
             ids = {"trace_id": report.trace_id, "task_id": report.task_id}
             await progress("task.started", f"{report.task_id} started", ids)
             return submission, files
@@ -109,16 +114,16 @@ class Requester:
         return report
 
     async def run_again(
-        self, progress: Progress, report: TaskReport, keep: Keep
+        self, progress: Progress, report: TaskReport, keep: SaveReport
     ) -> None:
         """Resume a task that was unassigned when the node stopped; see `run`.
 
         The new spans are children of the task's original root span.
         """
-        begun = self._parts.begun.get(report.task_id)
+        pending = self._parts.pending.get(report.task_id)
 
         async def resume() -> tuple[TaskSubmission, TaskFiles]:
-            submitted = await self._parts.begun.submission(report.task_id)
+            submitted = await self._parts.pending.submission(report.task_id)
             if submitted is None:
                 raise TaskInterruptedError(
                     "the node stopped before the task was assigned; nothing was charged,"
@@ -127,9 +132,9 @@ class Requester:
             await progress("task.resumed", "node restarted; task requeued")
             return submitted
 
-        within = None if begun is None else TraceCarrier(begun.traceparent)
+        within = None if pending is None else TraceCarrier(pending.traceparent)
         await self._run_traced(
-            resume, progress, report, keep, within=within, patience_s=RETURN_S
+            resume, progress, report, keep, within=within, grace_s=RECONNECT_GRACE_S
         )
 
     async def _run_traced(
@@ -137,10 +142,10 @@ class Requester:
         begin: Callable[[], Awaitable[tuple[TaskSubmission, TaskFiles]]],
         progress: Progress,
         report: TaskReport,
-        keep: Keep,
+        keep: SaveReport,
         *,
         within: TraceCarrier | None = None,
-        patience_s: float = 0.0,
+        grace_s: float = 0.0,
     ) -> None:
         try:
             with self._parts.tracer.trace_task(report.task_id, within=within) as span:
@@ -149,25 +154,25 @@ class Requester:
                     self._parts.peers.peer_id, report.task_id, trace_id
                 )
                 report.trace_id = trace_id or "0" * 32
-                notes = TaskNotes(span)
-                report.is_recorded = notes.are_recorded
+                notes = TaskSpanRecorder(span)
+                report.is_recorded = notes.is_recorded
                 submission, files = await begin()
                 report.program = files.manifest.name
-                task = Task(submission, files, progress, report, notes, patience_s)
+                task = Task(submission, files, progress, report, notes, grace_s)
                 with self.queue.holding(files.size_bytes):
                     await self._run(task)
         except ZeroStateError as exc:
             report.fail(exc)
         if await keep(report) and not report.is_outstanding:
-            await self._parts.begun.end(report.task_id)
+            await self._parts.pending.end(report.task_id)
 
     def cancel(self, task_id: TaskId) -> None:
         """Stop accepting results for a task."""
-        self._parts.begun.cancel(task_id)
+        self._parts.pending.cancel(task_id)
 
     async def forget(self, task_id: TaskId) -> None:
         """Remove a cancelled task from the pending store, after its report is persisted."""
-        await self._parts.begun.end(task_id)
+        await self._parts.pending.end(task_id)
 
     def transfer(self, task_id: TaskId) -> str | None:
         """Describe the progress of a task's chunked transfer, if there is one."""
@@ -187,7 +192,7 @@ class Requester:
             else:
                 return
 
-    async def _run_by(self, accepted: Hired, task: Task) -> None:
+    async def _run_by(self, accepted: AcceptedTask, task: Task) -> None:
         progress, assignment = task.progress, accepted.assignment
         try:
             await self._receive_result(assignment, task)
@@ -224,16 +229,16 @@ class Requester:
                         result, assignment.asked, report, within=within, again=again
                     )
                 finally:
-                    is_kept = report.kept_in is not None or not result.receipt
-                    assignment.is_kept = is_kept
-                    report.is_outstanding = not is_kept
+                    is_persisted = report.kept_in is not None or not result.receipt
+                    assignment.is_persisted = is_persisted
+                    report.is_outstanding = not is_persisted
                     assignment.taken.set()
         except ZeroStateError as exc:
-            assignment.is_lost = went_away(exc)
-            ending = ending_of(exc, is_proved=report.receipt_verified)
-            self._parts.history.note(executor, ending)
+            assignment.is_lost = is_disconnect(exc)
+            ending = classify_outcome(exc, is_proved=report.receipt_verified)
+            self._parts.history.record(executor, ending)
             raise
-        self._parts.history.note(executor, ending_of(None, is_proved=True))
+        self._parts.history.record(executor, classify_outcome(None, is_proved=True))
 
     async def _save_output(
         self, submission: TaskSubmission, report: TaskReport
@@ -270,14 +275,14 @@ class Requester:
         try:
             await self._parts.debts.pay(owed, report_payment)
         except ZeroStateError as exc:
-            will_retry = self._parts.debts.has_one_for(owed.task_id)
+            will_retry = self._parts.debts.is_retrying(owed.task_id)
             text = "not paid yet, will retry" if will_retry else "not paid"
             await task.progress("payment.failed", f"{text}: {exc}")
             if task.report.outcome == "ok":
                 # Change only the message; the type, code and data still identify the
                 # cause.
                 exc.args = (
-                    f"{UNPAID_YET if will_retry else 'completed but not paid'}: {exc}",
+                    f"{DEFERRED_PAYMENT_PREFIX if will_retry else 'completed but not paid'}: {exc}",
                 )
                 if will_retry:
                     exc.hint = _UNPAID_HINT

@@ -27,9 +27,9 @@ from zerostate.node import messages_pb2 as pb
 from zerostate.node.storage.disk import (
     DIRECTORY_MODE,
     MIN_FREE_BYTES,
-    require_room,
+    require_free_space,
 )
-from zerostate.node.storage.earnings import UNPAID_FOR_S, Earned, Earnings
+from zerostate.node.storage.earnings import UNPAID_FOR_S, Earnings, LedgerEntry
 from zerostate.node.task.transfer import split_result
 from zerostate.p2p import PeerNode
 from zerostate.payment import ExpectedPayment
@@ -38,16 +38,16 @@ from zerostate.units import NS_PER_S
 MAX_BYTES: Final = 512 << 20
 """Maximum total size of stored results; the oldest is evicted first."""
 
-LOOK_S: Final = 5.0
+POLL_INTERVAL_S: Final = 5.0
 """Interval for checking whether requesters have reconnected."""
 
-FIRST_PAUSE_S: Final = 10.0
+INITIAL_BACKOFF_S: Final = 10.0
 """Initial backoff after a failed delivery; it doubles with each attempt."""
 
-MAX_PAUSE_S: Final = 600.0
+MAX_BACKOFF_S: Final = 600.0
 """Maximum backoff."""
 
-WRITE_PAUSE_S: Final = 1.0
+WRITE_DELAY_S: Final = 1.0
 """Delay between attempts to write a result to a full disk."""
 
 RESULT_ATTEMPTS: Final = 3
@@ -64,7 +64,7 @@ _logger: Final = logging.getLogger("zerostate.node")
 
 
 @final
-class Results:
+class ResultOutbox:
     """Store of undelivered results, one file each.
 
     A result is persisted before its earnings, so a crash cannot leave earnings without
@@ -92,7 +92,7 @@ class Results:
         self._directory: Final = directory
         self._earnings: Final = earnings
         self._clock: Final = clock
-        self._one_at_a_time: Final = trio.CapacityLimiter(1)
+        self._io_limiter: Final = trio.CapacityLimiter(1)
         self._sending: Final[set[TaskId]] = set()
         self._not_before_s: Final[dict[TaskId, tuple[float, float]]] = {}
         try:
@@ -105,11 +105,11 @@ class Results:
         """Return the number of undelivered results."""
         return len(self._sizes)
 
-    def require_room(self) -> None:
+    def require_free_space(self) -> None:
         """Raise `StoreUnavailableError` if the disk is too full for another result."""
-        require_room(self._directory, min_free_bytes=self._min_free_bytes)
+        require_free_space(self._directory, min_free_bytes=self._min_free_bytes)
 
-    async def keep(self, result: pb.TaskResult) -> None:
+    async def save(self, result: pb.TaskResult) -> None:
         """Persist a result that has a receipt, and start accepting payment for it.
 
         Retries until the write succeeds. If the result were sent first, a crash would
@@ -123,14 +123,14 @@ class Results:
         while True:
             try:
                 await trio.to_thread.run_sync(
-                    self._write, task_id, data, limiter=self._one_at_a_time
+                    self._write, task_id, data, limiter=self._io_limiter
                 )
                 break
             except OSError as exc:
                 _logger.warning(
                     "failed to store the result of %s, will retry: %s", task_id, exc
                 )
-                await trio.sleep(WRITE_PAUSE_S)
+                await trio.sleep(WRITE_DELAY_S)
         self._sizes[task_id] = len(data)
         await self._record_earnings(result)
 
@@ -154,7 +154,7 @@ class Results:
             return
         if not is_wanted:
             await self._earnings.write_off(task_id)
-        if self._earnings.is_kept(task_id):
+        if self._earnings.is_persisted(task_id):
             await self._remove(task_id)
 
     async def restore(self) -> None:
@@ -174,7 +174,7 @@ class Results:
         """Deliver results to reconnected requesters until cancelled."""
         while True:
             await self.send_due(connected, send)
-            await trio.sleep(LOOK_S)
+            await trio.sleep(POLL_INTERVAL_S)
 
     async def send_due(
         self, connected: Callable[[], frozenset[PeerId]], send: Send
@@ -198,9 +198,9 @@ class Results:
             await self.end(task_id, is_wanted=is_wanted)
         except ZeroStateError as exc:
             if getattr(exc, "remote_code", None) != NotAMemberError.code:
-                _, backoff_s = self._not_before_s.get(task_id, (0.0, FIRST_PAUSE_S))
+                _, backoff_s = self._not_before_s.get(task_id, (0.0, INITIAL_BACKOFF_S))
                 at_s = trio.current_time() + backoff_s
-                self._not_before_s[task_id] = at_s, min(2 * backoff_s, MAX_PAUSE_S)
+                self._not_before_s[task_id] = at_s, min(2 * backoff_s, MAX_BACKOFF_S)
                 _logger.info(
                     "failed to deliver the result of %s, will retry: %s", task_id, exc
                 )
@@ -212,8 +212,8 @@ class Results:
     async def _record_earnings(self, result: pb.TaskResult) -> None:
         receipt = open_receipt(result.receipt)
         payment = ExpectedPayment(receipt_sha256(result.receipt), receipt.price)
-        earned = Earned(payment, receipt.requester, receipt.ended_unix_ns)
-        await self._earnings.note(receipt.task_id, earned)
+        earned = LedgerEntry(payment, receipt.requester, receipt.ended_unix_ns)
+        await self._earnings.record(receipt.task_id, earned)
 
     async def _read(self, task_id: TaskId) -> pb.TaskResult:
         path = trio.Path(self._directory / task_id)
@@ -245,10 +245,12 @@ def _scan(directory: Path) -> OrderedDict[TaskId, int]:
     return OrderedDict((task_id, size) for _, task_id, size in sorted(entries))
 
 
-async def bring(peers: PeerNode, requester: PeerId, result: pb.TaskResult) -> bool:
+async def deliver_result(
+    peers: PeerNode, requester: PeerId, result: pb.TaskResult
+) -> bool:
     """Deliver a fresh result; return whether the requester wanted it.
 
-    Falls back to `bring_late` if the requester disconnects.
+    Falls back to `deliver_late_result` if the requester disconnects.
 
     Raises:
         P2PError: Delivery failed. A `RemoteError` with code ``not_a_member`` means that
@@ -264,17 +266,19 @@ async def bring(peers: PeerNode, requester: PeerId, result: pb.TaskResult) -> bo
         return True
     with trio.move_on_after(RESULT_TIMEOUT_S):
         await peers.wait_here(requester)
-    return await bring_late(peers, requester, result)
+    return await deliver_late_result(peers, requester, result)
 
 
-async def bring_late(peers: PeerNode, requester: PeerId, result: pb.TaskResult) -> bool:
+async def deliver_late_result(
+    peers: PeerNode, requester: PeerId, result: pb.TaskResult
+) -> bool:
     """Deliver a result to a requester that had disconnected; return whether it was wanted.
 
     The task may have been reassigned. An empty chunk is sent first as a probe, so that
     a requester that will not pay receives no output.
 
     Raises:
-        P2PError: See `bring`.
+        P2PError: See `deliver_result`.
     """
     probe = pb.TaskResult(task_id=result.task_id, is_piece=True)
     try:

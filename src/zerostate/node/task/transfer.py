@@ -25,28 +25,28 @@ from zerostate.node import messages_pb2 as pb
 from zerostate.node.submission import MAX_TASK_BYTES, TaskFiles
 from zerostate.p2p import PeerNode
 
-PIECE_BYTES: Final = 1 << 20
+CHUNK_BYTES: Final = 1 << 20
 """Maximum chunk size. Pings on the same connection queue behind a chunk."""
 
-PIECE_TIMEOUT_S: Final = 30.0
+CHUNK_TIMEOUT_S: Final = 30.0
 """Timeout per chunk: 1 MiB at 0.3 Mbit/s."""
 
-MAX_WHOLE_BYTES: Final = 15 << 20
+MAX_UNCHUNKED_INPUT_BYTES: Final = 15 << 20
 """Maximum payload for a peer without chunking support; messages are limited to 16 MiB."""
 
-MAX_UNSPLIT_BYTES: Final = 8 << 20
+MAX_UNCHUNKED_OUTPUT_BYTES: Final = 8 << 20
 """Maximum output sent in a single message: the output limit of the first release."""
 
 MAX_NAMES_BYTES: Final = 16 << 20
 """Maximum overhead of a file bundle, excluding file contents."""
 
-GONE_AFTER_S: Final = 1.0
+DISCONNECT_DELAY_S: Final = 1.0
 """Delay between a broken stream and the detection of its peer's disconnect."""
 
-REACH_S: Final = 20.0
+LOOKUP_TIMEOUT_S: Final = 20.0
 """Timeout for locating and dialling a disconnected peer."""
 
-RETURN_S: Final = 30.0
+RECONNECT_GRACE_S: Final = 30.0
 """How long an interrupted transfer waits for its peer to reconnect.
 
 A dropped connection recovers within seconds, whereas a terminated peer never returns.
@@ -74,12 +74,12 @@ def input_for(accept: pb.TaskAccept, files: TaskFiles) -> pb.TaskInput:
     """
     module, task_input, offset = files.module, files.input, accept.offset
     total_bytes = len(module) + len(task_input)
-    if total_bytes <= (PIECE_BYTES if accept.in_pieces else MAX_WHOLE_BYTES):
+    if total_bytes <= (CHUNK_BYTES if accept.in_pieces else MAX_UNCHUNKED_INPUT_BYTES):
         return pb.TaskInput(module=module, input=task_input)
     if not accept.in_pieces:
         raise MessageTooLargeError(
             f"module and input have {total_bytes} bytes; without in_pieces the limit is"
-            f" {MAX_WHOLE_BYTES}"
+            f" {MAX_UNCHUNKED_INPUT_BYTES}"
         )
     if offset >= total_bytes:
         raise WireError(
@@ -88,7 +88,7 @@ def input_for(accept: pb.TaskAccept, files: TaskFiles) -> pb.TaskInput:
     # A chunk never spans the module and the input, which avoids concatenating them.
     data = module if offset < len(module) else task_input
     start = offset if data is module else offset - len(module)
-    return pb.TaskInput(piece=data[start : start + PIECE_BYTES])
+    return pb.TaskInput(piece=data[start : start + CHUNK_BYTES])
 
 
 async def fetch_input(
@@ -101,7 +101,7 @@ async def fetch_input(
         WireError: The response is invalid.
     """
     total_bytes = request.module_bytes + request.input_bytes
-    fetch = _fetch_with_retry if total_bytes > PIECE_BYTES else _fetch
+    fetch = _fetch_with_retry if total_bytes > CHUNK_BYTES else _fetch
     first = await fetch(peers, requester, request.task_id, 0)
     if not first.piece:
         return first.module, first.input
@@ -143,8 +143,8 @@ async def _fetch_with_retry(
             return await _fetch(peers, requester, task_id, offset)
         except (PeerLostError, PeerUnreachableError):
             # The stream breaks shortly before the disconnect is detected.
-            await trio.sleep(GONE_AFTER_S)
-            if not await is_back(peers, requester):
+            await trio.sleep(DISCONNECT_DELAY_S)
+            if not await wait_for_reconnect(peers, requester):
                 raise
 
 
@@ -156,7 +156,7 @@ async def _fetch(
         requester,
         "task_accept",
         accept.SerializeToString(),
-        timeout_s=PIECE_TIMEOUT_S,
+        timeout_s=CHUNK_TIMEOUT_S,
     )
     return parse(pb.TaskInput, reply)
 
@@ -165,22 +165,22 @@ def split_result(result: pb.TaskResult) -> list[pb.TaskResult]:
     """Split `result` into output chunks, followed by a final message with the other fields.
 
     The chunked field is `output`, or `stdout` for a failed task. Up to
-    `MAX_UNSPLIT_BYTES`, a single message is used, for compatibility with peers without
+    `MAX_UNCHUNKED_OUTPUT_BYTES`, a single message is used, for compatibility with peers without
     chunking support.
     """
     name = "output" if result.outcome == "ok" else "stdout"
     data: bytes = getattr(result, name)
-    if len(data) <= MAX_UNSPLIT_BYTES:
+    if len(data) <= MAX_UNCHUNKED_OUTPUT_BYTES:
         return [result]
-    last = len(data) - 1 - (len(data) - 1) % PIECE_BYTES
+    last = len(data) - 1 - (len(data) - 1) % CHUNK_BYTES
     parts = [
         pb.TaskResult(
             task_id=result.task_id,
-            output=data[start : start + PIECE_BYTES],
+            output=data[start : start + CHUNK_BYTES],
             offset=start,
             is_piece=True,
         )
-        for start in range(0, last, PIECE_BYTES)
+        for start in range(0, last, CHUNK_BYTES)
     ]
     rest = pb.TaskResult(
         task_id=result.task_id,
@@ -195,7 +195,7 @@ def split_result(result: pb.TaskResult) -> list[pb.TaskResult]:
 
 
 @final
-class OutputPieces:
+class OutputAssembler:
     """Reassembles a chunked output."""
 
     def __init__(self, max_bytes: int = MAX_OUTPUT_BYTES) -> None:
@@ -236,11 +236,11 @@ class OutputPieces:
             self._pieces.clear()
 
 
-async def reach(peers: PeerNode, peer_id: PeerId) -> None:
+async def try_connect(peers: PeerNode, peer_id: PeerId) -> None:
     """Try to locate and dial a peer. A failure only surfaces at the next request."""
     if peer_id in peers.connected():
         return
-    with trio.move_on_after(REACH_S):
+    with trio.move_on_after(LOOKUP_TIMEOUT_S):
         try:
             addresses = await peers.dht.find_peer(peer_id)
         except ZeroStateError as exc:
@@ -255,11 +255,11 @@ async def reach(peers: PeerNode, peer_id: PeerId) -> None:
                 return
 
 
-async def is_back(peers: PeerNode, peer_id: PeerId) -> bool:
-    """Try to reconnect to a peer for up to `RETURN_S`; return whether it is connected."""
-    with trio.move_on_after(RETURN_S):
+async def wait_for_reconnect(peers: PeerNode, peer_id: PeerId) -> bool:
+    """Try to reconnect to a peer for up to `RECONNECT_GRACE_S`; return whether it is connected."""
+    with trio.move_on_after(RECONNECT_GRACE_S):
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(reach, peers, peer_id)
+            nursery.start_soon(try_connect, peers, peer_id)
             await peers.wait_here(peer_id)
             nursery.cancel_scope.cancel()
     return peer_id in peers.connected()

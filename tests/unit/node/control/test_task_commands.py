@@ -5,7 +5,7 @@ from functools import partial
 import pytest
 import trio
 
-from kit.node.desk import TASK, TRACE, open_desk
+from kit.node.task_commands import TASK, TRACE, open_commands
 from zerostate.errors import (
     ExecutorBusyError,
     InvalidQueryError,
@@ -18,29 +18,29 @@ from zerostate.errors import (
 from zerostate.ids import TaskId, new_channel_id, new_task_id
 from zerostate.node.control.record import MAX_STAGES
 from zerostate.node.control.server import CommandError
-from zerostate.node.control.tasks import MAX_UNDER_WAY, STATUS_INTERVAL_S
+from zerostate.node.control.tasks import MAX_IN_PROGRESS, STATUS_INTERVAL_S
 from zerostate.node.task.report import PaymentReport
 from zerostate.units import NS_PER_S
 
 
 @pytest.mark.parametrize("ending", [None, ("trap", "it did")], ids=["well", "badly"])
 async def test_submit_and_result_include_trace_url(autojump_clock, ending):
-    async with open_desk() as desk:
-        desk.requester.ending = ending
-        started = await desk.ask("task_submit", **TASK)
+    async with open_commands() as harness:
+        harness.requester.ending = ending
+        started = await harness.call("task_submit", **TASK)
         trace_fields = {"trace_id": TRACE, "trace_url": f"http://page/{TRACE}"}
         assert started == {"task_id": started["task_id"], **trace_fields}
         try:
-            ended = await desk.ask("task_result", task_id=started["task_id"])
+            ended = await harness.call("task_result", task_id=started["task_id"])
         except CommandError as exc:
             ended = exc.data
         assert ended.items() >= trace_fields.items()
 
 
 async def test_unsampled_trace_has_no_url(autojump_clock):
-    async with open_desk() as desk:
-        desk.requester.is_recorded = False
-        started = await desk.ask("task_submit", **TASK)
+    async with open_commands() as harness:
+        harness.requester.is_recorded = False
+        started = await harness.call("task_submit", **TASK)
 
         assert (started["trace_id"], started["trace_url"]) == (TRACE, None)
 
@@ -48,38 +48,38 @@ async def test_unsampled_trace_has_no_url(autojump_clock):
 async def test_task_runs_in_background_and_reports_status_and_result(
     autojump_clock,
 ):
-    async with open_desk() as desk:
-        task_id = await desk.submit()
+    async with open_commands() as harness:
+        task_id = await harness.submit()
         await trio.sleep(0.25)
-        status = await desk.ask("task_status", task_id=task_id)
+        status = await harness.call("task_status", task_id=task_id)
         assert (status["task_id"], status["state"]) == (task_id, "running")
         assert [stage["text"] for stage in status["stages"]] == ["text 0"]
-        started_ns = desk.clock.wall_ns()
-        desk.clock.advance(7)
+        started_ns = harness.clock.wall_ns()
+        harness.clock.advance(7)
 
-        result = await desk.ask("task_result", task_id=task_id)
+        result = await harness.call("task_result", task_id=task_id)
         assert trio.current_time() == pytest.approx(1)
         assert (result["task"]["id"], result["task"]["outcome"]) == (task_id, "ok")
-        assert desk.told == [
+        assert harness.updates == [
             ("stage.0", "text 0", {"n": 0, "at_unix_ns": started_ns}),
             ("stage.1", "text 1", {"n": 1, "at_unix_ns": started_ns + 7 * NS_PER_S}),
         ]
-        assert (await desk.ask("task_status", task_id=task_id))["state"] == "done"
-        assert await desk.ask("task_result", task_id=task_id) == result
-        (submission,) = desk.requester.submissions
+        assert (await harness.call("task_status", task_id=task_id))["state"] == "done"
+        assert await harness.call("task_result", task_id=task_id) == result
+        (submission,) = harness.requester.submissions
         assert submission.deadline_s == 5
 
 
 async def test_failed_task_result_includes_error_and_report(autojump_clock):
-    async with open_desk() as desk:
-        desk.requester.ending = ("trap", "unreachable")
-        task_id = await desk.submit()
+    async with open_commands() as harness:
+        harness.requester.ending = ("trap", "unreachable")
+        task_id = await harness.submit()
 
         with pytest.raises(CommandError, match="unreachable") as failure:
-            await desk.ask("task_result", task_id=task_id)
+            await harness.call("task_result", task_id=task_id)
         assert failure.value.reported_code == "trap"
         assert failure.value.data["task"]["id"] == task_id
-        status = await desk.ask("task_status", task_id=task_id)
+        status = await harness.call("task_status", task_id=task_id)
         assert status["state"] == "failed"
         assert status["error"] == {"code": "trap", "message": "unreachable"}
 
@@ -92,22 +92,22 @@ PAYMENT = PaymentReport(new_channel_id(), 10, 1, verified=True)
 async def test_deferred_payment_updates_record(
     is_restarted, outcome, state, autojump_clock
 ):
-    async with open_desk() as desk:
-        desk.requester.ending = ("chain_unreachable", "the chain is gone")
-        desk.requester.outcome = outcome
-        task_id = await desk.submit()
+    async with open_commands() as harness:
+        harness.requester.ending = ("chain_unreachable", "the chain is gone")
+        harness.requester.outcome = outcome
+        task_id = await harness.submit()
         with pytest.raises(CommandError):
-            await desk.ask("task_result", task_id=task_id)
+            await harness.call("task_result", task_id=task_id)
         if is_restarted:
-            desk.restart()
-        await desk.commands.paid_later(task_id, PAYMENT)
-        desk.restart()
+            harness.restart()
+        await harness.commands.on_deferred_payment(task_id, PAYMENT)
+        harness.restart()
 
-        status = await desk.ask("task_status", task_id=task_id)
+        status = await harness.call("task_status", task_id=task_id)
         assert status["state"] == state
         assert status["stages"][-1]["text"] == "paid 10"
         if outcome == "ok":
-            result = await desk.ask("task_result", task_id=task_id)
+            result = await harness.call("task_result", task_id=task_id)
             assert result["payment"]["amount"] == 10
 
 
@@ -116,198 +116,200 @@ async def test_unrecordable_deferred_payment_raises_for_retry(
     hindrance, autojump_clock
 ):
     """Otherwise the debt would be dropped, and the task reported as unpaid forever."""
-    async with open_desk() as desk:
-        desk.requester.ending = ("peer_lost", "done, and not paid yet")
-        desk.requester.outcome = "ok"
-        task_id = await desk.submit()
+    async with open_commands() as harness:
+        harness.requester.ending = ("peer_lost", "done, and not paid yet")
+        harness.requester.outcome = "ok"
+        task_id = await harness.submit()
         if hindrance == "a full disk":
             await trio.sleep(10)
-            desk.archive.is_full = True
+            harness.archive.is_full = True
         with pytest.raises(StoreUnavailableError, match="the task is paid, but"):
-            await desk.commands.paid_later(task_id, PAYMENT)
+            await harness.commands.on_deferred_payment(task_id, PAYMENT)
 
         await trio.sleep(10)
-        desk.archive.is_full = False
-        await desk.commands.paid_later(task_id, PAYMENT)
-        desk.restart()
+        harness.archive.is_full = False
+        await harness.commands.on_deferred_payment(task_id, PAYMENT)
+        harness.restart()
 
-        status = await desk.ask("task_status", task_id=task_id)
+        status = await harness.call("task_status", task_id=task_id)
         assert status["state"] == "done"
         assert [stage["stage"] for stage in status["stages"]].count("payment.done") == 1
 
 
 async def test_deferred_payment_for_unknown_task_is_ignored():
-    async with open_desk() as desk:
-        await desk.commands.paid_later(new_task_id(), PAYMENT)
+    async with open_commands() as harness:
+        await harness.commands.on_deferred_payment(new_task_id(), PAYMENT)
         broken = new_task_id()
-        desk.archive.records[broken] = b"{"
-        await desk.commands.paid_later(broken, PAYMENT)
-        assert desk.archive.records == {broken: b"{"}
+        harness.archive.records[broken] = b"{"
+        await harness.commands.on_deferred_payment(broken, PAYMENT)
+        assert harness.archive.records == {broken: b"{"}
 
 
 async def test_unexpected_exception_fails_task_and_is_counted(autojump_clock, caplog):
-    async with open_desk() as desk:
-        desk.requester.ending = RuntimeError("a bug")
-        task_id = await desk.submit()
+    async with open_commands() as harness:
+        harness.requester.ending = RuntimeError("a bug")
+        task_id = await harness.submit()
 
         with pytest.raises(CommandError, match="a bug") as failure:
-            await desk.ask("task_result", task_id=task_id)
+            await harness.call("task_result", task_id=task_id)
         assert failure.value.reported_code == "internal"
-        assert desk.commands.stats() == {"tasks.under_way": 0, "tasks.crashed": 1}
+        assert harness.commands.stats() == {"tasks.under_way": 0, "tasks.crashed": 1}
         assert f"{task_id} aborted by an internal error" in caplog.text
 
 
 async def test_result_timeout_leaves_task_running(autojump_clock):
-    async with open_desk() as desk:
-        task_id = await desk.submit()
+    async with open_commands() as harness:
+        task_id = await harness.submit()
 
         with pytest.raises(
             TaskDeadlineError, match=r"within 0.5 s and is still running"
         ):
-            await desk.ask("task_result", task_id=task_id, wait_s=0.5)
-        assert (await desk.ask("task_result", task_id=task_id))["task"]
+            await harness.call("task_result", task_id=task_id, wait_s=0.5)
+        assert (await harness.call("task_result", task_id=task_id))["task"]
 
 
 async def test_cancelled_result_request_leaves_task_running(autojump_clock):
-    async with open_desk() as desk:
-        task_id = await desk.submit()
+    async with open_commands() as harness:
+        task_id = await harness.submit()
         with trio.move_on_after(0.5):
-            await desk.ask("task_result", task_id=task_id)
+            await harness.call("task_result", task_id=task_id)
 
-        assert (await desk.ask("task_result", task_id=task_id))["task"]
+        assert (await harness.call("task_result", task_id=task_id))["task"]
 
 
 async def test_submit_is_rejected_at_task_limit(autojump_clock):
-    async with open_desk() as desk:
-        for _ in range(MAX_UNDER_WAY):
-            await desk.submit()
+    async with open_commands() as harness:
+        for _ in range(MAX_IN_PROGRESS):
+            await harness.submit()
 
         with pytest.raises(NoExecutorError, match="running or queued tasks reached"):
-            await desk.submit()
+            await harness.submit()
         await trio.sleep(2)
-        await desk.submit()
+        await harness.submit()
 
 
 async def test_queued_task_reports_position(autojump_clock):
-    async with open_desk() as desk:
-        desk.requester.takes_s = 100
-        task_id = await desk.submit()
-        with enqueued(desk, new_task_id()), enqueued(desk, task_id) as place:
+    async with open_commands() as harness:
+        harness.requester.takes_s = 100
+        task_id = await harness.submit()
+        with enqueued(harness, new_task_id()), enqueued(harness, task_id) as entry:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(partial(desk.ask, "task_result", task_id=task_id))
-                nursery.start_soon(place.decline, ExecutorBusyError("busy"))
+                nursery.start_soon(
+                    partial(harness.call, "task_result", task_id=task_id)
+                )
+                nursery.start_soon(entry.decline, ExecutorBusyError("busy"))
                 await trio.sleep(0.1)
-                status = await desk.ask("task_status", task_id=task_id)
+                status = await harness.call("task_status", task_id=task_id)
 
                 assert (status["state"], status["tasks_ahead"]) == ("queued", 1)
                 await trio.sleep(STATUS_INTERVAL_S)
                 nursery.cancel_scope.cancel()
-        assert ("task.now", AHEAD, {"tasks_ahead": 1}) in desk.told
-        status = await desk.ask("task_status", task_id=task_id)
+        assert ("task.now", AHEAD, {"tasks_ahead": 1}) in harness.updates
+        status = await harness.call("task_status", task_id=task_id)
         assert (status["state"], status["tasks_ahead"]) == ("running", None)
 
 
 AHEAD = "queued behind 1 of your tasks"
 
 
-def enqueued(desk, task_id):
-    return desk.requester.queue.place(
-        task_id, (), longest_s=100, progress=desk.progress
+def enqueued(harness, task_id):
+    return harness.requester.queue.enqueue(
+        task_id, (), timeout_s=100, progress=harness.progress
     )
 
 
 async def test_transfer_progress_is_reported(autojump_clock):
-    async with open_desk() as desk:
-        desk.requester.takes_s = 2
-        desk.requester.moving = "1 of 2 MiB are sent"
-        task_id = await desk.submit()
-        status = await desk.ask("task_status", task_id=task_id)
-        await desk.ask("task_result", task_id=task_id)
+    async with open_commands() as harness:
+        harness.requester.takes_s = 2
+        harness.requester.moving = "1 of 2 MiB are sent"
+        task_id = await harness.submit()
+        status = await harness.call("task_status", task_id=task_id)
+        await harness.call("task_result", task_id=task_id)
 
-        assert status["transfer"] == desk.requester.moving
-        updates = [text for stage, text, _ in desk.told if stage == "task.now"]
-        assert updates == [desk.requester.moving]
+        assert status["transfer"] == harness.requester.moving
+        updates = [text for stage, text, _ in harness.updates if stage == "task.now"]
+        assert updates == [harness.requester.moving]
 
 
 async def test_cancel_is_idempotent_and_persistent(autojump_clock):
-    async with open_desk() as desk:
-        desk.requester.takes_s = 100
-        task_id = await desk.submit()
+    async with open_commands() as harness:
+        harness.requester.takes_s = 100
+        task_id = await harness.submit()
         cancelled = {"task_id": task_id, "state": "cancelled"}
 
-        assert await desk.ask("task_cancel", task_id=task_id) == cancelled
-        assert await desk.ask("task_cancel", task_id=task_id) == cancelled
+        assert await harness.call("task_cancel", task_id=task_id) == cancelled
+        assert await harness.call("task_cancel", task_id=task_id) == cancelled
         for _ in range(2):
-            status = await desk.ask("task_status", task_id=task_id)
+            status = await harness.call("task_status", task_id=task_id)
             assert status["state"] == status["error"]["code"] == "cancelled"
             with pytest.raises(
                 CommandError, match="cancelled by its requester"
             ) as failure:
-                await desk.ask("task_result", task_id=task_id)
+                await harness.call("task_result", task_id=task_id)
             assert failure.value.reported_code == "cancelled"
-            desk.restart()
+            harness.restart()
 
 
 async def test_cancel_fails_after_result_arrives(autojump_clock):
-    async with open_desk() as desk:
-        task_id = await desk.submit()
-        desk.requester.reports[0].outcome = "ok"
+    async with open_commands() as harness:
+        task_id = await harness.submit()
+        harness.requester.reports[0].outcome = "ok"
         with pytest.raises(TaskEndedError, match=task_id):
-            await desk.ask("task_cancel", task_id=task_id)
-        await desk.ask("task_result", task_id=task_id)
+            await harness.call("task_cancel", task_id=task_id)
+        await harness.call("task_result", task_id=task_id)
         with pytest.raises(TaskEndedError, match=task_id):
-            await desk.ask("task_cancel", task_id=task_id)
+            await harness.call("task_cancel", task_id=task_id)
 
 
 async def test_oldest_finished_record_is_evicted(autojump_clock):
-    async with open_desk() as desk:
-        desk.requester.takes_s = 100
-        slow = await desk.submit()
+    async with open_commands() as harness:
+        harness.requester.takes_s = 100
+        slow = await harness.submit()
         await trio.sleep(1)
-        desk.requester.takes_s = 1
-        ended = await desk.submit()
+        harness.requester.takes_s = 1
+        ended = await harness.submit()
         await trio.sleep(2)
-        last = await desk.submit()
+        last = await harness.submit()
 
         for task_id in (slow, last):
-            status = await desk.ask("task_status", task_id=task_id)
+            status = await harness.call("task_status", task_id=task_id)
             assert status["state"] == "running"
-        desk.archive.records.clear()
+        harness.archive.records.clear()
         with pytest.raises(TaskNotFoundError):
-            await desk.ask("task_status", task_id=ended)
+            await harness.call("task_status", task_id=ended)
 
 
 @pytest.mark.parametrize("ending", [None, ("trap", "unreachable")])
 async def test_finished_task_is_reported_identically_after_restart(
     autojump_clock, ending
 ):
-    async with open_desk() as desk:
-        desk.requester.ending = ending
-        task_id = await desk.submit()
+    async with open_commands() as harness:
+        harness.requester.ending = ending
+        task_id = await harness.submit()
 
         async def snapshot():
-            desk.told = []
-            status = await desk.ask("task_status", task_id=task_id)
+            harness.updates = []
+            status = await harness.call("task_status", task_id=task_id)
             try:
-                result = await desk.ask("task_result", task_id=task_id)
+                result = await harness.call("task_result", task_id=task_id)
             except CommandError as exc:
                 result = (exc.reported_code, str(exc), exc.data)
-            return status, result, desk.told
+            return status, result, harness.updates
 
         await trio.sleep(2)
         before = await snapshot()
         assert before[0]["state"] == ("failed" if ending else "done")
-        desk.restart()
+        harness.restart()
         assert await snapshot() == before
 
 
 async def test_running_task_record_is_not_persisted(autojump_clock):
-    async with open_desk() as desk:
-        task_id = await desk.submit()
-        desk.restart()
+    async with open_commands() as harness:
+        task_id = await harness.submit()
+        harness.restart()
 
         with pytest.raises(TaskNotFoundError, match=task_id):
-            await desk.ask("task_status", task_id=task_id)
+            await harness.call("task_status", task_id=task_id)
 
 
 @pytest.mark.parametrize(
@@ -324,21 +326,21 @@ async def test_running_task_record_is_not_persisted(autojump_clock):
     ids=range(7),
 )
 async def test_corrupt_record_raises_task_not_found(autojump_clock, data):
-    async with open_desk() as desk:
+    async with open_commands() as harness:
         task_id = new_task_id()
-        desk.archive.records[task_id] = data
+        harness.archive.records[task_id] = data
 
         with pytest.raises(TaskNotFoundError, match="corrupt task record"):
-            await desk.ask("task_status", task_id=task_id)
+            await harness.call("task_status", task_id=task_id)
 
 
 async def test_recorded_stages_are_limited(autojump_clock):
-    async with open_desk() as desk:
-        desk.requester.stages = 3 * MAX_STAGES
-        task_id = await desk.submit()
-        await desk.ask("task_result", task_id=task_id)
+    async with open_commands() as harness:
+        harness.requester.stages = 3 * MAX_STAGES
+        task_id = await harness.submit()
+        await harness.call("task_result", task_id=task_id)
 
-        assert len(desk.told) == MAX_STAGES
+        assert len(harness.updates) == MAX_STAGES
 
 
 @pytest.mark.parametrize(
@@ -349,23 +351,23 @@ async def test_recorded_stages_are_limited(autojump_clock):
 async def test_unknown_or_invalid_task_id_is_rejected(
     autojump_clock, method, task_id, error
 ):
-    async with open_desk() as desk:
+    async with open_commands() as harness:
         with pytest.raises(error, match=task_id):
-            await desk.ask(method, task_id=task_id)
+            await harness.call(method, task_id=task_id)
 
 
 async def test_submit_requires_module_path(autojump_clock):
-    async with open_desk() as desk:
+    async with open_commands() as harness:
         with pytest.raises(
             InvalidQueryError, match="module_path: must be a non-empty string"
         ):
-            await desk.ask("task_submit", **(TASK | {"module_path": None}))
+            await harness.call("task_submit", **(TASK | {"module_path": None}))
 
 
 async def test_list_returns_newest_first_after_restart(autojump_clock):
-    async with open_desk() as desk:
-        ids = [(await desk.submit(), desk.clock.advance(1))[0] for _ in range(3)]
+    async with open_commands() as harness:
+        ids = [(await harness.submit(), harness.clock.advance(1))[0] for _ in range(3)]
         await trio.sleep(2)
-        desk.restart()
-        tasks = (await desk.ask("task_list", limit=2))["tasks"]
+        harness.restart()
+        tasks = (await harness.call("task_list", limit=2))["tasks"]
         assert [task["task_id"] for task in tasks] == ids[:0:-1]

@@ -14,10 +14,10 @@ from zerostate.errors import (
 )
 from zerostate.ids import new_task_id
 from zerostate.node.task.queue import (
-    FIRST_PAUSE_S,
+    INITIAL_BACKOFF_S,
     MAX_HELD_BYTES,
-    MAX_LOOKING,
-    SHORTEST_PAUSE_S,
+    MAX_SEARCHING,
+    MIN_RETRY_DELAY_S,
     TaskQueue,
 )
 
@@ -38,24 +38,24 @@ class ExecutorPool:
     async def progress(self, stage, text, data=None):
         self.updates.append((stage, text))
 
-    def place(self, needs=("wasm",), *, longest_s=1000.0, is_first=False):
-        return self.queue.place(
+    def enqueue(self, needs=("wasm",), *, timeout_s=1000.0, is_first=False):
+        return self.queue.enqueue(
             new_task_id(),
             needs,
-            longest_s=longest_s,
+            timeout_s=timeout_s,
             progress=self.progress,
             is_first=is_first,
         )
 
     async def run(self, name):
-        with self.place() as place:
+        with self.enqueue() as entry:
             while True:
-                await place.turn()
+                await entry.turn()
                 self.attempts += 1
                 await trio.sleep(0.1)
                 if self.free:
                     break
-                await place.decline(BUSY)
+                await entry.decline(BUSY)
             self.free -= 1
         self.assigned.append(name)
         await trio.sleep(self.takes_s)
@@ -87,22 +87,22 @@ async def test_tasks_are_assigned_in_submission_order(autojump_clock):
     await submit(pool, 10)
 
     first, *others = pool.assigned
-    assert first < MAX_LOOKING
+    assert first < MAX_SEARCHING
     assert others == sorted(others)
 
 
 async def test_head_of_line_retries_with_exponential_backoff(autojump_clock):
     pool = ExecutorPool(1)
-    with pool.place() as place:
+    with pool.enqueue() as entry:
         pauses_s = []
         for _ in range(5):
             began_s = trio.current_time()
-            await place.decline(BUSY)
+            await entry.decline(BUSY)
             pauses_s.append(trio.current_time() - began_s)
 
-    growing_s = [FIRST_PAUSE_S * 2**number for number in range(5)]
+    growing_s = [INITIAL_BACKOFF_S * 2**number for number in range(5)]
     assert pauses_s == pytest.approx(
-        [SHORTEST_PAUSE_S + backoff_s for backoff_s in growing_s]
+        [MIN_RETRY_DELAY_S + backoff_s for backoff_s in growing_s]
     )
     text = "next in the queue: 1 task is under way"
     assert pool.updates == [("task.queued", text)]
@@ -111,28 +111,30 @@ async def test_head_of_line_retries_with_exponential_backoff(autojump_clock):
 async def test_wake_up_skips_backoff(autojump_clock):
     pool = ExecutorPool(1)
     task_id = new_task_id()
-    with pool.queue.place(task_id, (), longest_s=100, progress=pool.progress) as place:
+    with pool.queue.enqueue(
+        task_id, (), timeout_s=100, progress=pool.progress
+    ) as entry:
         began_s = trio.current_time()
         for _ in range(5):
-            await place.turn()
+            await entry.turn()
             # The wake-up arrives during an attempt that then fails.
             pool.queue.call_for(task_id)
             pool.queue.call_for(new_task_id())
-            await place.decline(BUSY)
+            await entry.decline(BUSY)
     took_s = trio.current_time() - began_s
-    assert took_s == pytest.approx(5 * SHORTEST_PAUSE_S)
+    assert took_s == pytest.approx(5 * MIN_RETRY_DELAY_S)
 
 
 async def test_tasks_with_other_capabilities_use_separate_line(autojump_clock):
     pool = ExecutorPool(1)
     with ExitStack() as stack:
-        first, *others = (stack.enter_context(pool.place()) for _ in range(3))
+        first, *others = (stack.enter_context(pool.enqueue()) for _ in range(3))
         await first.decline(BUSY)
         with trio.move_on_after(10) as scope:
             await others[0].turn()
         assert scope.cancelled_caught
 
-        await stack.enter_context(pool.place(("gpu",))).turn()
+        await stack.enter_context(pool.enqueue(("gpu",))).turn()
 
 
 @pytest.mark.parametrize(
@@ -154,18 +156,18 @@ async def test_only_transient_errors_are_retried(
     for free, waits in ((1, is_transient), (0, is_transient_while_working)):
         pool = ExecutorPool(1)
         pool.free = free
-        with pool.place() as place:
+        with pool.enqueue() as entry:
             if waits:
-                await place.decline(error)
+                await entry.decline(error)
             else:
                 with pytest.raises(type(error)):
-                    await place.decline(error)
+                    await entry.decline(error)
                 assert not pool.updates
 
 
 async def test_queue_timeout_raises_last_rejection(autojump_clock):
     pool = ExecutorPool(1)
-    with pool.place(longest_s=5) as first, pool.place(longest_s=5) as second:
+    with pool.enqueue(timeout_s=5) as first, pool.enqueue(timeout_s=5) as second:
         with pytest.raises(ExecutorBusyError, match="1 task is under way"):
             while True:
                 await first.decline(BUSY)
@@ -185,7 +187,7 @@ def test_memory_held_by_tasks_is_limited():
 
 async def test_is_first_inserts_at_head_of_line(autojump_clock):
     pool = ExecutorPool(1)
-    with pool.place() as first, pool.place() as second:
-        with pool.place(is_first=True) as lost:
-            assert [place.ahead for place in (lost, first, second)] == [0, 1, 2]
-        assert [place.ahead for place in (first, second)] == [0, 1]
+    with pool.enqueue() as first, pool.enqueue() as second:
+        with pool.enqueue(is_first=True) as lost:
+            assert [entry.ahead for entry in (lost, first, second)] == [0, 1, 2]
+        assert [entry.ahead for entry in (first, second)] == [0, 1]

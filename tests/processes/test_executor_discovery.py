@@ -60,7 +60,7 @@ def test_executor_is_discovered_dialled_and_paid(tmp_path):
     assert result.error_code is None, result.error_message
     assert result.report["task"]["executor"] == executor.peer_id
     assert result.report["payment"]["verified"]
-    stored.assert_whole()
+    stored.assert_complete()
     trace = stored[result.trace_id]
     [forming] = trace.named("guild.create")
     looked_up = trace.named("p2p.dht.get")

@@ -71,12 +71,12 @@ class FakeArchive:
         assert name == "record"
         return self.records.get(task_id)
 
-    async def having(self, name):
+    async def tasks_with_file(self, name):
         assert name == "record"
         return tuple(self.records)
 
 
-class Desk:
+class TaskCommandsHarness:
     """Calls the task commands as the control server does."""
 
     def __init__(self, nursery):
@@ -92,23 +92,23 @@ class Desk:
             self,  # as the layers: requester, archive and clock
             self.nursery,
             trace_url="http://page/{}".format,
-            max_remembered=2,
+            max_cached=2,
         )
-        self.told = []
+        self.updates = []
 
     async def progress(self, stage, text, data=None):
-        self.told.append((stage, text, data))
+        self.updates.append((stage, text, data))
 
-    async def ask(self, method, **params):
+    async def call(self, method, **params):
         response = await self.commands.methods()[method](params, self.progress)
         return json.loads(json.dumps(response))
 
     async def submit(self):
-        return (await self.ask("task_submit", **TASK))["task_id"]
+        return (await self.call("task_submit", **TASK))["task_id"]
 
 
 @asynccontextmanager
-async def open_desk():
+async def open_commands():
     async with trio.open_nursery() as nursery:
-        yield Desk(nursery)
+        yield TaskCommandsHarness(nursery)
         nursery.cancel_scope.cancel()

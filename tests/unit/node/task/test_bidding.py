@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from kit.guild.world import id_of, identity_of, open_guild_world
-from kit.node.hiring import parts_of
+from kit.node.assignments import parts_of
 from zerostate.errors import (
     ExecutorBusyError,
     NoExecutorError,
@@ -22,9 +22,9 @@ from zerostate.node.storage.history import ExecutorHistory
 from zerostate.node.submission import TaskFiles
 from zerostate.node.task.bidding import (
     BID_WINDOW_S,
-    LONGEST_WINDOW_S,
+    FIRST_BID_TIMEOUT_S,
     RESEND_S,
-    Market,
+    Auction,
 )
 from zerostate.node.task.bids import BidTerms
 
@@ -55,7 +55,7 @@ class AuctionHarness:
         self.task_id = new_task_id()
         self.offers = {}
         self.called = []
-        self.market = Market(
+        self.auction = Auction(
             parts_of(world, history=self.history),
             has_room=self.called.append,
             limit=OFFERS,
@@ -89,7 +89,7 @@ class AuctionHarness:
         """Return the ranked bidder names and the elapsed seconds."""
         candidates = tuple(self.guild.find(id_of(name)) for name in names)
         began_s = trio.current_time()
-        self.choice = await self.market.choose(
+        self.choice = await self.auction.choose(
             self.guild, candidates, files, task_id=self.task_id
         )
         names = {id_of(name): name for name in self.world.offers}
@@ -155,7 +155,7 @@ async def test_bidding_times_out_without_responses(autojump_clock):
 
         with pytest.raises(NoExecutorError, match=r"none of 2 .* no response \(2\)"):
             await auction.choose("b", "c")
-        assert trio.current_time() - began_s == LONGEST_WINDOW_S
+        assert trio.current_time() - began_s == FIRST_BID_TIMEOUT_S
 
 
 async def test_error_summarises_rejection_reasons(autojump_clock):
@@ -328,7 +328,7 @@ async def test_history_breaks_ties_between_equal_bids(autojump_clock):
     async with open_auction() as auction:
         for name in "bcd":
             auction.responds(name)
-        auction.history.note(id_of("d"), "completed")
-        auction.history.note(id_of("b"), "lost")
+        auction.history.record(id_of("d"), "completed")
+        auction.history.record(id_of("b"), "lost")
 
         assert (await auction.choose("b", "c", "d"))[0] == ["d", "c", "b"]

@@ -15,9 +15,9 @@ def names(directory):
     return {path.name for path in directory.iterdir()}
 
 
-async def test_keep_writes_private_files(tmp_path):
+async def test_save_writes_private_files(tmp_path):
     task_id = new_task_id()
-    task_dir = await TaskArchive(tmp_path / "tasks").keep(task_id, FILES)
+    task_dir = await TaskArchive(tmp_path / "tasks").save(task_id, FILES)
 
     assert task_dir == tmp_path / "tasks" / task_id
     assert {path.name: path.read_bytes() for path in task_dir.iterdir()} == FILES
@@ -29,7 +29,7 @@ async def test_task_limit_evicts_oldest_task(tmp_path):
     archive = TaskArchive(tmp_path, max_tasks=2)
     tasks = [new_task_id() for _ in range(3)]
     for task_id in tasks:
-        await archive.keep(task_id, FILES)
+        await archive.save(task_id, FILES)
 
     assert names(tmp_path) == set(tasks[1:])
 
@@ -38,7 +38,7 @@ async def test_size_limit_evicts_oldest_tasks(tmp_path):
     archive = TaskArchive(tmp_path, max_bytes=13)
     tasks = [new_task_id() for _ in range(3)]
     for task_id in tasks:
-        await archive.keep(task_id, FILES)
+        await archive.save(task_id, FILES)
 
     assert names(tmp_path) == set(tasks[1:])
 
@@ -47,7 +47,7 @@ async def test_eviction_order_survives_restart(tmp_path):
     archive = TaskArchive(tmp_path)
     tasks = [new_task_id() for _ in range(3)]
     for age_s, task_id in enumerate(reversed(tasks)):
-        task_dir = await archive.keep(task_id, FILES)
+        task_dir = await archive.save(task_id, FILES)
         os.utime(task_dir, (1000 - age_s, 1000 - age_s))
 
     TaskArchive(tmp_path, max_tasks=3)
@@ -65,12 +65,12 @@ async def test_startup_removes_drafts_and_ignores_unrelated_files(tmp_path):
     assert names(tmp_path) == {"notes"}
 
 
-async def test_keep_does_not_overwrite_evidence(tmp_path, caplog):
+async def test_save_does_not_overwrite_evidence(tmp_path, caplog):
     archive = TaskArchive(tmp_path)
     task_id = new_task_id()
-    task_dir = await archive.keep(task_id, FILES)
+    task_dir = await archive.save(task_id, FILES)
 
-    assert await archive.keep(task_id, {"receipt": b"another"}) is None
+    assert await archive.save(task_id, {"receipt": b"another"}) is None
     assert names(tmp_path) == {task_id}
     assert (task_dir / "receipt").read_bytes() == b"12"
     assert f"failed to archive the evidence of {task_id}" in caplog.text
@@ -85,7 +85,7 @@ async def test_non_directory_path_raises_config_error(tmp_path):
 
 async def test_added_file_is_stored_with_evidence_and_survives_restart(tmp_path):
     archive, task_id = TaskArchive(tmp_path), new_task_id()
-    await archive.keep(task_id, FILES)
+    await archive.save(task_id, FILES)
     await archive.add(task_id, "record", b"what came of it")
     await archive.add(task_id, "record", b"and again")
 
@@ -106,8 +106,8 @@ async def test_add_works_for_task_without_evidence(tmp_path):
 async def test_add_counts_towards_size_limit_without_evicting_own_task(tmp_path):
     archive = TaskArchive(tmp_path, max_bytes=13)
     first, second = new_task_id(), new_task_id()
-    await archive.keep(first, FILES)
-    await archive.keep(second, FILES)
+    await archive.save(first, FILES)
+    await archive.save(second, FILES)
     await archive.add(first, "record", b"!!")
 
     assert names(tmp_path) == {first}
@@ -116,15 +116,15 @@ async def test_add_counts_towards_size_limit_without_evicting_own_task(tmp_path)
 async def test_unpaid_tasks_are_evicted_last(tmp_path, caplog):
     archive = TaskArchive(tmp_path, max_tasks=3)
     owed, paid, owed_too, newer, newest = (new_task_id() for _ in range(5))
-    await archive.keep(owed, FILES | {DEBT_NAME: b"1"})
-    await archive.keep(paid, FILES)
-    await archive.keep(owed_too, FILES | {DEBT_NAME: b"1"})
+    await archive.save(owed, FILES | {DEBT_NAME: b"1"})
+    await archive.save(paid, FILES)
+    await archive.save(owed_too, FILES | {DEBT_NAME: b"1"})
 
-    await archive.keep(newer, FILES | {DEBT_NAME: b"1"})
+    await archive.save(newer, FILES | {DEBT_NAME: b"1"})
     assert names(tmp_path) == {owed, owed_too, newer}
     assert not caplog.records
 
-    await archive.keep(newest, FILES)
+    await archive.save(newest, FILES)
     assert names(tmp_path) == {owed_too, newer, newest}
     assert f"evicting unpaid task {owed}" in caplog.text
 
@@ -134,8 +134,8 @@ async def test_size_accounting_tracks_replaced_and_removed_files(
 ):
     archive = TaskArchive(tmp_path, max_bytes=18)
     first, second = new_task_id(), new_task_id()
-    await archive.keep(first, FILES)
-    await archive.keep(second, FILES)
+    await archive.save(first, FILES)
+    await archive.save(second, FILES)
     for _ in range(3):
         await archive.add(first, "record", b"123456")
     await archive.remove(first, "record")
@@ -147,10 +147,10 @@ async def test_size_accounting_tracks_replaced_and_removed_files(
 async def test_failed_write_does_not_count_towards_size(tmp_path):
     archive = TaskArchive(tmp_path, max_bytes=5000)
     first, second = new_task_id(), new_task_id()
-    await archive.keep(first, FILES)
+    await archive.save(first, FILES)
     (tmp_path / first / "record").mkdir()
     await archive.add(first, "record", b" " * 4900)
-    await archive.keep(second, {"receipt": b" " * 4900})
+    await archive.save(second, {"receipt": b" " * 4900})
 
     assert names(tmp_path) == {first, second}
 
@@ -177,7 +177,7 @@ async def test_add_replaces_draft_left_by_crash(tmp_path):
 
 async def test_failed_add_is_logged(tmp_path, caplog):
     archive, task_id = TaskArchive(tmp_path), new_task_id()
-    await archive.keep(task_id, FILES)
+    await archive.save(task_id, FILES)
     (tmp_path / task_id / "record").mkdir()
     await archive.add(task_id, "record", b"what came of it")
 
@@ -188,21 +188,21 @@ async def test_failed_add_is_logged(tmp_path, caplog):
 async def test_having_lists_tasks_by_file_name(tmp_path):
     archive = TaskArchive(tmp_path)
     first, second, third = (new_task_id() for _ in range(3))
-    await archive.keep(first, {"receipt": b"1", "debt": b"1"})
-    await archive.keep(second, {"receipt": b"2"})
+    await archive.save(first, {"receipt": b"1", "debt": b"1"})
+    await archive.save(second, {"receipt": b"2"})
     await archive.add(third, "debt", b"3")
-    assert await archive.having("debt") == (first, third)
-    assert set(await TaskArchive(tmp_path).having("debt")) == {first, third}
+    assert await archive.tasks_with_file("debt") == (first, third)
+    assert set(await TaskArchive(tmp_path).tasks_with_file("debt")) == {first, third}
     for task_id in (first, second):
         await archive.remove(task_id, "debt")
-    assert await archive.having("debt") == (third,)
+    assert await archive.tasks_with_file("debt") == (third,)
     assert await archive.read(first, "receipt") == b"1"
 
 
-async def test_keep_merges_with_existing_files(tmp_path):
+async def test_save_merges_with_existing_files(tmp_path):
     archive, task_id = TaskArchive(tmp_path), new_task_id()
     await archive.add(task_id, "record", b"failed")
-    assert await archive.keep(task_id, {"receipt": b"proof"}, {"module": b"wasm"})
+    assert await archive.save(task_id, {"receipt": b"proof"}, {"module": b"wasm"})
 
     for instance in (archive, TaskArchive(tmp_path)):
         assert await instance.read(task_id, "record") == b"failed"

@@ -11,7 +11,7 @@ from processes.network_of_processes import (
     network_of,
     wait_until,
 )
-from processes.peer_process import PeerPlan, RefusedError
+from processes.peer_process import ControlError, PeerPlan
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(180)]
 
@@ -45,7 +45,7 @@ def running(tmp_path_factory):
 
 @pytest.fixture
 def network(running) -> ProcessNetwork:
-    running.make_whole()
+    running.heal()
     return running
 
 
@@ -68,7 +68,7 @@ class Guild:
         """Return whether `name` sees `roles`; a new member learns them after the creator."""
         try:
             return self.roles(name) == roles
-        except RefusedError as exc:
+        except ControlError as exc:
             if exc.code != "guild_not_found":
                 raise
             return False

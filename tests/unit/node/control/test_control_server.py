@@ -14,7 +14,7 @@ from trio.testing import wait_all_tasks_blocked
 from zerostate.errors import PeerLostError
 from zerostate.node.control.record import TaskRecord
 from zerostate.node.control.server import (
-    ACCEPT_PAUSE_S,
+    ACCEPT_RETRY_DELAY_S,
     MAX_CONNECTIONS,
     MAX_REQUEST_BYTES,
     CommandError,
@@ -156,7 +156,7 @@ async def start_work(tmp_path, nursery):
     """Return a function that starts a blocking request and returns the client's stream."""
     work, path = Work(), tmp_path / "control.sock"
     methods = {**METHODS, "work": work, "lasting": work}
-    server = ControlServer(path, methods, outlasting={"lasting"})
+    server = ControlServer(path, methods, non_cancellable={"lasting"})
     await nursery.start(server.serve)
 
     async def start_work(method="work"):
@@ -248,7 +248,7 @@ async def test_descriptor_exhaustion_is_logged_once_and_survived(
     client = trio.socket.socket(trio.socket.AF_UNIX, trio.socket.SOCK_STREAM)
     with exhausted_descriptors():
         await client.connect(str(path))
-        await trio.sleep(2.5 * ACCEPT_PAUSE_S)
+        await trio.sleep(2.5 * ACCEPT_RETRY_DELAY_S)
 
     async with trio.SocketStream(client) as stream:
         (reply,) = await request(stream, {"id": 1, "method": "lose"})

@@ -27,7 +27,7 @@ def shared(directory):
 async def archive_tasks(archive, count, spares=spare):
     tasks = [new_task_id() for _ in range(count)]
     for number, task_id in enumerate(tasks):
-        assert await archive.keep(task_id, PROOF, spares(number)) is not None
+        assert await archive.save(task_id, PROOF, spares(number)) is not None
     return tasks
 
 
@@ -133,15 +133,15 @@ async def test_startup_deletes_unreferenced_files(tmp_path):
     archive = TaskArchive(tmp_path)
 
     assert sorted(shared(tmp_path)) == [MODULE, b"input 0"]
-    assert await archive.keep(new_task_id(), PROOF, spare(0)) is not None
+    assert await archive.save(new_task_id(), PROOF, spare(0)) is not None
     assert len(shared(tmp_path)) == 2
 
 
-async def test_failed_keep_leaves_no_spare_files(tmp_path):
+async def test_failed_save_leaves_no_spare_files(tmp_path):
     archive = TaskArchive(tmp_path)
     (task_id,) = await archive_tasks(archive, 1)
 
-    assert await archive.keep(task_id, PROOF, spare(1, b"another")) is None
+    assert await archive.save(task_id, PROOF, spare(1, b"another")) is None
     assert sorted(shared(tmp_path)) == [MODULE, b"input 0"]
 
 
@@ -151,16 +151,16 @@ async def test_evidence_is_archived_when_spare_files_fail(tmp_path, caplog, is_a
     if is_a_file:
         (tmp_path / SHARED_NAME).touch()
     else:
-        await archive.keep(new_task_id(), PROOF, spare(0))
+        await archive.save(new_task_id(), PROOF, spare(0))
         (name,) = [
             p for p in (tmp_path / SHARED_NAME).iterdir() if p.stat().st_size == 8
         ]
         name.unlink()
         name.mkdir()  # hard-linking a directory fails
 
-    task_dir = await archive.keep(task_id, PROOF, spare(1))
+    task_dir = await archive.save(task_id, PROOF, spare(1))
 
     assert task_dir is not None
     assert (task_dir / "receipt").read_bytes() == b"12"
     assert f"failed to archive the module and input of {task_id}" in caplog.text
-    assert await archive.keep(new_task_id(), PROOF) is not None
+    assert await archive.save(new_task_id(), PROOF) is not None

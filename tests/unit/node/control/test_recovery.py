@@ -5,10 +5,10 @@ from types import SimpleNamespace
 
 import trio.testing
 
-from kit.node.begun_tasks import BEGUN
+from kit.node.pending_tasks import PENDING
 from zerostate.ids import new_task_id
-from zerostate.node.control.recovery import Resumption
-from zerostate.node.storage.pending_tasks import BegunTasks
+from zerostate.node.control.recovery import TaskRecovery
+from zerostate.node.storage.pending_tasks import PendingTaskStore
 from zerostate.p2p.background import Upkeep
 from zerostate.testing import FakeClock
 
@@ -28,16 +28,18 @@ class Queue:
 
 
 async def test_unassigned_tasks_are_requeued_in_submission_order(tmp_path):
-    begun, queue = BegunTasks(tmp_path), Queue()
+    pending, queue = PendingTaskStore(tmp_path), Queue()
     clock = FakeClock()
     ids = [new_task_id() for _ in range(5)]
     for age_ns, task_id in enumerate(ids):
         since_unix_ns = clock.wall_ns() - age_ns
-        await begun.keep(task_id, replace(BEGUN, since_unix_ns=since_unix_ns))
+        await pending.save(task_id, replace(PENDING, since_unix_ns=since_unix_ns))
 
-    layers = SimpleNamespace(begun=BegunTasks(tmp_path), clock=clock, upkeep=Upkeep())
-    recovery = Resumption(layers, queue)
-    await recovery.take_up()
+    layers = SimpleNamespace(
+        pending=PendingTaskStore(tmp_path), clock=clock, upkeep=Upkeep()
+    )
+    recovery = TaskRecovery(layers, queue)
+    await recovery.restore()
     await recovery.run()
 
     assert queue.line == ids[::-1]

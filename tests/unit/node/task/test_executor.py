@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 import trio
 
-from kit.node.executor_world import INPUT, TERMS, manifest, open_asked
+from kit.node.executor_world import INPUT, TERMS, manifest, open_executor
 from zerostate.errors import (
     ExecutorBusyError,
     NotAMemberError,
@@ -27,7 +27,7 @@ from zerostate.units import Minor
 
 @pytest.fixture
 async def harness():
-    async with open_asked() as harness:
+    async with open_executor() as harness:
         yield harness
 
 
@@ -80,7 +80,9 @@ async def test_finished_task_streams_are_limited(harness, autojump_clock):
     await harness.send(manifest=manifest())
     assert harness.executor.streams(harness.task_id) is not None
     for _ in range(MAX_ENDED):
-        harness.executor._record_finished(new_task_id(), ExpectedStream("5a" * 32, Minor(1)))
+        harness.executor._record_finished(
+            new_task_id(), ExpectedStream("5a" * 32, Minor(1))
+        )
     assert harness.executor.streams(harness.task_id) is None
     assert len(harness.executor._ended) == MAX_ENDED
 
@@ -135,7 +137,7 @@ async def test_task_is_aborted_when_requester_disconnects(harness, autojump_cloc
 
 
 async def test_retrying_requester_is_declined_until_worker_is_free(autojump_clock):
-    async with open_asked(replace(TERMS, capacity=5)) as harness:
+    async with open_executor(replace(TERMS, capacity=5)) as harness:
         harness.runner.takes_s = 105
         await harness.send()
 
@@ -342,7 +344,7 @@ async def test_payment_restores_credit(harness, autojump_clock):
 
 
 async def test_running_task_counts_against_credit(autojump_clock):
-    async with open_asked(replace(TERMS, capacity=5)) as harness:
+    async with open_executor(replace(TERMS, capacity=5)) as harness:
         await owing(harness, 2)
         harness.runner.takes_s = 150
         await harness.send(manifest=manifest())
@@ -354,7 +356,7 @@ async def test_running_task_counts_against_credit(autojump_clock):
 
 
 async def test_free_tasks_do_not_count_against_credit(autojump_clock):
-    async with open_asked(replace(TERMS, capacity=5, price=None)) as harness:
+    async with open_executor(replace(TERMS, capacity=5, price=None)) as harness:
         await owing(harness, 2)
         harness.runner.takes_s = 150
         free = manifest(base=0, per_gigafuel=0, max_total=0)
@@ -423,8 +425,8 @@ async def test_request_at_executor_price_is_executed(harness, autojump_clock):
 
 
 async def test_low_disk_space_declines_offers_and_requests(autojump_clock):
-    async with open_asked() as harness:
-        harness.results_kept.full = StoreUnavailableError("3 MiB are free")
+    async with open_executor() as harness:
+        harness.outbox.full = StoreUnavailableError("3 MiB are free")
         assert (await harness.offer()).refusal == "store_unavailable"
         await harness.send()
         ((_, result),) = harness.results

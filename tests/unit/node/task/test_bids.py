@@ -12,8 +12,8 @@ from zerostate.node.storage.history import Record
 from zerostate.node.task.admission import ExecutorTerms
 from zerostate.node.task.bids import (
     Bid,
+    BidRanking,
     BidTerms,
-    Choice,
     Price,
     agreed,
     choose,
@@ -137,7 +137,7 @@ def test_ineligible_bid_is_excluded_with_reason(fields, fault):
     bids = [bid(ANN, **fields), bid(BEN)]
     choice = choose(bids, lambda _peer: Fraction(1, 2), MANIFEST, now_ns=7)
 
-    assert choice == Choice((bid(BEN),), {ANN: fault})
+    assert choice == BidRanking((bid(BEN),), {ANN: fault})
 
 
 def test_bid_must_offer_all_capabilities():

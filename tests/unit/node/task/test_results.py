@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 import trio
 
-from kit.node.executor_world import open_asked
+from kit.node.executor_world import open_executor
 from kit.payment.parties import PAYEE, PAYER, sealed_receipt
 from zerostate.errors import (
     NotAMemberError,
@@ -16,9 +16,9 @@ from zerostate.errors import (
 from zerostate.evidence.receipt import open_receipt, seal_receipt
 from zerostate.ids import new_task_id
 from zerostate.node import messages_pb2 as pb
-from zerostate.node.storage.earnings import Unpaid, open_earnings
+from zerostate.node.storage.earnings import UnpaidSummary, open_earnings
 from zerostate.node.task import results as module
-from zerostate.node.task.results import FIRST_PAUSE_S, Results
+from zerostate.node.task.results import INITIAL_BACKOFF_S, ResultOutbox
 from zerostate.testing import FakeClock
 from zerostate.units import Minor
 
@@ -57,7 +57,7 @@ class Disk:
         )
 
     def results(self, earnings):
-        return Results(self.directory / "results", earnings, FakeClock())
+        return ResultOutbox(self.directory / "results", earnings, FakeClock())
 
     async def send_due(self, results):
         await results.send_due(lambda: self.connected, self.send)
@@ -71,7 +71,7 @@ def disk(tmp_path):
 async def test_result_survives_restart_until_delivered(disk):
     done = result()
     async with disk.earnings() as earnings:
-        await disk.results(earnings).keep(done)
+        await disk.results(earnings).save(done)
     async with disk.earnings() as earnings:
         results = disk.results(earnings)
         disk.connected = frozenset()
@@ -87,7 +87,7 @@ async def test_result_survives_restart_until_delivered(disk):
 async def test_result_in_flight_is_not_resent(disk):
     async with disk.earnings() as earnings:
         results, done = disk.results(earnings), result()
-        await results.keep(done)
+        await results.save(done)
         with results.sending(done.task_id):
             await disk.send_due(results)
         assert disk.sent == []
@@ -106,13 +106,13 @@ async def test_delivery_is_retried_unless_requester_rejects_result(
 ):
     async with disk.earnings() as earnings:
         results = disk.results(earnings)
-        await results.keep(result())
+        await results.save(result())
         disk.failures = [failure]
         await disk.send_due(results)
         await disk.send_due(results)
         assert len(disk.sent) == 1
 
-        mock_clock.jump(FIRST_PAUSE_S)
+        mock_clock.jump(INITIAL_BACKOFF_S)
         await disk.send_due(results)
         assert len(disk.sent) == times
         assert len(results) == 0
@@ -121,7 +121,7 @@ async def test_delivery_is_retried_unless_requester_rejects_result(
 async def test_restore_recovers_lost_earnings(disk):
     done = result()
     async with disk.earnings() as earnings:
-        await disk.results(earnings).keep(done)
+        await disk.results(earnings).save(done)
     (disk.directory / "earnings.db").unlink()
     async with disk.earnings() as earnings:
         await disk.results(earnings).restore()
@@ -132,7 +132,7 @@ async def test_result_is_retained_until_earnings_are_persisted(disk):
     async with disk.earnings() as earnings:
         results, done = disk.results(earnings), result()
         earnings._connection.execute("PRAGMA query_only = 1")  # simulate a full disk
-        await results.keep(done)
+        await results.save(done)
         assert earnings.of(done.task_id).price == Minor(10)
         await results.end(done.task_id, is_wanted=True)
         assert len(results) == 1
@@ -143,14 +143,14 @@ async def test_result_is_retained_until_earnings_are_persisted(disk):
         with trio.move_on_after(5):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(earnings.run)
-                while not earnings.is_kept(done.task_id):  # noqa: ASYNC110  # no event to wait on
+                while not earnings.is_persisted(done.task_id):  # noqa: ASYNC110  # no event to wait on
                     await trio.sleep(0.01)
                 nursery.cancel_scope.cancel()
         await results.end(done.task_id, is_wanted=True)
         assert len(results) == 0
 
 
-async def test_keep_retries_until_write_succeeds(disk, autojump_clock, monkeypatch):
+async def test_save_retries_until_write_succeeds(disk, autojump_clock, monkeypatch):
     """A result sent before it is stored could be paid for, and then lost in a crash."""
     done, write, errnos = result(), module.write_over, [0, 1]
 
@@ -161,8 +161,8 @@ async def test_keep_retries_until_write_succeeds(disk, autojump_clock, monkeypat
 
     monkeypatch.setattr(module, "write_over", fail_twice)
     async with disk.earnings() as earnings:
-        await disk.results(earnings).keep(done)
-        assert trio.current_time() >= 2 * module.WRITE_PAUSE_S
+        await disk.results(earnings).save(done)
+        assert trio.current_time() >= 2 * module.WRITE_DELAY_S
         assert len(disk.results(earnings)) == 1
 
 
@@ -171,8 +171,8 @@ async def test_oldest_result_is_evicted(disk, monkeypatch):
     monkeypatch.setattr(module, "MAX_BYTES", 2 * first.ByteSize() - 1)
     async with disk.earnings() as earnings:
         results = disk.results(earnings)
-        await results.keep(first)
-        await results.keep(second)
+        await results.save(first)
+        await results.save(second)
         assert len(results) == 1
 
 
@@ -188,7 +188,7 @@ async def test_restore_discards_corrupt_results(disk):
 
 async def test_declined_result_is_written_off_persistently(disk):
     async with disk.earnings() as earnings:
-        await disk.results(earnings).keep(result())
+        await disk.results(earnings).save(result())
     disk.is_wanted = False
     async with disk.earnings() as earnings:
         results = disk.results(earnings)
@@ -196,7 +196,7 @@ async def test_declined_result_is_written_off_persistently(disk):
         await disk.send_due(results)
         assert len(results) == len(earnings.unpaid(PAYER.peer_id)) == 0
     async with disk.earnings() as earnings:
-        assert earnings.all_unpaid() == Unpaid(0, 0, (), unwanted=1)
+        assert earnings.all_unpaid() == UnpaidSummary(0, 0, (), unwanted=1)
         assert len(disk.results(earnings)) == 0
 
 
@@ -209,7 +209,7 @@ async def test_result_is_retained_after_duplicate_request(autojump_clock, error_
         if error_type is not None:
             raise error_type("no")
 
-    async with open_asked() as harness:
+    async with open_executor() as harness:
         harness.on_result = [fail_to_store, respond_to_rejection]
         tracer = harness.requester.recorder.provider.get_tracer("test")
         with tracer.start_as_current_span("both"):
@@ -217,4 +217,4 @@ async def test_result_is_retained_after_duplicate_request(autojump_clock, error_
             await harness.send()
 
         assert [sent.outcome for _, sent in harness.results] == ["ok", "executor_busy"]
-        assert harness.results_kept.task_ids == {harness.task_id}
+        assert harness.outbox.task_ids == {harness.task_id}

@@ -14,12 +14,12 @@ from zerostate.ids import PeerId
 from zerostate.node import messages_pb2 as pb
 from zerostate.node.submission import MAX_TASK_BYTES
 from zerostate.node.task.transfer import (
+    CHUNK_BYTES,
     MAX_NAMES_BYTES,
-    MAX_UNSPLIT_BYTES,
-    MAX_WHOLE_BYTES,
-    PIECE_BYTES,
-    RETURN_S,
-    OutputPieces,
+    MAX_UNCHUNKED_INPUT_BYTES,
+    MAX_UNCHUNKED_OUTPUT_BYTES,
+    RECONNECT_GRACE_S,
+    OutputAssembler,
     fetch_input,
     input_for,
     split_result,
@@ -80,12 +80,12 @@ class Requester:
     ("module_bytes", "input_bytes", "messages"),
     [
         (3, 0, 1),
-        (PIECE_BYTES // 2, PIECE_BYTES // 2, 1),
-        (PIECE_BYTES, 1, 2),
-        (3, 2 * PIECE_BYTES, 3),
-        (2 * PIECE_BYTES + 5, PIECE_BYTES + 7, 5),
-        (0, PIECE_BYTES + 1, 2),
-        (PIECE_BYTES + 1, 0, 2),
+        (CHUNK_BYTES // 2, CHUNK_BYTES // 2, 1),
+        (CHUNK_BYTES, 1, 2),
+        (3, 2 * CHUNK_BYTES, 3),
+        (2 * CHUNK_BYTES + 5, CHUNK_BYTES + 7, 5),
+        (0, CHUNK_BYTES + 1, 2),
+        (CHUNK_BYTES + 1, 0, 2),
     ],
 )
 async def test_module_and_input_round_trip(module_bytes, input_bytes, messages):
@@ -97,37 +97,41 @@ async def test_module_and_input_round_trip(module_bytes, input_bytes, messages):
 
 @pytest.mark.parametrize("error", [PeerLostError, PeerUnreachableError])
 async def test_chunk_is_requested_again_after_reconnect(error, autojump_clock):
-    files = b"", random_bytes(2 * PIECE_BYTES + 1)
-    first = pb.TaskInput(piece=files[1][:PIECE_BYTES])
+    files = b"", random_bytes(2 * CHUNK_BYTES + 1)
+    first = pb.TaskInput(piece=files[1][:CHUNK_BYTES])
     requester = Requester(*files, first, error("gone"), error("still gone"))
 
     assert await requester.fetch() == files
-    assert requester.offsets == [0, *[PIECE_BYTES] * 3, 2 * PIECE_BYTES]
+    assert requester.offsets == [0, *[CHUNK_BYTES] * 3, 2 * CHUNK_BYTES]
 
 
 async def test_fetch_fails_if_requester_does_not_reconnect(autojump_clock):
-    first = pb.TaskInput(piece=random_bytes(PIECE_BYTES))
+    first = pb.TaskInput(piece=random_bytes(CHUNK_BYTES))
     requester = Requester(
-        b"", random_bytes(PIECE_BYTES + 1), first, PeerLostError("gone")
+        b"", random_bytes(CHUNK_BYTES + 1), first, PeerLostError("gone")
     )
     requester.reconnects = False
 
     with pytest.raises(PeerLostError, match="gone"):
         await requester.fetch()
-    assert trio.current_time() >= RETURN_S
+    assert trio.current_time() >= RECONNECT_GRACE_S
 
 
 async def test_fetch_accepts_unchunked_response():
-    files = random_bytes(3 * PIECE_BYTES), random_bytes(PIECE_BYTES, seed=1)
+    files = random_bytes(3 * CHUNK_BYTES), random_bytes(CHUNK_BYTES, seed=1)
     unchunked = pb.TaskInput(module=files[0], input=files[1])
     assert await Requester(*files, unchunked).fetch() == files
 
 
 def test_executor_without_chunking_gets_single_message_up_to_limit():
-    files = SimpleNamespace(module=random_bytes(MAX_WHOLE_BYTES - 1), input=b"i")
+    files = SimpleNamespace(
+        module=random_bytes(MAX_UNCHUNKED_INPUT_BYTES - 1), input=b"i"
+    )
     assert input_for(pb.TaskAccept(), files).module == files.module
     files.input = b"in"
-    with pytest.raises(MessageTooLargeError, match=f"the limit is {MAX_WHOLE_BYTES}"):
+    with pytest.raises(
+        MessageTooLargeError, match=f"the limit is {MAX_UNCHUNKED_INPUT_BYTES}"
+    ):
         input_for(pb.TaskAccept(), files)
 
 
@@ -146,25 +150,26 @@ async def test_oversized_task_is_not_fetched():
 
 
 def test_offset_past_end_is_rejected():
-    files = SimpleNamespace(module=random_bytes(PIECE_BYTES + 1), input=b"")
+    files = SimpleNamespace(module=random_bytes(CHUNK_BYTES + 1), input=b"")
     with pytest.raises(WireError, match="is out of range"):
-        input_for(pb.TaskAccept(in_pieces=True, offset=PIECE_BYTES + 1), files)
+        input_for(pb.TaskAccept(in_pieces=True, offset=CHUNK_BYTES + 1), files)
 
 
 @pytest.mark.parametrize(("outcome", "name"), [("ok", "output"), ("trap", "stdout")])
 @pytest.mark.parametrize(
-    "size", [0, MAX_UNSPLIT_BYTES, MAX_UNSPLIT_BYTES + 1, 9 * PIECE_BYTES]
+    "size",
+    [0, MAX_UNCHUNKED_OUTPUT_BYTES, MAX_UNCHUNKED_OUTPUT_BYTES + 1, 9 * CHUNK_BYTES],
 )
 def test_output_round_trips(outcome, name, size):
     data = random_bytes(size)
     result = pb.TaskResult(outcome=outcome, receipt=b"receipt", **{name: data})
     *pieces, last = split_result(result)
-    if size <= MAX_UNSPLIT_BYTES:
+    if size <= MAX_UNCHUNKED_OUTPUT_BYTES:
         assert not pieces
     else:
-        assert all(piece.ByteSize() < PIECE_BYTES + 100 for piece in (*pieces, last))
+        assert all(piece.ByteSize() < CHUNK_BYTES + 100 for piece in (*pieces, last))
 
-    output = OutputPieces(size)
+    output = OutputAssembler(size)
     assert [output.add(piece) for piece in pieces for _ in "12"] == [
         True,
         False,
@@ -174,13 +179,13 @@ def test_output_round_trips(outcome, name, size):
 
 
 def test_output_chunks_must_be_ordered_and_within_limit():
-    output = OutputPieces(PIECE_BYTES)
+    output = OutputAssembler(CHUNK_BYTES)
     with pytest.raises(WireError, match="chunk offset 1; expected 0"):
         output.add(pb.TaskResult(offset=1, output=b"2"))
     with pytest.raises(WireError, match="received 0 of 1 bytes"):
         output.complete(pb.TaskResult(offset=1))
-    piece = random_bytes(PIECE_BYTES)
+    piece = random_bytes(CHUNK_BYTES)
     with pytest.raises(WireError, match="output exceeds the limit"):
         while output.add(pb.TaskResult(offset=output.size_bytes, output=piece)):
             pass
-    assert output.size_bytes == PIECE_BYTES + MAX_NAMES_BYTES
+    assert output.size_bytes == CHUNK_BYTES + MAX_NAMES_BYTES

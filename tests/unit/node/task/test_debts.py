@@ -15,15 +15,15 @@ from zerostate.execution.signed_manifest import seal_manifest
 from zerostate.ids import new_channel_id, new_task_id
 from zerostate.node.storage.archive import DEBT_NAME, MANIFEST_NAME, RECEIPT_NAME
 from zerostate.node.task.payment import (
-    FIRST_PAUSE_S,
-    LOOK_S,
+    INITIAL_BACKOFF_S,
     MAX_AGE_S,
     MAX_CONCURRENT,
+    POLL_INTERVAL_S,
     Debt,
     Debts,
 )
-from zerostate.node.task.report import Owed, PaymentReport
-from zerostate.node.task.transfer import REACH_S
+from zerostate.node.task.report import AmountDue, PaymentReport
+from zerostate.node.task.transfer import LOOKUP_TIMEOUT_S
 from zerostate.telemetry import TraceCarrier
 from zerostate.testing import FakeClock
 from zerostate.units import NS_PER_S, Minor
@@ -48,7 +48,7 @@ class FakeArchive:
     async def remove(self, task_id, name):
         self.files.pop((task_id, name), None)
 
-    async def having(self, name):
+    async def tasks_with_file(self, name):
         return tuple(task_id for task_id, file_name in self.files if file_name == name)
 
 
@@ -130,16 +130,16 @@ class Requester:
         self.payments = FakePayments(*failures)
         debts = Debts(self.payments, self.archive, peers or FakePeers(), self.clock)
 
-        async def paid_later(task_id, payment):
+        async def on_deferred_payment(task_id, payment):
             self.deferred_payments.append((task_id, payment.amount))
 
-        debts.paid_later = paid_later
+        debts.on_deferred_payment = on_deferred_payment
         return debts
 
     async def owe(self, executor=PAYEE):
         """Archive a task's evidence without a debt file, and return the amount owed."""
         receipt = sealed_receipt(new_task_id(), 10, executor=executor)
-        owed = Owed.by(receipt, TERMS)
+        owed = AmountDue.by(receipt, TERMS)
         module = {"module_sha256": "ab" * 32, "name": "it", "version": "1"}
         manifest = Manifest(**module, price=TERMS)
         sealed = seal_manifest(REQUESTER, manifest)
@@ -165,7 +165,7 @@ async def test_immediate_payment_leaves_no_debt():
     await requester.keep_debt(debts, owed)
     await debts.pay(owed, payments.append)
     assert [payment.amount for payment in payments] == [owed.due] == [10]
-    assert await requester.archive.having(DEBT_NAME) == ()
+    assert await requester.archive.tasks_with_file(DEBT_NAME) == ()
     assert len(debts) == 0
     assert set(debts.stats().values()) == {0}
 
@@ -178,20 +178,20 @@ async def test_failed_payment_is_retried_with_backoff(autojump_clock):
     await requester.keep_debt(debts, owed)
     with pytest.raises(ChainUnreachableError):
         await debts.pay(owed, [].append)
-    assert debts.has_one_for(owed.task_id)
-    await run_for(debts, 10 * FIRST_PAUSE_S)
+    assert debts.is_retrying(owed.task_id)
+    await run_for(debts, 10 * INITIAL_BACKOFF_S)
 
     assert [(task, due) for task, due, _ in requester.payments.paid] == [
         (owed.task_id, owed.due)
     ]
     assert requester.deferred_payments == [(owed.task_id, owed.due)]
     first, *later = requester.payments.tried_at_s
-    expected = (FIRST_PAUSE_S, 2 * FIRST_PAUSE_S, 4 * FIRST_PAUSE_S)
+    expected = (INITIAL_BACKOFF_S, 2 * INITIAL_BACKOFF_S, 4 * INITIAL_BACKOFF_S)
     for pause_s, at_s in zip(expected, later, strict=True):
-        assert pause_s <= at_s - first <= pause_s + LOOK_S
+        assert pause_s <= at_s - first <= pause_s + POLL_INTERVAL_S
     assert len(debts) == 0
     assert (debts.stats()["debts.failed"], debts.stats()["debts.paid_later"]) == (2, 1)
-    assert await requester.archive.having(DEBT_NAME) == ()
+    assert await requester.archive.tasks_with_file(DEBT_NAME) == ()
 
 
 async def test_interrupted_payment_is_made_after_restart(
@@ -216,7 +216,7 @@ async def test_deferred_payment_continues_task_trace(autojump_clock):
 
 def test_free_receipt_creates_no_debt():
     free = PriceTerms(base=0, per_gigafuel=0, max_total=0)
-    owed = Owed.by(sealed_receipt(new_task_id(), 0), free)
+    owed = AmountDue.by(sealed_receipt(new_task_id(), 0), free)
     assert Requester().start().file_for(owed, NO_TRACE) == {}
 
 
@@ -227,8 +227,8 @@ async def test_permanent_error_is_not_retried():
     await requester.keep_debt(debts, owed)
     with pytest.raises(PriceError):
         await debts.pay(owed, [].append)
-    assert not debts.has_one_for(owed.task_id)
-    assert await requester.archive.having(DEBT_NAME) == ()
+    assert not debts.is_retrying(owed.task_id)
+    assert await requester.archive.tasks_with_file(DEBT_NAME) == ()
 
 
 async def test_expired_or_corrupt_debt_is_abandoned_and_counted(autojump_clock, caplog):
@@ -257,7 +257,7 @@ async def test_debt_with_evicted_evidence_is_abandoned_and_counted(
     assert (len(debts), debts.stats()["debts.given_up"]) == (0, 1)
     assert debts.stats()["debts.paid_later"] == 0
     assert f"payment for {owed.task_id}: the task's evidence was evicted" in caplog.text
-    assert await requester.archive.having(DEBT_NAME) == ()
+    assert await requester.archive.tasks_with_file(DEBT_NAME) == ()
 
 
 async def owing(requester, count):
@@ -285,7 +285,7 @@ async def test_concurrent_retries_are_limited_and_not_duplicated(autojump_clock)
     requester = Requester()
     peers = SearchedPeers(await owing(requester, MAX_CONCURRENT + 2))
     debts = requester.start(peers=peers)
-    await run_for(debts, 2 * REACH_S - LOOK_S)
+    await run_for(debts, 2 * LOOKUP_TIMEOUT_S - POLL_INTERVAL_S)
 
     assert len(peers.dht.searched) == MAX_CONCURRENT + 2
     assert len(requester.payments.paid) == peers.dht.peak == MAX_CONCURRENT
@@ -300,4 +300,4 @@ def test_from_bytes_rejects_invalid_debt(data):
 
 def test_amount_due_follows_terms_and_receipt():
     receipt = sealed_receipt(new_task_id(), 10)
-    assert Owed.by(receipt, TERMS).due == Minor(10)
+    assert AmountDue.by(receipt, TERMS).due == Minor(10)

@@ -14,8 +14,13 @@ from zerostate.errors import ConfigError, PortInUseError
 from zerostate.evidence.identity import Identity
 from zerostate.node.ops.address import ListenAddress
 from zerostate.node.ops.server import MAX_CONNECTIONS, MAX_HEAD_BYTES, serve_ops
-from zerostate.node.ops.status_snapshot import TICK_S, Ops, Pulse, Vitals
-from zerostate.node.storage.earnings import Unpaid
+from zerostate.node.ops.status_snapshot import (
+    TICK_S,
+    LoopMonitor,
+    NodeStatus,
+    StatusSnapshot,
+)
+from zerostate.node.storage.earnings import UnpaidSummary
 from zerostate.p2p import HealthReport
 from zerostate.p2p.health import ROUND_TRIP_BOUNDS_S, RoundTrips
 from zerostate.telemetry import TelemetryConfig, init_tracer
@@ -24,8 +29,8 @@ ME, BOB, CAROL = (Identity(bytes([n]) * 32).peer_id for n in (1, 2, 3))
 ANY_PORT = ListenAddress("127.0.0.1", 0)
 
 
-def vitals(**fields):
-    return Vitals(
+def snapshot(**fields):
+    return StatusSnapshot(
         **{
             "at_unix_ns": 1_800_000_000_000_000_000,
             "peer_id": ME,
@@ -49,7 +54,7 @@ def vitals(**fields):
             "guilds": 1,
             "payment_counts": {"channels.failed.chain_unreachable": 4},
             "debts": 2,
-            "unpaid": Unpaid(5, 3, ((BOB, 3), (CAROL, 1)), unwanted=4),
+            "unpaid": UnpaidSummary(5, 3, ((BOB, 3), (CAROL, 1)), unwanted=4),
             **fields,
         }
     )
@@ -74,8 +79,8 @@ def client(ops, address=ANY_PORT):
 
 
 def observed(telemetry):
-    ops = Ops(telemetry, stuck_after_s=60.0)
-    ops.observe(vitals)
+    ops = NodeStatus(telemetry, stuck_after_s=60.0)
+    ops.observe(snapshot)
     return ops
 
 
@@ -90,7 +95,7 @@ def test_listening_node_is_live_and_ready(telemetry):
 
 
 def test_starting_node_is_live_but_not_ready(telemetry):
-    with client(Ops(telemetry, stuck_after_s=60.0)) as http:
+    with client(NodeStatus(telemetry, stuck_after_s=60.0)) as http:
         assert http.get("/healthz").status_code == 200
         ready = http.get("/readyz")
         assert ready.status_code == 503
@@ -100,27 +105,29 @@ def test_starting_node_is_live_but_not_ready(telemetry):
 
 
 def test_readiness_requires_reaching_bootstrap_peer_once(telemetry):
-    snapshots = [vitals(bootstrap=frozenset({CAROL}))]
-    ops = Ops(telemetry, stuck_after_s=60.0)
+    snapshots = [snapshot(bootstrap=frozenset({CAROL}))]
+    ops = NodeStatus(telemetry, stuck_after_s=60.0)
     ops.observe(lambda: snapshots[-1])
     with client(ops) as http:
         assert "bootstrap" in http.get("/readyz").json()["reasons"][0]
 
         snapshots.append(
-            vitals(bootstrap=frozenset({CAROL}), connected=frozenset({CAROL}))
+            snapshot(bootstrap=frozenset({CAROL}), connected=frozenset({CAROL}))
         )
         ops.observe(lambda: snapshots[-1])
         assert http.get("/readyz").status_code == 200
 
-        snapshots.append(vitals(bootstrap=frozenset({CAROL}), connected=frozenset()))
+        snapshots.append(snapshot(bootstrap=frozenset({CAROL}), connected=frozenset()))
         ops.observe(lambda: snapshots[-1])
         assert http.get("/readyz").status_code == 200
 
 
 def test_blocked_loop_is_reported_with_503(telemetry):
     now_s = [100.0]
-    ops = Ops(telemetry, stuck_after_s=5.0, pulse=Pulse(lambda: now_s[0]))
-    ops.observe(vitals)
+    ops = NodeStatus(
+        telemetry, stuck_after_s=5.0, monitor=LoopMonitor(lambda: now_s[0])
+    )
+    ops.observe(snapshot)
     with client(ops) as http:
         now_s[0] += 5.0
         assert http.get("/healthz").status_code == 200
@@ -171,8 +178,8 @@ def test_health_reports_each_component(telemetry):
 
 
 def test_non_executor_reports_no_unpaid_tasks(telemetry):
-    ops = Ops(telemetry, stuck_after_s=60.0)
-    ops.observe(lambda: vitals(unpaid=None))
+    ops = NodeStatus(telemetry, stuck_after_s=60.0)
+    ops.observe(lambda: snapshot(unpaid=None))
     with client(ops) as http:
         assert http.get("/health").json()["payments"]["unpaid"] is None
         assert "unpaid_tasks" not in http.get("/metrics").text
@@ -210,7 +217,7 @@ def test_metrics_pass_promtool_check(telemetry):
 
 
 def test_failed_snapshot_is_counted_and_logged(telemetry, caplog):
-    ops = Ops(telemetry, stuck_after_s=60.0)
+    ops = NodeStatus(telemetry, stuck_after_s=60.0)
 
     def fail():
         raise RuntimeError("a bug")
@@ -312,15 +319,15 @@ def test_invalid_listen_address_is_rejected(text):
 
 
 async def test_pulse_measures_silence_and_lag(autojump_clock):
-    pulse = Pulse(trio.current_time)
+    monitor = LoopMonitor(trio.current_time)
     ticks = []
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(pulse.beat, lambda: ticks.append(trio.current_time()))
+        nursery.start_soon(monitor.run, lambda: ticks.append(trio.current_time()))
         await trio.sleep(10 * TICK_S + 0.1)
         assert len(ticks) == 11
-        assert pulse.silence_s() == pytest.approx(0.1)
-        assert pulse.lag_s() == pytest.approx(0)
+        assert monitor.silence_s() == pytest.approx(0.1)
+        assert monitor.lag_s() == pytest.approx(0)
         nursery.cancel_scope.cancel()
     await trio.sleep(30)
-    assert pulse.silence_s() == pytest.approx(30.1)
+    assert monitor.silence_s() == pytest.approx(30.1)

@@ -4,18 +4,18 @@ from dataclasses import replace
 
 from zerostate.evidence.identity import Identity
 from zerostate.ids import new_guild_id
-from zerostate.node.storage.pending_tasks import Begun, ExpectedTask
+from zerostate.node.storage.pending_tasks import ExpectedTask, PendingTask
 
 REQUESTER, EXECUTOR = Identity.generate(), Identity.generate()
-BEGUN = Begun(7, "ab" * 16, f"00-{'ab' * 16}-{'cd' * 8}-01")
+PENDING = PendingTask(7, "ab" * 16, f"00-{'ab' * 16}-{'cd' * 8}-01")
 
 
 def asked(task_id):
     return replace(
-        BEGUN,
+        PENDING,
         asked=ExpectedTask(
             task_id=task_id,
-            trace_id=BEGUN.trace_id,
+            trace_id=PENDING.trace_id,
             guild_id=new_guild_id(),
             requester=REQUESTER.peer_id,
             executor=EXECUTOR.peer_id,

@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from kit.guild.world import id_of, open_guild_world
-from kit.node.hiring import FILES, NothingBegun, parts_of
+from kit.node.assignments import FILES, EmptyPendingStore, parts_of
 from zerostate.errors import ManifestError, NoExecutorError
 from zerostate.ids import new_task_id
 from zerostate.node import messages_pb2 as pb
@@ -16,7 +16,7 @@ from zerostate.node.submission import TaskSubmission
 from zerostate.node.task import executor_selection
 from zerostate.node.task.assignment import Assignments
 from zerostate.node.task.report import TaskReport
-from zerostate.node.tracing import NodeTracer, TaskNotes
+from zerostate.node.tracing import NodeTracer, TaskSpanRecorder
 
 ANY_PRICE = {"capabilities": ("wasm",)}
 WITNESS = {"capabilities": ("witness",)}
@@ -41,10 +41,12 @@ class Network:
         parts = parts_of(
             world,
             history=ExecutorHistory(),
-            begun=NothingBegun(),
+            pending=EmptyPendingStore(),
             payments=UnlimitedFunds(),
         )
-        self.hiring = executor_selection.Hiring(parts, Assignments(parts, late=None))
+        self.harness = executor_selection.ExecutorSelector(
+            parts, Assignments(parts, late=None)
+        )
         for name in world.offers:
             world.guilds[name].on_message("task_request", self._request_handler(name))
 
@@ -77,9 +79,9 @@ class Network:
             report.task_id
         ) as span:
             self.task = executor_selection.Task(
-                submission, FILES, progress, report, TaskNotes(span)
+                submission, FILES, progress, report, TaskSpanRecorder(span)
             )
-            return await self.hiring.find(self.task)
+            return await self.harness.find(self.task)
 
     @property
     def guilds(self):
@@ -139,8 +141,8 @@ async def test_task_waits_for_affordable_busy_executor(autojump_clock):
 
 async def test_known_working_executor_may_join_late(autojump_clock):
     async with open_network(first=priced_at(101), second=ANY_PRICE) as network:
-        with network.hiring.at_work(await network.find(), network.task):
-            until_s = trio.current_time() + 3 * executor_selection.FORMING_S
+        with network.harness.at_work(await network.find(), network.task):
+            until_s = trio.current_time() + 3 * executor_selection.FORMATION_TIMEOUT_S
             network.world.network.loses = lambda _topic, _sender, receiver: (
                 receiver == id_of("second") and trio.current_time() < until_s
             )
@@ -189,7 +191,8 @@ async def test_rejection_is_raised_if_no_other_executor_joins(autojump_clock):
             await network.find()
 
         assert (
-            trio.current_time() - began_s == executor_selection.FORMING_AFTER_REFUSAL_S
+            trio.current_time() - began_s
+            == executor_selection.RETRY_FORMATION_TIMEOUT_S
         )
 
 

@@ -4,78 +4,78 @@ from dataclasses import replace
 
 import pytest
 
-from kit.node.begun_tasks import BEGUN, asked
+from kit.node.pending_tasks import PENDING, asked
 from zerostate.errors import ConfigError, StoreCorruptError, StoreUnavailableError
 from zerostate.ids import new_task_id
 from zerostate.node.storage import pending_tasks
-from zerostate.node.storage.pending_tasks import Begun, BegunTasks
+from zerostate.node.storage.pending_tasks import PendingTask, PendingTaskStore
 
 
 async def test_pending_tasks_survive_restart(tmp_path):
-    tasks, first, second = BegunTasks(tmp_path), new_task_id(), new_task_id()
-    await tasks.keep(second, replace(asked(second), since_unix_ns=8))
-    await tasks.keep(first, BEGUN)
-    await tasks.keep(first, asked(first))
+    tasks, first, second = PendingTaskStore(tmp_path), new_task_id(), new_task_id()
+    await tasks.save(second, replace(asked(second), since_unix_ns=8))
+    await tasks.save(first, PENDING)
+    await tasks.save(first, asked(first))
 
-    again = BegunTasks(tmp_path)
+    again = PendingTaskStore(tmp_path)
     assert again.all() == tasks.all()
     assert list(again.all()) == [first, second]
     assert again.get(first).asked.manifest == b"\x00\xff signed"
 
     await again.end(first)
-    assert list(BegunTasks(tmp_path).all()) == [second]
+    assert list(PendingTaskStore(tmp_path).all()) == [second]
 
 
 async def test_failed_write_raises_and_preserves_previous_state(tmp_path, monkeypatch):
-    tasks, task_id = BegunTasks(tmp_path), new_task_id()
-    await tasks.keep(task_id, BEGUN)
+    tasks, task_id = PendingTaskStore(tmp_path), new_task_id()
+    await tasks.save(task_id, PENDING)
 
     def full(*_args, **_kwargs):
         raise OSError(28, "No space left on device")
 
     monkeypatch.setattr(pending_tasks, "write_over", full)
     with pytest.raises(StoreUnavailableError, match="No space left"):
-        await tasks.keep(task_id, asked(task_id))
-    assert tasks.get(task_id) == BegunTasks(tmp_path).get(task_id) == BEGUN
+        await tasks.save(task_id, asked(task_id))
+    assert tasks.get(task_id) == PendingTaskStore(tmp_path).get(task_id) == PENDING
 
 
 async def test_oldest_task_is_evicted(tmp_path, monkeypatch):
-    monkeypatch.setattr(pending_tasks, "MAX_BEGUN", 2)
-    tasks, ids = BegunTasks(tmp_path), [new_task_id() for _ in range(3)]
+    monkeypatch.setattr(pending_tasks, "MAX_PENDING", 2)
+    tasks, ids = PendingTaskStore(tmp_path), [new_task_id() for _ in range(3)]
     for task_id in ids:
-        await tasks.keep(task_id, BEGUN)
+        await tasks.save(task_id, PENDING)
     assert list(tasks.all()) == ids[1:]
-    assert len(BegunTasks(tmp_path)) == 2
+    assert len(PendingTaskStore(tmp_path)) == 2
 
 
 def test_startup_skips_corrupt_and_unrelated_files(tmp_path):
     (tmp_path / new_task_id()).write_bytes(b"{")
     (tmp_path / "notes.txt").write_bytes(b"somebody's")
-    assert len(BegunTasks(tmp_path)) == 0
+    assert len(PendingTaskStore(tmp_path)) == 0
     with pytest.raises(ConfigError, match="data_dir"):
-        BegunTasks(tmp_path / "notes.txt")
+        PendingTaskStore(tmp_path / "notes.txt")
 
 
 @pytest.mark.parametrize(
-    "data", [b"", b"[]", b'{"version": 2}', BEGUN.as_bytes().replace(b"null", b"{}")]
+    "data", [b"", b"[]", b'{"version": 2}', PENDING.as_bytes().replace(b"null", b"{}")]
 )
 def test_from_bytes_rejects_invalid_task(data):
     with pytest.raises(StoreCorruptError):
-        Begun.from_bytes(data)
+        PendingTask.from_bytes(data)
 
 
 @pytest.mark.parametrize(("flags", "is_recorded"), [("00", False), ("01", True)])
 def test_is_recorded_reflects_sampled_flag(flags, is_recorded):
-    carried = BEGUN.traceparent[:-2] + flags
-    assert replace(BEGUN, traceparent=carried).is_recorded == is_recorded
-    assert not replace(BEGUN, traceparent="").is_recorded
+    carried = PENDING.traceparent[:-2] + flags
+    assert replace(PENDING, traceparent=carried).is_recorded == is_recorded
+    assert not replace(PENDING, traceparent="").is_recorded
 
 
 async def test_low_disk_space_rejects_new_tasks_only(tmp_path):
     task_id = new_task_id()
-    await BegunTasks(tmp_path).keep(task_id, BEGUN)
-    tasks = BegunTasks(tmp_path, min_free_bytes=1 << 62)
+    await PendingTaskStore(tmp_path).save(task_id, PENDING)
+    tasks = PendingTaskStore(tmp_path, min_free_bytes=1 << 62)
     with pytest.raises(StoreUnavailableError, match="MiB of disk space is free"):
-        await tasks.keep(new_task_id(), BEGUN)
-    await tasks.keep(task_id, asked(task_id))
-    assert list(BegunTasks(tmp_path).all()) == [task_id]
+        await tasks.save(new_task_id(), PENDING)
+    await tasks.save(task_id, asked(task_id))
+    assert list(PendingTaskStore(tmp_path).all()) == [task_id]

@@ -4,11 +4,11 @@ from pathlib import Path
 
 import pytest
 
-from kit.node.begun_tasks import BEGUN, asked
+from kit.node.pending_tasks import PENDING, asked
 from zerostate.errors import StoreCorruptError
 from zerostate.execution.manifest import Manifest, PriceTerms
 from zerostate.ids import new_task_id
-from zerostate.node.storage.pending_tasks import SUBMISSIONS_NAME, BegunTasks
+from zerostate.node.storage.pending_tasks import SUBMISSIONS_NAME, PendingTaskStore
 from zerostate.node.submission import TaskFiles, TaskSubmission
 
 FILES = TaskFiles(
@@ -43,24 +43,24 @@ def files_in(directory):
 
 async def test_submission_survives_restart(tmp_path):
     task_id = new_task_id()
-    await BegunTasks(tmp_path).keep(task_id, BEGUN, (SUBMISSION, FILES))
-    assert await BegunTasks(tmp_path).submission(task_id) == (SUBMISSION, FILES)
+    await PendingTaskStore(tmp_path).save(task_id, PENDING, (SUBMISSION, FILES))
+    assert await PendingTaskStore(tmp_path).submission(task_id) == (SUBMISSION, FILES)
 
 
 @pytest.mark.parametrize("end", ["asked", "ended", "unknown"])
 async def test_submission_is_deleted_when_no_longer_needed(tmp_path, end):
-    tasks, task_id, other = BegunTasks(tmp_path), new_task_id(), new_task_id()
+    tasks, task_id, other = PendingTaskStore(tmp_path), new_task_id(), new_task_id()
     for pending_id in (task_id, other):
-        await tasks.keep(pending_id, BEGUN, (SUBMISSION, FILES))
+        await tasks.save(pending_id, PENDING, (SUBMISSION, FILES))
     # Two submission files, plus one shared module and one shared input.
     assert len({path.stat().st_ino for path in files_in(tmp_path)}) == 4
     if end == "asked":
-        await tasks.keep(task_id, asked(task_id))
+        await tasks.save(task_id, asked(task_id))
     elif end == "ended":
         await tasks.end(task_id)
     else:
         (tmp_path / task_id).unlink()
-        tasks = BegunTasks(tmp_path)
+        tasks = PendingTaskStore(tmp_path)
     assert await tasks.submission(task_id) is None
     assert await tasks.submission(other) == (SUBMISSION, FILES)
 
@@ -70,16 +70,16 @@ async def test_submission_is_deleted_when_no_longer_needed(tmp_path, end):
 
 async def test_submission_is_not_stored_when_disk_space_is_low(tmp_path, monkeypatch):
     monkeypatch.setattr("zerostate.node.storage.pending_tasks.MIN_FREE_BYTES", 1 << 62)
-    tasks, task_id = BegunTasks(tmp_path), new_task_id()
-    await tasks.keep(task_id, BEGUN, (SUBMISSION, FILES))
-    assert tasks.get(task_id) == BEGUN
+    tasks, task_id = PendingTaskStore(tmp_path), new_task_id()
+    await tasks.save(task_id, PENDING, (SUBMISSION, FILES))
+    assert tasks.get(task_id) == PENDING
     assert await tasks.submission(task_id) is None
 
 
 @pytest.mark.parametrize("document", [b"{", b"{}", b'{"version": 2}'])
 async def test_corrupt_submission_is_rejected(tmp_path, document):
-    tasks, task_id = BegunTasks(tmp_path), new_task_id()
-    await tasks.keep(task_id, BEGUN, (SUBMISSION, FILES))
+    tasks, task_id = PendingTaskStore(tmp_path), new_task_id()
+    await tasks.save(task_id, PENDING, (SUBMISSION, FILES))
     (tmp_path / SUBMISSIONS_NAME / task_id / "order").write_bytes(document)
     with pytest.raises(StoreCorruptError):
         await tasks.submission(task_id)

@@ -14,10 +14,10 @@ from zerostate.node.submission import TaskFiles
 from zerostate.node.task.assignment import (
     Assignments,
 )
-from zerostate.node.task.bids import Bid, BidTerms, Choice
-from zerostate.node.task.context import Parts
+from zerostate.node.task.bids import Bid, BidRanking, BidTerms
+from zerostate.node.task.context import RequesterContext
 from zerostate.node.task.report import TaskReport
-from zerostate.node.tracing import NodeTracer, TaskNotes
+from zerostate.node.tracing import NodeTracer, TaskSpanRecorder
 
 EXECUTORS = {"a": {}, **{name: {"capabilities": ("wasm",)} for name in "bcde"}}
 FILES = TaskFiles(
@@ -30,7 +30,7 @@ FILES = TaskFiles(
         price=PriceTerms(base=100, per_gigafuel=1000, max_total=10_100),
     ),
 )
-UNANSWERED_S = 4.0
+NO_RESPONSE_S = 4.0
 """Two seconds for gossip, plus two for the direct stream."""
 
 
@@ -43,29 +43,29 @@ def parts_of(world, **overrides):
         "clock": world.clock,
     }
     absent = dict.fromkeys(
-        ("payments", "debts", "history", "archive", "begun", "tracer")
+        ("payments", "debts", "history", "archive", "pending", "tracer")
     )
-    return Parts(**{**absent, **defaults, **overrides})
+    return RequesterContext(**{**absent, **defaults, **overrides})
 
 
-class NothingBegun:
+class EmptyPendingStore:
     """A pending task store that is always empty."""
 
     def get(self, _task_id):
         return None
 
 
-class Hiring:
+class AssignmentHarness:
     """A requester and four executors with scripted behaviour."""
 
-    def __init__(self, world, guild_id, begun):
+    def __init__(self, world, guild_id, pending):
         self.world = world
         self.guild_id = guild_id
         self.history = ExecutorHistory()
         self.tracer = NodeTracer(world.recorder.provider)
         self.stages = []
         self.requests = {}
-        parts = parts_of(world, history=self.history, begun=begun)
+        parts = parts_of(world, history=self.history, pending=pending)
         self.assignments = Assignments(parts, self.too_late)
         for name in "bcde":
             self.does(name, self.nothing)
@@ -117,9 +117,9 @@ class Hiring:
             return await self.assignments.assign(
                 self.guild_id,
                 FILES,
-                Choice(bids, {}),
+                BidRanking(bids, {}),
                 report=self.report,
-                notes=TaskNotes(span),
+                notes=TaskSpanRecorder(span),
                 progress=progress,
             )
 
@@ -129,8 +129,8 @@ class Hiring:
 
 
 @asynccontextmanager
-async def open_hiring(begun=None):
+async def open_assignments(pending=None):
     async with open_guild_world(EXECUTORS, heartbeat_interval_s=1000) as world:
         guild_id = await world.form()
         world.recorder.clear()
-        yield Hiring(world, guild_id, begun or NothingBegun())
+        yield AssignmentHarness(world, guild_id, pending or EmptyPendingStore())

@@ -17,7 +17,7 @@ from zerostate.node.storage.history import (
     MAX_COUNTED_TASKS,
     MAX_EXECUTORS,
     MAX_FILE_BYTES,
-    WRITE_PAUSE_S,
+    WRITE_DELAY_S,
     ExecutorHistory,
     Record,
     open_history,
@@ -52,9 +52,9 @@ def test_recent_outcomes_outweigh_old_ones():
 def test_least_recently_used_executor_is_evicted():
     history = ExecutorHistory()
     for number in range(MAX_EXECUTORS):
-        history.note(f"peer-{number}", "completed")
-    history.note("peer-0", "lost")
-    history.note("new", "late")
+        history.record(f"peer-{number}", "completed")
+    history.record("peer-0", "lost")
+    history.record("new", "late")
 
     assert len(history) == MAX_EXECUTORS
     assert history.of("peer-0") == Record(completed=1, lost=1)
@@ -69,7 +69,7 @@ def test_serialisation_round_trip_preserves_order():
         (BEN, "declined"),
         (ANN, "late"),
     ):
-        history.note(executor, ending)
+        history.record(executor, ending)
     again = ExecutorHistory.from_bytes(history.as_bytes())
 
     assert again.of(ANN) == Record(completed=1, late=1)
@@ -112,7 +112,7 @@ def test_from_bytes_rejects_invalid_history(document):
 async def test_history_survives_restart(tmp_path):
     path = tmp_path / "executors.json"
     async with open_history(path) as history:
-        history.note(ANN, "completed")
+        history.record(ANN, "completed")
     async with open_history(path) as history:
         assert history.of(ANN) == Record(completed=1)
 
@@ -123,8 +123,8 @@ async def test_history_survives_restart(tmp_path):
 async def test_history_is_written_in_background(tmp_path):
     path = tmp_path / "executors.json"
     async with open_history(path) as history:
-        history.note(ANN, "lost")
-        with trio.fail_after(WRITE_PAUSE_S + 10):
+        history.record(ANN, "lost")
+        with trio.fail_after(WRITE_DELAY_S + 10):
             while not path.exists():  # noqa: ASYNC110  # a file has no event
                 await trio.sleep(0.01)
         assert ExecutorHistory.from_bytes(path.read_bytes()).of(ANN) == Record(lost=1)
@@ -150,9 +150,9 @@ async def test_final_write_waits_for_write_in_progress(tmp_path, nursery):
         may_end.set()
 
     async with open_history(path, write=write) as history:
-        history.note(ANN, "lost")
+        history.record(ANN, "lost")
         await trio.to_thread.run_sync(started.wait, 10)
-        history.note(BEN, "late")
+        history.record(BEN, "late")
         nursery.start_soon(end_write)
 
     assert concurrent_writes == []
@@ -175,7 +175,7 @@ async def test_unreadable_file_logs_warning_and_resets_history(
     path = tmp_path / "executors.json"
     path.write_bytes(content)
     async with open_history(path) as history:
-        history.note(ANN, "completed")
+        history.record(ANN, "completed")
 
     assert "starting with an empty executor history" in caplog.text
     assert ExecutorHistory.from_bytes(path.read_bytes()).of(ANN).completed == 1
@@ -183,7 +183,7 @@ async def test_unreadable_file_logs_warning_and_resets_history(
 
 async def test_write_failure_is_only_logged(tmp_path, caplog):
     async with open_history(tmp_path / "missing" / "executors.json") as history:
-        history.note(ANN, "completed")
+        history.record(ANN, "completed")
 
     assert "failed to save the executor history" in caplog.text
 
