@@ -1,8 +1,8 @@
 """Payment channels between two peers.
 
-A payment is a channel state that both parties signed and that names the task's receipt.
-With a blockchain, channels are funded and settled there. Without one, they are
-unfunded: a payment is then worth as much as the payer's word.
+A payment is a co-signed channel state that references the task's receipt. With a
+blockchain, channels are funded and settled on chain. Without one they are unfunded, and
+a payment is only a signed promise.
 """
 
 from zerostate.payment.app import open_channels as open_channels

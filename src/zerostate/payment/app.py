@@ -1,4 +1,4 @@
-"""Puts the parts of the payment layer together."""
+"""Composition root of the payment layer."""
 
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -33,26 +33,21 @@ async def open_channels(
     counterparty: Counterparty,
     chain: Chain | None = None,
 ) -> AsyncIterator[ChannelManager]:
-    """Open this peer's channels, and close their store when the block ends.
+    """Yield this peer's channel manager, and close its store on exit.
 
     Creates the data directory, the key and the store if they do not exist.
 
     Args:
-        config: The data directory and the terms.
-        identity: This peer's identity.
-        tracer: Opens the spans.
-        clock: This peer's clock.
-        counterparty: Sends requests to other peers.
-        chain: The chain, with the account of this peer's payment key. By default, the
-            chain of ``config.chain``, if there is one, is connected when it is first
-            needed.
+        counterparty: Transport for requests to other peers.
+        chain: A chain client for this peer's payment key. By default, connect to
+            ``config.chain`` (if set) on first use.
 
     Raises:
-        ConfigError: The directory or the key cannot be used (`key_of`), or a newer
-            version wrote the store.
+        ConfigError: The data directory or the key is invalid (see `key_of`), or the
+            store was written by a newer version.
         StoreLockedError: Another process has the store open.
         StoreError: The store cannot be opened.
-        InternalError: The signing library does not work correctly.
+        InternalError: The signing backend failed its self-test.
     """
     check_backend()
     key = await trio.to_thread.run_sync(_prepare, config)

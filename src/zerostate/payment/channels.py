@@ -1,9 +1,9 @@
 """Payment channels of one peer.
 
-A channel is a deposit and a series of states that both parties sign. With a blockchain,
-the deposit is locked in a contract, and the newest state says how it is shared. An
-unfunded channel has no contract, and a payment is worth as much as the payer's word. In
-both cases, anyone can verify what was signed (`zerostate.evidence.channel`).
+A channel consists of a deposit and a sequence of co-signed states. With a blockchain,
+the deposit is locked in a contract and the latest state determines how it is split. An
+unfunded channel has no contract, so its payments are only signed promises. In both
+cases third parties can verify the states (`zerostate.evidence.channel`).
 """
 
 from collections import Counter
@@ -40,18 +40,18 @@ from zerostate.units import Minor
 
 @final
 class ChannelManager(ChannelHandlers):
-    """All operations on this peer's channels, in both roles. Made by `open_channels`.
+    """Public API for this peer's channels, in both roles. Created by `open_channels`.
 
-    Only the payer proposes states. A payee requests a withdrawal or the end of a
-    channel, and the payer then proposes it. Whatever is signed is on disk before it is
-    sent. After a crash, every operation can be called again.
+    Only the payer proposes states; a payee sends a request to withdraw or close, and
+    the payer then proposes it. Signed states are persisted before they are sent, and
+    every operation is safe to retry after a crash.
 
-    Cancellation: a signed state is on disk, or was not sent. The counterparty may have
-    received a cancelled operation; calling it again finishes it.
+    Cancellation: a signed state has either been persisted or not been sent. The
+    counterparty may have received a cancelled operation; retry it to complete it.
     """
 
     def __init__(self, means: Parts) -> None:
-        parts = means  # the argument has its released name
+        parts = means  # `means` is the released parameter name
         super().__init__(parts)
         self._watchtowers: Final = WatchtowerFeed(
             parts.ledger, parts.party.config.watchtowers
@@ -62,7 +62,7 @@ class ChannelManager(ChannelHandlers):
 
     @property
     def address(self) -> EthAddress:
-        """The address that this peer pays from and is paid to."""
+        """This peer's address for sending and receiving payments."""
         return self._party.key.address
 
     async def open_channel(
@@ -74,35 +74,33 @@ class ChannelManager(ChannelHandlers):
         *,
         needed: Minor | None = None,
     ) -> ChannelId:
-        """Return an open channel on which `needed` can be paid to `peer_id`.
+        """Return an open channel to `peer_id` with a balance of at least `needed`.
 
-        Uses an open channel with enough left, without a span. Otherwise it continues an
-        interrupted opening, or proposes a new channel with `deposit`. Calls for the
-        same peer wait for each other.
+        Reuses an open channel if possible, without starting a span. Otherwise resumes
+        an interrupted opening or proposes a new channel. Calls for the same peer are
+        serialised.
 
-        With a chain, this returns when the deposit is confirmed there and the payee has
-        seen it. The payee makes its own deposit afterwards.
+        With a chain, this returns once the deposit is confirmed and the payee has
+        acknowledged it. The payee makes its own deposit afterwards.
 
         Args:
             peer_id: The payee.
-            deposit: The deposit of a new channel.
-            deposit_payee: What the payee is asked to deposit in a new channel.
-            ttl_s: How long a new channel accepts payments, in seconds; None: as
-                configured.
-            needed: What must be left on the channel; None for the whole deposit.
+            deposit: The payer's deposit in a new channel.
+            deposit_payee: The deposit requested from the payee in a new channel.
+            ttl_s: Lifetime of a new channel in seconds; by default the configured one.
+            needed: Minimum remaining balance; by default `deposit`.
 
         Raises:
-            PaymentError: The deposit is out of bounds, there are too many channels, or
-                `deposit_payee` or `ttl_s` is given without a chain.
-            RemoteError: The payee refused. The channel is gone, unless its deposit was
-                on the chain already.
-            P2PError: No answer; call again to continue.
-            ChainError: The chain failed or refused; call again to continue.
-            ChannelNotFundedError: The payee does not see the deposit; call again to
-                continue.
-            SignatureError: The payee did not sign the answer.
-            EvidenceError: The answer is malformed, or its address binding is wrong.
-            StoreError: The disk failed; nothing was sent.
+            PaymentError: The deposit is out of range, the channel limit is reached, or
+                `deposit_payee` or `ttl_s` is set without a chain.
+            RemoteError: The payee rejected the channel. It is deleted unless its
+                deposit is already on chain.
+            P2PError: The payee did not respond; retry to resume.
+            ChainError: The transaction failed or was rejected; retry to resume.
+            ChannelNotFundedError: The payee does not see the deposit; retry to resume.
+            SignatureError: The payee's signature is invalid.
+            EvidenceError: The response is malformed or has an invalid address binding.
+            StoreError: The write failed; nothing was sent.
         """
         channel_id = await self._opener.open_channel(
             peer_id, deposit, deposit_payee, ttl_s, needed=needed
@@ -113,16 +111,16 @@ class ChannelManager(ChannelHandlers):
     async def require_means(
         self, peer_id: PeerId, deposit: Minor, *, needed: Minor
     ) -> None:
-        """Check that `needed` can be paid to `peer_id`, before anything is owed.
+        """Check that `needed` can be paid to `peer_id` before incurring the debt.
 
-        It can be if an open channel has that much left, or if our account covers
-        `deposit` for a new one (without gas). This reserves nothing: both may change
-        before the payment.
+        Succeeds if an open channel has a sufficient balance, or if the account covers
+        `deposit` for a new one (excluding gas). Nothing is reserved, so either may
+        change before the payment.
 
         Raises:
             InsufficientBalanceError: The account has less than `deposit`.
-            PaymentError: The deposit is out of bounds, or there are too many channels.
-            ChainError: The chain does not answer.
+            PaymentError: The deposit is out of range, or the channel limit is reached.
+            ChainError: The RPC node does not respond.
             StoreError: The disk failed.
         """
         await self._opener.require_means(peer_id, deposit, needed=needed)
@@ -132,22 +130,22 @@ class ChannelManager(ChannelHandlers):
     ) -> Payment:
         """Pay `amount` for the task of the sealed `receipt`.
 
-        A task is paid at most once. An interrupted payment for it is finished with the
-        same bytes, on the channel where it began. A finished payment is returned again,
-        without a span unless it shares its state with other tasks. The receipt is not
-        opened here; see `verify_payment`. Payments on one channel wait for each other,
-        and up to `MAX_SHARED` of those that are waiting share one state.
+        A task is paid at most once. An interrupted payment is resent unchanged on its
+        original channel. A completed payment is returned again, with a new span only if
+        it was part of a batch. The receipt is not verified here; see `verify_payment`.
+        Payments on one channel are serialised, and up to `MAX_SHARED` queued payments
+        are batched into one state.
 
         Raises:
-            ChannelNotFoundError: There is no such channel in which we pay.
-            InsufficientBalanceError: Less than `amount` is left; nothing was signed.
-            PriceError: The amount is not positive, or the task is being paid with
-                another amount or for another receipt.
-            RemoteError: The payee refused. It has our signature, so the channel accepts
-                no other payment until it accepts this one.
-            P2PError: No answer; the payee may have accepted. Call again to find out.
-            SignatureError: The answer is not this state, signed by the payee.
-            PaymentError: The payee refuses an earlier payment on the channel.
+            ChannelNotFoundError: This peer is not the payer of such a channel.
+            InsufficientBalanceError: The balance is below `amount`; nothing was signed.
+            PriceError: The amount is not positive, or the task already has a payment
+                with a different amount or receipt.
+            RemoteError: The payee rejected the payment. It holds our signature, so the
+                channel is blocked until it accepts this payment.
+            P2PError: No response; the payee may have accepted. Retry to find out.
+            SignatureError: The response is not this state with a valid payee signature.
+            PaymentError: The payee rejects an earlier payment on the channel.
             ChannelFrozenError: The channel is closed, closing or expired, or a
                 withdrawal is in progress.
             StoreError: The disk failed.
@@ -158,13 +156,10 @@ class ChannelManager(ChannelHandlers):
     def stream(
         self, channel_id: ChannelId, *, task_id: TaskId, manifest_sha256: str
     ) -> PaymentStream:
-        """Return a stream that pays for a task while it runs; sends nothing yet.
+        """Return a stream for paying a running task. Nothing is sent yet.
 
-        Args:
-            channel_id: A channel in which we pay.
-            task_id: The task.
-            manifest_sha256: SHA-256 of its signed manifest, in hex: what payments refer
-                to until there is a receipt.
+        `manifest_sha256` is the hex SHA-256 of the task's signed manifest, which
+        payments reference until a receipt exists.
         """
         return PaymentStream(
             self._payer, channel_id, task_id=task_id, manifest_sha256=manifest_sha256
@@ -175,26 +170,29 @@ class ChannelManager(ChannelHandlers):
     ) -> Settlement | None:
         """Close a channel, settle it on the chain and claim our share.
 
-        If the counterparty cooperates, payments in flight are finished, both sign a
-        final state, and the channel is settled immediately. Otherwise, or with `force`,
-        we close it alone with the newest state, and the challenge window must pass.
+        If the counterparty cooperates, in-flight payments are completed, both parties
+        sign a final state, and the channel settles immediately. Otherwise it is closed
+        unilaterally with the latest state, and settles after the challenge window.
 
         Args:
             channel_id: A funded channel, in either role.
-            force: Do not ask the counterparty.
-            wait: If we close it alone, wait for the window to pass, and settle.
+            force: Close unilaterally without contacting the counterparty.
+            wait: After a unilateral close, wait for the window to end and settle.
 
         Returns:
-            The settlement; the same one when called again. None if the challenge window
+            The settlement (the same on repeated calls), or None if the challenge window
+                is still open, in which case `watch` or `settle` settles the channel
+                later.
             is still open: `watch` or `settle` settles the channel afterwards.
 
         Raises:
             ChannelNotFoundError: There is no such channel.
             ChannelNotFundedError: Its deposit is not on the chain.
-            PaymentError: It is an unfunded channel.
-            StaleStateError: It was restored from a backup and not compared yet.
-            ChainError: The chain failed or refused. Nothing is signed on the channel
-                any more; call again to continue.
+            PaymentError: The channel is unfunded.
+            StaleStateError: The channel was restored from a backup and is not synced
+                yet.
+            ChainError: The transaction failed or was rejected. The channel is frozen;
+                retry to resume.
             StoreError: The disk failed.
         """
         return await self._operations.closer.close(channel_id, force=force, wait=wait)
@@ -204,21 +202,21 @@ class ChannelManager(ChannelHandlers):
 
         Raises:
             PaymentError: The channel is not being closed, or the window is still open.
-            ChainError: The chain failed or refused.
+            ChainError: The transaction failed or was rejected.
         """
         return await self._operations.settler.after_window(channel_id)
 
     async def dispute(self, channel_id: ChannelId) -> TxReceipt | None:
-        """Answer a close that uses an older state than our newest.
+        """Challenge a close that uses a stale state.
 
-        Nothing is signed on the channel afterwards. `watch` calls this automatically.
+        This freezes the channel. `watch` calls it automatically.
 
         Returns:
-            The transaction; None if our newest state is not newer.
+            The challenge's receipt, or None if this peer has no newer state.
 
         Raises:
             ChannelNotFoundError: There is no such funded channel.
-            ChainError: The chain failed or refused.
+            ChainError: The transaction failed or was rejected.
         """
         return await self._operations.disputer.dispute(channel_id)
 
@@ -229,48 +227,48 @@ class ChannelManager(ChannelHandlers):
         to_payer: Minor = Minor(0),  # noqa: B008  # a NewType of an int
         to_payee: Minor = Minor(0),  # noqa: B008  # a NewType of an int
     ) -> TxReceipt:
-        """Pay out a part of the deposit while the channel stays open.
+        """Withdraw part of the deposit without closing the channel.
 
-        Both parties must sign, and the caller pays the gas. A payer makes no payments
-        until this is done; a payee asks the payer to sign and accepts payments
-        meanwhile.
+        Both parties must sign, and the caller pays the gas. A withdrawing payer makes
+        no payments until it completes. A withdrawing payee requests the payer's
+        signature and continues to accept payments.
 
         Raises:
-            PaymentError: Nothing to withdraw, or a payee asks for the payer's share.
-            InsufficientBalanceError: More than the party's share.
+            PaymentError: The amount is zero, or a payee requests the payer's share.
+            InsufficientBalanceError: The amount exceeds the party's share.
             ChannelFrozenError: The channel is not open.
-            RemoteError: The counterparty refused; the channel is unchanged.
-            P2PError: No answer; call again to finish it.
-            NotConfirmedError: The payer has not signed in time. If it does later,
-                `watch` continues.
-            ChainError: The chain failed or refused; `watch` continues.
+            RemoteError: The counterparty rejected it; the channel is unchanged.
+            P2PError: The counterparty did not respond; retry to resume.
+            NotConfirmedError: The payer did not sign in time. If it signs later,
+                `watch` resumes the withdrawal.
+            ChainError: The transaction failed or was rejected; `watch` retries it.
         """
         return await self._operations.withdrawer.withdraw(
             channel_id, to_payer=to_payer, to_payee=to_payee
         )
 
     async def synchronise(self, peer_id: PeerId) -> None:
-        """Compare the newest states with `peer_id`, in all channels in which we pay.
+        """Sync all channels on which this peer pays `peer_id`.
 
-        To be called when a counterparty is connected again. A party that is behind
-        adopts the newer state, and payments in flight are finished.
+        Call this when a counterparty reconnects. The party that is behind adopts the
+        newer state, and in-flight payments are completed.
 
         Raises:
-            P2PError: No answer.
-            EvidenceError: The counterparty claims a state that we did not sign.
+            P2PError: The counterparty did not respond.
+            EvidenceError: The counterparty's state lacks this peer's signature.
             StoreError: The disk failed.
         """
         await self._synchroniser.synchronise(peer_id)
 
     async def reach_chain(self) -> None:
-        """Connect to the chain, if there is one, before an operation has to wait.
+        """Connect to the chain, if configured, ahead of the first operation.
 
-        The first connection of a process takes a second of processor time.
+        The first connection in a process takes a second of CPU time.
 
         Raises:
-            ChainError: It cannot be reached, or is not the configured one. The next
-                operation that needs it tries again.
-            StoreError: The journal of sent transactions cannot be used.
+            ChainError: The chain is unreachable or has the wrong id. The next operation
+                retries the connection.
+            StoreError: The transaction journal cannot be opened.
         """
         if self._parts.has_chain:
             await self._parts.chain.head()
@@ -278,24 +276,24 @@ class ChannelManager(ChannelHandlers):
     async def watch(self) -> None:
         """Follow the chain and maintain all channels, until cancelled.
 
-        This answers stale closes, settles channels after the challenge window, finishes
-        interrupted operations, closes expired channels, carries out the requests of
-        payees, and submits new states to watchtowers. Errors are logged, counted in
-        `failures`, and the work is tried again. Without a chain, it only waits.
+        Challenges stale closes, settles channels after the challenge window, resumes
+        interrupted operations, closes expired channels, executes payee requests, and
+        submits new states to watchtowers. Errors are logged, counted in `failures` and
+        retried. Without a chain, it sleeps forever.
 
         Raises:
-            RuntimeError: It is running already.
+            RuntimeError: The watcher is already running.
         """
         await self._watcher.run(self._watchtowers.run)
 
     @property
     def handed_in(self) -> tuple[SubmissionCounts, ...]:
-        """How many states each watchtower accepted and refused."""
+        """Submission counters for each watchtower."""
         return self._watchtowers.counts
 
     @property
     def failures(self) -> Counter[str]:
-        """Errors in `watch`, by code."""
+        """Counts of errors in `watch`, by code."""
         return self._watcher.failures
 
     async def verify_payment(
@@ -309,16 +307,15 @@ class ChannelManager(ChannelHandlers):
     ) -> PaymentVerdict:
         """Check `payment` and `receipt` against each other.
 
-        Problems are in the verdict and end the span ``payment.verify`` as ERROR; they
-        raise nothing.
+        Problems are not raised. They are listed in the verdict and set the status of
+        the ``payment.verify`` span to ERROR.
 
         Args:
-            payment: A payment that we made.
-            receipt: The sealed receipt that it is for.
-            max_total: The most that the task's terms allow.
-            price: The price that the terms give for the receipt; None to skip this
-                check.
-            said: What the receipt says, if its signature was verified before.
+            payment: A payment made by this peer.
+            receipt: The corresponding sealed receipt.
+            max_total: The maximum price under the task's terms.
+            price: The expected price of the receipt; None skips this check.
+            said: The decoded receipt, if its signature has already been verified.
         """
         tracer = self._party.tracer
         verdict = PaymentVerdict(
@@ -349,7 +346,7 @@ class ChannelManager(ChannelHandlers):
         return verdict
 
     async def is_paid(self, task_id: TaskId, receipt_sha256: str) -> bool:
-        """Whether a state that both parties signed pays for this receipt of a task.
+        """Return whether a co-signed state pays for this receipt of the task.
 
         Raises:
             StoreError: The disk failed.
@@ -370,25 +367,25 @@ class ChannelManager(ChannelHandlers):
         return None if row is None else row.channel_id
 
     async def view(self, channel_id: ChannelId) -> ChannelView:
-        """Return a channel as this peer knows it.
+        """Return a summary of a channel.
 
         Raises:
-            ChannelNotFoundError: There is none.
-            StoreError: It cannot be read, or its signatures are wrong.
+            ChannelNotFoundError: The channel does not exist.
+            StoreError: The channel is unreadable or has an invalid signature.
         """
         return view_of(await self._ledger.stored(channel_id))
 
     async def views(self) -> tuple[ChannelView, ...]:
-        """Return all channels as this peer knows them, oldest first."""
+        """Return summaries of all channels, oldest first."""
         rows = await self._ledger.store.channels()
         return tuple(view_of(row) for row in rows)
 
     async def get(self, channel_id: ChannelId) -> ChannelState:
-        """Return a channel's state as it is on disk.
+        """Return a channel's stored state.
 
         Raises:
-            ChannelNotFoundError: There is none.
-            StoreError: It cannot be read, or its signatures are wrong.
+            ChannelNotFoundError: The channel does not exist.
+            StoreError: The channel is unreadable or has an invalid signature.
         """
         return restored(await self._ledger.stored(channel_id))
 
@@ -399,12 +396,8 @@ class ChannelManager(ChannelHandlers):
 
 
 def view_of(row: ChannelRow) -> ChannelView:
-    """Return a stored channel as this peer knows it.
-
-    Raises:
-        StoreCorruptError: Its signatures are wrong.
-    """
-    state, life, none = restored(row), row.life, Minor(0)
+    """Verify and summarise a stored channel, or raise `StoreCorruptError`."""
+    state, life, zero = restored(row), row.life, Minor(0)
     if life is not None:
         phase = life.phase
     else:
@@ -416,10 +409,10 @@ def view_of(row: ChannelRow) -> ChannelView:
         phase=phase.value,
         funded=life is not None and phase is not Phase.OPENING,
         deposit=state.terms.deposit,
-        deposit_payee=life.deposit_payee if life else none,
+        deposit_payee=life.deposit_payee if life else zero,
         paid=state.balance_payee,
-        withdrawn_payer=life.withdrawn_payer if life else none,
-        withdrawn_payee=life.withdrawn_payee if life else none,
+        withdrawn_payer=life.withdrawn_payer if life else zero,
+        withdrawn_payee=life.withdrawn_payee if life else zero,
         nonce=state.nonce,
         window_s=life.window_s if life else 0,
         expires_unix_s=life.expires_unix_s if life else 0,
@@ -430,6 +423,6 @@ def view_of(row: ChannelRow) -> ChannelView:
         ),
         in_flight=Minor(state.proposed.update.net - state.balance_payee)
         if state.proposed
-        else none,
+        else zero,
         is_compared=not state.unsynced,
     )

@@ -1,4 +1,4 @@
-"""How a peer pays and is paid."""
+"""Payment settings."""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -13,96 +13,93 @@ from zerostate.payment.chain.config import LOCAL_CHAIN_ID, ChainConfig
 from zerostate.units import Minor
 
 MIN_WINDOW_S: Final = 10
-"""Shortest challenge window of a channel, in seconds: the contract's bound."""
+"""Minimum challenge window enforced by the contract, in seconds."""
 
 MAX_WINDOW_S: Final = 30 * 86_400
-"""Longest one, in seconds: the contract's bound."""
+"""Maximum challenge window enforced by the contract, in seconds."""
 
 MIN_TTL_S: Final = 60
-"""Shortest lifetime of a channel, in seconds; opening it takes some of that."""
+"""Minimum channel lifetime, in seconds, including the time to open it."""
 
 USUAL_MAX_WINDOW_S: Final = 7 * 86_400
-"""Longest challenge window that a peer accepts by default, in seconds."""
+"""Default for the longest challenge window that a peer accepts, in seconds."""
 
 MAX_TTL_S: Final = 366 * 86_400
-"""Longest lifetime of a channel, in seconds. The payer's money is locked that long if
-the payee disappears."""
+"""Maximum channel lifetime, in seconds; the deposit stays locked if the payee disappears."""
 
 MAX_WATCHTOWERS: Final = 8
-"""Most watchtowers of one peer. While it pays, each takes a connection per second."""
+"""Maximum watchtowers per peer; each costs one connection per second during payments."""
 
 STORE_FILE: Final = "payments.db"
 """Name of the channel store in the data directory."""
 
 KEY_FILE: Final = "payment.key"
-"""Name of the Ethereum key's file in the data directory, while not encrypted."""
+"""Name of the unencrypted Ethereum key file in the data directory."""
 
 KEYSTORE_FILE: Final = "payment.keystore.json"
-"""Name of the encrypted Ethereum key's file in the data directory."""
+"""Name of the encrypted Ethereum key file in the data directory."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PaymentConfig:
-    """How a peer pays and is paid."""
+    """Settings for sending and receiving payments."""
 
     data_dir: Path
     """Directory of the channel store and the key; created (mode 0700) if missing."""
 
     passphrase_file: Path | None = None
-    """File with the passphrase of the encrypted key; only its owner may have access.
-    None takes ``ZEROSTATE_PAYMENT_PASSPHRASE``; without either, the key is not
-    encrypted."""
+    """File containing the key's passphrase; must be accessible only to its owner.
+    Defaults to ``ZEROSTATE_PAYMENT_PASSPHRASE``. If neither is set, the key is stored
+    unencrypted."""
 
     chain_id: int = LOCAL_CHAIN_ID
-    """Chain that signatures are for. Channels of another chain are refused."""
+    """Chain id in the signing domain. Channels for other chains are rejected."""
 
     contract: EthAddress = ZERO_ADDRESS
-    """Contract that signatures are for; the zero address while there is none."""
+    """Contract address in the signing domain; the zero address if none is deployed."""
 
     chain: ChainConfig | None = None
-    """How to reach the chain that channels are funded on. None: channels are unfunded.
-    With a chain, `chain_id` and `contract` are taken from there."""
+    """Connection to the chain that funds the channels, which overrides `chain_id` and
+    `contract`. If None, channels are unfunded."""
 
     window_s: int = 86_400
-    """Challenge window of channels that this peer opens, in seconds: how long it, or
-    its watchtower, may be offline while the counterparty closes with an old state.
-    Channels with a shorter window are refused."""
+    """Challenge window of channels that this peer opens, in seconds: the time that it
+    or its watchtower has to challenge a stale close. Incoming channels with a shorter
+    window are rejected."""
 
     max_window_s: int = USUAL_MAX_WINDOW_S
-    """Longest challenge window accepted, in seconds: money can be held back that
-    long."""
+    """Maximum accepted challenge window, in seconds; funds can be locked for this long."""
 
     ttl_s: int = 30 * 86_400
-    """How long a channel that this peer opens accepts payments, in seconds. Then this
-    peer closes it."""
+    """Lifetime of channels that this peer opens, in seconds; it closes them on expiry."""
 
     max_own_deposit: Minor = Minor(0)  # noqa: RUF009  # a NewType of an int
-    """Most that this peer deposits in a channel that another peer opens."""
+    """Maximum that this peer deposits in a channel opened by another peer."""
 
     max_exposure: Minor | None = None
-    """Most that one channel may owe this peer. Further payments are refused until a
-    part is withdrawn. If several tasks are paid with one state and nothing is owed yet,
-    the limit applies to each of them. None: as much as the payer deposited."""
+    """Maximum unwithdrawn amount that one channel may owe this peer. Further payments
+    are rejected until a withdrawal. At zero exposure, the limit applies to each payment
+    in a batch individually. If None, only the payer's deposit limits exposure."""
 
     watchtowers: tuple[str, ...] = ()
-    """Addresses of watchtowers, such as ``http://127.0.0.1:8480``. Each gets the newest
+    """Watchtower URLs, such as ``http://127.0.0.1:8480``. Each receives the latest
     state of every funded channel. At most `MAX_WATCHTOWERS`."""
 
     max_deposit: Minor = Minor(MAX_AMOUNT)  # noqa: RUF009  # a NewType of an int
     """Largest deposit that this peer makes or accepts."""
 
     request_timeout_s: float = 10.0
-    """Longest wait for a counterparty's answer, in seconds."""
+    """Timeout of a request to a counterparty, in seconds."""
 
     max_channels: int = 10_000
-    """Most channels in the store."""
+    """Maximum number of channels in the store."""
 
     max_channels_per_peer: int = 64
-    """Most channels with one counterparty, so that nobody can fill the store alone."""
+    """Maximum channels per counterparty, so that a single peer cannot fill the store."""
 
     def __post_init__(self) -> None:
         problems = [
-            f"payment.{name}: {value} is not positive"
+            f"payment.{name}: must be positive, got {value}"
             for name, value in (
                 ("chain_id", self.chain_id),
                 ("max_deposit", self.max_deposit),
@@ -116,7 +113,7 @@ class PaymentConfig:
         problems += self._watchtower_problems()
         if self.max_deposit > MAX_AMOUNT:
             problems.append(
-                f"payment.max_deposit: {self.max_deposit} is above {MAX_AMOUNT}"
+                f"payment.max_deposit: must be at most {MAX_AMOUNT}, got {self.max_deposit}"
             )
         if problems:
             raise ConfigError(*problems)
@@ -130,7 +127,7 @@ class PaymentConfig:
             ("max_exposure", self.max_exposure or 1, 1, MAX_AMOUNT),
         )
         return [
-            f"payment.{name}: {value} is not within {low} to {high}"
+            f"payment.{name}: must be between {low} and {high}, got {value}"
             for name, value, low, high in bounds
             if not low <= value <= high
         ]
@@ -142,29 +139,27 @@ class PaymentConfig:
             if problem is not None
         ]
         if len(set(self.watchtowers)) != len(self.watchtowers):
-            problems.append("payment.watchtowers: one is named twice")
+            problems.append("payment.watchtowers: contains a duplicate URL")
         if len(self.watchtowers) > MAX_WATCHTOWERS:
             problems.append(
-                f"payment.watchtowers: {len(self.watchtowers)}; at most "
-                f"{MAX_WATCHTOWERS}"
+                f"payment.watchtowers: at most {MAX_WATCHTOWERS} are allowed, "
+                f"got {len(self.watchtowers)}"
             )
         return problems
 
 
 def tower_url_problem(url: str) -> str | None:
-    """Return why no states can be submitted to `url`; None if they can.
+    """Return the validation error for a watchtower URL, or None if it is valid.
 
-    Other machines need TLS: a state shows who works for whom, and on what.
+    Non-loopback hosts require TLS, because a state reveals the parties and their tasks.
     """
     try:
         parts = urlsplit(url)
         host, _ = parts.hostname, parts.port
     except ValueError as exc:
-        return f"{url!r} is not the address of a watchtower: {exc}"
+        return f"{url!r} is not a valid watchtower URL: {exc}"
     if parts.scheme not in {"http", "https"} or not host or parts.path.strip("/"):
-        return (
-            f"{url!r} is not the address of a watchtower, such as http://127.0.0.1:8480"
-        )
+        return f"{url!r} is not a valid watchtower URL; expected a URL such as http://127.0.0.1:8480"
     if parts.scheme == "http" and not is_loopback(host):
-        return f"{url!r}: use https for another machine"
+        return f"{url!r}: use https for a non-loopback host"
     return None

@@ -1,7 +1,7 @@
-"""The phases of a funded channel, and what is signed in each besides payments.
+"""Lifecycle of a funded channel: phases, final states and withdrawals.
 
-Pure: `advance` is the part of `zerostate.payment.state.apply` that is about them. A
-channel without a `Life` is unfunded.
+`advance` is the pure lifecycle half of `zerostate.payment.state.apply`. A channel
+without a `Life` is unfunded.
 """
 
 from dataclasses import dataclass, replace
@@ -25,11 +25,10 @@ class Phase(StrEnum):
     OPEN = "open"
 
     CLOSING = "closing"
-    """One party has signed a final state, or is about to. No other one is signed after
-    it."""
+    """A party has signed a final state or is about to; no further state is signed."""
 
     DISPUTED = "disputed"
-    """One party closes it alone on the chain, and the challenge window is running."""
+    """A unilateral close is in its challenge window."""
 
     SETTLED = "settled"
 
@@ -59,49 +58,45 @@ Pending = SignedFinal | SignedWithdrawal
 
 @dataclass(frozen=True, slots=True)
 class Life:
-    """What is known of a funded channel, as it is on disk."""
+    """The persisted lifecycle state of a funded channel."""
 
     phase: Phase
     window_s: int
     """The challenge window, in seconds."""
 
     expires_unix_s: int
-    """No payments are made or accepted afterwards."""
+    """Time after which no payments are made or accepted."""
 
     deposit_payee: Minor = Minor(0)  # noqa: RUF009  # a NewType of an int
-    """What the payee agreed to deposit."""
+    """The payee's agreed deposit."""
 
     withdrawn_payer: Minor = Minor(0)  # noqa: RUF009  # a NewType of an int
     """Total withdrawn by the payer. It counts as soon as both parties have signed."""
 
     withdrawn_payee: Minor = Minor(0)  # noqa: RUF009  # a NewType of an int
     base_nonce: int = 0
-    """The nonce of the newest withdrawal, which invalidates all states up to it."""
+    """Nonce of the latest withdrawal, which invalidates all states up to it."""
 
     pending: Pending | None = None
-    """A proposal that is not agreed yet, or is agreed and not on the chain yet."""
+    """A proposal that is awaiting the countersignature or on-chain confirmation."""
 
     send_unix_s: int | None = None
-    """When to send what is `pending` to the chain ourselves, by our own clock. None:
-    immediately."""
+    """Local time at which this peer submits `pending` to the chain; None means immediately."""
 
     window_end_s: int | None = None
-    """In phase `DISPUTED`: until when a newer state can be submitted, by the chain's
-    clock."""
+    """In phase `DISPUTED`, the end of the challenge window in chain time."""
 
     tx_hash: str | None = None
-    """The newest transaction about it, from either party."""
+    """The channel's latest transaction, from either party."""
 
     settlement: str | None = None
-    """The settlement as JSON, once there is one; see
-    `zerostate.payment.channel.settlement`."""
+    """The JSON-encoded settlement, if any; see `zerostate.payment.channel.settlement`."""
 
     @property
     def takes_payments(self) -> bool:
         """Whether the next payment may be signed."""
         pending = self.pending
-        # A withdrawal that both signed is deducted already, even before it is on the
-        # chain.
+        # A co-signed withdrawal is deducted even before it is mined.
         is_clear = pending is None or (
             isinstance(pending, SignedWithdrawal) and bool(pending.payee_signature)
         )
@@ -110,9 +105,9 @@ class Life:
     @property
     def was_funded(self) -> bool:
         """Whether its deposit was ever confirmed."""
-        # A channel that was given up before it was funded has no settlement.
-        given_up = self.phase is Phase.SETTLED and self.settlement is None
-        return self.phase is not Phase.OPENING and not given_up
+        # A channel that was abandoned before funding has no settlement.
+        abandoned = self.phase is Phase.SETTLED and self.settlement is None
+        return self.phase is not Phase.OPENING and not abandoned
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,10 +122,10 @@ class GiveUp:
 
 @dataclass(frozen=True, slots=True)
 class SignPending:
-    """We signed a final state or a withdrawal."""
+    """This peer signed a final state or a withdrawal."""
 
     pending: Pending
-    """With the payee's signature if we are the payee."""
+    """Includes the payee's signature if this peer is the payee."""
 
     send_unix_s: int | None = None
     """See `Life.send_unix_s`."""
@@ -138,24 +133,24 @@ class SignPending:
 
 @dataclass(frozen=True, slots=True)
 class CounterSignPending:
-    """The payee signed what is pending."""
+    """The payee countersigned the pending proposal."""
 
     pending: Pending
 
 
 @dataclass(frozen=True, slots=True)
 class DropPending:
-    """The payee refused the pending withdrawal."""
+    """The payee rejected the pending withdrawal."""
 
 
 @dataclass(frozen=True, slots=True)
 class StopSigning:
-    """The counterparty signs no more states."""
+    """The counterparty has stopped signing states."""
 
 
 @dataclass(frozen=True, slots=True)
 class Dispute:
-    """One party closes the channel alone on the chain, or is about to."""
+    """A party has started a unilateral close, or is about to."""
 
     window_end_s: int | None = None
     """See `Life.window_end_s`; None if it is not known yet."""
@@ -167,12 +162,12 @@ class Withdraw:
 
     nonce: int
     withdrawal: Withdrawal | None
-    """None if it is no withdrawal."""
+    """None if the state is not a withdrawal."""
 
 
 @dataclass(frozen=True, slots=True)
 class NoteTransaction:
-    """A transaction about the channel is in a block."""
+    """A transaction for the channel was mined."""
 
     tx_hash: str
 
@@ -182,7 +177,7 @@ class Settle:
     """The channel is settled on the chain."""
 
     nonce: int
-    """States above it paid nothing, so their tasks can be paid on another channel."""
+    """States with a higher nonce are void, so their tasks can be paid on another channel."""
 
     tx_hash: str
     settlement: str
@@ -203,8 +198,8 @@ LifeChange = (
 )
 
 
-def advance(life: Life, change: LifeChange) -> Life:  # noqa: C901, PLR0911  # one case a change
-    """Return the result of `change`. No phase follows a later one."""
+def advance(life: Life, change: LifeChange) -> Life:  # noqa: C901, PLR0911  # one case per change
+    """Apply `change` to `life`. Phases never move backwards."""
     match change:
         case Fund():
             return _in_phase(life, Phase.OPEN)
@@ -257,7 +252,7 @@ def _withdraw(life: Life, change: Withdraw) -> Life:
 
 
 def _deducted(life: Life, withdrawal: Withdrawal) -> Life:
-    """Return `life` after `withdrawal`, unless that is an older one."""
+    """Apply `withdrawal` to `life`, unless it is stale."""
     if withdrawal.nonce <= life.base_nonce:
         return life
     return replace(
@@ -269,7 +264,6 @@ def _deducted(life: Life, withdrawal: Withdrawal) -> Life:
 
 
 def final_message(signed: SignedFinal) -> pb.FinalState:
-    """Return `signed` as a protobuf message."""
     return pb.FinalState(
         nonce=signed.final.nonce,
         net=signed.final.net,
@@ -279,7 +273,7 @@ def final_message(signed: SignedFinal) -> pb.FinalState:
 
 
 def final_of(message: pb.FinalState) -> SignedFinal:
-    """Return the final state of a message, without verifying it."""
+    """Convert a protobuf final state, without verifying it."""
     return SignedFinal(
         FinalState(message.nonce, Minor(message.net)),
         message.payer_signature,
@@ -288,20 +282,19 @@ def final_of(message: pb.FinalState) -> SignedFinal:
 
 
 def withdrawal_message(signed: SignedWithdrawal) -> pb.PartialWithdrawal:
-    """Return `signed` as a protobuf message."""
-    part = signed.withdrawal
+    withdrawal = signed.withdrawal
     return pb.PartialWithdrawal(
-        nonce=part.nonce,
-        net=part.net,
-        total_payer=part.total_payer,
-        total_payee=part.total_payee,
+        nonce=withdrawal.nonce,
+        net=withdrawal.net,
+        total_payer=withdrawal.total_payer,
+        total_payee=withdrawal.total_payee,
         payer_signature=signed.payer_signature,
         payee_signature=signed.payee_signature,
     )
 
 
 def withdrawal_of(message: pb.PartialWithdrawal) -> SignedWithdrawal:
-    """Return the withdrawal of a message, without verifying it."""
+    """Convert a protobuf withdrawal, without verifying it."""
     return SignedWithdrawal(
         Withdrawal(
             message.nonce,
@@ -315,28 +308,24 @@ def withdrawal_of(message: pb.PartialWithdrawal) -> SignedWithdrawal:
 
 
 def encode_pending(pending: Pending | None) -> bytes | None:
-    """Return `pending` as it is stored."""
+    """Encode `pending` for storage."""
     match pending:
         case SignedFinal():
             return pb.Pending(final=final_message(pending)).SerializeToString()
         case SignedWithdrawal():
-            part = withdrawal_message(pending)
-            return pb.Pending(withdrawal=part).SerializeToString()
+            withdrawal = withdrawal_message(pending)
+            return pb.Pending(withdrawal=withdrawal).SerializeToString()
     return None
 
 
 def decode_pending(data: bytes | None) -> Pending | None:
-    """Return what `encode_pending` has encoded.
-
-    Raises:
-        StoreCorruptError: It is something else.
-    """
+    """Decode the output of `encode_pending`, or raise `StoreCorruptError`."""
     if data is None:
         return None
     try:
         message = pb.Pending.FromString(data)
     except DecodeError as exc:
-        raise StoreCorruptError("a pending agreement does not decode") from exc
+        raise StoreCorruptError("cannot decode the stored pending proposal") from exc
     if message.WhichOneof("kind") == "final":
         return final_of(message.final)
     return withdrawal_of(message.withdrawal)

@@ -1,4 +1,4 @@
-"""The types that the payment layer accepts and returns."""
+"""Public data types of the payment layer."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -9,13 +9,13 @@ from zerostate.units import Minor
 
 
 class Counterparty(Protocol):
-    """Sends requests to counterparties; implemented by the node."""
+    """Transport for requests to counterparties; implemented by the node."""
 
     async def request(self, peer_id: PeerId, message_type: str, body: bytes) -> bytes:
         """Send a request and return the body of the reply.
 
         Raises:
-            P2PError: There was no reply, or it was an error (`RemoteError`).
+            P2PError: There was no response, or it was an error (`RemoteError`).
         """
 
 
@@ -33,7 +33,7 @@ class Payment:
 
 @dataclass(frozen=True, slots=True)
 class Settlement:
-    """How a channel was settled on the chain, and this peer's share."""
+    """A channel's on-chain settlement and this peer's share."""
 
     channel_id: ChannelId
     tx_hash: str
@@ -41,27 +41,26 @@ class Settlement:
 
     block_number: int
     gas_used: int
-    """Used by that transaction."""
+    """Gas used by that transaction."""
 
     cooperative: bool
-    """By a final state that both parties signed; False: by one party, after the
-    window."""
+    """True for a co-signed final state, False for a unilateral close."""
 
     net: Minor
     """Total paid on the channel."""
 
     claimed: Minor
-    """What this peer's account claimed after the settlement, in wei."""
+    """Amount that this peer claimed after the settlement, in wei."""
 
     trace_id: str
-    """Of the settlement's own trace; empty if it was not traced."""
+    """Id of the settlement's trace; empty if it was not traced."""
 
     span_id: str
 
 
 @dataclass(frozen=True, slots=True)
 class ChannelView:
-    """A channel as this peer knows it."""
+    """A summary of a channel from this peer's perspective."""
 
     channel_id: ChannelId
     peer_id: PeerId
@@ -74,40 +73,40 @@ class ChannelView:
     """``opening``, ``open``, ``closing``, ``disputed`` or ``settled``."""
 
     funded: bool
-    """Whether it has money on a chain."""
+    """Whether the deposit is on a chain."""
 
     deposit: Minor
-    """The payer's."""
+    """The payer's deposit."""
 
     deposit_payee: Minor
     paid: Minor
-    """To the payee, in the newest state that both parties signed."""
+    """Total paid to the payee in the latest co-signed state."""
 
     withdrawn_payer: Minor
     withdrawn_payee: Minor
     nonce: int
-    """Of the newest state that both parties signed; -1 while the channel is
-    proposed."""
+    """Nonce of the latest co-signed state; -1 while the channel is only proposed."""
 
     window_s: int
-    """0 for an unfunded channel, like the following fields."""
+    """Challenge window. This and the following times are 0 for an unfunded channel."""
 
     expires_unix_s: int
     deadline_s: int
-    """While disputed: until when it can be challenged, by the chain's clock."""
+    """During a dispute, the end of the challenge window in chain time."""
 
     tx_hash: str
-    """The newest known transaction about it; empty if there is none."""
+    """The channel's latest known transaction; empty if there is none."""
 
     settlement: Settlement | None
     in_flight: Minor
-    """What the payer offered last and the payee has not signed; 0 if there is nothing.
-    Until it is signed, or the channel is closed or pays out a part, there is no other
-    payment."""
+    """Amount proposed by the payer but not yet countersigned, or 0.
+
+    It blocks other payments until it is countersigned, the channel closes, or a
+    withdrawal supersedes it.
+    """
 
     is_compared: bool
-    """False after the store was restored from a backup, until the counterparty has
-    reported its newest state. Until then, nothing is signed."""
+    """False from a restore until the channel is synced; nothing is signed meanwhile."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,18 +114,18 @@ class PaymentVerdict:
     """The result of checking a payment and its receipt against each other."""
 
     receipt_verified: bool
-    """The executor signed the receipt, for this task, for us and at this price."""
+    """The executor signed the receipt, and its task, requester and price match."""
 
     payment_verified: bool
     """Both parties signed the state, and it pays that executor for that receipt."""
 
     problems: tuple[str, ...]
-    """Everything that is wrong; empty if both are verified."""
+    """All verification failures; empty if both are verified."""
 
 
 @dataclass(frozen=True, slots=True)
 class ExpectedPayment:
-    """What a payee has earned: the only payment that it accepts for a task."""
+    """The exact payment that a payee accepts for a task."""
 
     receipt_sha256: str
     """SHA-256 of the sealed receipt that the payee issued, in hex."""
@@ -136,7 +135,7 @@ class ExpectedPayment:
 
 
 Expects = Callable[[TaskId], ExpectedPayment | None]
-"""Returns what a payee has earned for a task; None if nothing is to be paid."""
+"""Hook that returns the expected payment for a task, or None if nothing is owed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,14 +143,15 @@ class ExpectedStream:
     """A task that is paid while it runs."""
 
     manifest_sha256: str
-    """SHA-256 of the task's signed manifest, in hex: what its payments refer to until
-    there is a receipt."""
+    """Hex SHA-256 of the signed manifest, which payments reference until there is a receipt."""
 
     max_total: Minor
-    """The most that may be paid before the receipt states the price."""
+    """Maximum that may be paid before the receipt fixes the price."""
 
 
 ExpectsStream = Callable[[TaskId], ExpectedStream | None]
-"""Returns the running task that a payee accepts payments for, or None. It must continue
-to do so for a while after the task has ended: payments that were signed before may
-still arrive, and refusing one blocks its channel forever."""
+"""Hook that returns the streaming terms of a running task, or None.
+
+It must continue to return them for a while after the task ends: payments signed earlier
+may still arrive, and rejecting one blocks its channel permanently.
+"""

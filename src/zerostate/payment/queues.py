@@ -1,4 +1,4 @@
-"""The order of operations on one channel: locks by key, and a queue of payments."""
+"""Serialisation of channel operations: keyed locks and the payment batching queue."""
 
 from collections.abc import Collection, Iterable
 from contextlib import AbstractAsyncContextManager
@@ -16,49 +16,46 @@ from zerostate.payment.model import Payment
 from zerostate.units import Minor
 
 MAX_WAITING: Final = 256
-"""Tasks that may wait for one key. Each of them holds it for a request timeout at most,
-so this limits the wait too."""
+"""Maximum waiters per key. Each holds it for at most one request timeout, bounding the wait."""
 
 
 @final
 class KeyedLocks:
-    """Locks by key, in the order of the calls. They exist only while they are used."""
+    """FIFO locks by key, allocated only while in use."""
 
     def __init__(self) -> None:
         self._held: dict[str, trio.lowlevel.ParkingLot | None] = {}
 
     def hold(self, key: str, *, urgent: bool = False) -> "_Hold":
-        """Lock `key` for a block.
+        """Return a context manager that locks `key`.
 
-        Args:
-            key: What to lock.
-            urgent: Ignore the limit of waiting tasks. Only for a few calls that prevent
-                a loss of money.
+        `urgent` bypasses the waiter limit; reserve it for the few calls that prevent a
+        loss of funds.
 
         Raises:
-            PaymentError: `MAX_WAITING` tasks are waiting for it.
+            PaymentError: `MAX_WAITING` tasks are already waiting for the key.
         """
         return _Hold(self._held, key, None if urgent else MAX_WAITING)
 
 
 @final
 class _Hold(AbstractAsyncContextManager[None]):
-    """Locks a key, without a lock object or a checkpoint if it is free.
+    """Key lock whose uncontended path needs no lock object or checkpoint.
 
-    Most keys are free, and each payment locks two.
+    Most keys are uncontended, and each payment locks two.
     """
 
-    __slots__ = ("_held", "_key", "_most")
+    __slots__ = ("_held", "_key", "_max_waiters")
 
     def __init__(
         self,
         held: dict[str, trio.lowlevel.ParkingLot | None],
         key: str,
-        most: int | None,
+        max_waiters: int | None,
     ) -> None:
         self._held = held
         self._key = key
-        self._most = most
+        self._max_waiters = max_waiters
 
     @override
     async def __aenter__(self) -> None:
@@ -69,10 +66,11 @@ class _Hold(AbstractAsyncContextManager[None]):
         waiting = held[key]
         if waiting is None:
             waiting = held[key] = trio.lowlevel.ParkingLot()
-        if self._most is not None and len(waiting) >= self._most:
-            raise PaymentError(f"{len(waiting)} operations wait for {key}; retry later")
-        # The holder passes the lock to the first waiting task: it is never free in
-        # between.
+        if self._max_waiters is not None and len(waiting) >= self._max_waiters:
+            raise PaymentError(
+                f"too many operations ({len(waiting)}) are waiting for {key}; retry later"
+            )
+        # The holder hands the lock directly to the first waiter.
         await waiting.park()
 
     @override
@@ -91,14 +89,14 @@ class _Hold(AbstractAsyncContextManager[None]):
 
 @dataclass(slots=True, eq=False)
 class QueuedPayment:
-    """A payment that waits for its channel, for a task that was never paid before."""
+    """The first payment for a task, queued on its channel."""
 
     payment: TaskPayment
     trace_context: str | None
     """W3C ``traceparent`` of its span."""
 
     paid: Payment | None = None
-    """The finished payment, if another call made it."""
+    """The completed payment, if another call included it in a batch."""
 
     awake: trio.Event = field(default_factory=trio.Event)
     """Set when this payment is first in the queue, or another call has handled it."""
@@ -106,29 +104,28 @@ class QueuedPayment:
 
 @final
 class PaymentQueue:
-    """Payments that wait for their channel, which the next one takes along.
+    """Per-channel queues for batching payments.
 
-    A channel has one state in flight at a time. Each state takes two commits, a request
-    and four signatures. So the payments that wait while one is in flight share the next
-    state. Only the first in the queue waits for the channel's lock.
+    A channel has one state in flight at a time, and each state costs two commits, a
+    request and four signatures. Payments that arrive in the meantime are therefore
+    batched into the next state. Only the head of the queue waits for the channel lock.
     """
 
     def __init__(self) -> None:
         self._waiting: Final[dict[ChannelId, list[QueuedPayment]]] = {}
-        self._taken_on: Final[dict[TaskId, ChannelId]] = {}
-        self._being_paid: Final[dict[ChannelId, Minor]] = {}
-        """What the current payment and those with it pay, until the channel's state
-        shows it."""
+        self._batched_on: Final[dict[TaskId, ChannelId]] = {}
+        self._batch_total: Final[dict[ChannelId, Minor]] = {}
+        """Total of the current batch, until it is reflected in the channel's state."""
 
     def taken_on(self, task_id: TaskId) -> ChannelId | None:
-        """Return the channel on which another payment takes this task's along, if any.
+        """Return the channel whose current batch includes this task, if any.
 
-        That may be so although the call for the task was cancelled.
+        A task stays in the batch even if its own call is cancelled.
         """
-        return self._taken_on.get(task_id)
+        return self._batched_on.get(task_id)
 
     def join(self, channel_id: ChannelId, waiting: QueuedPayment) -> None:
-        """Add `waiting` to the queue, from which others may take it along.
+        """Enqueue `waiting`, making it available for batching.
 
         Raises:
             PaymentError: `MAX_WAITING` payments are waiting for the channel.
@@ -136,7 +133,7 @@ class PaymentQueue:
         queue = self._waiting.setdefault(channel_id, [])
         if len(queue) >= MAX_WAITING:
             raise PaymentError(
-                f"{len(queue)} payments wait for {channel_id}; retry later"
+                f"too many payments ({len(queue)}) are waiting for {channel_id}; retry later"
             )
         queue.append(waiting)
         queue[0].awake.set()
@@ -150,57 +147,55 @@ class PaymentQueue:
         """Wait until this payment is first in the queue, or was made by another call."""
         await waiting.awake.wait()
         if waiting.paid is None:
-            # Payments that are woken at the same time join the queue first.
+            # Let concurrently woken payments join the queue first.
             await trio.lowlevel.checkpoint()
 
     def take(
-        self, channel_id: ChannelId, mine: QueuedPayment, left: Minor
+        self, channel_id: ChannelId, leader: QueuedPayment, balance: Minor
     ) -> tuple[QueuedPayment, ...]:
-        """Take `mine` and others that `left` covers off the queue; return the others.
+        """Dequeue `leader` and the payments that fit in `balance`; return the latter.
 
         The caller must pass them to `wake`, even after an error.
         """
-        taken: list[QueuedPayment] = []
-        for one in self._waiting.get(channel_id, ()):
-            if len(taken) == MAX_SHARED - 1:
+        batch: list[QueuedPayment] = []
+        for queued in self._waiting.get(channel_id, ()):
+            if len(batch) == MAX_SHARED - 1:
                 break
-            if one is not mine and one.payment.amount <= left:
-                left = Minor(left - one.payment.amount)
-                taken.append(one)
-                self._taken_on[one.payment.task_id] = channel_id
-        self._leave(channel_id, (mine, *taken))
-        self._being_paid[channel_id] = _sum((mine, *taken))
-        return tuple(taken)
+            if queued is not leader and queued.payment.amount <= balance:
+                balance = Minor(balance - queued.payment.amount)
+                batch.append(queued)
+                self._batched_on[queued.payment.task_id] = channel_id
+        self._leave(channel_id, (leader, *batch))
+        self._batch_total[channel_id] = _sum((leader, *batch))
+        return tuple(batch)
 
     def reserved(self, channel_id: ChannelId, *, in_flight: bool) -> Minor:
-        """Return what will be paid on a channel, beyond what its state shows.
+        """Return the amount queued on a channel but not yet reflected in its state.
 
-        Args:
-            channel_id: The channel.
-            in_flight: Whether its state shows an update in flight.
+        `in_flight` indicates whether the state already includes an in-flight update.
         """
         waiting = _sum(self._waiting.get(channel_id, ()))
         if in_flight:
             return waiting
-        return Minor(waiting + self._being_paid.get(channel_id, 0))
+        return Minor(waiting + self._batch_total.get(channel_id, 0))
 
     def state_saved(self, channel_id: ChannelId) -> None:
-        """Note that the channel's state shows what the current payment pays."""
-        self._being_paid.pop(channel_id, None)
+        """Record that the channel's state now includes the current batch."""
+        self._batch_total.pop(channel_id, None)
 
-    def wake(self, channel_id: ChannelId, taken: Collection[QueuedPayment]) -> None:
-        """Wake the calls whose payments were taken along."""
+    def wake(self, channel_id: ChannelId, batch: Collection[QueuedPayment]) -> None:
+        """Wake the callers whose payments were in the batch."""
         self.state_saved(channel_id)
-        for one in taken:
-            self._taken_on.pop(one.payment.task_id, None)
-            one.awake.set()
+        for queued in batch:
+            self._batched_on.pop(queued.payment.task_id, None)
+            queued.awake.set()
 
     def _leave(self, channel_id: ChannelId, leaving: Collection[QueuedPayment]) -> None:
         queue = self._waiting.pop(channel_id, [])
-        if left := [one for one in queue if one not in leaving]:
-            self._waiting[channel_id] = left
-            left[0].awake.set()
+        if remaining := [queued for queued in queue if queued not in leaving]:
+            self._waiting[channel_id] = remaining
+            remaining[0].awake.set()
 
 
 def _sum(waiting: Iterable[QueuedPayment]) -> Minor:
-    return Minor(sum(one.payment.amount for one in waiting))
+    return Minor(sum(queued.payment.amount for queued in waiting))

@@ -1,4 +1,4 @@
-"""The rules of a channel as a pure state machine: ``(state, change) → state``.
+"""The channel protocol as a pure state machine: ``(state, change) → state``.
 
 It has no I/O, clock or keys. Signatures are `RecoveredSignature` objects, which only
 `zerostate.evidence.ethereum.recover` or a signer makes. The machine checks that the
@@ -7,8 +7,8 @@ right party signed exactly this update. Both parties run the same machine.
 A channel has one update in flight at a time. The payer signs it first, then the payee.
 State 0 opens the channel in the same way.
 
-While a task runs, several states may pay for it. Each contains the total for the task
-so far. One state may also pay for several tasks, if each of them is paid only once.
+A running task may be paid by several states, each containing its cumulative total. One
+state may also pay for a batch of tasks, provided that each is paid only once.
 """
 
 from dataclasses import dataclass, replace
@@ -42,7 +42,7 @@ _NOTHING = Minor(0)
 
 @dataclass(frozen=True, slots=True)
 class Proposed:
-    """An update that only the payer has signed: it is in flight."""
+    """An in-flight update, signed only by the payer."""
 
     update: ChannelUpdate
     payer: RecoveredSignature
@@ -59,24 +59,23 @@ class Agreed:
 
 @dataclass(frozen=True, slots=True)
 class ChannelState:
-    """One channel as one party knows it. Make one with `new_channel`."""
+    """One party's view of a channel. Create it with `new_channel`."""
 
     terms: ChannelTerms
     agreed: Agreed | None = None
-    """The newest update that both parties signed; None until the channel is open."""
+    """The latest co-signed update; None until the channel is open."""
 
     proposed: Proposed | None = None
     """The update in flight, if any."""
 
     life: Life | None = None
-    """Its life on the chain; None for an unfunded channel."""
+    """The on-chain lifecycle; None for an unfunded channel."""
 
     unsynced: bool = False
-    """Restored from a backup, and not compared with the counterparty's state yet."""
+    """Restored from a backup and not yet synced with the counterparty."""
 
     @property
     def channel_id(self) -> ChannelId:
-        """The channel's id."""
         return self.terms.channel_id
 
     @property
@@ -86,25 +85,25 @@ class ChannelState:
 
     @property
     def nonce(self) -> int:
-        """The newest agreed nonce, also of a withdrawal; -1 before the channel is open."""
+        """The latest agreed nonce, including withdrawals; -1 until the channel is open."""
         if self.agreed is None:
             return -1
         return max(self.agreed.update.nonce, self.life.base_nonce if self.life else 0)
 
     @property
     def balance_payer(self) -> Minor:
-        """What the payer can still spend, after the newest agreed update."""
+        """The payer's spendable balance after the latest agreed update."""
         withdrawn = self.life.withdrawn_payer if self.life else 0
         return Minor(self.terms.deposit - withdrawn - self.balance_payee)
 
     @property
     def balance_payee(self) -> Minor:
-        """What the payee has earned in total, after the newest agreed update."""
+        """The payee's total earnings after the latest agreed update."""
         return self.agreed.update.net if self.agreed else Minor(0)
 
     @property
     def exposure(self) -> Minor:
-        """What of that the payee has not withdrawn yet."""
+        """Earnings that the payee has not withdrawn yet."""
         withdrawn = self.life.withdrawn_payee if self.life else 0
         return Minor(max(0, self.balance_payee - withdrawn))
 
@@ -116,7 +115,7 @@ class Propose:
     update: ChannelUpdate
     signature: RecoveredSignature
     paid: Minor = _NOTHING
-    """What earlier updates have paid for the same task."""
+    """Amount that earlier updates paid for the same task."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,11 +142,10 @@ class Supersede:
 
 @dataclass(frozen=True, slots=True)
 class Compare:
-    """Both parties have compared their states."""
+    """The parties have synced their states."""
 
     newer: Agreed | None = None
-    """The counterparty's, if it is newer. Our update in flight is this one, or came too
-    late."""
+    """The counterparty's state if it is newer; it equals or supersedes our in-flight update."""
 
 
 Change = Propose | BindPayee | CounterSign | Supersede | Compare | LifeChange
@@ -167,15 +165,13 @@ def payment_update(
     paid: Minor = _NOTHING,
     others: tuple[TaskPayment, ...] = (),
 ) -> ChannelUpdate:
-    """Return the next update that pays; `apply` checks it.
+    """Build the next payment update; `apply` validates it.
 
     Args:
-        state: The channel.
-        amount: The total for the task, with this payment.
-        task_id: The task.
-        receipt_sha256: The hash of the task's receipt, or of its manifest.
-        paid: What earlier updates have paid for the task.
-        others: Other tasks that it pays for.
+        amount: The task's cumulative total, including this payment.
+        receipt_sha256: Hash of the task's receipt, or of its manifest.
+        paid: Amount that earlier updates paid for the task.
+        others: Other payments in the same batch.
     """
     update = ChannelUpdate(
         state.nonce + 1, _NOTHING, task_id, receipt_sha256, amount, others
@@ -186,16 +182,16 @@ def payment_update(
 def check_next(
     state: ChannelState, update: ChannelUpdate, *, paid: Minor = _NOTHING
 ) -> None:
-    """Check that `update` is a valid next one, apart from its signatures.
+    """Check that `update` is a valid successor of `state`, ignoring signatures.
 
-    `paid` is what earlier updates have paid for the same task.
+    `paid` is the amount that earlier updates paid for the same task.
 
     Raises:
         ChannelFrozenError: The channel is not open.
-        StaleStateError: The nonce is not the next one, or another update is in flight.
-        InsufficientBalanceError: The update pays more than is left.
+        StaleStateError: The nonce is out of sequence, or another update is in flight.
+        InsufficientBalanceError: The update exceeds the payer's balance.
         PriceError: The amount is not positive.
-        PaymentError: The amounts do not add up.
+        PaymentError: The amounts are inconsistent.
     """
     if state.proposed is not None:
         raise StaleStateError(
@@ -203,7 +199,7 @@ def check_next(
         )
     if update.nonce != state.nonce + 1:
         raise StaleStateError(
-            f"nonce {update.nonce} on {state.channel_id}; the next is {state.nonce + 1}"
+            f"unexpected nonce {update.nonce} on {state.channel_id}, expected {state.nonce + 1}"
         )
     if not state.is_open:
         if update != OPENING:
@@ -212,17 +208,19 @@ def check_next(
     _check_takes_payments(state)
     _check_payments(update)
     if update.amount < paid:
-        raise PriceError(f"{update.amount} in all, and {paid} was paid already")
-    more = update.total - paid
-    if more > state.balance_payer:
+        raise PriceError(
+            f"task total of {update.amount} is less than the {paid} already paid"
+        )
+    increment = update.total - paid
+    if increment > state.balance_payer:
         raise InsufficientBalanceError(
-            f"{more} is more than the {state.balance_payer} left on "
+            f"payment of {increment} exceeds the {state.balance_payer} left on "
             f"{state.channel_id}; open a channel with a larger deposit"
         )
-    if update.net != state.balance_payee + more:
+    if update.net != state.balance_payee + increment:
         raise PaymentError(
             f"the payee's balance cannot become {update.net}: it is "
-            f"{state.balance_payee} and the payment is {more}"
+            f"{state.balance_payee} and the payment is {increment}"
         )
 
 
@@ -234,16 +232,18 @@ def restore(
     *,
     unsynced: bool = False,
 ) -> ChannelState:
-    """Return a channel from its stored parts.
+    """Rebuild and verify a channel from its stored fields.
 
     Raises:
-        SignatureError: A stored signature is not the right party's.
+        SignatureError: A stored signature has the wrong signer.
         StaleStateError: The stored proposal does not follow the agreed state.
     """
     state = ChannelState(terms, life=life, unsynced=unsynced)
     if agreed is not None:
         if terms.payee_address is None:
-            raise SignatureError(f"the payee's address on {terms.channel_id} is gone")
+            raise SignatureError(
+                f"the payee's address on {terms.channel_id} is missing"
+            )
         check = partial(_check_signature, state=state, update=agreed.update)
         check("payer", signature=agreed.payer, address=terms.payer_address)
         check("payee", signature=agreed.payee, address=terms.payee_address)
@@ -252,23 +252,25 @@ def restore(
         return state
     agreed_nonce = -1 if agreed is None else agreed.update.nonce
     if proposed.update.nonce <= agreed_nonce:
-        raise StaleStateError(f"nonce {proposed.update.nonce} after {agreed_nonce}")
+        raise StaleStateError(
+            f"proposed nonce {proposed.update.nonce} does not follow agreed nonce {agreed_nonce}"
+        )
     _check_signature(
         "payer", state, proposed.update, proposed.payer, terms.payer_address
     )
     return replace(state, proposed=proposed)
 
 
-def apply(state: ChannelState, change: Change) -> ChannelState:  # noqa: PLR0911  # one case a change
-    """Return the result of `change`. Applying it again changes nothing.
+def apply(state: ChannelState, change: Change) -> ChannelState:  # noqa: PLR0911  # one case per change
+    """Apply `change` to `state`. Idempotent.
 
     Raises:
         ChannelFrozenError: The channel is not open.
-        StaleStateError: The nonce is not the next one, or another update is in flight.
-        InsufficientBalanceError: The update pays more than is left.
+        StaleStateError: The nonce is out of sequence, or another update is in flight.
+        InsufficientBalanceError: The update exceeds the payer's balance.
         PriceError: The amount is not positive.
-        SignatureError: The wrong party signed, or signed something else.
-        PaymentError: The amounts do not add up, or the change comes too early.
+        SignatureError: A signature has the wrong signer or digest.
+        PaymentError: The amounts are inconsistent, or the change is premature.
     """
     match change:
         case Propose():
@@ -290,28 +292,28 @@ def apply(state: ChannelState, change: Change) -> ChannelState:  # noqa: PLR0911
 def _check_takes_payments(state: ChannelState) -> None:
     if state.unsynced:
         raise ChannelFrozenError(
-            f"{state.channel_id} was restored from a backup; nothing is signed on it "
-            "before the counterparty has reported its newest state"
+            f"{state.channel_id} was restored from a backup and is frozen until the "
+            "counterparty has reported its latest state"
         )
     life = state.life
     if life is None or life.takes_payments:
         return
     if life.phase is Phase.OPENING:
         raise ChannelNotFundedError(
-            f"the deposit of {state.channel_id} is not seen on the chain yet; retry"
+            f"the deposit of {state.channel_id} is not confirmed on the chain yet; retry later"
         )
-    why = "a withdrawal is being agreed on" if life.phase is Phase.OPEN else life.phase
-    raise ChannelFrozenError(f"{state.channel_id} accepts no payments now: {why}")
+    reason = "a withdrawal is in progress" if life.phase is Phase.OPEN else life.phase
+    raise ChannelFrozenError(f"{state.channel_id} accepts no payments now: {reason}")
 
 
 def _check_payments(update: ChannelUpdate) -> None:
     if not update.payments:
-        raise PaymentError("a payment names a task and its receipt")
-    for one in update.payments:
-        if one.amount <= 0:
-            raise PriceError(f"an amount of {one.amount}; only positive amounts pay")
-        if not one.receipt_sha256:
-            raise PaymentError("a payment names a task and its receipt")
+        raise PaymentError("a payment must reference a task and its receipt")
+    for payment in update.payments:
+        if payment.amount <= 0:
+            raise PriceError(f"payment amount must be positive, got {payment.amount}")
+        if not payment.receipt_sha256:
+            raise PaymentError("a payment must reference a task and its receipt")
 
 
 def _propose(state: ChannelState, change: Propose) -> ChannelState:
@@ -329,9 +331,11 @@ def _bind_payee(state: ChannelState, change: BindPayee) -> ChannelState:
     if state.terms == change.terms:
         return state
     if state.terms.payee_address is not None:
-        raise PaymentError(f"the payee's address on {state.channel_id} is fixed")
+        raise PaymentError(
+            f"the payee's address on {state.channel_id} cannot be changed"
+        )
     if change.terms.channel_id != state.channel_id:
-        raise PaymentError(f"the terms are not those of {state.channel_id}")
+        raise PaymentError(f"the terms do not match {state.channel_id}")
     return replace(state, terms=change.terms)
 
 
@@ -339,7 +343,7 @@ def _counter_sign(state: ChannelState, change: CounterSign) -> ChannelState:
     if state.proposed is None:
         if state.agreed is not None and state.agreed.payee == change.signature:
             return state
-        raise StaleStateError(f"nothing is in flight on {state.channel_id}")
+        raise StaleStateError(f"no update is in flight on {state.channel_id}")
     if state.terms.payee_address is None:
         raise PaymentError(f"the payee's address on {state.channel_id} is not known")
     update = state.proposed.update
@@ -352,7 +356,9 @@ def _counter_sign(state: ChannelState, change: CounterSign) -> ChannelState:
 
 def _advance(state: ChannelState, change: LifeChange) -> ChannelState:
     if state.life is None:
-        raise PaymentError(f"{state.channel_id} is unfunded: there is no deposit")
+        raise PaymentError(
+            f"{state.channel_id} is unfunded and has no on-chain lifecycle"
+        )
     state = replace(state, life=advance(state.life, change))
     if isinstance(change, Withdraw):
         return _superseded(state, change.nonce)
@@ -376,6 +382,6 @@ def _check_signature(
     address: EthAddress,
 ) -> None:
     if signature.digest != state_digest(state.terms, update):
-        raise SignatureError(f"the {role} signed something other than this update")
+        raise SignatureError(f"the {role}'s signature does not cover this update")
     if signature.signer != address:
         raise SignatureError(f"signed by {signature.signer}; the {role} is {address}")

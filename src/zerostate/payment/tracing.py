@@ -1,8 +1,8 @@
-"""The spans of the payment layer: a typed method for each.
+"""Typed span helpers for the payment layer.
 
-The only amount that is recorded is the payment's own: no balances, deposits,
-withdrawals or keys. The co-signed state is in the event ``payment.state``, so that a
-reader of the trace can verify the payment.
+Only the payment amount is recorded, never balances, deposits, withdrawals or keys. The
+``payment.state`` event contains the co-signed state, so that the payment can be
+verified from the trace.
 """
 
 from collections.abc import Iterator, Sequence
@@ -20,7 +20,7 @@ from zerostate.telemetry.spans import LayerTracer
 from zerostate.units import Minor
 
 MAX_LINKS: Final = 128
-"""Payments that one span links to: OpenTelemetry's default limit of links."""
+"""Maximum payments linked from one span: OpenTelemetry's default link limit."""
 
 ChainOperation = Literal[
     "open_channel",
@@ -38,12 +38,11 @@ _SCHEME: Final = "eip712-secp256k1"
 
 
 class PaidTask(NamedTuple):
-    """A paid task, and its place in a trace."""
+    """A paid task and the trace context of its payment."""
 
     task_id: TaskId
     traceparent: str
-    """W3C Trace Context of the span in which this peer paid, or accepted the payment;
-    empty if that was not recorded."""
+    """W3C ``traceparent`` of the span that made or accepted the payment; may be empty."""
 
 
 class Block(Protocol):
@@ -51,23 +50,23 @@ class Block(Protocol):
 
     @property
     def number(self) -> int:
-        """Its number."""
+        """The block number."""
 
 
 class ConfirmedTransaction(Protocol):
-    """A transaction in a block."""
+    """A mined transaction."""
 
     @property
     def tx_hash(self) -> str:
-        """Its hash."""
+        """The transaction hash."""
 
     @property
     def block(self) -> Block:
-        """The block."""
+        """The containing block."""
 
     @property
     def gas_used(self) -> int:
-        """The gas that it took."""
+        """The gas consumed."""
 
 
 PaymentSpan = Span
@@ -75,7 +74,7 @@ PaymentSpan = Span
 
 
 class PaymentTracer(LayerTracer):
-    """Opens the spans of the payment layer."""
+    """Tracer for the payment layer."""
 
     def __init__(self, provider: TracerProvider | None = None) -> None:
         super().__init__("payment", provider)
@@ -83,9 +82,10 @@ class PaymentTracer(LayerTracer):
     def trace_payment_flow(
         self, task_id: TaskId, peer_id: PeerId, *, within: TraceCarrier | None = None
     ) -> AbstractContextManager[Span]:
-        """``payment.flow``: everything to pay `peer_id` for one task.
+        """Start a ``payment.flow`` span, which covers paying `peer_id` for one task.
 
-        `within` is the task's trace, if it is paid later; by default, the current one.
+        `within` is the task's trace context for a deferred payment; it defaults to the
+        current context.
         """
         return self.span(
             spans.PAYMENT_FLOW,
@@ -96,25 +96,24 @@ class PaymentTracer(LayerTracer):
     def trace_open_channel(
         self, peer_id: PeerId, channel_id: ChannelId | None = None
     ) -> AbstractContextManager[Span]:
-        """``payment.channel.open``: propose a channel until its deposit is confirmed.
+        """Start a ``payment.channel.open`` span, from proposal to confirmed deposit.
 
-        If you open this around
-        `zerostate.payment.channels.ChannelManager.open_channel`, when the channel has
-        no id yet, that call opens no span of its own.
+        If it wraps `zerostate.payment.channels.ChannelManager.open_channel` before the
+        channel has an id, that call reuses it instead of starting another.
         """
         return self.span(
             spans.PAYMENT_CHANNEL_OPEN,
-            _of_channel(channel_id, peer_id),
+            _channel_attributes(channel_id, peer_id),
             adopts=True,
         )
 
     def trace_payment(
         self, channel_id: ChannelId, amount: Minor, nonce: int | None, task_id: TaskId
     ) -> AbstractContextManager[Span]:
-        """``payment.transaction``: propose a payment until it is countersigned.
+        """Start a ``payment.transaction`` span, from proposal to countersignature.
 
-        Payments that share a state have a span each, which starts when they begin to
-        wait. Their nonce is recorded later with `record_nonce`.
+        Each payment in a batch has its own span, which starts when it is queued. Set
+        the nonce later with `record_nonce`.
         """
         return self.span(
             spans.PAYMENT_TRANSACTION,
@@ -133,29 +132,29 @@ class PaymentTracer(LayerTracer):
         return TraceCarrier.inject().traceparent or None
 
     def told_within(self, carrier: TraceCarrier) -> AbstractContextManager[None]:
-        """Make `carrier`'s span current in the block, so that messages are sent for it.
+        """Activate `carrier`'s span, so that outgoing messages propagate its context.
 
-        Does nothing if it is current already, or empty.
+        Does nothing if the carrier is empty or already current.
         """
         if carrier.traceparent in {"", TraceCarrier.inject().traceparent}:
             return nullcontext()
         return _within(carrier.extract())
 
     def aside(self) -> AbstractContextManager[None]:
-        """Make the span that is current now the current one again, inside the block."""
+        """Capture the current context, and return a context manager that reactivates it."""
         return _within(get_current())
 
     def trace_channel_update(
         self, channel_id: ChannelId, nonce: int
     ) -> AbstractContextManager[Span]:
-        """``payment.channel.update``: countersign a state and save it."""
+        """Start a ``payment.channel.update`` span for countersigning and saving a state."""
         return self.span(
             spans.PAYMENT_CHANNEL_UPDATE,
             {attr.CHANNEL_ID: channel_id, attr.PAYMENT_NONCE: nonce},
         )
 
     def trace_signature(self, channel_id: ChannelId) -> AbstractContextManager[Span]:
-        """``payment.signature.sign``: sign a state."""
+        """Start a ``payment.signature.sign`` span."""
         return self.span(
             spans.PAYMENT_SIGN,
             {attr.CHANNEL_ID: channel_id, attr.SIGNATURE_SCHEME: _SCHEME},
@@ -164,7 +163,7 @@ class PaymentTracer(LayerTracer):
     def trace_signature_verification(
         self, channel_id: ChannelId
     ) -> AbstractContextManager[Span]:
-        """``payment.signature.verify``: check who signed a state."""
+        """Start a ``payment.signature.verify`` span."""
         return self.span(
             spans.PAYMENT_SIGNATURE_VERIFY,
             {attr.CHANNEL_ID: channel_id, attr.SIGNATURE_SCHEME: _SCHEME},
@@ -176,9 +175,9 @@ class PaymentTracer(LayerTracer):
         task_id: TaskId,
         within: TraceCarrier | None = None,
     ) -> AbstractContextManager[Span]:
-        """``payment.verify``: check a payment against receipt and signatures.
+        """Start a ``payment.verify`` span for checking a payment's receipt and signatures.
 
-        `within` is the payment's span, if it shares a state with the current one.
+        `within` is the parent context of another payment in the same batch.
         """
         return self.span(
             spans.PAYMENT_VERIFY,
@@ -189,7 +188,7 @@ class PaymentTracer(LayerTracer):
     def trace_withdrawal(
         self, channel_id: ChannelId, peer_id: PeerId
     ) -> AbstractContextManager[Span]:
-        """``payment.channel.withdraw``: agree on a withdrawal until it is paid out."""
+        """Start a ``payment.channel.withdraw`` span, from proposal to payout."""
         return self.span(
             spans.PAYMENT_CHANNEL_WITHDRAW,
             {attr.CHANNEL_ID: channel_id, attr.PEER_ID: peer_id},
@@ -198,24 +197,24 @@ class PaymentTracer(LayerTracer):
     def trace_close_channel(
         self, channel_id: ChannelId, peer_id: PeerId | None = None
     ) -> AbstractContextManager[Span]:
-        """``payment.channel.close``: agree on a final state, or start to close alone.
+        """Start a ``payment.channel.close`` span for a cooperative or unilateral close.
 
-        If you open this around `zerostate.payment.channels.ChannelManager.close`, that
-        call opens no span of its own.
+        If it wraps `zerostate.payment.channels.ChannelManager.close`, that call reuses
+        it instead of starting another.
         """
         return self.span(
             spans.PAYMENT_CHANNEL_CLOSE,
-            _of_channel(channel_id, peer_id),
+            _channel_attributes(channel_id, peer_id),
             adopts=True,
         )
 
     def trace_settlement(
         self, channel_id: ChannelId, peer_id: PeerId, paid: Sequence[PaidTask] = ()
     ) -> AbstractContextManager[Span]:
-        """``payment.channel.settle``: settle a channel on the chain.
+        """Start a ``payment.channel.settle`` span for an on-chain settlement.
 
-        A trace of its own, because it settles many tasks. It links to the first
-        `MAX_LINKS` of `paid`; `trace_settled_batch` is for the rest.
+        It is a root span, because it settles many tasks. It links to the first
+        `MAX_LINKS` of `paid`; use `trace_settled_batch` for the rest.
         """
         batch = paid[:MAX_LINKS]
         return self.span(
@@ -232,13 +231,15 @@ class PaymentTracer(LayerTracer):
     def trace_settled_batch(
         self, channel_id: ChannelId, paid: Sequence[PaidTask]
     ) -> AbstractContextManager[Span]:
-        """``payment.batch.settle``: record at most `MAX_LINKS` more tasks as settled.
+        """Start a ``payment.batch.settle`` span that links to further settled tasks.
 
         Raises:
-            ValueError: There are more.
+            ValueError: `paid` has more than `MAX_LINKS` entries.
         """
         if len(paid) > MAX_LINKS:
-            raise ValueError(f"{len(paid)} payments; a span links to {MAX_LINKS}")
+            raise ValueError(
+                f"a span can link to at most {MAX_LINKS} payments, got {len(paid)}"
+            )
         return self.span(
             spans.PAYMENT_BATCH_SETTLE,
             {attr.CHANNEL_ID: channel_id, attr.PAYMENT_SETTLED_PAYMENTS: len(paid)},
@@ -248,9 +249,9 @@ class PaymentTracer(LayerTracer):
     def trace_dispute(
         self, channel_id: ChannelId, *, closing_nonce: int, nonce: int
     ) -> AbstractContextManager[Span]:
-        """``payment.dispute``: answer a close by `closing_nonce` with state `nonce`.
+        """Start a ``payment.dispute`` span for challenging `closing_nonce` with `nonce`.
 
-        A trace of its own, because another party caused it.
+        It is a root span, because the counterparty triggers it.
         """
         return self.span(
             spans.PAYMENT_DISPUTE,
@@ -269,12 +270,9 @@ class PaymentTracer(LayerTracer):
         chain_id: int,
         channel_id: ChannelId | None = None,
     ) -> AbstractContextManager[Span]:
-        """``payment.chain.<operation>``: send a transaction and wait for it (CLIENT).
+        """Start a ``payment.chain.<operation>`` CLIENT span for a transaction.
 
-        Args:
-            operation: The operation of the contract.
-            chain_id: The chain's id.
-            channel_id: None if it concerns an account.
+        `channel_id` is None for account-level operations.
         """
         attributes: dict[str, str | int] = {
             attr.PAYMENT_CHAIN_OPERATION: operation,
@@ -289,7 +287,7 @@ class PaymentTracer(LayerTracer):
         span.set_attribute(attr.PAYMENT_NONCE, nonce)
 
     def record_close(self, span: Span, *, nonce: int, cooperative: bool) -> None:
-        """Record the final nonce of a channel, and whether both parties signed the end."""
+        """Record a channel's final nonce, and whether the close was cooperative."""
         span.set_attributes(
             {attr.PAYMENT_NONCE: nonce, attr.PAYMENT_COOPERATIVE: cooperative}
         )
@@ -318,7 +316,7 @@ class PaymentTracer(LayerTracer):
     def record_confirmed(self, span: Span, receipt: ConfirmedTransaction) -> None:
         """Record the block and the cost of a transaction.
 
-        Its hash may differ from the one that was sent first.
+        The hash may differ from the original one after a fee bump.
         """
         span.set_attributes(
             {
@@ -353,7 +351,9 @@ def _within(context: Context) -> Iterator[None]:
         detach(token)
 
 
-def _of_channel(channel_id: ChannelId | None, peer_id: PeerId | None) -> dict[str, str]:
+def _channel_attributes(
+    channel_id: ChannelId | None, peer_id: PeerId | None
+) -> dict[str, str]:
     pairs = ((attr.CHANNEL_ID, channel_id), (attr.PEER_ID, peer_id))
     return {key: value for key, value in pairs if value is not None}
 

@@ -1,4 +1,4 @@
-"""Bodies of the messages between the two parties of a channel."""
+"""Message bodies of the channel protocol. Decoders raise `WireError` on malformed input."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -39,17 +39,15 @@ CHANNEL_WITHDRAW: Final = "channel_withdraw"
 """Message type: propose a partial withdrawal."""
 
 CHANNEL_REQUEST: Final = "channel_request"
-"""Message type: ask the payer to propose one of these."""
+"""Message type: request that the payer propose a close or a withdrawal."""
 
 CHANNEL_SYNC: Final = "channel_sync"
-"""Message type: compare the newest states."""
+"""Message type: compare the latest states."""
 
 CHANNEL_ID_BYTES: Final = 32
-"""Length of a channel's id."""
 
 MAX_BODY_BYTES: Final = MAX_STATE_BYTES + 64 * MAX_SHARED
-"""Largest body that is parsed: one state and, for payments, the trace context of each
-task."""
+"""Maximum body size: one state plus, for payments, a trace context per task."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +65,7 @@ class Opening:
 
 
 class RequestKind(IntEnum):
-    """What a payee can ask its payer for."""
+    """Operations that a payee can request from its payer."""
 
     CLOSE = 1
     WITHDRAW = 2
@@ -98,7 +96,6 @@ M = TypeVar("M", bound=_Message)
 
 
 def encode_channel_open(opening: Opening) -> bytes:
-    """Return the body of ``channel_open``."""
     return pb.ChannelOpen(
         proposal=opening.proposal,
         deposit_payee=opening.deposit_payee,
@@ -108,7 +105,6 @@ def encode_channel_open(opening: Opening) -> bytes:
 
 
 def decode_channel_open(body: bytes) -> Opening:
-    """Return the proposal in it, or raise `WireError`."""
     message = _parse(pb.ChannelOpen, body)
     return Opening(
         message.proposal,
@@ -119,20 +115,17 @@ def decode_channel_open(body: bytes) -> Opening:
 
 
 def encode_channel_opened(state: bytes) -> bytes:
-    """Return the body of the reply to ``channel_open``."""
     return pb.ChannelOpened(state=state).SerializeToString()
 
 
 def decode_channel_opened(body: bytes) -> bytes:
-    """Return the state in it, or raise `WireError`."""
     return _parse(pb.ChannelOpened, body).state
 
 
 def encode_payment_update(proposal: bytes, traceparents: Sequence[str] = ()) -> bytes:
-    """Return the body of ``payment_update``.
+    """Encode a ``payment_update`` body.
 
-    `traceparents` are those of the tasks that it pays for, if there are several. An
-    empty one means that its task is not traced.
+    `traceparents` has one entry per task in a batch, empty if that task is not traced.
     """
     return pb.PaymentUpdate(
         proposal=proposal, traceparents=traceparents
@@ -140,7 +133,6 @@ def encode_payment_update(proposal: bytes, traceparents: Sequence[str] = ()) -> 
 
 
 def decode_payment_update(body: bytes) -> bytes:
-    """Return the proposal in it, or raise `WireError`."""
     return _parse(pb.PaymentUpdate, body).proposal
 
 
@@ -153,46 +145,38 @@ def traceparents_of(body: bytes) -> tuple[str, ...]:
 
 
 def encode_payment_accepted(state: bytes) -> bytes:
-    """Return the body of the reply to ``payment_update``."""
     return pb.PaymentAccepted(state=state).SerializeToString()
 
 
 def decode_payment_accepted(body: bytes) -> bytes:
-    """Return the state in it, or raise `WireError`."""
     return _parse(pb.PaymentAccepted, body).state
 
 
 def encode_channel_funded(channel_id: ChannelId) -> bytes:
-    """Return the body of ``channel_funded``."""
     return pb.ChannelFunded(channel_id=channel_id_bytes(channel_id)).SerializeToString()
 
 
 def decode_channel_funded(body: bytes) -> ChannelId:
-    """Return the channel in it, or raise `WireError`."""
     return _channel_id(_parse(pb.ChannelFunded, body).channel_id)
 
 
 def encode_funded_seen(channel_id: ChannelId) -> bytes:
-    """Return the body of the reply to ``channel_funded``."""
     return pb.ChannelFundedSeen(
         channel_id=channel_id_bytes(channel_id)
     ).SerializeToString()
 
 
 def decode_funded_seen(body: bytes) -> ChannelId:
-    """Return the channel in it, or raise `WireError`."""
     return _channel_id(_parse(pb.ChannelFundedSeen, body).channel_id)
 
 
 def encode_channel_close(channel_id: ChannelId, proposal: SignedFinal) -> bytes:
-    """Return the body of ``channel_close``."""
     return pb.ChannelClose(
         channel_id=channel_id_bytes(channel_id), proposal=final_message(proposal)
     ).SerializeToString()
 
 
 def decode_channel_close(body: bytes) -> tuple[ChannelId, SignedFinal]:
-    """Return the final state in it, or raise `WireError`."""
     message = _parse(pb.ChannelClose, body)
     proposal = final_of(message.proposal)
     _check_nonce(proposal.final.nonce)
@@ -200,43 +184,36 @@ def decode_channel_close(body: bytes) -> tuple[ChannelId, SignedFinal]:
 
 
 def encode_channel_closed(final: SignedFinal) -> bytes:
-    """Return the body of the reply to ``channel_close``."""
     return pb.ChannelClosed(final=final_message(final)).SerializeToString()
 
 
 def decode_channel_closed(body: bytes) -> SignedFinal:
-    """Return the final state in it, or raise `WireError`."""
     return final_of(_parse(pb.ChannelClosed, body).final)
 
 
-def encode_channel_withdraw(channel_id: ChannelId, part: SignedWithdrawal) -> bytes:
-    """Return the body of ``channel_withdraw``."""
+def encode_channel_withdraw(channel_id: ChannelId, signed: SignedWithdrawal) -> bytes:
     return pb.ChannelWithdraw(
-        channel_id=channel_id_bytes(channel_id), proposal=withdrawal_message(part)
+        channel_id=channel_id_bytes(channel_id), proposal=withdrawal_message(signed)
     ).SerializeToString()
 
 
 def decode_channel_withdraw(body: bytes) -> tuple[ChannelId, SignedWithdrawal]:
-    """Return the withdrawal in it, or raise `WireError`."""
     message = _parse(pb.ChannelWithdraw, body)
     proposal = withdrawal_of(message.proposal)
     _check_nonce(proposal.withdrawal.nonce)
     return _channel_id(message.channel_id), proposal
 
 
-def encode_channel_withdrawn(part: SignedWithdrawal) -> bytes:
-    """Return the body of the reply to ``channel_withdraw``."""
-    message = withdrawal_message(part)
+def encode_channel_withdrawn(signed: SignedWithdrawal) -> bytes:
+    message = withdrawal_message(signed)
     return pb.ChannelWithdrawn(withdrawal=message).SerializeToString()
 
 
 def decode_channel_withdrawn(body: bytes) -> SignedWithdrawal:
-    """Return the withdrawal in it, or raise `WireError`."""
     return withdrawal_of(_parse(pb.ChannelWithdrawn, body).withdrawal)
 
 
 def encode_channel_request(request: ChannelRequest) -> bytes:
-    """Return the body of ``channel_request``."""
     return pb.ChannelRequest(
         channel_id=channel_id_bytes(request.channel_id),
         wish=_REQUEST_KINDS[request.kind],
@@ -246,12 +223,11 @@ def encode_channel_request(request: ChannelRequest) -> bytes:
 
 
 def decode_channel_request(body: bytes) -> ChannelRequest:
-    """Return the request in it, or raise `WireError`."""
     message = _parse(pb.ChannelRequest, body)
     try:
         kind = RequestKind(message.wish)
     except ValueError as exc:
-        raise WireError(f"asks for {message.wish}, which is unknown") from exc
+        raise WireError(f"unknown channel request kind {message.wish}") from exc
     return ChannelRequest(
         _channel_id(message.channel_id),
         kind,
@@ -261,56 +237,53 @@ def decode_channel_request(body: bytes) -> ChannelRequest:
 
 
 def encode_channel_requested(channel_id: ChannelId) -> bytes:
-    """Return the body of the reply to ``channel_request``."""
     return pb.ChannelRequested(
         channel_id=channel_id_bytes(channel_id)
     ).SerializeToString()
 
 
 def encode_channel_sync(channel_id: ChannelId, state: bytes) -> bytes:
-    """Return the body of ``channel_sync``."""
     return pb.ChannelSync(
         channel_id=channel_id_bytes(channel_id), state=state
     ).SerializeToString()
 
 
 def decode_channel_sync(body: bytes) -> tuple[ChannelId, bytes]:
-    """Return the channel and the payer's newest state, or raise `WireError`."""
+    """Return the channel id and the payer's latest state."""
     message = _parse(pb.ChannelSync, body)
     return _channel_id(message.channel_id), message.state
 
 
 def encode_channel_synced(state: bytes, *, ending: bool) -> bytes:
-    """Return the body of the reply to ``channel_sync``."""
     return pb.ChannelSynced(state=state, ending=ending).SerializeToString()
 
 
 def decode_channel_synced(body: bytes) -> tuple[bytes, bool]:
-    """Return the payee's newest state, and whether the payee has stopped signing."""
+    """Return the payee's latest state, and whether the payee has stopped signing."""
     message = _parse(pb.ChannelSynced, body)
     return message.state, message.ending
 
 
 def _check_nonce(nonce: int) -> None:
-    # The contract has 64 bits for it, and the store and spans have 63.
+    # The contract stores 64-bit nonces, but SQLite and span attributes allow only 63.
     if nonce > MAX_AMOUNT:
-        raise WireError(f"nonce {nonce}; the highest is {MAX_AMOUNT}")
+        raise WireError(f"nonce must be at most {MAX_AMOUNT}, got {nonce}")
 
 
 def _channel_id(raw: bytes) -> ChannelId:
     if len(raw) != CHANNEL_ID_BYTES:
-        raise WireError(f"a channel id of {len(raw)} bytes, not {CHANNEL_ID_BYTES}")
+        raise WireError(f"channel id must be {CHANNEL_ID_BYTES} bytes, got {len(raw)}")
     return ChannelId("0x" + raw.hex())
 
 
 def _parse(kind: type[M], body: bytes) -> M:
     name = kind.__name__
     if len(body) > MAX_BODY_BYTES:
-        raise WireError(f"{name} of {len(body)} bytes; the limit is {MAX_BODY_BYTES}")
+        raise WireError(f"{name} has {len(body)} bytes; the limit is {MAX_BODY_BYTES}")
     try:
         message = kind.FromString(body)
     except DecodeError as exc:
-        raise WireError(f"not a {name}") from exc
+        raise WireError(f"cannot decode {name} message") from exc
     if not isinstance(message, kind):
-        raise TypeError(f"{kind} made a {type(message)}")
+        raise TypeError(f"expected {kind}, got {type(message)}")
     return message

@@ -1,7 +1,7 @@
-"""Access to a blockchain: questions, transactions, events.
+"""Blockchain client: queries, transactions and events.
 
-`zerostate.payment.chain.account.open_chain` yields a `Chain`. Only the package `_web3`
-knows the library that speaks JSON-RPC.
+`zerostate.payment.chain.account.open_chain` yields a `Chain`. Only the `_web3` package
+depends on the JSON-RPC library.
 """
 
 from zerostate.payment.chain.config import ChainConfig as ChainConfig

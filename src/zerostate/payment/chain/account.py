@@ -1,4 +1,4 @@
-"""This peer's account on the chain: sends transactions to the channel contract."""
+"""Chain connections, and traced transactions from this peer's account."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
@@ -21,21 +21,20 @@ if TYPE_CHECKING:
 
 
 OpensChain = Callable[[ChainConfig, EthKey], AbstractAsyncContextManager[Chain]]
-"""Connects to a chain, as `open_chain` does."""
+"""A factory with the signature of `open_chain`."""
 
 
 @asynccontextmanager
 async def open_chain(config: ChainConfig, key: EthKey) -> AsyncIterator[Chain]:
     """Connect to the chain of `config` with the account of `key`.
 
-    Transactions that an earlier process sent, and that are not in a block yet, are sent
-    again first. The first call in a process takes some seconds, in another thread.
+    Pending transactions from a previous process are resent first. The first call in a
+    process spends a few seconds importing web3 in a worker thread.
 
     Raises:
-        ChainUnreachableError: The node does not answer.
-        ChainError: It is not a node, or the contract is not ours.
-        StoreError: The journal of sent transactions cannot be used, or another process
-            has it open.
+        ChainUnreachableError: The RPC node does not respond.
+        ChainError: The endpoint is not an RPC node, or the contract code differs.
+        StoreError: The transaction journal is unreadable or locked by another process.
     """
     module: ModuleType = await trio.to_thread.run_sync(
         import_module, "zerostate.payment.chain._web3"
@@ -52,18 +51,15 @@ async def defer_chain(
     chain_id: int,
     opens: OpensChain = open_chain,
 ) -> AsyncIterator[Chain]:
-    """Yield a chain that connects when one of its methods is first called.
+    """Yield a `Chain` proxy that connects on first use.
 
-    Connecting costs a second of processor time, which delays the start of a peer and is
-    wasted on one that never pays. If it fails, the method raises what `open_chain`
-    raises, or ChainError for another chain, and the next call tries again.
+    Connecting costs a second of CPU time, which delays startup and is wasted on a peer
+    that never pays. If it fails, the called method raises the same errors as
+    `open_chain` (or ChainError if the chain id is not `chain_id`), and the next call
+    retries.
 
-    Args:
-        config: How to connect; names the contract.
-        key: The account's key.
-        chain_id: The id that the chain must have.
-        opens: Connects. It may not leave a nursery or cancel scope open: any task may
-            be the first to call a method.
+    `opens` must not leave a nursery or cancel scope open, because any task may make the
+    first call.
     """
     async with AsyncExitStack() as connection:
         yield cast("Chain", _DeferredChain(config, key, chain_id, connection, opens))
@@ -71,7 +67,7 @@ async def defer_chain(
 
 @final
 class _DeferredChain:
-    """Forwards each call to a `Chain` that it connects to first, if necessary."""
+    """Proxy that connects lazily and forwards each call to a `Chain`."""
 
     def __init__(
         self,
@@ -92,7 +88,7 @@ class _DeferredChain:
 
     @property
     def contract(self) -> EthAddress:
-        """The channel contract; until the chain is connected, the configured one."""
+        """The channel contract address, taken from the config until connected."""
         return self._config.contract if self._chain is None else self._chain.contract
 
     def __getattr__(self, name: str) -> Callable[..., Awaitable[object]]:
@@ -114,9 +110,9 @@ class _DeferredChain:
                     )
                     if chain.chain_id != self.chain_id:
                         raise ChainError(
-                            f"the node is of chain {chain.chain_id}, and payment is set "
-                            f"up for chain {self.chain_id}: correct payment.chain_id or "
-                            "chain.url"
+                            f"RPC node is on chain {chain.chain_id}, but payments are "
+                            f"configured for chain {self.chain_id}; check "
+                            "payment.chain_id and chain.url"
                         )
                     self._connection.push_async_exit(opening.pop_all())
                     self._chain = chain
@@ -125,15 +121,15 @@ class _DeferredChain:
 
 @final
 class Account:
-    """Sends transactions and waits until they are confirmed, each in a CLIENT span.
+    """Wrapper that sends a transaction and awaits confirmation in a CLIENT span.
 
-    Arguments and errors are those of the same method of `Chain`, and those of its
-    `confirm`. After NotConfirmedError, ChainUnreachableError or cancellation, the
-    transaction may have been sent, and is then sent until it is in a block: look at the
-    channel before calling again.
+    Arguments and errors match the corresponding `Chain` method and `Chain.confirm`.
+    After NotConfirmedError, ChainUnreachableError or cancellation the transaction may
+    have been sent, in which case it is resent until mined; check the channel's on-chain
+    state before retrying.
 
     Attributes:
-        chain: For reading, which needs no span.
+        chain: The underlying client, for untraced reads.
     """
 
     def __init__(self, chain: Chain, tracer: PaymentTracer) -> None:
@@ -150,7 +146,6 @@ class Account:
         salt: bytes,
         window_s: int,
     ) -> TxReceipt:
-        """Open a channel as its payer, with `deposit` from this account."""
         sending = self.chain.open_channel(
             channel_id,
             payee=payee,
@@ -159,14 +154,13 @@ class Account:
             salt=salt,
             window_s=window_s,
         )
-        return await self._done("open_channel", channel_id, sending)
+        return await self._transact("open_channel", channel_id, sending)
 
     async def deposit(
         self, channel_id: ChannelId, amount: Minor, *, total: Minor
     ) -> TxReceipt:
-        """Add `amount` to this account's deposit, which must then be `total`."""
         sending = self.chain.deposit(channel_id, amount, total=total)
-        return await self._done("deposit", channel_id, sending)
+        return await self._transact("deposit", channel_id, sending)
 
     async def withdraw(
         self,
@@ -176,14 +170,13 @@ class Account:
         payer_signature: bytes,
         payee_signature: bytes,
     ) -> TxReceipt:
-        """Pay out a part that both parties signed for."""
         sending = self.chain.withdraw(
             channel_id,
             withdrawal,
             payer_signature=payer_signature,
             payee_signature=payee_signature,
         )
-        return await self._done("withdraw", channel_id, sending)
+        return await self._transact("withdraw", channel_id, sending)
 
     async def close(
         self,
@@ -193,36 +186,31 @@ class Account:
         payer_signature: bytes,
         payee_signature: bytes,
     ) -> TxReceipt:
-        """Settle immediately with a final state that both parties signed."""
         sending = self.chain.close(
             channel_id,
             final,
             payer_signature=payer_signature,
             payee_signature=payee_signature,
         )
-        return await self._done("close", channel_id, sending)
+        return await self._transact("close", channel_id, sending)
 
     async def start_close(
         self, channel_id: ChannelId, state: CosignedState
     ) -> TxReceipt:
-        """Close alone with the newest state; starts the challenge window."""
         sending = self.chain.start_close(channel_id, state)
-        return await self._done("start_close", channel_id, sending)
+        return await self._transact("start_close", channel_id, sending)
 
     async def challenge(self, channel_id: ChannelId, state: CosignedState) -> TxReceipt:
-        """Answer a close with a newer state."""
         sending = self.chain.challenge(channel_id, state)
-        return await self._done("challenge", channel_id, sending)
+        return await self._transact("challenge", channel_id, sending)
 
     async def settle(self, channel_id: ChannelId) -> TxReceipt:
-        """Settle a channel that one party closed, after its challenge window."""
-        return await self._done("settle", channel_id, self.chain.settle(channel_id))
+        return await self._transact("settle", channel_id, self.chain.settle(channel_id))
 
     async def claim(self, receiver: EthAddress | None = None) -> TxReceipt:
-        """Send all that the contract owes this account to `receiver`, or here."""
-        return await self._done("claim", None, self.chain.claim(receiver))
+        return await self._transact("claim", None, self.chain.claim(receiver))
 
-    async def _done(
+    async def _transact(
         self,
         operation: ChainOperation,
         channel_id: ChannelId | None,

@@ -1,4 +1,4 @@
-"""How a peer reaches its chain, and how that is written in a settings file."""
+"""Chain connection settings and their validation."""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -15,77 +15,74 @@ LOCAL_CHAIN_ID: Final = 31337
 """The chain id of local development chains (anvil's and hardhat's default)."""
 
 JOURNAL_FILE: Final = "transactions.db"
-"""Name of the journal of sent transactions in the data directory."""
+"""File name of the transaction journal in the data directory."""
 
 FULL_NODE_BLOCKS: Final = 127
-"""Blocks behind the newest whose state every node has."""
+"""Number of recent blocks whose state a non-archive node retains."""
 
 GWEI: Final = 1_000_000_000
 """Wei in a gwei, the usual unit of fees."""
 
 MAX_CHAIN_ID: Final = 2**53 - 1
-"""Largest chain id: JSON numbers are exact up to here in every language."""
+"""Largest integer that every JSON implementation represents exactly."""
 
 _ADDRESS: Final = re.compile(r"0x[0-9a-fA-F]{40}")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChainConfig:
-    """How a peer reaches its chain, and what it spends there at most.
+    """Chain connection settings and fee limits.
 
     Raises:
-        ConfigError: Lists every field that cannot be used.
+        ConfigError: Lists every invalid field.
     """
 
     data_dir: Path
-    """Directory of the journal of sent transactions; must exist."""
+    """Directory of the transaction journal; must exist."""
 
     url: str = field(repr=False)
-    """JSON-RPC endpoint of a node, http or https. May hold a secret: never shown."""
+    """HTTP or HTTPS JSON-RPC endpoint. Never displayed, because it may contain a secret."""
 
     contract: EthAddress = ZERO_ADDRESS
-    """The channel contract; the zero address while there is none."""
+    """Address of the channel contract; the zero address if none is deployed."""
 
     confirmations: int = 12
-    """Blocks, its own included, after which a transaction is confirmed (1 to 256). 1
-    for a chain without reorganisations, such as the development chain. Above 127, the
-    node must be an archive node."""
+    """Confirmations required for a transaction, including its own block (1 to 256). Use
+    1 for a chain without reorgs, such as the development chain. Values above 127
+    require an archive node."""
 
     request_timeout_s: float = 10.0
-    """Longest wait for one answer of the node, in seconds."""
+    """Timeout of one RPC request, in seconds."""
 
     confirm_timeout_s: float = 600.0
-    """Longest wait for a confirmation, in seconds; 12 blocks take about 150."""
+    """Confirmation timeout, in seconds; 12 blocks take about 150 s."""
 
     poll_s: float = 1.0
-    """Time between requests while waiting for the chain, in seconds."""
+    """Polling interval while waiting for the chain, in seconds."""
 
     stuck_after_s: float = 60.0
-    """How long a transaction may be in no block until it is sent with a higher fee, in
-    seconds: five blocks of Ethereum."""
+    """Seconds before a pending transaction's fee is bumped; 60 is five Ethereum blocks."""
 
     max_replacements: int = 5
-    """How often the fee of one transaction is raised at most, each time by a
-    quarter."""
+    """Maximum number of fee bumps per transaction, each by 25%."""
 
     max_fee_wei: int = 200 * GWEI
-    """Highest price of a unit of gas, in wei."""
+    """Maximum fee per unit of gas, in wei."""
 
     max_tip_wei: int = 2 * GWEI
-    """Highest tip for the producer of a block, in wei, before any raise."""
+    """Maximum priority fee per unit of gas before any bump, in wei."""
 
     gas_margin_ratio: float = 1.25
-    """Gas limit in relation to the node's estimate (1 to 3), because the state may
-    change in between."""
+    """Gas limit as a multiple of the estimate (1 to 3), to allow for state changes."""
 
     reserve_gas: int = 400_000
-    """Gas that the account must still be able to pay for after other transactions.
-    Closing, challenging, settling and claiming take 270,000 (`benchmarks/chain.py`),
-    and limits are a quarter higher."""
+    """Gas that the account must still be able to afford after other transactions.
+    Closing, challenging, settling and claiming use 270,000 in total
+    (`benchmarks/chain.py`), and gas limits are 25% higher."""
 
     def __post_init__(self) -> None:
         problems = [
-            f"chain.{name}: {value} is not within {low} to {high}"
+            f"chain.{name}: must be between {low} and {high}, got {value}"
             for name, value, low, high in (
                 ("confirmations", self.confirmations, 1, 256),
                 ("request_timeout_s", self.request_timeout_s, 0.1, 300),
@@ -102,18 +99,18 @@ class ChainConfig:
         ]
         parts = urlsplit(self.url)
         if parts.scheme not in {"http", "https"} or not parts.hostname:
-            problems.append("chain.url: not an http or https address of a node")
+            problems.append("chain.url: must be an http or https URL")
         if problems:
             raise ConfigError(*problems)
 
     def warnings(self) -> tuple[str, ...]:
-        """Return what may not work with every node, each with the setting's name."""
+        """Return warnings about settings that not every RPC node supports."""
         if self.confirmations <= FULL_NODE_BLOCKS:
             return ()
         warning = (
-            f"chain.confirmations is {self.confirmations}: above {FULL_NODE_BLOCKS} the"
-            " node at chain.url must be an archive node, for others have forgotten the"
-            " state of such old blocks"
+            f"chain.confirmations is {self.confirmations}: values above"
+            f" {FULL_NODE_BLOCKS} require an archive node at chain.url, because other"
+            " nodes prune the state of older blocks"
         )
         return (warning,)
 
@@ -132,10 +129,7 @@ _NAMES: Final = frozenset({*_REQUIRED, *_NUMBERS, "chain_id"})
 
 
 def chain_problems(settings: Mapping[str, object]) -> Iterator[str]:
-    """Yield everything that is wrong with `settings` from a file.
-
-    Never shows the address of the node, which may contain a secret.
-    """
+    """Yield validation errors, omitting the URL because it may contain a secret."""
     yield from (f"{name}: missing" for name in _REQUIRED if name not in settings)
     wrong_types = list(_type_problems(settings))
     yield from wrong_types
@@ -148,26 +142,22 @@ def chain_problems(settings: Mapping[str, object]) -> Iterator[str]:
 
 
 def chain_config(settings: Mapping[str, object], data_dir: Path) -> ChainConfig:
-    """Return the configuration in `settings`.
-
-    Args:
-        settings: Checked with `chain_problems`.
-        data_dir: Of the node or watchtower.
+    """Build a `ChainConfig` from settings validated by `chain_problems`.
 
     Raises:
-        ConfigError: A number is out of bounds, or the address is invalid.
+        ConfigError: A number is out of range, or the URL is invalid.
     """
-    given = {name: value for name, value in settings.items() if name != "chain_id"}
+    values = {name: value for name, value in settings.items() if name != "chain_id"}
     contract = EthAddress(str(settings.get("contract", ZERO_ADDRESS)).lower())
-    given["contract"] = contract
-    return ChainConfig(data_dir=data_dir, **cast("dict[str, Any]", given))
+    values["contract"] = contract
+    return ChainConfig(data_dir=data_dir, **cast("dict[str, Any]", values))
 
 
 def chain_id(settings: Mapping[str, object]) -> int:
-    """Return the id that the chain must have."""
+    """Return the expected chain id."""
     value = settings.get("chain_id", LOCAL_CHAIN_ID)
     if not isinstance(value, int):
-        raise TypeError("the settings have problems of type")
+        raise TypeError("chain_id must be an integer")
     return value
 
 
@@ -176,11 +166,11 @@ def _type_problems(settings: Mapping[str, object]) -> Iterator[str]:
         if name not in _NAMES:
             yield f"{name}: {no_such_setting(name, _NAMES)}"
         elif name == "url" and not isinstance(value, str):
-            yield "url: not a text"
+            yield "url: must be a string"
         elif name == "contract" and not _is_contract(value):
-            yield "contract: not the address of a contract (0x and 40 hex digits)"
+            yield "contract: must be a contract address (0x and 40 hex digits)"
         elif name == "chain_id" and not _is_chain_id(value):
-            yield f"chain_id: {value!r} is not a whole number from 1 to {MAX_CHAIN_ID}"
+            yield f"chain_id: must be an integer from 1 to {MAX_CHAIN_ID}, got {value!r}"
         elif name in _NUMBERS and (problem := number_problem(value, _NUMBERS[name])):
             yield f"{name}: {problem}"
 

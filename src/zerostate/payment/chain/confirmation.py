@@ -1,4 +1,4 @@
-"""Waits until a transaction is confirmed, and notices if it vanishes."""
+"""Transaction confirmation, fee bumping and reorg detection."""
 
 import logging
 from collections import Counter
@@ -19,20 +19,21 @@ from zerostate.payment.chain.model import Head, TxHash, TxReceipt
 from zerostate.payment.chain.sender import ChainParts, TransactionSender, refusal_reason
 
 WATCHED_BLOCKS: Final = 256
-"""Confirmed transactions are checked again for this many blocks: an hour of
-Ethereum."""
+"""Depth to which confirmed transactions are rechecked: about an hour on Ethereum."""
 
 MISSING_SIGHTINGS: Final = 10
-"""How often in a row a nonce must be found used, without a receipt, until we conclude
-that another transaction used it. A block may come between the two requests, and several
-nodes may answer for one address, some of them a few blocks behind."""
+"""Consecutive polls with a used nonce but no receipt before a transaction is lost.
+
+One poll is not conclusive: a block may arrive between the two requests, and a
+load-balanced node may lag by a few blocks.
+"""
 
 _log: Final = logging.getLogger(__name__)
 
 
 @dataclass(slots=True)
-class _Wait:
-    """The progress of one call of `confirm`."""
+class _WaitState:
+    """State of one `confirm` call."""
 
     sent_s: float
     seen: TxReceipt | None = None
@@ -41,7 +42,7 @@ class _Wait:
 
 @final
 class Confirmer:
-    """Waits for the transactions of one sender."""
+    """Confirmation tracker for one sender's transactions."""
 
     def __init__(self, parts: ChainParts, sender: TransactionSender) -> None:
         self._node = parts.node
@@ -51,18 +52,17 @@ class Confirmer:
         self._sender = sender
         self._waits: Counter[TxHash] = Counter()
         self._unwaited: dict[TxHash, float] = {}
-        """Transactions that no call waits for, and when each was last sent with a new
-        fee."""
+        """Time of the last fee bump of each pending transaction that has no waiter."""
 
         self._moves = 0
 
     @property
     def reorganisations(self) -> int:
-        """How often a block with one of our transactions was dropped."""
+        """Number of reorgs that dropped one of our transactions."""
         return self._moves + self._sender.drops
 
     async def confirm(self, tx_hash: TxHash, timeout_s: float, depth: int) -> TxReceipt:
-        """Wait as `Chain.confirm` describes."""
+        """See `Chain.confirm`."""
         family = await self._family(tx_hash)
         first_hash = family[0].first_hash
         self._waits[first_hash] += 1
@@ -76,54 +76,57 @@ class Confirmer:
     async def _wait_for(
         self, tx_hash: TxHash, family: tuple[SentTx, ...], timeout_s: float, depth: int
     ) -> TxReceipt:
-        wait = _Wait(trio.current_time())
-        problem = "it is not in a block yet"
+        wait = _WaitState(trio.current_time())
+        problem = "not mined yet"
         with trio.move_on_after(timeout_s):
             while True:
                 try:
-                    receipt = await self._look(family, wait, depth)
+                    receipt = await self._poll(family, wait, depth)
                 except ChainUnreachableError as exc:
                     problem = str(exc)
                 else:
                     if receipt is not None:
-                        return await self._judge(family[-1], receipt)
+                        return await self._require_success(family[-1], receipt)
                     if wait.seen is not None:
                         problem = f"block {wait.seen.block.number} is not confirmed"
                 await trio.sleep(self._config.poll_s)
                 family = await self._family(tx_hash)
-        raise NotConfirmedError(f"{tx_hash} after {timeout_s:g} s: {problem}")
+        raise NotConfirmedError(
+            f"{tx_hash} was not confirmed within {timeout_s:g} s: {problem}"
+        )
 
     async def vanished(self) -> tuple[TxHash, ...]:
-        """Return vanished transactions, as `Chain.vanished` describes."""
+        """See `Chain.vanished`."""
         head = await self._node.head()
         first = max(0, head.block.number - WATCHED_BLOCKS)
         confirmed = await self._sender.with_journal(
             self._journal.confirmed_since, first
         )
-        gone = [sent for sent in confirmed if await self._is_gone(sent)]
-        for sent in gone:
+        dropped = [sent for sent in confirmed if await self._is_dropped(sent)]
+        for sent in dropped:
             await self._restore(sent)
-        await self._maintain_others(head)
+        await self._maintain_unwaited(head)
         return self._sender.take_dropped()
 
-    async def _maintain_others(self, head: Head) -> None:
-        """Do what `confirm` does, for transactions that no call waits for."""
+    async def _maintain_unwaited(self, head: Head) -> None:
+        """Resend, bump and confirm pending transactions that have no waiter."""
         pending = await self._sender.with_journal(self._journal.pending)
-        left = [sent for sent in pending if sent.first_hash not in self._waits]
+        unwaited = [sent for sent in pending if sent.first_hash not in self._waits]
         now_s = trio.current_time()
         self._unwaited = {
-            sent.first_hash: self._unwaited.get(sent.first_hash, now_s) for sent in left
+            sent.first_hash: self._unwaited.get(sent.first_hash, now_s)
+            for sent in unwaited
         }
-        if not left:
+        if not unwaited:
             return
         await self._sender.submit_missing()
         used = await self._node.nonce(self._key.address, pending=False)
-        for sent in left:
+        for sent in unwaited:
             if sent.nonce < used:
                 await self._save_if_confirmed(sent.first_hash, head)
             elif now_s - self._unwaited[sent.first_hash] >= self._config.stuck_after_s:
                 self._unwaited[sent.first_hash] = now_s
-                await self._raise_fee(sent)
+                await self._bump_fee(sent)
 
     async def _save_if_confirmed(self, first_hash: TxHash, head: Head) -> None:
         family = await self._sender.with_journal(self._journal.family, first_hash)
@@ -132,12 +135,12 @@ class Confirmer:
             receipt, head, self._config.confirmations
         ):
             return
-        # A waiting call would take confirmed and missing for a reorganisation.
+        # A waiter would mistake "confirmed, but no receipt" for a reorg.
         if first_hash not in self._waits:
             await self._save_confirmed(family, receipt)
 
-    async def _look(
-        self, family: tuple[SentTx, ...], wait: _Wait, depth: int
+    async def _poll(
+        self, family: tuple[SentTx, ...], wait: _WaitState, depth: int
     ) -> TxReceipt | None:
         confirmed = [sent for sent in family if sent.status is TxStatus.CONFIRMED]
         head = await self._node.head()
@@ -146,13 +149,13 @@ class Confirmer:
             if confirmed:
                 await self._restore(confirmed[0])
                 raise ReorganisedError(
-                    f"{confirmed[0].tx_hash} was confirmed, and is not in a block any more"
+                    f"{confirmed[0].tx_hash} was confirmed, then dropped by a reorg"
                 )
-            await self._pursue(family, wait)
+            await self._handle_unmined(family, wait)
             return None
         if wait.seen is not None and wait.seen.block != receipt.block:
             self._moves += 1
-            _log.warning("%s has moved to another block", receipt.tx_hash)
+            _log.warning("%s was moved to another block by a reorg", receipt.tx_hash)
         wait.seen, wait.missing = receipt, 0
         if not await self._is_confirmed(receipt, head, depth):
             return None
@@ -171,11 +174,13 @@ class Confirmer:
         (sent,) = (sent for sent in family if sent.tx_hash == receipt.tx_hash)
         await self._sender.with_journal(self._journal.confirmed, sent, receipt.block)
 
-    async def _pursue(self, family: tuple[SentTx, ...], wait: _Wait) -> None:
+    async def _handle_unmined(
+        self, family: tuple[SentTx, ...], wait: _WaitState
+    ) -> None:
         newest = family[-1]
         if wait.seen is not None:
             self._moves += 1
-            _log.warning("%s is not in a block any more", newest.tx_hash)
+            _log.warning("%s was dropped by a reorg", newest.tx_hash)
             wait.seen = None
             if not await self._sender.fill_below(newest):
                 await self._sender.send_again(newest)
@@ -186,8 +191,8 @@ class Confirmer:
             if wait.missing >= MISSING_SIGHTINGS:
                 await self._sender.with_journal(self._journal.lost, newest.first_hash)
                 raise ChainError(
-                    f"{newest.first_hash}: another transaction with nonce "
-                    f"{newest.nonce} took its place"
+                    f"{newest.first_hash} was replaced by another transaction with "
+                    f"nonce {newest.nonce}"
                 )
             return
         await self._sender.send_if_unanswered(newest)
@@ -198,28 +203,28 @@ class Confirmer:
             return
         pending = await self._sender.with_journal(self._journal.pending)
         below = [sent for sent in pending if used <= sent.nonce < newest.nonce]
-        # Until those are in a block, no fee gets this one into a block.
+        # No fee can get this transaction mined before those with lower nonces.
         for sent in below or [newest]:
             if sent is newest or sent.first_hash not in self._waits:
-                await self._raise_fee(sent)
+                await self._bump_fee(sent)
 
-    async def _raise_fee(self, sent: SentTx) -> None:
-        """Raise the fee of a stuck transaction, or send it again at the limit."""
+    async def _bump_fee(self, sent: SentTx) -> None:
+        """Bump a stuck transaction's fee, or resend it if the fee is at its limit."""
         family = await self._sender.with_journal(self._journal.family, sent.first_hash)
-        may_rise = len(family) <= self._config.max_replacements
-        if not (may_rise and await self._sender.replace(sent)):
+        can_bump = len(family) <= self._config.max_replacements
+        if not (can_bump and await self._sender.replace(sent)):
             await self._sender.send_again(sent)
 
-    async def _judge(self, sent: SentTx, receipt: TxReceipt) -> TxReceipt:
+    async def _require_success(self, sent: SentTx, receipt: TxReceipt) -> TxReceipt:
         if receipt.succeeded:
             return receipt
         reason = await refusal_reason(self._node, self._key, sent.request)
         raise TransactionRevertedError(
-            reason, f"{receipt.tx_hash} in block {receipt.block.number} was refused"
+            reason, f"{receipt.tx_hash} reverted in block {receipt.block.number}"
         )
 
     async def _receipt(self, family: tuple[SentTx, ...]) -> TxReceipt | None:
-        # The newest is the most likely one.
+        # The latest replacement is the most likely to have been mined.
         for sent in reversed(family):
             receipt = await self._node.receipt(sent.tx_hash)
             if receipt is not None:
@@ -229,15 +234,15 @@ class Confirmer:
     async def _family(self, tx_hash: TxHash) -> tuple[SentTx, ...]:
         family = await self._sender.with_journal(self._journal.of, tx_hash)
         if not family:
-            raise ChainError(f"{tx_hash} was not sent from here")
+            raise ChainError(f"{tx_hash} is not in this account's transaction journal")
         return family
 
-    async def _is_gone(self, sent: SentTx) -> bool:
+    async def _is_dropped(self, sent: SentTx) -> bool:
         receipt = await self._node.receipt(sent.tx_hash)
         if receipt is None:
             return True
         if receipt.block != sent.block:
-            # It was dropped and is in another block now, which is fine.
+            # A reorg moved it to another block; record the new one.
             await self._sender.with_journal(
                 self._journal.confirmed, sent, receipt.block
             )

@@ -1,4 +1,4 @@
-"""Follows the events of the channel contract across restarts and reorganisations."""
+"""Contract event follower that survives restarts and reorgs."""
 
 import logging
 import time
@@ -11,56 +11,56 @@ from zerostate.errors import ChainError, ChainUnreachableError, ReorganisedError
 from zerostate.payment.chain.model import NEWEST, BlockRef, Chain, ChainEvent
 
 STEP_BLOCKS: Final = 256
-"""How far to go back when the chain has dropped all blocks that are remembered. No chain
-in use drops that many."""
+"""Blocks to rewind when a reorg drops every checkpoint; deeper than any real reorg."""
 
 PAGE_BLOCKS: Final = 1_000
-"""Blocks that are searched for an event with one request: as many as a page has."""
+"""Block range of one event search request; equal to the page size."""
 
 MAX_PAGES: Final = 4
-"""Pages that are read in one call. A node that returns the events of a few blocks only
-takes hours for a day's, and channels need attention in the meantime."""
+"""Maximum pages per call, so that catching up does not starve channel maintenance.
+
+With a provider that serves only a few blocks per request, a day's events take hours.
+"""
 
 SEARCHED_BLOCKS: Final = 500_000
-"""How far back an event is searched: ten weeks of Ethereum, longer than any window."""
+"""Event search depth: ten weeks on Ethereum, longer than any challenge window."""
 
 MAX_REWINDS: Final = 12
-"""Steps back in one call. Several nodes behind one address can disagree about the newest
-block forever."""
+"""Maximum rewinds per call; load-balanced nodes may never agree on the chain head."""
 
 HandlesEvents = Callable[[Sequence[ChainEvent]], Awaitable[bool]]
-"""Handles events, and returns whether they may be forgotten."""
+"""Event handler; returns False if the events must be delivered again."""
 
 _log: Final = logging.getLogger(__name__)
 
 
 class Position(Protocol):
-    """The blocks up to which events were handled, on disk."""
+    """Persistent checkpoints: the blocks up to which events have been handled."""
 
     async def newest(self) -> BlockRef | None:
-        """Return the newest of them, if any."""
+        """Return the latest checkpoint, if any."""
 
     async def advance(self, block: BlockRef) -> None:
-        """Add `block`, which becomes the newest."""
+        """Add `block` as the latest checkpoint."""
 
     async def rewind(self, blocks: int, /) -> None:
-        """Forget the newest of them, `blocks` at most."""
+        """Discard up to `blocks` of the latest checkpoints."""
 
 
 @final
 class Follower:
-    """Reads the contract's events in order, each at least once.
+    """In-order, at-least-once reader of the contract's events.
 
-    After a crash or a reorganisation, events are read again. So an event only says which
-    channel to look at.
+    Events are replayed after a crash or reorg, so treat an event only as a hint of
+    which channel to inspect.
 
     Attributes:
-        reorganisations: How often the chain dropped blocks whose events were read.
-        losses: How often it dropped all of them that are remembered. Events before them
-            may have changed as well.
-        block: The newest block whose events were read.
-        looked_ns: When that was the newest block of the chain, by `monotonic_ns`; None
-            if never.
+        reorganisations: Number of reorgs that dropped blocks already read.
+        losses: Number of reorgs that dropped every checkpoint, and so may have changed
+            earlier events too.
+        block: The latest block read.
+        looked_ns: Monotonic time at which the follower last caught up with the chain
+            head, or None.
     """
 
     def __init__(
@@ -75,17 +75,14 @@ class Follower:
         self._position: Final = position
         self._starting: Final = trio.Lock()
         self._ahead: BlockRef | None = None
-        """The newest block read, if some events before it are still to be handled."""
+        """The latest block read, while some earlier events are still unhandled."""
 
         self._is_rewinding = False
 
     async def start(self, chain: Chain) -> bool:
-        """Start at the newest block, unless this was done before.
+        """Checkpoint the chain head on first use, and return whether this call did so.
 
-        To be called before the first channel is funded: earlier events do not matter.
-
-        Returns:
-            Whether it started now.
+        Call this before funding the first channel; earlier events are irrelevant.
         """
         async with self._starting:
             if await self._position.newest() is not None:
@@ -97,15 +94,14 @@ class Follower:
         """Read new events, at most `MAX_PAGES` pages of them.
 
         Args:
-            chain: Where to read.
-            handle: Called with the events of each page. If it returns False, they are
-                read again once the newest block has been reached.
+            handle: Called with each page's events. If it returns False, they are
+                replayed after the chain head is reached.
 
         Returns:
-            Whether the newest block has been reached. If not, call again immediately.
+            Whether the chain head was reached. If not, call again immediately.
 
         Raises:
-            ChainError: The node failed; the next call continues.
+            ChainError: An RPC request failed; the next call resumes.
             StoreError: The position could not be saved.
         """
         await self.start(chain)
@@ -138,42 +134,42 @@ class Follower:
         if not self._is_rewinding:
             self._is_rewinding = True
             self.reorganisations += 1
-            _log.warning("the chain was reorganised: %s was dropped", since)
+            _log.warning("chain reorg dropped %s", since)
         if self._ahead is not None:
-            self._ahead = None  # what is on disk may still be in the chain
+            self._ahead = None  # the stored checkpoint may still be canonical
             return
         await self._position.rewind(blocks)
         if await self._position.newest() is None:
             earlier = await chain.block(max(0, since.number - STEP_BLOCKS))
             earlier = earlier or await chain.block(0)
             if earlier is None:
-                raise ChainError("the node has no block 0")
+                raise ChainError("RPC node did not return the genesis block")
             await self._position.advance(earlier)
             self.losses += 1
 
 
 async def find_event(chain: Chain, matches: Callable[[ChainEvent], bool]) -> ChainEvent:
-    """Return the newest event that `matches`, searching back from the newest block.
+    """Return the latest matching event, searching backwards from the chain head.
 
     Raises:
-        ChainError: There is none in the last `SEARCHED_BLOCKS` blocks.
+        ChainError: No event matches in the last `SEARCHED_BLOCKS` blocks.
     """
     newest = (await chain.head()).block.number
-    until, least = newest, max(0, newest - SEARCHED_BLOCKS)
-    while until > least:
+    until, oldest = newest, max(0, newest - SEARCHED_BLOCKS)
+    while until > oldest:
         first = max(0, until - PAGE_BLOCKS)
         since = await chain.block(first)
         if since is None:
-            raise ChainUnreachableError(f"the node has no block {first} now")
-        found = None
+            raise ChainUnreachableError(f"RPC node did not return block {first}")
+        latest = None
         while since.number < until:
             page = await chain.events(since, depth=NEWEST)
             for event in page.events:
-                found = event if matches(event) else found
+                latest = event if matches(event) else latest
             if page.until == since:
                 break
             since = page.until
-        if found is not None:
-            return found
+        if latest is not None:
+            return latest
         until = first
-    raise ChainError(f"no such event in the last {newest - least} blocks")
+    raise ChainError(f"no matching event in the last {newest - oldest} blocks")

@@ -1,7 +1,7 @@
-"""The journal of sent transactions. Each is saved before it is sent.
+"""Write-ahead journal of signed transactions.
 
-A signed transaction may get into a block at any time, whether we remember it or not. So
-after a crash, it is found here and sent again.
+A signed transaction can be mined at any time, so each is persisted before it is sent
+and is resent after a crash.
 """
 
 import sqlite3
@@ -22,11 +22,10 @@ from zerostate.payment.chain.model import BlockHash, BlockRef, TxHash
 from zerostate.payment.chain.transactions import Fees, TxRequest
 
 KEPT_CONFIRMED: Final = 10_000
-"""Confirmed transactions that are kept: the newest 10 MB, far more than a
-reorganisation drops."""
+"""Confirmed transactions to retain: about 10 MB, far more than a reorg can drop."""
 
 LOCK_WAIT_S: Final = 2.0
-"""How long to wait for another process to release the file, in seconds."""
+"""Timeout for acquiring the database lock."""
 
 _VERSION_1: Final = """
 CREATE TABLE transactions (
@@ -47,8 +46,7 @@ CREATE TABLE transactions (
     block_hash TEXT
 )
 """
-SCHEMA: Final = Schema("journal of transactions", ((_VERSION_1,),))
-"""The file's schema."""
+SCHEMA: Final = Schema("transaction journal", ((_VERSION_1,),))
 
 _COLUMNS: Final = (
     "tx_hash, first_hash, nonce, receiver, value_wei, data, gas, max_wei, tip_wei, "
@@ -57,22 +55,19 @@ _COLUMNS: Final = (
 
 
 class TxStatus(Enum):
-    """What we know about a transaction that we signed."""
-
     PENDING = "pending"
     CONFIRMED = "confirmed"
     LOST = "lost"
-    """Another transaction with its nonce is in a block."""
+    """Another transaction with the same nonce was mined."""
 
 
 @dataclass(frozen=True, slots=True)
 class SentTx:
-    """A transaction that we signed, and may have sent."""
+    """A signed transaction, which may or may not have been sent."""
 
     tx_hash: TxHash
     first_hash: TxHash
-    """The hash of the first transaction of its family. All of them have the same nonce,
-    and each replaces the one before."""
+    """Hash of the original transaction; it and its replacements share a nonce (a family)."""
 
     nonce: int
     request: TxRequest
@@ -86,28 +81,26 @@ class SentTx:
 
 @final
 class Journal:
-    """The transactions of one account on one chain. For one thread at a time.
+    """Journal of one account on one chain. Not thread-safe.
 
-    Every method that changes something returns when the change is on disk. It raises
-    StoreUnavailableError if the disk fails.
+    Writes are durable on return, and raise StoreUnavailableError on disk failure.
     """
 
     def __init__(
         self, connection: sqlite3.Connection, chain: str, sender: EthAddress
     ) -> None:
         self._connection = connection
-        self._of = (chain, sender)
+        self._scope = (chain, sender)
 
     @classmethod
     def open(cls, path: Path, *, chain: str, sender: EthAddress) -> "Journal":
-        """Open the journal at `path` and lock it. Create it if it does not exist.
+        """Open and lock the journal at `path`, creating it if necessary.
 
-        `chain` identifies the chain, even if another one had the same id before.
+        `chain` must be unique even among chains that reuse a chain id.
 
         Raises:
-            ConfigError: A newer version of this program wrote it.
-            StoreLockedError: Another process has it open. Two would use the same
-                nonces.
+            ConfigError: The journal was written by a newer version.
+            StoreLockedError: Another process has it open and would reuse our nonces.
             StoreCorruptError: It is not a journal.
             StoreUnavailableError: It cannot be opened or created.
         """
@@ -115,16 +108,15 @@ class Journal:
         return cls(connection, chain, sender)
 
     def close(self) -> None:
-        """Close the file and unlock it."""
         self._connection.close()
 
     def add(self, tx: SentTx) -> None:
-        """Save a transaction before it is sent."""
+        """Persist a transaction; call this before sending it."""
         self._execute(
             "INSERT INTO transactions VALUES (?,?,?,?,?,?,?,?,?,?,?,?,?,?,?)",
             tx.tx_hash,
             tx.first_hash,
-            *self._of,
+            *self._scope,
             tx.nonce,
             tx.request.to,
             str(tx.request.value_wei),
@@ -139,7 +131,7 @@ class Journal:
         )
 
     def forget(self, tx_hash: TxHash) -> None:
-        """Delete a transaction that the node has refused for good."""
+        """Delete a transaction that the node permanently rejected."""
         self._execute("DELETE FROM transactions WHERE tx_hash = ?", tx_hash)
 
     def family(self, first_hash: TxHash) -> tuple[SentTx, ...]:
@@ -147,12 +139,12 @@ class Journal:
         return self._select("first_hash = ? ORDER BY rowid", first_hash)
 
     def of(self, tx_hash: TxHash) -> tuple[SentTx, ...]:
-        """Return the family of `tx_hash`; empty if it is not ours."""
-        found = self._select("tx_hash = ?", tx_hash)
-        return self.family(found[0].first_hash) if found else ()
+        """Return the family of `tx_hash`, or an empty tuple if it is unknown."""
+        rows = self._select("tx_hash = ?", tx_hash)
+        return self.family(rows[0].first_hash) if rows else ()
 
     def confirmed(self, tx: SentTx, block: BlockRef) -> None:
-        """Save that `tx` is confirmed, and the rest of its family lost."""
+        """Mark `tx` as confirmed and the rest of its family as lost."""
         with mapped_errors(SCHEMA.name), transaction(self._connection):
             self._connection.execute(
                 "UPDATE transactions SET status = 'lost' WHERE first_hash = ?",
@@ -170,7 +162,7 @@ class Journal:
             )
 
     def pending_again(self, first_hash: TxHash) -> None:
-        """Save that a family is not in the chain any more."""
+        """Mark a family as pending after a reorg dropped it."""
         self._execute(
             "UPDATE transactions SET status = 'pending', block_number = NULL, "
             "block_hash = NULL WHERE first_hash = ?",
@@ -178,35 +170,29 @@ class Journal:
         )
 
     def lost(self, first_hash: TxHash) -> None:
-        """Save that another transaction used the nonce of a family."""
+        """Mark a family as lost because another transaction used its nonce."""
         self._execute(
             "UPDATE transactions SET status = 'lost' WHERE first_hash = ?", first_hash
         )
 
     def pending(self) -> tuple[SentTx, ...]:
-        """Return pending transactions by nonce: the newest of each family."""
+        """Return the latest member of each pending family, ordered by nonce."""
         return _newest(self._select("status = 'pending' ORDER BY nonce, rowid"))
 
     def signed_from(self, nonce: int) -> tuple[SentTx, ...]:
-        """Return transactions from `nonce` on: the newest of each family, by nonce.
-
-        Confirmed ones are included, lost ones are not.
-        """
+        """Return the latest member of each pending or confirmed family from `nonce` on."""
         return _newest(
             self._select("status != 'lost' AND nonce >= ? ORDER BY nonce, rowid", nonce)
         )
 
     def highest_nonce(self, request: TxRequest) -> int | None:
-        """Return the highest nonce that `request` was signed with, if any.
-
-        Lost transactions do not count.
-        """
+        """Return the highest nonce used for `request`, ignoring lost transactions."""
         with mapped_errors(SCHEMA.name):
             row = self._connection.execute(
                 "SELECT max(nonce) FROM transactions "
                 "WHERE chain = ? AND sender = ? AND status != 'lost' "
                 "AND receiver IS ? AND value_wei = ? AND data = ?",
-                (*self._of, request.to, str(request.value_wei), request.data),
+                (*self._scope, request.to, str(request.value_wei), request.data),
             ).fetchone()
         return None if row[0] is None else int(row[0])
 
@@ -217,17 +203,17 @@ class Journal:
         )
 
     def next_nonce(self) -> int:
-        """Return one more than the highest nonce used; 0 if there is none."""
+        """Return the highest used nonce plus one, or 0 if the journal is empty."""
         with mapped_errors(SCHEMA.name):
             row = self._connection.execute(
                 "SELECT max(nonce) FROM transactions "
                 "WHERE chain = ? AND sender = ? AND status != 'lost'",
-                self._of,
+                self._scope,
             ).fetchone()
         return 0 if row[0] is None else int(row[0]) + 1
 
     def _execute(self, statement: str, *values: object) -> None:
-        # Outside BEGIN, each statement is a transaction of its own.
+        # Outside BEGIN, each statement autocommits.
         with mapped_errors(SCHEMA.name):
             self._connection.execute(statement, values)
 
@@ -237,8 +223,10 @@ class Journal:
             f"WHERE chain = ? AND sender = ? AND {where}"
         )
         with mapped_errors(SCHEMA.name):
-            rows = self._connection.execute(statement, (*self._of, *values)).fetchall()
-        return tuple(map(_sent, rows))
+            rows = self._connection.execute(
+                statement, (*self._scope, *values)
+            ).fetchall()
+        return tuple(map(_from_row, rows))
 
 
 def _newest(transactions: tuple[SentTx, ...]) -> tuple[SentTx, ...]:
@@ -248,9 +236,11 @@ def _newest(transactions: tuple[SentTx, ...]) -> tuple[SentTx, ...]:
     return tuple(newest.values())
 
 
-def _sent(row: tuple[object, ...]) -> SentTx:
-    (tx_hash, first, nonce, to, value, data, gas, most, tip, raw, status, *place) = row
-    number, block_hash = place
+def _from_row(row: tuple[object, ...]) -> SentTx:
+    (tx_hash, first, nonce, to, value, data, gas, max_fee, tip, raw, status, *block) = (
+        row
+    )
+    number, block_hash = block
     return SentTx(
         tx_hash=TxHash(str(tx_hash)),
         first_hash=TxHash(str(first)),
@@ -261,7 +251,7 @@ def _sent(row: tuple[object, ...]) -> SentTx:
             _bytes(data),
         ),
         gas=int(str(gas)),
-        fees=Fees(int(str(most)), int(str(tip))),
+        fees=Fees(int(str(max_fee)), int(str(tip))),
         raw=_bytes(raw),
         status=TxStatus(status),
         block=None
@@ -272,5 +262,7 @@ def _sent(row: tuple[object, ...]) -> SentTx:
 
 def _bytes(value: object) -> bytes:
     if not isinstance(value, bytes):
-        raise StoreCorruptError("a value in the journal is not a byte string")
+        raise StoreCorruptError(
+            f"corrupt transaction journal: expected bytes, got {type(value).__name__}"
+        )
     return value

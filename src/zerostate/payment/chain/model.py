@@ -10,19 +10,18 @@ from zerostate.payment.contract import CosignedState, FinalState, Withdrawal
 from zerostate.units import Minor
 
 NEWEST: Final = 1
-"""Confirmations of the newest block: enough to notice a close early, not to rely on
-it."""
+"""Confirmation depth of the chain head: enough to detect a close early, but not final."""
 
 TxHash = NewType("TxHash", str)
-"""``0x`` and 64 lower-case hex digits: a transaction on a chain."""
+"""A transaction hash: ``0x`` and 64 lower-case hex digits."""
 
 BlockHash = NewType("BlockHash", str)
-"""``0x`` and 64 lower-case hex digits: a block of a chain."""
+"""A block hash: ``0x`` and 64 lower-case hex digits."""
 
 
 @dataclass(frozen=True, slots=True)
 class BlockRef:
-    """One block. After a reorganisation, its number may belong to another one."""
+    """A block reference; after a reorg, the number may map to a different hash."""
 
     number: int
     hash: BlockHash
@@ -30,11 +29,11 @@ class BlockRef:
 
 @dataclass(frozen=True, slots=True)
 class Head:
-    """The newest block."""
+    """The chain head."""
 
     block: BlockRef
     timestamp_s: int
-    """The chain's clock, by which challenge windows end: Unix seconds."""
+    """Block timestamp in Unix seconds; challenge windows expire by this clock."""
 
     base_fee_wei: int
     """Minimum price of a unit of gas."""
@@ -42,10 +41,10 @@ class Head:
 
 @dataclass(frozen=True, slots=True)
 class TxReceipt:
-    """The result of a transaction that is in a block."""
+    """The receipt of a mined transaction."""
 
     tx_hash: TxHash
-    """Of a replacement, possibly; see `Chain.confirm`."""
+    """May be the hash of a replacement; see `Chain.confirm`."""
 
     block: BlockRef
     gas_used: int
@@ -53,14 +52,14 @@ class TxReceipt:
     """Total cost: gas used times the price paid."""
 
     succeeded: bool
-    """False: the contract refused it. Its gas is spent nevertheless."""
+    """False if the transaction reverted; its gas is still spent."""
 
     contract: EthAddress | None = None
-    """The contract that it deployed, if any."""
+    """Address of the deployed contract, if any."""
 
 
 class ChannelStatus(Enum):
-    """The status of a channel in the contract, with the contract's values."""
+    """On-chain channel status; the values match the contract's."""
 
     UNKNOWN = 0
     OPEN = 1
@@ -70,7 +69,7 @@ class ChannelStatus(Enum):
 
 @dataclass(frozen=True, slots=True)
 class OnChainChannel:
-    """A channel as the contract knows it."""
+    """A channel's state in the contract."""
 
     channel_id: ChannelId
     status: ChannelStatus
@@ -81,15 +80,14 @@ class OnChainChannel:
     withdrawn_payer: Minor
     withdrawn_payee: Minor
     nonce: int
-    """The newest that the contract knows; states up to it are invalid."""
+    """The latest nonce recorded on chain; states up to it are invalid."""
 
     net: Minor
-    """Belongs to `nonce`."""
+    """Net amount paid as of `nonce`."""
 
     window_s: int
     deadline_s: int
-    """Until when a close can be challenged, in Unix seconds; 0 if the channel is not
-    being closed."""
+    """End of the challenge window in Unix seconds, or 0 if the channel is not closing."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,7 +112,7 @@ class Deposited:
 
 @dataclass(frozen=True, slots=True)
 class Withdrawn:
-    """A part was paid out."""
+    """A partial withdrawal was paid out."""
 
     channel_id: ChannelId
     nonce: int
@@ -125,7 +123,7 @@ class Withdrawn:
 
 @dataclass(frozen=True, slots=True)
 class Closing:
-    """A party closes alone; a newer state can still be submitted."""
+    """A party started a unilateral close, which can still be challenged."""
 
     channel_id: ChannelId
     party: EthAddress
@@ -136,7 +134,7 @@ class Closing:
 
 @dataclass(frozen=True, slots=True)
 class Challenged:
-    """A newer state was submitted."""
+    """A close was challenged with a newer state."""
 
     channel_id: ChannelId
     sender: EthAddress
@@ -159,7 +157,7 @@ class Settled:
 
 @dataclass(frozen=True, slots=True)
 class Claimed:
-    """An account claimed its money."""
+    """An account claimed its funds."""
 
     owner: EthAddress
     receiver: EthAddress
@@ -171,18 +169,18 @@ ChainFact = Opened | Deposited | Withdrawn | Closing | Challenged | Settled | Cl
 
 @dataclass(frozen=True, slots=True)
 class ChainEvent:
-    """An event of the contract, and its position in the chain."""
+    """A contract event and its position in the chain."""
 
     fact: ChainFact
     block: BlockRef
     tx_hash: TxHash
     index: int
-    """Of the log in its block. Events are ordered by (block, index)."""
+    """Log index within the block. Events are ordered by (block, index)."""
 
 
 @dataclass(frozen=True, slots=True)
 class EventPage:
-    """The contract's events of a range of blocks, oldest first."""
+    """The contract's events in a block range, oldest first."""
 
     events: tuple[ChainEvent, ...]
     until: BlockRef
@@ -190,25 +188,25 @@ class EventPage:
 
 
 class Chain(Protocol):
-    """The connection of one account to one chain, and to one channel contract on it.
+    """Client for one account and one channel contract on a chain.
 
-    Methods that return a `TxHash` return when the transaction was sent, and `confirm`
-    waits for it. It is on disk before it is sent, and is sent again, even after a
-    restart, until it or another one with its nonce is in a block. If the contract would
-    refuse it, this is noticed first and costs nothing. Repeating a call while its
-    transaction is not in a block yet sends nothing and returns the same hash, even
-    after a restart. `deploy` and `transfer` do send again.
+    Methods that return a `TxHash` return once the transaction is sent; use `confirm` to
+    wait for it. A transaction is persisted before it is sent, and is resent, even
+    across restarts, until it or another with its nonce is mined. Reverts are detected
+    before sending, at no cost. Except for `deploy` and `transfer`, repeating a call
+    while its transaction is pending creates no new transaction and returns the same
+    hash, even after a restart.
 
-    All of these MUST raise ChainUnreachableError if the node does not answer, and
-    ChainError if the answer makes no sense. Those that send also raise
-    TransactionRevertedError if the contract would refuse, and InsufficientGasError if
-    the account cannot pay for this and for a challenge afterwards. After any of these,
+    Every method MUST raise ChainUnreachableError if the node does not respond, and
+    ChainError if the response is invalid. Sending methods also raise
+    TransactionRevertedError if the call would revert, and InsufficientGasError if the
+    account cannot afford both the transaction and a later challenge. In all these cases
     nothing was sent.
     """
 
     @property
     def chain_id(self) -> int:
-        """The chain's id, from its node."""
+        """The chain id reported by the node."""
 
     @property
     def address(self) -> EthAddress:
@@ -216,46 +214,47 @@ class Chain(Protocol):
 
     @property
     def contract(self) -> EthAddress:
-        """The channel contract; the zero address while there is none."""
+        """The channel contract address; the zero address if none is set."""
 
     async def use_contract(self, address: EthAddress) -> None:
         """Use the channel contract at `address`.
 
         Raises:
-            ChainError: Its code is not, byte for byte, that of `channel_contract`.
+            ChainError: The deployed code differs from `channel_contract`.
         """
 
     async def head(self) -> Head:
-        """Return the newest block."""
+        """Return the chain head."""
 
     async def block(self, number: int) -> BlockRef | None:
-        """Return the block that has `number` now, if any."""
+        """Return the canonical block at height `number`, if any."""
 
     async def balance(self, address: EthAddress) -> Minor:
-        """Return an account's balance outside of channels, in wei, at the newest block."""
+        """Return an account's current balance in wei, excluding funds in channels."""
 
     async def channel(
         self, channel_id: ChannelId, *, depth: int | None = None
     ) -> OnChainChannel:
-        """Return a channel as the contract knows it, or one with the status UNKNOWN.
+        """Return a channel's on-chain state, with status UNKNOWN if it does not exist.
 
-        `depth` is the number of confirmations; by default, as many as a transaction
-        needs. Only rely on a deposit that is confirmed. 1 is the newest block, to
-        notice a close early.
+        `depth` is the number of confirmations, by default the configured one. Rely only
+        on confirmed deposits; use 1 (the chain head) to detect a close early.
         """
 
     async def claimable(self, owner: EthAddress) -> Minor:
-        """Return what `owner` can claim from the contract, at the newest block."""
+        """Return the amount that `owner` can currently claim from the contract."""
 
     async def events(
         self, since: BlockRef | None = None, *, depth: int | None = None
     ) -> EventPage:
         """Return a page of the contract's events after `since`, or from the beginning.
 
-        More may follow if `until` is not the newest block. `depth` as in `channel`.
+        More pages may follow unless `until` is the chain head. See `channel` for
+        `depth`.
 
         Raises:
-            ReorganisedError: `since` is not in the chain any more; go back further.
+            ReorganisedError: `since` is no longer canonical; retry from an earlier
+                block.
         """
 
     async def deploy(self) -> TxHash:
@@ -276,16 +275,16 @@ class Chain(Protocol):
     ) -> TxHash:
         """Open a channel as its payer, with `deposit` from this account.
 
-        The id must be the hash of the rest (`ChannelTerms.channel_id`). An existing
-        channel is refused, so this can be called again safely.
+        The id must be the hash of the terms (`ChannelTerms.channel_id`). The contract
+        rejects an existing id, so retrying is safe.
         """
 
     async def deposit(
         self, channel_id: ChannelId, amount: Minor, *, total: Minor
     ) -> TxHash:
-        """Add `amount` to this account's deposit, which must then be `total`.
+        """Add `amount` to this account's deposit, bringing it to `total`.
 
-        Once this is in a block, calling it again is refused.
+        Once the transaction is mined, a repeated call reverts.
         """
 
     async def close(
@@ -296,7 +295,7 @@ class Chain(Protocol):
         payer_signature: bytes,
         payee_signature: bytes,
     ) -> TxHash:
-        """Settle immediately with a final state that both signed (`close_digest`)."""
+        """Settle immediately with a co-signed final state (see `close_digest`)."""
 
     async def withdraw(
         self,
@@ -306,22 +305,22 @@ class Chain(Protocol):
         payer_signature: bytes,
         payee_signature: bytes,
     ) -> TxHash:
-        """Pay out a part that both parties signed for (`withdrawal_digest`)."""
+        """Submit a co-signed partial withdrawal (see `withdrawal_digest`)."""
 
     async def start_close(self, channel_id: ChannelId, state: CosignedState) -> TxHash:
-        """Close alone with the newest state; starts the challenge window."""
+        """Close unilaterally with the latest state, starting the challenge window."""
 
     async def challenge(self, channel_id: ChannelId, state: CosignedState) -> TxHash:
-        """Answer a close with a newer state; may use the reserve."""
+        """Challenge a close with a newer state; may use the gas reserve."""
 
     async def settle(self, channel_id: ChannelId) -> TxHash:
-        """Settle a unilateral close after its window; may use the reserve."""
+        """Settle a unilateral close after its window; may use the gas reserve."""
 
     async def claim(self, receiver: EthAddress | None = None) -> TxHash:
-        """Send all that the contract owes this account to `receiver`, or here."""
+        """Send this account's claimable balance to `receiver` (default: itself)."""
 
     async def receipt(self, tx_hash: TxHash) -> TxReceipt | None:
-        """Return the receipt of a transaction that is in a block, confirmed or not."""
+        """Return the receipt of a mined transaction, whether or not it is confirmed."""
 
     async def confirm(
         self,
@@ -332,26 +331,24 @@ class Chain(Protocol):
     ) -> TxReceipt:
         """Wait until a transaction of this account is confirmed.
 
-        A lost transaction is sent again. A stuck one is sent with a higher fee, and
-        then the receipt has another hash. By default, the bounds are those of the
-        configuration. Cancellation: the transaction stays sent.
+        A dropped transaction is resent. A stuck one is replaced with a higher fee, so
+        the receipt may have a different hash. `timeout_s` and `depth` default to the
+        configured values. Cancellation does not withdraw the transaction.
 
         Raises:
-            TransactionRevertedError: It is in a block, and the contract refused it.
-            NotConfirmedError: It is not confirmed in time. It may be later, so call
-                again.
-            ReorganisedError: It was confirmed and has vanished. It was sent again.
-            ChainError: It is not ours, or another transaction has used its nonce.
+            TransactionRevertedError: The transaction was mined but reverted.
+            NotConfirmedError: The timeout expired; call again to continue waiting.
+            ReorganisedError: A reorg dropped the confirmed transaction; it was resent.
+            ChainError: The hash is unknown, or another transaction used its nonce.
         """
 
     async def vanished(self) -> tuple[TxHash, ...]:
-        """Return confirmed transactions that have vanished, and send them again.
+        """Resend confirmed transactions that a reorg dropped, and return their hashes.
 
-        Checks what was confirmed in the last `WATCHED_BLOCKS` blocks. The result
-        includes what other methods found since the last call. Transactions that no call
-        waits for are looked after too: sent again, with a higher fee if necessary, and
-        saved when they are confirmed.
+        Checks the last `WATCHED_BLOCKS` blocks, and includes drops that other methods
+        detected since the previous call. Pending transactions without a waiter are also
+        resent, bumped if necessary, and marked as confirmed.
 
-        Call this regularly, and before relying on a confirmation for something
-        irreversible.
+        Call this periodically, and before taking an irreversible action based on a
+        confirmation.
         """

@@ -1,4 +1,4 @@
-"""What a node of the chain is asked. Implemented in `_web3`."""
+"""The RPC node interface (implemented in `_web3`) and an adaptive log reader."""
 
 import logging
 from dataclasses import dataclass
@@ -13,36 +13,34 @@ from zerostate.payment.chain.model import BlockHash, BlockRef, Head, TxHash, TxR
 from zerostate.payment.chain.transactions import TxRequest
 
 MAX_BLOCKS: Final = 1_000
-"""Largest range of blocks in one request, and in one page."""
+"""Maximum block range of one request, and of one page."""
 
 PAGE_REQUESTS: Final = 16
-"""Requests for one page. If one of them fails, the page is read again."""
+"""Maximum requests per page. If one fails, the whole page is read again."""
 
 TRUSTED_ANSWERS: Final = 64
 """Successful requests before a longer range is tried again."""
 
 AGAIN_S: Final = 0.1
-"""Pause before a refused request is repeated, in seconds: the cause may be
-temporary."""
+"""Delay before retrying a rejected request, in case the error is transient."""
 
 _log: Final = logging.getLogger(__name__)
 
 
 class SendOutcome(Enum):
-    """A node's answer to a signed transaction."""
+    """A node's response to a signed transaction."""
 
     ACCEPTED = "accepted"
-    """The node accepts it, or has it already."""
+    """The node accepted the transaction or already has it."""
 
     NONCE_USED = "nonce_used"
-    """A transaction with that nonce, maybe this one, is in a block."""
+    """A transaction with this nonce, possibly this one, has been mined."""
 
     UNDERPRICED = "underpriced"
-    """The node has another one with that nonce, and this one's fee is not high
-    enough."""
+    """The fee is too low to replace a pending transaction with the same nonce."""
 
     TOO_CHEAP = "too_cheap"
-    """The fee is too low for the node."""
+    """The fee is below the node's minimum."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,23 +55,23 @@ class RawLog:
 
 
 class Node(Protocol):
-    """Answers questions about the chain.
+    """Client for an Ethereum RPC node.
 
-    Each method MUST raise ChainUnreachableError if there is no answer in time, and
-    ChainError if the answer makes no sense.
+    Every method MUST raise ChainUnreachableError on timeout, and ChainError if the
+    response is invalid.
     """
 
     async def chain_id(self) -> int:
-        """Return the chain's id."""
+        """Return the chain id."""
 
     async def head(self) -> Head:
-        """Return the newest block."""
+        """Return the chain head."""
 
     async def block_hash(self, number: int) -> BlockHash | None:
         """Return the hash of block `number`, if it exists."""
 
     async def balance(self, address: EthAddress) -> int:
-        """Return an account's wei at the newest block."""
+        """Return an account's current balance in wei."""
 
     async def nonce(self, address: EthAddress, *, pending: bool) -> int:
         """Return the account's next nonce, with or without pending transactions."""
@@ -82,38 +80,38 @@ class Node(Protocol):
         """Return the code of the contract at `address`; empty if there is none."""
 
     async def call(self, to: EthAddress, data: bytes, block: int | None) -> bytes:
-        """Return the result of a call after `block`, by default the newest.
+        """Execute a read-only call at `block`, by default the chain head.
 
         Raises:
-            TransactionRevertedError: It reverts.
+            TransactionRevertedError: The call reverted.
         """
 
     async def estimate_gas(self, sender: EthAddress, request: TxRequest) -> int:
-        """Return the gas that a transaction would need now.
+        """Estimate the gas of a transaction against the current state.
 
         Raises:
-            TransactionRevertedError: It would revert.
-            InsufficientGasError: The sender does not have the value that it sends.
+            TransactionRevertedError: The transaction would revert.
+            InsufficientGasError: The sender's balance does not cover the value.
         """
 
     async def tip_wei(self) -> int:
-        """Return the tip that the node suggests for a unit of gas."""
+        """Return the node's suggested priority fee per unit of gas."""
 
     async def send(self, raw: bytes) -> SendOutcome:
         """Submit a signed transaction.
 
         Raises:
-            ChainUnreachableError: It may have been accepted nevertheless.
+            ChainUnreachableError: No response; the node may still have accepted it.
             InsufficientGasError: The sender cannot pay for it.
-            ChainError: It was refused for good. Check with `has`: several nodes may
-                answer for one address, and another one may have accepted it.
+            ChainError: The node permanently rejected it. Check with `has`, because
+                another node behind a load balancer may have accepted it.
         """
 
     async def has(self, tx_hash: TxHash) -> bool:
-        """Return whether the node knows a transaction, in a block or not."""
+        """Return whether the node has a transaction, pending or mined."""
 
     async def receipt(self, tx_hash: TxHash) -> TxReceipt | None:
-        """Return the receipt of a transaction; None if it is not in a block."""
+        """Return a transaction's receipt, or None if it has not been mined."""
 
     async def logs(
         self, contract: EthAddress, first: int, last: int
@@ -121,33 +119,33 @@ class Node(Protocol):
         """Return the contract's log entries in blocks `first` to `last`, oldest first.
 
         Raises:
-            ChainError: The node refuses; it may answer for fewer blocks.
+            ChainError: The node rejected the query; a smaller range may succeed.
         """
 
 
 @final
 class LogReader:
-    """Reads the log of one contract in ranges that the node accepts.
+    """Contract log reader that adapts its block range to the provider's limit.
 
-    Providers return 5 to 10,000 blocks per request, and refuse more with different texts
-    and codes. So a range that is refused twice is halved, and the length that worked is
-    remembered.
+    Providers allow 5 to 10,000 blocks per request, and reject larger ranges with
+    varying messages and codes. A range that is rejected twice is therefore halved, and
+    the working size is reused.
     """
 
     def __init__(self, node: Node) -> None:
         self._node = node
         self._blocks = MAX_BLOCKS
-        """Blocks in the next request."""
+        """Block range of the next request."""
 
-        self._refused = MAX_BLOCKS + 1
-        """The shortest range that was refused lately."""
+        self._rejected = MAX_BLOCKS + 1
+        """The smallest recently rejected range."""
 
-        self._answers = 0
-        """Successful requests since the last refusal."""
+        self._successes = 0
+        """Successful requests since the last rejection."""
 
     @property
     def page_blocks(self) -> int:
-        """How many blocks to read before the position is saved."""
+        """Number of blocks to read between checkpoints."""
         return min(MAX_BLOCKS, PAGE_REQUESTS * self._blocks)
 
     async def read(
@@ -156,12 +154,12 @@ class LogReader:
         """Return the contract's log entries in blocks `first` to `last`, oldest first.
 
         Raises:
-            ChainUnreachableError: The node does not answer. Maybe the range was too
-                long, so the next one is shorter.
-            ChainError: The node refuses a single block.
+            ChainUnreachableError: The node did not respond. The next range is smaller,
+                in case this one was too large.
+            ChainError: The node rejected a single-block query.
         """
         logs: list[RawLog] = []
-        is_again = False
+        is_retry = False
         while first <= last:
             until = min(last, first + self._blocks - 1)
             blocks = until - first + 1
@@ -171,25 +169,25 @@ class LogReader:
                 self._blocks = max(1, blocks // 2)
                 raise
             except ChainError as exc:
-                if not is_again:
-                    is_again = True
+                if not is_retry:
+                    is_retry = True
                     await trio.sleep(AGAIN_S)
                     continue
                 if blocks == 1:
                     raise
-                _log.info("a range of %d blocks was refused: %s", blocks, exc)
-                self._refused, self._blocks, self._answers = blocks, blocks // 2, 0
+                _log.info("log query for %d blocks was rejected: %s", blocks, exc)
+                self._rejected, self._blocks, self._successes = blocks, blocks // 2, 0
             else:
                 self._grow(blocks)
                 first = until + 1
-            is_again = False
+            is_retry = False
         return tuple(logs)
 
-    def _grow(self, answered: int) -> None:
-        """Approach the refused length; go beyond it after many successes."""
-        if answered < self._blocks:
-            return  # the end of the chain: it says nothing about more
-        self._answers += 1
-        if self._answers >= TRUSTED_ANSWERS:
-            self._refused = min(2 * self._refused, MAX_BLOCKS + 1)
-        self._blocks = (self._blocks + self._refused) // 2
+    def _grow(self, blocks: int) -> None:
+        """Grow the range towards the rejected size, and past it after many successes."""
+        if blocks < self._blocks:
+            return  # a short range at the chain head does not test the limit
+        self._successes += 1
+        if self._successes >= TRUSTED_ANSWERS:
+            self._rejected = min(2 * self._rejected, MAX_BLOCKS + 1)
+        self._blocks = (self._blocks + self._rejected) // 2

@@ -1,7 +1,7 @@
-"""Sends transactions, and replaces those that do not get into a block.
+"""Transaction signing, nonce assignment and fee replacement.
 
-There is one sender per account. It assigns nonces under a lock, after the transaction
-is in the journal. It knows nothing about the contract.
+Each account has one sender, which assigns nonces under a lock and journals every
+transaction before sending it. It is independent of the contract.
 """
 
 import logging
@@ -32,10 +32,10 @@ from zerostate.payment.chain.transactions import (
 )
 
 MAX_GAS: Final = 3_000_000
-"""Highest gas limit of a transaction; deploying the contract takes 1.8 million."""
+"""Maximum gas limit of a transaction; deploying the contract takes 1.8 million."""
 
 MAX_NONCE_TRIES: Final = 3
-"""How many nonces are tried if another program uses our key at the same time."""
+"""Nonces to try when another program is using the same key concurrently."""
 
 _log: Final = logging.getLogger(__name__)
 _T = TypeVar("_T")
@@ -43,23 +43,23 @@ _T = TypeVar("_T")
 
 @dataclass(frozen=True, slots=True)
 class ChainParts:
-    """What sending and confirming the transactions of one account need."""
+    """Dependencies shared by an account's sender and confirmer."""
 
     node: Node
     journal: Journal
     key: EthKey
     chain_id: int
-    """As the node reports it."""
+    """The chain id reported by the node."""
 
     config: ChainConfig
 
 
 @final
 class TransactionSender:
-    """Signs and sends one account's transactions.
+    """Signer and sender of one account's transactions.
 
     Attributes:
-        drops: How often a confirmed transaction was found to be in no block.
+        drops: Number of confirmed transactions dropped by reorgs.
     """
 
     def __init__(self, parts: ChainParts) -> None:
@@ -70,40 +70,39 @@ class TransactionSender:
         self._config = parts.config
         self._sending = trio.Lock()
         self._journal_lock = trio.Lock()
-        # No more than the journal keeps.
+        # Bounded by the journal's retention limit.
         self._dropped: dict[TxHash, None] = {}
-        self._unanswered: set[TxHash] = set()
-        """Saved, but the node has not said whether it accepted them."""
+        self._unacknowledged: set[TxHash] = set()
+        """Journaled transactions that the node has not acknowledged."""
 
         self.drops = 0
 
     async def submit(
         self, request: TxRequest, *, may_use_reserve: bool, once: bool = False
     ) -> TxHash:
-        """Sign, save and send a transaction; return its hash.
+        """Sign, journal and send a transaction, and return its hash.
 
-        If the node does not answer after it was saved, this is not an error:
-        `send_if_unanswered` sends it again.
+        A timeout after journaling is not an error; `send_if_unanswered` resends the
+        transaction. If this method raises, nothing was sent.
 
         Args:
-            request: What it does.
-            may_use_reserve: Whether it may leave less money than a challenge costs.
-            once: If the same request was sent before, even by an earlier process, and
-                is not in a block, return its hash instead.
+            may_use_reserve: Allow the balance to drop below the cost of a challenge.
+            once: If an identical request is pending, even from a previous process,
+                return its hash instead.
 
         Raises:
-            TransactionRevertedError: The contract would refuse it; nothing was sent.
-            InsufficientGasError: The account cannot pay for it; nothing was sent.
-            ChainUnreachableError: The node does not answer; nothing was sent.
-            ChainError: The node refuses it, or gas is too expensive; nothing was sent.
-            StoreUnavailableError: It could not be saved; nothing was sent.
+            TransactionRevertedError: The transaction would revert.
+            InsufficientGasError: The account cannot pay for it.
+            ChainUnreachableError: The node does not respond.
+            ChainError: The node rejected it, or gas is too expensive.
+            StoreUnavailableError: The journal write failed.
         """
         if once and (same := await self._pending_hash(request)) is not None:
             return same
         needed = await self._node.estimate_gas(self._key.address, request)
         gas = math.ceil(needed * self._config.gas_margin_ratio)
         if gas > MAX_GAS:
-            raise ChainError(f"it would take {gas} gas; the limit is {MAX_GAS}")
+            raise ChainError(f"transaction needs {gas} gas; the limit is {MAX_GAS}")
         async with self._sending:
             if once and (same := await self._pending_hash(request)) is not None:
                 return same
@@ -120,45 +119,46 @@ class TransactionSender:
                     return sent.tx_hash
                 if outcome is SendOutcome.TOO_CHEAP:
                     fees = self._best_fees(fees, head.base_fee_wei)
-        raise ChainError(f"{self._key.address}: another program uses its nonces")
+        raise ChainError(
+            f"{self._key.address}: nonce conflict; another program is using this key"
+        )
 
     async def send_again(self, sent: SentTx) -> None:
-        """Submit a transaction again, which is harmless if the node has it.
+        """Resend a transaction (idempotent), logging errors instead of raising them.
 
-        The node's answer raises nothing. Whether the transaction is in a block is
-        checked separately.
+        The caller checks separately whether it was mined.
         """
-        self._unanswered.discard(sent.tx_hash)
+        self._unacknowledged.discard(sent.tx_hash)
         try:
             outcome = await self._node.send(sent.raw)
         except ChainError as exc:
             if isinstance(exc, ChainUnreachableError):
-                self._unanswered.add(sent.tx_hash)
-            _log.warning("%s could not be sent again: %s", sent.tx_hash, exc)
+                self._unacknowledged.add(sent.tx_hash)
+            _log.warning("cannot resend %s: %s", sent.tx_hash, exc)
         else:
-            _log.info("%s was sent again: %s", sent.tx_hash, outcome.value)
+            _log.info("resent %s: %s", sent.tx_hash, outcome.value)
 
     async def send_if_unanswered(self, sent: SentTx) -> None:
-        """Submit `sent` again if the node never said whether it accepted it.
+        """Resend `sent` if the node never acknowledged it.
 
         Raises:
-            ChainUnreachableError: The node does not answer.
+            ChainUnreachableError: The node does not respond.
         """
-        if sent.tx_hash not in self._unanswered:
+        if sent.tx_hash not in self._unacknowledged:
             return
         async with self._sending:
             missing = await self._missing()
-            self._unanswered.discard(sent.tx_hash)
-            for each in missing:
-                await self.send_again(each)
+            self._unacknowledged.discard(sent.tx_hash)
+            for tx in missing:
+                await self.send_again(tx)
 
     async def replace(self, sent: SentTx) -> SentTx | None:
-        """Send `sent` again with a higher fee; None if the fee has reached its limit.
+        """Replace `sent` with a higher fee, or return None if the fee is at its limit.
 
-        If it was replaced in the meantime, nothing is sent.
+        Does nothing if it has already been replaced.
 
         Raises:
-            ChainUnreachableError: The node does not answer.
+            ChainUnreachableError: The node does not respond.
             StoreUnavailableError: The replacement could not be saved; nothing was sent.
         """
         async with self._sending:
@@ -182,61 +182,60 @@ class TransactionSender:
         return new
 
     async def restore(self, sent: SentTx) -> None:
-        """Save that `sent`, which was confirmed, is not in a block any more.
-
-        The caller must submit it again.
-        """
-        _log.warning("%s was confirmed, and has vanished", sent.tx_hash)
+        """Mark `sent` as pending after a reorg dropped it; the caller must resend it."""
+        _log.warning("%s was confirmed, then dropped by a reorg", sent.tx_hash)
         await self.with_journal(self._journal.pending_again, sent.first_hash)
         self.drops += 1
         self._dropped[sent.first_hash] = None
 
     def take_dropped(self) -> tuple[TxHash, ...]:
-        """Return the first hashes of what was restored since the last call."""
+        """Return the original hashes of the transactions restored since the last call."""
         dropped = tuple(self._dropped)
         self._dropped.clear()
         return dropped
 
     async def submit_missing(self) -> None:
-        """Submit our transactions that the node does not know, in order.
+        """Resend the transactions that the node is missing, in nonce order.
 
         Raises:
-            ChainUnreachableError: The node does not answer.
+            ChainUnreachableError: The node does not respond.
         """
         async with self._sending:
             for sent in await self._missing():
                 await self.send_again(sent)
 
     async def fill_below(self, sent: SentTx) -> bool:
-        """Submit what the node lacks of ours below `sent`, and `sent` after it.
+        """Fill a nonce gap below `sent`, then resend `sent`.
 
         Returns:
-            Whether it lacked any; otherwise, nothing was submitted. While it does, no
+            Whether there was a gap, which blocks `sent` regardless of its fee. If not,
+                nothing was sent.
             fee gets `sent` into a block.
 
         Raises:
-            ChainUnreachableError: The node does not answer.
+            ChainUnreachableError: The node does not respond.
         """
         async with self._sending:
             missing = await self._missing()
             if not missing or missing[0].nonce >= sent.nonce:
                 return False
-            for each in missing:
-                await self.send_again(each)
+            for tx in missing:
+                await self.send_again(tx)
         _log.info(
-            "%s had to wait for transactions that the node did not know", sent.tx_hash
+            "%s was blocked by a nonce gap; resent the missing transactions",
+            sent.tx_hash,
         )
         return True
 
     async def recover(self) -> int:
-        """Send again what an earlier process left; return the number of transactions."""
+        """Resend a previous process's pending transactions and return their count."""
         pending = await self.with_journal(self._journal.pending)
         for sent in pending:
             await self.send_again(sent)
         return len(pending)
 
     async def with_journal(self, work: Callable[..., _T], *arguments: object) -> _T:
-        """Call a method of the journal in another thread, one at a time."""
+        """Call a journal method in a worker thread, serialised by a lock."""
         async with self._journal_lock:
             return await trio.to_thread.run_sync(work, *arguments)
 
@@ -244,38 +243,38 @@ class TransactionSender:
         highest = await self.with_journal(self._journal.highest_nonce, request)
         if highest is None:
             return None
-        # A transaction in a block counts as pending until a call has waited for it.
+        # The journal lists a mined transaction as pending until it is confirmed.
         used = await self._nonce(pending=False)
         if highest < used:
             return None
-        unused = await self._unused(used)
+        unused = await self._unmined(used)
         same = [sent for sent in unused if sent.request == request]
         if not same:
             return None
-        # All of them: the node accepts them in order only.
+        # Resend all of them, because the node only accepts consecutive nonces.
         for sent in unused:
             await self.send_again(sent)
         return same[0].first_hash
 
-    def _best_fees(self, refused: Fees, base_fee_wei: int) -> Fees:
-        """Return a new transaction's highest fee, if the node suggests too little."""
+    def _best_fees(self, rejected: Fees, base_fee_wei: int) -> Fees:
+        """Return the highest allowed initial fees after the node rejected `rejected`."""
         best = first_fees(base_fee_wei, self._config.max_tip_wei, self._config)
-        if best.tip_wei <= refused.tip_wei:
+        if best.tip_wei <= rejected.tip_wei:
             raise ChainError(
-                f"the node accepts no transaction with a tip of {refused.tip_wei} wei for a"
-                f" unit of gas; chain.max_tip_wei is {self._config.max_tip_wei}: raise it"
+                f"RPC node rejected a tip of {rejected.tip_wei} wei per gas as too low;"
+                f" increase chain.max_tip_wei (currently {self._config.max_tip_wei})"
             )
         return best
 
     async def _send_saved(self, sent: SentTx) -> SendOutcome:
-        """Send a saved transaction; delete it if the node surely refused it."""
+        """Send a journaled transaction, and delete it if it was definitely rejected."""
         try:
             outcome = await self._node.send(sent.raw)
         except ChainUnreachableError as exc:
             _log.warning(
-                "%s is saved, and may not have been sent: %s", sent.tx_hash, exc
+                "%s is journaled but may not have been sent: %s", sent.tx_hash, exc
             )
-            self._unanswered.add(sent.tx_hash)
+            self._unacknowledged.add(sent.tx_hash)
             return SendOutcome.ACCEPTED
         except ChainError as exc:
             if await self._may_be_known(sent):
@@ -289,15 +288,15 @@ class TransactionSender:
         return outcome
 
     async def _may_be_known(self, sent: SentTx) -> bool:
-        """Whether a refused transaction is, or may be, known to the node."""
+        """Return whether the node may have a transaction despite rejecting it."""
         try:
             return await self._node.has(sent.tx_hash)
         except ChainError:
-            self._unanswered.add(sent.tx_hash)
+            self._unacknowledged.add(sent.tx_hash)
             return True
 
     async def _next_nonce(self) -> int:
-        # The node accepts them in order only.
+        # The node only accepts consecutive nonces.
         for sent in await self._missing():
             await self.send_again(sent)
         return max(
@@ -306,29 +305,30 @@ class TransactionSender:
         )
 
     async def _missing(self) -> list[SentTx]:
-        """Return our first transaction that the node lacks, and all after it."""
-        unused = await self._unused(await self._nonce(pending=False))
+        """Return the first transaction that the node is missing, and all later ones."""
+        unused = await self._unmined(await self._nonce(pending=False))
         if not unused:
             return []
-        # A node may count transactions behind a gap that a dropped block left, and
-        # discard them later. So dropped ones are missing whatever it counts, and those
-        # after them are submitted too.
+        # After a reorg, a node may count transactions beyond a nonce gap and evict them
+        # later. Treat dropped transactions as missing regardless of its count, and
+        # resend the later ones too.
         known = await self._nonce(pending=True)
         for index, sent in enumerate(unused):
             if sent.nonce >= known or sent.status is TxStatus.CONFIRMED:
                 return unused[index:]
         return []
 
-    async def _unused(self, nonce: int) -> list[SentTx]:
-        """Return our transactions from `nonce` on that are not in a block.
+    async def _unmined(self, nonce: int) -> list[SentTx]:
+        """Return our unmined transactions from `nonce` on.
 
-        Dropped ones are saved as pending, but have their old status here.
+        Dropped transactions are marked as pending in the journal, but are returned with
+        their previous status.
         """
         unused = []
         for sent in await self.with_journal(self._journal.signed_from, nonce):
             if sent.status is TxStatus.CONFIRMED:
                 if await self._node.receipt(sent.tx_hash) is not None:
-                    continue  # in a block that came since the node was asked
+                    continue  # mined after the nonce was read
                 await self.restore(sent)
             unused.append(sent)
         return unused
@@ -348,8 +348,9 @@ class TransactionSender:
         reserve = 0 if may_use_reserve else self._config.reserve_gas * fees.max_wei
         if balance < cost + reserve:
             raise InsufficientGasError(
-                f"{self._key.address} has {balance} wei; this takes up to {cost}, and "
-                f"{reserve} is reserved for a challenge: send it {cost + reserve - balance}"
+                f"{self._key.address} has {balance} wei, but needs up to {cost} for this "
+                f"transaction and {reserve} in reserve for a challenge; send it "
+                f"{cost + reserve - balance} wei"
             )
 
     def _sign(self, request: TxRequest, nonce: int, gas: int, fees: Fees) -> SentTx:
@@ -360,7 +361,7 @@ class TransactionSender:
 
 
 async def refusal_reason(node: Node, key: EthKey, request: TxRequest) -> str:
-    """Return why the contract refuses `request` now; empty if it does not."""
+    """Return the current revert reason of `request`, or an empty string."""
     try:
         await node.estimate_gas(key.address, request)
     except TransactionRevertedError as exc:

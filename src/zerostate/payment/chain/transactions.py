@@ -1,7 +1,7 @@
-"""Builds, prices and signs transactions of type 2 (EIP-1559).
+"""Encoding, pricing and signing of type 2 (EIP-1559) transactions.
 
-They are made with our own key and encoder, so the secret stays in `EthKey`, and no
-library has to be loaded for a second. The tests compare them with ``eth_account``.
+A local encoder keeps the secret inside `EthKey` and avoids a one-second library import.
+The tests compare its output with ``eth_account``.
 """
 
 from collections.abc import Sequence
@@ -30,47 +30,47 @@ class Fees:
     """The price of a unit of gas, in wei."""
 
     max_wei: int
-    """The limit, with the base fee; what is not needed is not charged."""
+    """Maximum fee including the base fee; the unused part is not charged."""
 
     tip_wei: int
-    """The highest tip for the producer of the block."""
+    """Maximum priority fee for the block producer."""
 
 
 def first_fees(base_fee_wei: int, tip_wei: int, config: ChainConfig) -> Fees:
-    """Return the fees of a new transaction, which cover six full blocks in a row.
+    """Return initial fees that cover base fee growth over six full blocks.
 
     Raises:
         ChainError: The chain's base fee alone exceeds the configured limit.
     """
     if base_fee_wei > config.max_fee_wei:
         raise ChainError(
-            f"gas costs {base_fee_wei} wei now; chain.max_fee_wei is "
-            f"{config.max_fee_wei}: wait, or raise it"
+            f"base fee of {base_fee_wei} wei exceeds chain.max_fee_wei "
+            f"({config.max_fee_wei}); retry later or increase the limit"
         )
     # The base fee rises by an eighth per block at most: 1.125 ** 6 is just over 2.
     tip = min(tip_wei, config.max_tip_wei)
-    most = min(2 * base_fee_wei + tip, config.max_fee_wei)
-    return Fees(max(most, 1), min(tip, most))
+    max_fee = min(2 * base_fee_wei + tip, config.max_fee_wei)
+    return Fees(max(max_fee, 1), min(tip, max_fee))
 
 
 def raised_fees(fees: Fees, base_fee_wei: int, config: ChainConfig) -> Fees | None:
     """Return the fees of a replacement; None if they would exceed the configured limit.
 
-    They are at least those of a new transaction. Both numbers rise by a quarter or
-    more: most nodes require a tenth (geth's ``txpool.pricebump``), some an eighth.
+    The result is at least the fees of a new transaction. Both values rise by 25% or
+    more: most nodes require 10% (geth's ``txpool.pricebump``), and some 12.5%.
     """
     tip = max(fees.tip_wei * 5 // 4 + 1, config.max_tip_wei)
-    most = max(fees.max_wei * 5 // 4 + 1, 2 * base_fee_wei + tip)
-    if most > config.max_fee_wei:
-        most = config.max_fee_wei
-        if most * 8 < fees.max_wei * 9:
+    max_fee = max(fees.max_wei * 5 // 4 + 1, 2 * base_fee_wei + tip)
+    if max_fee > config.max_fee_wei:
+        max_fee = config.max_fee_wei
+        if max_fee * 8 < fees.max_wei * 9:
             return None
-    return Fees(most, min(tip, most))
+    return Fees(max_fee, min(tip, max_fee))
 
 
 @dataclass(frozen=True, slots=True)
 class TxRequest:
-    """What a transaction does, without its fees."""
+    """The recipient, value and calldata of a transaction."""
 
     to: EthAddress | None
     """None to deploy `data`."""
@@ -107,7 +107,7 @@ def encode_rlp(item: Rlp) -> bytes:
     See Ethereum's Yellow Paper, appendix B.
     """
     if isinstance(item, bytes):
-        if len(item) == 1 and item[0] < 0x80:  # noqa: PLR2004  # stands for itself
+        if len(item) == 1 and item[0] < 0x80:  # noqa: PLR2004  # encodes as itself
             return item
         return _prefix(len(item), 0x80) + item
     content = b"".join(map(encode_rlp, item))

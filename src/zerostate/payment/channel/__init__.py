@@ -1,1 +1,1 @@
-"""Operations on one channel, for both of its parties."""
+"""Channel operations for the payer and the payee."""

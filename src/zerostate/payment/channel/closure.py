@@ -1,4 +1,4 @@
-"""Closes a channel, with the counterparty or without it."""
+"""Cooperative and unilateral channel close."""
 
 import logging
 from dataclasses import replace
@@ -38,15 +38,14 @@ from zerostate.payment.store.rows import Role
 from zerostate.units import Minor
 
 GRACE_S: Final = 60
-"""How long the payee waits until the payer sends a final state to the chain, in
-seconds. Then the payee sends it."""
+"""Time that the payee waits for the payer to submit a final state before doing so itself."""
 
 _log: Final = logging.getLogger(__name__)
 
 
 @final
 class Closer:
-    """Closes channels, in both roles. After a crash, every method can be called again."""
+    """Channel close for either role. Every method is safe to retry after a crash."""
 
     def __init__(self, parts: Parts, payer: Payer, settler: Settler) -> None:
         self._parts = parts
@@ -69,7 +68,7 @@ class Closer:
                 await self._require_funded(channel_id)
             with tracer.trace_close_channel(channel_id, held.peer_id) as span:
                 if not force:
-                    final = await self._agreed(held)
+                    final = await self._negotiate_final(held)
                 if final is None:
                     nonce = await self.start(channel_id)
                 else:
@@ -80,28 +79,28 @@ class Closer:
         return await self._after_start(channel_id, wait=wait)
 
     async def start(self, channel_id: ChannelId) -> int:
-        """Close alone with the newest co-signed state; return its nonce.
+        """Close unilaterally with the latest co-signed state, and return its nonce.
 
         Raises:
             ChannelNotFundedError: The channel is not on the chain.
-            ChainError: The chain failed or refused.
+            ChainError: The transaction failed or was rejected.
         """
         async with self._parts.held(channel_id) as held:
-            found = await self._parts.contract_state(channel_id)
-            if found.status is ChannelStatus.UNKNOWN:
+            on_chain = await self._parts.contract_state(channel_id)
+            if on_chain.status is ChannelStatus.UNKNOWN:
                 raise ChannelNotFundedError(f"{channel_id} is not on the chain")
-            # Nothing is signed from here on, even if the transaction fails.
+            # Stop signing now, even if the transaction fails.
             await held.apply(Dispute())
-            state = newest_state(held.state, found.nonce)
-            if found.status is ChannelStatus.OPEN:
+            state = newest_state(held.state, on_chain.nonce)
+            if on_chain.status is ChannelStatus.OPEN:
                 await self._parts.sent(
                     channel_id,
                     self._parts.account.start_close(channel_id, state),
                     lambda now: now.status is not ChannelStatus.OPEN,
                 )
-            found = await self._parts.contract_state(channel_id)
-            await held.apply(Dispute(found.deadline_s))
-            return found.nonce
+            on_chain = await self._parts.contract_state(channel_id)
+            await held.apply(Dispute(on_chain.deadline_s))
+            return on_chain.nonce
 
     async def on_channel_close(self, author: PeerId, body: bytes) -> bytes:
         """See `ChannelManager.on_channel_close`."""
@@ -109,32 +108,32 @@ class Closer:
         async with self._parts.held(channel_id, peer_id=author) as held:
             held.require(Role.PAYEE)
             held.require_synced()
-            signed = _signed_before(held, proposal)
+            signed = _previously_signed(held, proposal)
             if signed is None:
                 if held.life.phase is Phase.OPENING:
-                    # Otherwise a stranger could leave channels here that nothing ever
-                    # closes.
+                    # Otherwise an untrusted peer could create channels that are never
+                    # cleaned up.
                     await self._require_funded(channel_id)
-                signed = await self._countersigned(held, proposal)
+                signed = await self._countersign(held, proposal)
         return wire.encode_channel_closed(signed)
 
     async def _require_funded(self, channel_id: ChannelId) -> None:
-        found = await self._parts.contract_state(channel_id)
-        if found.status is ChannelStatus.UNKNOWN:
+        on_chain = await self._parts.contract_state(channel_id)
+        if on_chain.status is ChannelStatus.UNKNOWN:
             raise ChannelNotFundedError(
-                f"{channel_id} is not on the chain: there is nothing to close"
+                f"cannot close {channel_id}: it is not on the chain"
             )
 
-    async def _countersigned(self, held: Held, proposal: SignedFinal) -> SignedFinal:
+    async def _countersign(self, held: Held, proposal: SignedFinal) -> SignedFinal:
         final, state = proposal.final, held.state
         if final.nonce < signatures.next_nonce(held):
             raise StaleStateError(
-                f"a final state with nonce {final.nonce}; we have signed "
-                f"{signatures.next_nonce(held) - 1}"
+                f"final state has stale nonce {final.nonce}; "
+                f"already signed nonce {signatures.next_nonce(held) - 1}"
             )
         if final.net != state.balance_payee:
             raise StaleStateError(
-                f"a final state that pays {final.net}; the newest state pays "
+                f"final state pays {final.net}, but the latest state pays "
                 f"{state.balance_payee}"
             )
         signatures.check_payer(held, proposal)
@@ -142,19 +141,19 @@ class Closer:
         await held.apply(SignPending(signed, self._parts.now_unix_s() + GRACE_S))
         return signed
 
-    async def _agreed(self, held: Held) -> SignedFinal | None:
-        """Return a final state that both signed; None if the counterparty does not."""
+    async def _negotiate_final(self, held: Held) -> SignedFinal | None:
+        """Return a co-signed final state, or None if the counterparty does not cooperate."""
         if held.life.phase is Phase.DISPUTED:
             return None
         try:
             if held.role is Role.PAYER:
-                return await self._proposed(held.channel_id)
-            return await self._requested_from_payer(held)
+                return await self._propose_final(held.channel_id)
+            return await self._request_final(held)
         except (P2PError, PaymentError, EvidenceError, WireError) as exc:
             _log.warning("%s cannot be closed cooperatively: %s", held.channel_id, exc)
             return None
 
-    async def _proposed(self, channel_id: ChannelId) -> SignedFinal:
+    async def _propose_final(self, channel_id: ChannelId) -> SignedFinal:
         async with self._parts.held(channel_id) as held:
             held.require_synced()
             signed = held.life.pending
@@ -172,13 +171,13 @@ class Closer:
                 reply = await self._parts.request(
                     held.peer_id, wire.CHANNEL_CLOSE, body
                 )
-                answer = wire.decode_channel_closed(reply)
-                signed = signatures.with_payee(held, signed, answer)
+                response = wire.decode_channel_closed(reply)
+                signed = signatures.with_payee(held, signed, response)
                 await held.apply(CounterSignPending(signed))
             return signed
 
-    async def _requested_from_payer(self, held: Held) -> SignedFinal | None:
-        """As the payee, ask the payer to propose a final state, and wait for it."""
+    async def _request_final(self, held: Held) -> SignedFinal | None:
+        """As the payee, request a final state from the payer and wait for it."""
         channel_id = held.channel_id
         if not isinstance(held.life.pending, SignedFinal):
             request = wire.ChannelRequest(channel_id, wire.RequestKind.CLOSE)
@@ -193,29 +192,26 @@ class Closer:
                     return None
                 await trio.sleep(self._parts.poll_s)
         raise RequestTimeoutError(
-            f"{held.peer_id} has not proposed a final state in time"
+            f"timed out waiting for {held.peer_id} to propose a final state"
         )
 
     async def _after_start(
         self, channel_id: ChannelId, *, wait: bool
     ) -> Settlement | None:
-        found = await self._parts.contract_state(channel_id)
+        on_chain = await self._parts.contract_state(channel_id)
         head = await self._parts.chain.head()
-        over = found.status is ChannelStatus.SETTLED or (
-            head.timestamp_s >= found.deadline_s
+        is_window_over = on_chain.status is ChannelStatus.SETTLED or (
+            head.timestamp_s >= on_chain.deadline_s
         )
-        if not (wait or over):
+        if not (wait or is_window_over):
             return None
         return await self._settler.after_window(channel_id, wait=wait)
 
 
 def newest_state(state: ChannelState, known_nonce: int) -> CosignedState:
-    """Return the newest co-signed state as the contract expects it.
+    """Return the latest co-signed state in the contract's format.
 
-    Args:
-        state: The channel.
-        known_nonce: The newest nonce that the contract knows, which needs no
-            signatures.
+    `known_nonce` is the nonce already recorded on chain, which needs no signatures.
     """
     agreed = state.agreed
     if agreed is None or agreed.update.nonce <= known_nonce:
@@ -229,7 +225,7 @@ def newest_state(state: ChannelState, known_nonce: int) -> CosignedState:
     )
 
 
-def _signed_before(held: Held, proposal: SignedFinal) -> SignedFinal | None:
+def _previously_signed(held: Held, proposal: SignedFinal) -> SignedFinal | None:
     signed = held.life.pending
     if not isinstance(signed, SignedFinal):
         if held.life.phase is Phase.SETTLED:
@@ -240,5 +236,7 @@ def _signed_before(held: Held, proposal: SignedFinal) -> SignedFinal | None:
         proposal.payer_signature,
     )
     if not same:
-        raise ChannelFrozenError(f"{held.channel_id} has another final state already")
+        raise ChannelFrozenError(
+            f"{held.channel_id} already has a different final state"
+        )
     return signed

@@ -1,4 +1,4 @@
-"""What all operations on channels need."""
+"""Dependencies and helpers shared by all channel operations."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
@@ -36,19 +36,19 @@ from zerostate.payment.tracing import PaymentTracer
 from zerostate.units import Minor
 
 DEFAULT_POLL_S: Final = 1.0
-"""Time between two requests while waiting for the chain, in seconds, by default."""
+"""Default interval for polling the chain."""
 
 DEFAULT_CONFIRM_S: Final = 600.0
-"""Longest wait for the chain, in seconds, by default."""
+"""Default confirmation timeout."""
 
 
 IsReached = Callable[[OnChainChannel], bool]
-"""Whether a channel in the contract has reached a certain state."""
+"""Predicate on a channel's on-chain state."""
 
 
 @dataclass(frozen=True, slots=True)
 class Party:
-    """This peer as a party of channels, with its payment key and its terms."""
+    """This peer's identity, payment key and configuration."""
 
     peer_id: PeerId
     key: EthKey
@@ -67,37 +67,33 @@ class Party:
         config: PaymentConfig,
         tracer: PaymentTracer,
     ) -> Self:
-        """Return the party of `identity`, with its address bound by both keys."""
+        """Build a party whose address binding is signed by both keys."""
         binding = make_binding(identity, key)
         return cls(identity.peer_id, key, binding, config, tracer)
 
     def sign(self, terms: ChannelTerms, update: ChannelUpdate) -> RecoveredSignature:
-        """Sign `update`, in a span of its own."""
+        """Sign `update` in a dedicated span."""
         with self.tracer.trace_signature(terms.channel_id):
             return self.key.sign(state_digest(terms, update))
 
     def check_deposit(self, deposit: Minor) -> None:
-        """Check a deposit against the configuration.
-
-        Raises:
-            PaymentError: It is not positive, or above ``max_deposit``.
-        """
+        """Raise `PaymentError` unless `deposit` is between 1 and ``max_deposit``."""
         if not 0 < deposit <= self.config.max_deposit:
             raise PaymentError(
-                f"a deposit of {deposit}; allowed are 1 to {self.config.max_deposit}"
+                f"deposit must be between 1 and {self.config.max_deposit}, got {deposit}"
             )
 
 
 @dataclass(frozen=True, slots=True)
 class Parts:
-    """This peer, its channels on disk, its counterparties and its chain."""
+    """Dependencies of channel operations: party, ledger, transport, clock and chain."""
 
     party: Party
     ledger: Ledger
     counterparty: Counterparty
     clock: Clock
     own_account: Account | None
-    """None: this peer has no chain, and its channels are unfunded."""
+    """None if no chain is configured, in which case channels are unfunded."""
 
     @property
     def has_chain(self) -> bool:
@@ -109,48 +105,45 @@ class Parts:
         """This peer's account on the chain.
 
         Raises:
-            PaymentError: There is no chain.
+            PaymentError: No chain is configured.
         """
         if self.own_account is None:
             raise PaymentError(
-                "this peer has no chain, and its channels are unfunded; set "
-                "payment.chain to settle"
+                "this peer has no chain configured, so its channels are unfunded; set "
+                "payment.chain to settle on chain"
             )
         return self.own_account
 
     @property
     def chain(self) -> Chain:
-        """The chain, for reading; raises as `account`."""
+        """The chain client, for reads; raises like `account`."""
         return self.account.chain
 
     @property
     def poll_s(self) -> float:
-        """Time between two looks at the chain, in seconds."""
         config = self.party.config.chain
         return config.poll_s if config else DEFAULT_POLL_S
 
     @property
     def confirm_timeout_s(self) -> float:
-        """Longest wait for something that should be on the chain, in seconds."""
         config = self.party.config.chain
         return config.confirm_timeout_s if config else DEFAULT_CONFIRM_S
 
     def now_unix_s(self) -> int:
-        """Return the time of our own clock."""
         return self.clock.wall_ns() // 1_000_000_000
 
     async def request(self, peer_id: PeerId, message_type: str, body: bytes) -> bytes:
-        """Send a request to a counterparty, and wait as long as configured.
+        """Send a request to a counterparty with the configured timeout.
 
         Raises:
-            P2PError: There was no reply, or it was an error.
+            P2PError: The request timed out or returned an error.
         """
         timeout_s = self.party.config.request_timeout_s
         with trio.move_on_after(timeout_s):
             return await self.counterparty.request(peer_id, message_type, body)
         raise RequestTimeoutError(
-            f"{peer_id} did not answer {message_type} within {timeout_s:g} s; the same "
-            "call sends the same state again"
+            f"{peer_id} did not respond to {message_type} within {timeout_s:g} s; "
+            "retry to resend the same state"
         )
 
     @asynccontextmanager
@@ -161,16 +154,15 @@ class Parts:
         peer_id: PeerId | None = None,
         urgent: bool = False,
     ) -> AsyncIterator["Held"]:
-        """Lock a funded channel, in either role.
+        """Lock and load a funded channel, in either role.
 
         Args:
-            channel_id: The channel.
-            peer_id: The counterparty that it must have, if given.
+            peer_id: If set, the expected counterparty.
             urgent: See `KeyedLocks.hold`.
 
         Raises:
             ChannelNotFoundError: There is no such channel.
-            PaymentError: It is unfunded.
+            PaymentError: The channel is unfunded.
         """
         async with self.ledger.locks.hold(channel_id, urgent=urgent):
             yield await self.look(channel_id, peer_id=peer_id)
@@ -178,7 +170,7 @@ class Parts:
     async def look(
         self, channel_id: ChannelId, *, peer_id: PeerId | None = None
     ) -> "Held":
-        """Return a funded channel without locking it; it may change at any time."""
+        """Load a snapshot of a funded channel without locking it."""
         row = await self.ledger.stored(channel_id)
         state = await self.ledger.load(channel_id, row.role, peer_id=peer_id)
         if state.life is None:
@@ -188,18 +180,18 @@ class Parts:
     async def contract_state(
         self, channel_id: ChannelId, *, confirmed: bool = False
     ) -> OnChainChannel:
-        """Return the channel's newest or newest confirmed state in the contract."""
+        """Return the channel's latest (or latest confirmed) on-chain state."""
         depth = None if confirmed else NEWEST
         return await self.chain.channel(channel_id, depth=depth)
 
     async def wait_confirmed(
         self, channel_id: ChannelId, is_reached: IsReached
     ) -> None:
-        """Wait until the confirmed state of a channel in the contract `is_reached`.
+        """Wait until the channel's confirmed on-chain state satisfies `is_reached`.
 
         Raises:
-            NotConfirmedError: It is not in time.
-            ChainError: The chain does not answer.
+            NotConfirmedError: The confirmation timeout expired.
+            ChainError: The RPC node does not respond.
         """
         with trio.move_on_after(self.confirm_timeout_s):
             while True:
@@ -214,14 +206,15 @@ class Parts:
         sending: Awaitable[TxReceipt],
         is_reached: IsReached,
     ) -> TxReceipt | None:
-        """Send a transaction that brings a channel to the state that `is_reached`.
+        """Send a transaction that moves a channel to a state satisfying `is_reached`.
 
         Returns:
-            Its receipt. None if another transaction was faster: of the counterparty, of a
+            The receipt, or None if another transaction got there first (from the
+                counterparty, a watchtower, or this peer before a crash).
             watchtower, or our own from before a crash.
 
         Raises:
-            ChainError: The chain failed or refused.
+            ChainError: The transaction failed or was rejected.
         """
         try:
             return await sending
@@ -233,7 +226,7 @@ class Parts:
 
 @dataclass(slots=True)
 class Held:
-    """A funded channel as it was loaded. Only change it while it is locked."""
+    """A loaded funded channel. Modify it only while holding its lock."""
 
     parts: Parts
     role: Role
@@ -244,53 +237,43 @@ class Held:
 
     @property
     def channel_id(self) -> ChannelId:
-        """The channel's id."""
         return self.state.channel_id
 
     @property
     def life(self) -> Life:
-        """Its life on the chain."""
+        """The channel's on-chain lifecycle."""
         if self.state.life is None:
-            raise TypeError("a funded channel has a life")
+            raise TypeError("funded channel has no lifecycle")
         return self.state.life
 
     async def apply(self, *changes: LifeChange) -> None:
-        """Make `changes`, and save the result."""
+        """Apply `changes` and persist the result."""
         state = reduce(apply, changes, self.state)
         if state != self.state:
             await self.parts.ledger.keep(state, self.role)
             self.state = state
 
     async def settle(self, change: Settle) -> None:
-        """Save the end of the channel."""
+        """Persist the channel's settlement."""
         state = apply(self.state, change)
         await self.parts.ledger.settle(state, self.role, change.nonce)
         self.state = state
 
     async def reload(self) -> None:
-        """Load what another operation has saved."""
+        """Reload the state after another operation has changed it."""
         self.state = (await self.parts.look(self.channel_id)).state
 
     def require(self, role: Role) -> None:
-        """Check our role.
-
-        Raises:
-            ChannelNotFoundError: It is the other one.
-        """
+        """Raise `ChannelNotFoundError` unless this peer has `role`."""
         if self.role is not role:
             raise ChannelNotFoundError(
-                f"{self.channel_id} is not a channel in which we are the {role}"
+                f"this peer is not the {role} of channel {self.channel_id}"
             )
 
     def require_synced(self) -> None:
-        """Check that we know the newest state.
-
-        Raises:
-            StaleStateError: The channel was restored from a backup and not compared
-                yet.
-        """
+        """Raise `StaleStateError` if the channel was restored and is not synced yet."""
         if self.state.unsynced:
             raise StaleStateError(
                 f"{self.channel_id} was restored from a backup, and the counterparty has "
-                "not reported its newest state yet"
+                "not reported its latest state yet"
             )

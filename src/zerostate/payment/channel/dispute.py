@@ -1,4 +1,4 @@
-"""Answers stale closes: from this peer, and through its watchtowers."""
+"""Challenges to stale closes, by this peer or by its watchtowers."""
 
 import logging
 from typing import Final, final
@@ -28,7 +28,7 @@ _log: Final = logging.getLogger(__name__)
 
 @final
 class Disputer:
-    """Stops signing when a party closes a channel alone, and submits our newest state."""
+    """Handler of unilateral closes: stops signing and submits the latest state."""
 
     def __init__(self, parts: Parts) -> None:
         self._parts: Final = parts
@@ -37,24 +37,27 @@ class Disputer:
         """See `ChannelManager.dispute`."""
         parts = self._parts
         async with parts.held(channel_id, urgent=True) as held:
-            found = await parts.contract_state(channel_id)
-            if found.status not in {ChannelStatus.CLOSING, ChannelStatus.SETTLED}:
+            on_chain = await parts.contract_state(channel_id)
+            if on_chain.status not in {ChannelStatus.CLOSING, ChannelStatus.SETTLED}:
                 return None
-            await held.apply(Dispute(found.deadline_s))
-            if found.status is ChannelStatus.CLOSING:
-                await self._learn(held)
-            state = newest_state(held.state, found.nonce)
-        if found.status is ChannelStatus.SETTLED:
+            await held.apply(Dispute(on_chain.deadline_s))
+            if on_chain.status is ChannelStatus.CLOSING:
+                await self._sync_in_flight(held)
+            state = newest_state(held.state, on_chain.nonce)
+        if on_chain.status is ChannelStatus.SETTLED:
             return None
-        # Without the lock: nothing is signed any more, and the chain may take long.
-        if state.nonce <= found.nonce:
+        # The channel lock is released: signing has stopped, and confirmation is slow.
+        if state.nonce <= on_chain.nonce:
             return None
         async with parts.ledger.locks.hold(f"dispute {channel_id}"):
-            found = await parts.contract_state(channel_id)
-            if found.status is not ChannelStatus.CLOSING or found.nonce >= state.nonce:
+            on_chain = await parts.contract_state(channel_id)
+            if (
+                on_chain.status is not ChannelStatus.CLOSING
+                or on_chain.nonce >= state.nonce
+            ):
                 return None
             with parts.party.tracer.trace_dispute(
-                channel_id, closing_nonce=found.nonce, nonce=state.nonce
+                channel_id, closing_nonce=on_chain.nonce, nonce=state.nonce
             ):
                 return await parts.sent(
                     channel_id,
@@ -62,11 +65,11 @@ class Disputer:
                     lambda now: now.nonce >= state.nonce,
                 )
 
-    async def _learn(self, held: Held) -> None:
-        """As the payer, ask whether the payee has signed the update in flight.
+    async def _sync_in_flight(self, held: Held) -> None:
+        """As the payer, check whether the payee countersigned the in-flight update.
 
-        Its answer may have been lost. Then only the payee could answer a close that
-        uses the state before, even its own close from an old backup.
+        If its response was lost, only the payee could challenge a close that uses the
+        previous state, including its own close from an old backup.
         """
         if held.state.proposed is None:
             return
@@ -74,7 +77,7 @@ class Disputer:
             await compare(self._parts, held.state)
         except (EvidenceError, P2PError, PaymentError, WireError) as exc:
             _log.info(
-                "%s: the update in flight stays unsigned: %s", held.channel_id, exc
+                "%s: in-flight update was not countersigned: %s", held.channel_id, exc
             )
         else:
             await held.reload()
@@ -82,11 +85,9 @@ class Disputer:
 
 @final
 class WatchtowerFeed:
-    """Submits new states to watchtowers, in the background. Payments never wait for it.
+    """Background feed of new states to watchtowers; never blocks a payment.
 
-    Args:
-        ledger: Reports each saved state from now on.
-        urls: The watchtowers; without any, this does nothing.
+    Subscribes to `ledger`. Does nothing if `urls` is empty.
     """
 
     def __init__(self, ledger: Ledger, urls: tuple[str, ...]) -> None:
@@ -94,15 +95,15 @@ class WatchtowerFeed:
         self._client: Final = WatchtowerClient(urls)
         self._has_towers: Final = bool(urls)
         if urls:
-            ledger.on_saved = self._saved
+            ledger.on_saved = self._on_saved
 
     @property
     def counts(self) -> tuple[SubmissionCounts, ...]:
-        """How many states each watchtower accepted and refused."""
+        """Submission counters for each watchtower."""
         return self._client.counts
 
     async def run(self) -> None:
-        """Submit the states on disk, then new ones, until cancelled."""
+        """Submit the stored states, then each new one, until cancelled."""
         if not self._has_towers:
             await trio.sleep_forever()
         for row in await self._ledger.store.channels():
@@ -110,14 +111,14 @@ class WatchtowerFeed:
                 self._submit(row, row.life, decode_state(row.agreed).update.nonce)
         await self._client.run()
 
-    def _saved(self, state: ChannelState, row: ChannelRow) -> None:
-        # While an update is in flight, the co-signed state is the one submitted before.
+    def _on_saved(self, state: ChannelState, row: ChannelRow) -> None:
+        # While an update is in flight, the co-signed state has already been submitted.
         if state.agreed is not None and row.proposed is None:
             self._submit(row, state.life, state.agreed.update.nonce)
 
     def _submit(self, row: ChannelRow, life: Life | None, nonce: int) -> None:
         if row.agreed is None or life is None or life.phase is Phase.SETTLED:
             return
-        # States up to the newest withdrawal's nonce are invalid.
+        # A withdrawal invalidates all states up to its nonce.
         if nonce > life.base_nonce:
             self._client.submit(row.channel_id, row.agreed)

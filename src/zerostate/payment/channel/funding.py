@@ -1,4 +1,4 @@
-"""Opens channels: finds or proposes one, and funds it on the chain."""
+"""Channel opening and on-chain funding."""
 
 import secrets
 from collections.abc import Callable
@@ -36,23 +36,23 @@ from zerostate.payment.store.rows import PaymentStatus, Role
 from zerostate.units import NS_PER_S, Minor
 
 MIN_LEFT_S: Final = MIN_TTL_S // 2
-"""Shortest remaining lifetime of a proposed channel that we accept, in seconds. The
-proposal takes some time, and the two clocks differ."""
+"""Minimum remaining lifetime of a proposed channel, allowing for latency and clock skew."""
 
 WINDOW_PARTS: Final = 4
-"""Without news from the chain, payments are accepted for this fraction of a channel's
-challenge window. The rest is needed to answer a close."""
+"""Payments are accepted for 1/N of the challenge window after the last chain update.
+
+The rest of the window is reserved for challenging a close.
+"""
 
 
 @final
 class Funder:
-    """Funds channels: the payer deposits, and the payee verifies that.
+    """Channel funding: the payer deposits, and the payee verifies the deposit.
 
     Args:
-        parts: What all operations need.
         follower: Started before the first deposit.
-        on_funded: Called with the payer when we have saved, as the payee, that its
-            deposit is confirmed.
+        on_funded: Called on the payee, with the payer's id, once the confirmed deposit
+            has been recorded.
     """
 
     def __init__(
@@ -63,11 +63,10 @@ class Funder:
         self._on_funded = on_funded
 
     def new_life(self, deposit_payee: Minor, ttl_s: int | None) -> Life | None:
-        """Return the `Life` of a channel that we are about to propose.
+        """Return the initial `Life` of an outgoing channel proposal.
 
         Raises:
-            PaymentError: A deposit of the payee or a lifetime is given, but there is no
-                chain.
+            PaymentError: `deposit_payee` or `ttl_s` is set, but no chain is configured.
         """
         config = self._parts.party.config
         if not self._parts.has_chain:
@@ -83,32 +82,32 @@ class Funder:
         )
 
     def accepted_life(self, opening: wire.Opening) -> Life | None:
-        """Return the `Life` of a channel that is proposed to us.
+        """Validate an incoming channel proposal and return its initial `Life`.
 
         Raises:
-            PaymentError: We do not accept its terms; says which ones we accept.
+            PaymentError: The terms are unacceptable; the message gives the limits.
         """
         config = self._parts.party.config
         if not self._parts.has_chain:
             if opening.window_s:
                 raise PaymentError(
-                    "we have no chain, and only accept unfunded channels"
+                    "payee has no chain configured and only accepts unfunded channels"
                 )
             return None
         if not config.window_s <= opening.window_s <= config.max_window_s:
             raise PaymentError(
-                f"a challenge window of {opening.window_s} s; we accept "
-                f"{config.window_s} to {config.max_window_s}"
+                f"challenge window must be between {config.window_s} and "
+                f"{config.max_window_s} s, got {opening.window_s} s"
             )
         ttl_s = opening.expires_unix_s - self._parts.now_unix_s()
         if not MIN_LEFT_S <= ttl_s <= MAX_TTL_S:
             raise PaymentError(
-                f"it expires in {ttl_s} s; we accept {MIN_LEFT_S} to {MAX_TTL_S}"
+                f"channel lifetime must be between {MIN_LEFT_S} and {MAX_TTL_S} s, got {ttl_s} s"
             )
         if opening.deposit_payee > config.max_own_deposit:
             raise PaymentError(
-                f"a deposit of {opening.deposit_payee} from us; at most "
-                f"{config.max_own_deposit}"
+                f"payee deposit must be at most {config.max_own_deposit}, "
+                f"got {opening.deposit_payee}"
             )
         return Life(
             phase=Phase.OPENING,
@@ -118,19 +117,19 @@ class Funder:
         )
 
     async def fund(self, held: Held) -> None:
-        """Deposit as the payer, wait until the payee has seen it, and open the channel.
+        """Deposit as the payer, wait for the payee's acknowledgement, and open the channel.
 
-        Continues where an earlier call stopped. The channel must be locked.
+        Resumes an interrupted call. The caller must hold the channel lock.
 
         Raises:
-            ChainError: The chain failed or refused; call again to continue.
-            P2PError: The payee did not answer; call again to continue.
+            ChainError: The transaction failed or was rejected; retry to resume.
+            P2PError: The payee did not respond; retry to resume.
         """
         if held.life.phase is not Phase.OPENING:
             return
         await self._follower.start(self._parts.chain)
-        await self._deposited(held.state, held.life)
-        await self._seen_by_payee(held)
+        await self._ensure_deposit(held.state, held.life)
+        await self._notify_payee(held)
         await held.apply(Fund())
 
     async def on_channel_funded(self, author: PeerId, body: bytes) -> bytes:
@@ -146,11 +145,11 @@ class Funder:
         return wire.encode_funded_seen(channel_id)
 
     async def check_funded(self, held: Held) -> None:
-        """Compare the confirmed channel on the chain with what was agreed.
+        """Verify the confirmed on-chain channel against the agreed terms.
 
         Raises:
-            ChannelNotFundedError: It is not on the chain, or not confirmed yet.
-            PaymentError: It has other terms, or is being closed.
+            ChannelNotFundedError: The deposit is missing or unconfirmed.
+            PaymentError: The terms differ, or the channel is closing.
         """
         newest = await self._parts.contract_state(held.channel_id)
         confirmed = await self._parts.contract_state(held.channel_id, confirmed=True)
@@ -159,53 +158,58 @@ class Funder:
                 f"{held.channel_id} is not confirmed on the chain yet"
             )
         if newest.status is not ChannelStatus.OPEN:
-            raise PaymentError(f"{held.channel_id} is being closed already")
-        wrong = _differences(held.state, held.life, confirmed)
-        if wrong:
+            raise PaymentError(f"{held.channel_id} is already being closed")
+        mismatches = _differences(held.state, held.life, confirmed)
+        if mismatches:
             raise PaymentError(
-                f"{held.channel_id} on the chain has a different {wrong}"
+                f"{held.channel_id} on the chain has a different {mismatches}"
             )
 
     async def check_seen(self, channel_id: ChannelId, life: Life) -> None:
-        """Check that the channel is not being closed without our knowledge.
+        """Check that no unilateral close has gone undetected.
 
-        Payments after an unnoticed close are lost. So if the chain was not followed
-        recently, this reads the channel from the contract.
+        Payments accepted after an undetected close are lost, so query the contract
+        directly if the event follower has not caught up recently.
 
         Raises:
-            ChannelNotFundedError: It is not on the chain any more.
-            ChannelFrozenError: It is being closed.
-            ChainError: The chain does not answer.
+            ChannelNotFundedError: The channel is no longer on the chain.
+            ChannelFrozenError: The channel is closing.
+            ChainError: The RPC node does not respond.
         """
         looked_ns, now_ns = self._follower.looked_ns, self._parts.clock.monotonic_ns()
         unseen_ns = life.window_s * NS_PER_S // WINDOW_PARTS
         if looked_ns is not None and now_ns - looked_ns < unseen_ns:
             return
-        found = await self._parts.contract_state(channel_id)
-        if found.status is ChannelStatus.UNKNOWN:
-            raise ChannelNotFundedError(f"{channel_id} is not on the chain any more")
-        if found.status is not ChannelStatus.OPEN:
+        on_chain = await self._parts.contract_state(channel_id)
+        if on_chain.status is ChannelStatus.UNKNOWN:
+            raise ChannelNotFundedError(f"{channel_id} is no longer on the chain")
+        if on_chain.status is not ChannelStatus.OPEN:
             raise ChannelFrozenError(f"{channel_id} is being closed on the chain")
 
     async def deposit_own(self, held: Held) -> None:
-        """Make the deposit that we agreed to as the payee, unless it was made already.
+        """Make the payee's agreed deposit if it is still outstanding.
 
         Raises:
-            ChainError: The chain failed or refused.
+            ChainError: The transaction failed or was rejected.
         """
         agreed = held.life.deposit_payee
-        found = await self._parts.contract_state(held.channel_id)
-        if found.status is not ChannelStatus.OPEN or found.deposit_payee >= agreed:
+        on_chain = await self._parts.contract_state(held.channel_id)
+        if (
+            on_chain.status is not ChannelStatus.OPEN
+            or on_chain.deposit_payee >= agreed
+        ):
             return
-        amount = Minor(agreed - found.deposit_payee)
+        amount = Minor(agreed - on_chain.deposit_payee)
         await self._parts.account.deposit(held.channel_id, amount, total=agreed)
 
-    async def _deposited(self, state: ChannelState, life: Life) -> None:
+    async def _ensure_deposit(self, state: ChannelState, life: Life) -> None:
         terms = state.terms
         if terms.payee_address is None:
-            raise PaymentError(f"{state.channel_id} is not agreed on yet")
-        found = await self._parts.contract_state(state.channel_id)
-        if found.status is ChannelStatus.UNKNOWN:
+            raise PaymentError(
+                f"{state.channel_id} has not been accepted by the payee yet"
+            )
+        on_chain = await self._parts.contract_state(state.channel_id)
+        if on_chain.status is ChannelStatus.UNKNOWN:
             opening = self._parts.account.open_channel(
                 state.channel_id,
                 payee=terms.payee_address,
@@ -217,7 +221,7 @@ class Funder:
             await self._parts.sent(state.channel_id, opening, _exists)
         await self._parts.wait_confirmed(state.channel_id, _exists)
 
-    async def _seen_by_payee(self, held: Held) -> None:
+    async def _notify_payee(self, held: Held) -> None:
         body = wire.encode_channel_funded(held.channel_id)
         last: RemoteError | None = None
         with trio.move_on_after(self._parts.confirm_timeout_s):
@@ -242,7 +246,7 @@ class Funder:
 
 @final
 class Opener:
-    """Opens channels in which we pay."""
+    """Payer side of channel opening."""
 
     def __init__(self, parts: Parts, funder: Funder, queue: PaymentQueue) -> None:
         self._queue: Final = queue
@@ -265,21 +269,21 @@ class Opener:
         if peer_id == self._party.peer_id:
             raise PaymentError("a peer cannot open a channel with itself")
         async with self._ledger.locks.hold(peer_id):
-            least = deposit if needed is None else needed
-            found = await self._usable_channel(peer_id, least)
-            if found is not None and _is_ready(found):
-                return found.channel_id
-            if found is None:
-                await self._check_room(peer_id)
+            min_balance = deposit if needed is None else needed
+            state = await self._usable_channel(peer_id, min_balance)
+            if state is not None and _is_ready(state):
+                return state.channel_id
+            if state is None:
+                await self._check_capacity(peer_id)
                 life = self._funder.new_life(deposit_payee, ttl_s)
-                found = new_channel(self._new_terms(peer_id, deposit), life)
-            with self._party.tracer.trace_open_channel(peer_id, found.channel_id):
-                if not found.is_open:
-                    await self._agree(found)
-                if found.life is not None:
-                    async with self._parts.held(found.channel_id) as held:
+                state = new_channel(self._new_terms(peer_id, deposit), life)
+            with self._party.tracer.trace_open_channel(peer_id, state.channel_id):
+                if not state.is_open:
+                    await self._agree(state)
+                if state.life is not None:
+                    async with self._parts.held(state.channel_id) as held:
                         await self._funder.fund(held)
-        return found.channel_id
+        return state.channel_id
 
     async def require_means(
         self, peer_id: PeerId, deposit: Minor, *, needed: Minor
@@ -288,7 +292,7 @@ class Opener:
         self._party.check_deposit(deposit)
         if await self._usable_channel(peer_id, needed) is not None:
             return
-        await self._check_room(peer_id)
+        await self._check_capacity(peer_id)
         if not self._parts.has_chain:
             return
         chain = self._parts.chain
@@ -296,7 +300,7 @@ class Opener:
         if balance < deposit:
             raise InsufficientBalanceError(
                 f"account {self._party.key.address} has {balance} wei, and a channel "
-                f"takes {deposit}; send it some, or set a smaller channel_deposit"
+                f"needs {deposit}; fund the account or set a smaller channel_deposit"
             )
 
     async def _usable_channel(
@@ -306,8 +310,8 @@ class Opener:
         for row in rows:
             if row.life is not None and row.life.phase not in _USABLE:
                 continue
-            # Without its lock: we would wait for the state in flight, and then be too
-            # late to share the next one.
+            # Do not lock: waiting for the in-flight state would make the caller miss
+            # the next batch.
             state = await self._ledger.load(row.channel_id, Role.PAYER)
             if self._is_usable(state) and await self._spendable(state) >= needed:
                 return state
@@ -331,16 +335,16 @@ class Opener:
         payment = await self._ledger.store.payment(state.proposed.update.task_id)
         if payment is not None and payment.status is PaymentStatus.REFUSED:
             return Minor(0)
-        more = state.proposed.update.net - state.balance_payee
-        return Minor(state.balance_payer - more - reserved)
+        increment = state.proposed.update.net - state.balance_payee
+        return Minor(state.balance_payer - increment - reserved)
 
-    async def _check_room(self, peer_id: PeerId) -> None:
-        in_all, with_peer = await self._ledger.store.count_channels(peer_id)
+    async def _check_capacity(self, peer_id: PeerId) -> None:
+        total, with_peer = await self._ledger.store.count_channels(peer_id)
         config = self._party.config
-        if in_all >= config.max_channels or with_peer >= config.max_channels_per_peer:
+        if total >= config.max_channels or with_peer >= config.max_channels_per_peer:
             raise PaymentError(
-                f"{in_all} channels, {with_peer} of them with {peer_id}: as many as "
-                "payment.max_channels or payment.max_channels_per_peer allows"
+                f"channel limit reached ({total} channels, {with_peer} with {peer_id}); "
+                "increase payment.max_channels or payment.max_channels_per_peer"
             )
 
     def _new_terms(self, peer_id: PeerId, deposit: Minor) -> ChannelTerms:
@@ -364,7 +368,7 @@ class Opener:
                 state.terms.payee, wire.CHANNEL_OPEN, body
             )
         except RemoteError:
-            # State 0 pays nothing, so it can be forgotten if it is refused.
+            # State 0 pays nothing, so it is safe to discard after a rejection.
             await self._ledger.forget_opening(state.channel_id)
             raise
         opened = decode_state(wire.decode_channel_opened(reply))
@@ -380,13 +384,13 @@ def _exists(channel: OnChainChannel) -> bool:
     return channel.status is not ChannelStatus.UNKNOWN
 
 
-def _differences(state: ChannelState, life: Life, found: OnChainChannel) -> str:
+def _differences(state: ChannelState, life: Life, on_chain: OnChainChannel) -> str:
     terms = state.terms
     same = {
-        "payer": found.payer == terms.payer_address,
-        "payee": found.payee == terms.payee_address,
-        "deposit": found.deposit_payer >= terms.deposit,
-        "window": found.window_s == life.window_s,
+        "payer": on_chain.payer == terms.payer_address,
+        "payee": on_chain.payee == terms.payee_address,
+        "deposit": on_chain.deposit_payer >= terms.deposit,
+        "window": on_chain.window_s == life.window_s,
     }
     return ", ".join(name for name, is_same in same.items() if not is_same)
 

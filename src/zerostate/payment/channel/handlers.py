@@ -1,4 +1,4 @@
-"""Handles the messages of counterparties."""
+"""Handlers for channel protocol messages."""
 
 from collections.abc import Callable
 from typing import Final
@@ -20,16 +20,15 @@ from zerostate.payment.model import Expects, ExpectsStream
 from zerostate.payment.store.payment_store import StoredPosition
 
 OnOpened = Callable[[PeerId], None]
-"""Called with the counterparty of a channel that is open."""
+"""Callback that receives the counterparty of an opened channel."""
 
 
 class ChannelHandlers:
-    """Answers the requests of counterparties; the base of `ChannelManager`.
+    """Request handlers for counterparties; the base class of `ChannelManager`.
 
-    Each method takes the signer and the body of a message, and returns the body of the
-    reply. A repeated request gets the same reply, even after a restart. Whatever is
-    signed is on disk before it is returned. If a method raises StoreError, nothing was
-    signed.
+    Each handler takes a message's signer and body, and returns the response body.
+    Handlers are idempotent, even across restarts. Signed states are persisted before
+    they are returned; if a handler raises StoreError, nothing was signed.
 
     Attributes:
         opened: Called with the counterparty when a channel is open, and funded if there
@@ -57,9 +56,9 @@ class ChannelHandlers:
 
     @property
     def expects(self) -> Expects:
-        """Returns what this peer has earned for a task.
+        """Hook that returns the expected payment for a task.
 
-        Set by the node. Until then, all payments are refused.
+        Set by the node. Until then, all payments are rejected.
         """
         return self._payee.expects
 
@@ -69,9 +68,9 @@ class ChannelHandlers:
 
     @property
     def expects_stream(self) -> ExpectsStream:
-        """Returns a running task that this peer accepts payments for.
+        """Hook that returns the streaming payment terms of a running task.
 
-        Set by the node. Until then, tasks are only paid when they are done.
+        Set by the node. Until then, tasks can only be paid after they finish.
         """
         return self._payee.expects_stream
 
@@ -82,71 +81,62 @@ class ChannelHandlers:
     async def on_channel_open(self, author: PeerId, body: bytes) -> bytes:
         """Handle ``channel_open``: countersign state 0 of a channel from `author`.
 
-        Args:
-            author: The signer of the message.
-            body: The message's body.
-
         Raises:
-            WireError: It is not such a body.
-            EvidenceError: It is malformed, or the payer's address binding is wrong.
-            SignatureError: `author` is not the payer, we are not the payee, or the
-                signature is wrong.
-            StaleStateError: It is not state 0, or the channel already has newer states.
-            PaymentError: We do not accept its chain, contract, window, lifetime or
-                deposit, or have too many channels.
+            WireError: The body is malformed.
+            EvidenceError: The state is malformed, or the payer's address binding is
+                invalid.
+            SignatureError: `author` is not the payer, this peer is not the payee, or
+                the signature is invalid.
+            StaleStateError: The nonce is not 0, or the channel already has newer states.
+            PaymentError: The chain, contract, window, lifetime or deposit is
+                unacceptable, or the channel limit is reached.
         """
-        answer = await self._payee.on_channel_open(author, body)
+        response = await self._payee.on_channel_open(author, body)
         if not self._parts.has_chain:
             self.opened(author)
-        return answer
+        return response
 
     async def on_payment_update(self, author: PeerId, body: bytes) -> bytes:
-        """Handle ``payment_update``: check a payment and countersign it.
+        """Handle ``payment_update``: validate a payment and countersign it.
 
-        Only the payment that `expects` returns is accepted: for that receipt, at
-        exactly that price.
-
-        Args:
-            author: The signer of the message.
-            body: The message's body.
+        The receipt and price must exactly match the result of `expects`.
 
         Raises:
-            WireError: It is not such a body.
-            EvidenceError: It is malformed.
-            ChannelNotFoundError: `author` has no such channel to us.
-            PriceError: The receipt is not to be paid, the price is wrong, or the task
-                is paid already.
-            StaleStateError: The nonce is not the next one.
-            InsufficientBalanceError: The deposit does not cover it.
-            ExposureError: The channel would owe us more than we allow.
-            ChannelNotFundedError: We have not seen the channel's deposit on the chain.
+            WireError: The body is malformed.
+            EvidenceError: The state is malformed.
+            ChannelNotFoundError: `author` is not the payer of such a channel.
+            PriceError: The receipt is unexpected, the price is wrong, or the task is
+                already paid.
+            StaleStateError: The nonce is out of sequence.
+            InsufficientBalanceError: The deposit does not cover the payment.
+            ExposureError: The payment would exceed ``max_exposure``.
+            ChannelNotFundedError: The deposit has not been confirmed on chain.
             ChannelFrozenError: The channel is closed, closing or expired.
-            SignatureError: The payer did not sign it.
+            SignatureError: The payer's signature is invalid.
         """
         return await self._payee.on_payment_update(author, body)
 
     async def on_channel_funded(self, author: PeerId, body: bytes) -> bytes:
-        """Handle ``channel_funded``: look for the deposit on the chain.
+        """Handle ``channel_funded``: verify the deposit on chain.
 
         Raises:
-            WireError: It is not such a body.
-            ChannelNotFoundError: `author` has no such channel to us.
-            ChannelNotFundedError: The deposit is not confirmed yet; asking again may
-                help.
-            PaymentError: The channel on the chain has other terms.
-            ChainError: The chain does not answer.
+            WireError: The body is malformed.
+            ChannelNotFoundError: `author` is not the payer of such a channel.
+            ChannelNotFundedError: The deposit is not confirmed yet; a retry may succeed.
+            PaymentError: The on-chain terms differ.
+            ChainError: The RPC node does not respond.
         """
         return await self._operations.funder.on_channel_funded(author, body)
 
     async def on_channel_close(self, author: PeerId, body: bytes) -> bytes:
-        """Handle ``channel_close``: countersign a final state, the last signature.
+        """Handle ``channel_close``: countersign a final state and stop signing.
 
         Raises:
-            WireError: It is not such a body.
-            ChannelNotFoundError: `author` has no such channel to us.
-            StaleStateError: Its nonce is not the highest, or its amount not the newest.
-            ChannelFrozenError: Another final state was signed already.
-            SignatureError: The payer did not sign it.
+            WireError: The body is malformed.
+            ChannelNotFoundError: `author` is not the payer of such a channel.
+            StaleStateError: The nonce or the amount is outdated.
+            ChannelFrozenError: A different final state has already been signed.
+            SignatureError: The payer's signature is invalid.
         """
         return await self._operations.closer.on_channel_close(author, body)
 
@@ -154,36 +144,34 @@ class ChannelHandlers:
         """Handle ``channel_withdraw``: countersign a partial withdrawal.
 
         Raises:
-            WireError: It is not such a body.
-            ChannelNotFoundError: `author` has no such channel to us.
-            StaleStateError: Its nonce is not the next one, or its amount not the
-                newest.
-            InsufficientBalanceError: It exceeds a party's share.
+            WireError: The body is malformed.
+            ChannelNotFoundError: `author` is not the payer of such a channel.
+            StaleStateError: The nonce or the amount is outdated.
+            InsufficientBalanceError: The withdrawal exceeds a party's share.
             ChannelFrozenError: The channel is not open.
-            SignatureError: The payer did not sign it.
+            SignatureError: The payer's signature is invalid.
         """
         return await self._operations.withdrawer.on_channel_withdraw(author, body)
 
     async def on_channel_request(self, author: PeerId, body: bytes) -> bytes:
-        """Handle ``channel_request``: accept a payee's request. `watch` carries it out.
+        """Handle ``channel_request``: queue a payee's request for `watch` to execute.
 
         Raises:
-            WireError: It is not such a body.
-            ChannelNotFoundError: We have no such channel to `author`.
+            WireError: The body is malformed.
+            ChannelNotFoundError: `author` is not the payee of such a channel.
             PaymentError: The channel is unfunded, `watch` is not running, or the payee
-                asks for more than a part of its own share.
-            OverloadedError: Too many requests are waiting, or another one for this
-                channel.
+                requests funds other than its own share.
+            OverloadedError: The queue is full, or already has a request for this channel.
         """
         return await self._watcher.on_channel_request(author, body)
 
     async def on_channel_sync(self, author: PeerId, body: bytes) -> bytes:
-        """Handle ``channel_sync``: report our newest state, or adopt the payer's.
+        """Handle ``channel_sync``: report our latest state, or adopt the payer's.
 
         Raises:
-            WireError: It is not such a body.
-            ChannelNotFoundError: `author` has no such channel to us.
-            EvidenceError: The payer claims a state that we did not sign.
+            WireError: The body is malformed.
+            ChannelNotFoundError: `author` is not the payer of such a channel.
+            EvidenceError: The payer's state lacks this peer's signature.
         """
         return await self._synchroniser.on_channel_sync(author, body)
 

@@ -1,4 +1,4 @@
-"""Loads channels, and saves each new state before it is used."""
+"""Write-through cache of verified channel states."""
 
 from collections import OrderedDict
 from collections.abc import Callable, Mapping, Sequence
@@ -30,26 +30,24 @@ from zerostate.payment.store.rows import ChannelRow, PaymentRow, PaymentStatus, 
 from zerostate.units import Minor
 
 MAX_IN_MEMORY: Final = 2048
-"""Channels that are cached, at about 6 KB each. Others are read from disk, and their
-four signatures verified, each time they are used."""
+"""Cache capacity, at about 6 KB per channel. A miss costs a read and four signature checks."""
 
 TraceContexts = Mapping[TaskId, str | None]
-"""W3C ``traceparent`` of the span that pays for each task."""
+"""W3C ``traceparent`` of each task's payment span."""
 
 _NO_CONTEXTS: Final[TraceContexts] = {}
 
 OnSaved = Callable[[ChannelState, ChannelRow], None]
-"""Called with a channel and the row that was saved."""
+"""Callback that receives a channel and its row after each write."""
 
 
 @final
 class Ledger:
-    """Loads channels, and saves their new states before anyone acts on them.
+    """Channel repository that persists each new state before it is acted on.
 
-    The `MAX_IN_MEMORY` channels that were used last are cached after verification. This
-    is safe because no other process can open the store, and because the cache changes
-    only after a commit. Code that writes channels to the store directly must call
-    `forget`.
+    Verified channels are held in an LRU cache of `MAX_IN_MEMORY` entries. This is safe
+    because the store is locked exclusively and the cache changes only after a commit.
+    Code that writes channels directly to the store must call `forget`.
     """
 
     def __init__(
@@ -61,12 +59,14 @@ class Ledger:
     ) -> None:
         self.store: Final = store
         self.locks: Final = KeyedLocks()
-        """By channel, task, peer or operation. While a channel is locked, take no
-        other key but the one for claims."""
+        """Locks by channel, task, peer or operation.
+
+        Lock order: while holding a channel lock, acquire no other lock except the claim
+        lock.
+        """
 
         self.on_saved: OnSaved = _ignore
-        """Called with each channel whose new state was saved. Must be fast and not
-        raise."""
+        """Called after each write. Must be fast and must not raise."""
 
         self._clock = clock
         self._cache: OrderedDict[ChannelId, _Cached] = OrderedDict()
@@ -76,11 +76,11 @@ class Ledger:
     async def load(
         self, channel_id: ChannelId, role: Role, *, peer_id: PeerId | None = None
     ) -> ChannelState:
-        """Return a verified channel. Lock it first to change it.
+        """Return a verified channel. Hold its lock to modify it.
 
         Raises:
-            ChannelNotFoundError: There is none in this role (with `peer_id`).
-            StoreCorruptError: Its signatures are wrong.
+            ChannelNotFoundError: No channel matches the id, role and `peer_id`.
+            StoreCorruptError: A stored signature is invalid.
         """
         cached = self._cache.get(channel_id)
         if cached is None:
@@ -92,26 +92,22 @@ class Ledger:
             or cached.row.role is not role
             or peer_id not in {None, cached.row.peer_id}
         ):
-            whom = f" with {peer_id}" if peer_id else ""
+            with_peer = f" with {peer_id}" if peer_id else ""
             raise ChannelNotFoundError(
-                f"no channel {channel_id}{whom} in which we are the {role}"
+                f"no channel {channel_id}{with_peer} in which this peer is the {role}"
             )
         return cached.state
 
     async def stored(self, channel_id: ChannelId) -> ChannelRow:
-        """Return a channel as it is on disk, in either role and not verified.
-
-        Raises:
-            ChannelNotFoundError: There is none.
-        """
+        """Return a channel's unverified row in either role, or raise `ChannelNotFoundError`."""
         row = await self.store.channel(channel_id)
         if row is None:
             raise ChannelNotFoundError(f"no channel {channel_id}")
         return row
 
     def forget(self, channel_id: ChannelId) -> None:
-        """Remove a channel from the cache."""
-        self._forget(channel_id)
+        """Evict a channel from the cache."""
+        self._evict(channel_id)
 
     async def forget_opening(self, channel_id: ChannelId) -> None:
         """Delete a channel, unless both parties have signed it."""
@@ -127,26 +123,22 @@ class Ledger:
         paid: Minor = Minor(0),  # noqa: B008  # a NewType of an int
         trace_contexts: TraceContexts = _NO_CONTEXTS,
     ) -> bytes:
-        """Save `state`, and the payments in its newest update.
+        """Persist `state` and the payments in its latest update.
 
         Args:
-            state: The channel.
-            role: Our role.
-            interim: Whether the task that is paid is still running.
-            paid: What earlier states have paid for it.
-            trace_contexts: Of each payment's span.
+            interim: Whether the task being paid is still running.
+            paid: Amount that earlier states paid for that task.
 
         Returns:
-            The newest update as bytes: the proposal in flight, or else the co-signed
-                state.
+            The encoded in-flight proposal if there is one, else the co-signed state.
 
         Raises:
-            ChannelFrozenError: Nothing may be signed on the channel; nothing was saved.
+            ChannelFrozenError: The channel is frozen; nothing was written.
         """
         row = self._row(state, role)
         newest = row.proposed or row.agreed
         if newest is None:
-            raise ValueError(f"nobody has signed {state.channel_id} yet")
+            raise ValueError(f"{state.channel_id} has no signed state")
         payments = _payments(
             state, newest, interim=interim, paid=paid, trace_contexts=trace_contexts
         )
@@ -154,13 +146,13 @@ class Ledger:
         return newest
 
     async def keep(self, state: ChannelState, role: Role) -> None:
-        """Save `state` if only its `Life` has changed."""
+        """Persist a change to `state` that affects no payments."""
         await self._write(state, self._row(state, role), ())
 
     async def save_compared(self, state: ChannelState, role: Role) -> None:
-        """Save a state that only the counterparty remembered, otherwise as `save`.
+        """Persist a state adopted from the counterparty during a sync.
 
-        Its payments are saved too, unless we know something else about their tasks.
+        Its payments are saved too, preserving `interim` and `paid` of tasks already stored.
         """
         row = self._row(state, role)
         payments = []
@@ -175,15 +167,15 @@ class Ledger:
         await self._write_compared(state, row, payments)
 
     async def keep_compared(self, state: ChannelState, role: Role) -> None:
-        """Save that both parties have compared their states, and ours is the newest."""
+        """Record that a sync confirmed our state as the latest."""
         await self._write_compared(state, self._row(state, role), ())
 
     async def settle(self, state: ChannelState, role: Role, nonce: int) -> None:
-        """Save the end of a channel; see `PaymentStore.settle`."""
+        """Persist a channel's settlement; see `PaymentStore.settle`."""
         row = self._row(state, role)
-        self._forget(state.channel_id)
+        self._evict(state.channel_id)
         await self.store.settle(row, nonce, now_unix_ns=self._clock.wall_ns())
-        self._remember(state, row)
+        self._cache_put(state, row)
         self.on_saved(state, row)
 
     async def refuse(
@@ -193,10 +185,10 @@ class Ledger:
         interim: bool = False,
         paid: Minor = Minor(0),  # noqa: B008  # a NewType of an int
     ) -> None:
-        """Save that the payee refused the update in flight, which stays in flight."""
+        """Record that the payee rejected the in-flight update, which remains in flight."""
         row = self._row(state, Role.PAYER)
         if row.proposed is None:
-            raise ValueError(f"nothing is in flight on {state.channel_id}")
+            raise ValueError(f"no update is in flight on {state.channel_id}")
         payments = _payments(
             state,
             row.proposed,
@@ -207,7 +199,7 @@ class Ledger:
         await self._write(state, row, payments)
 
     def agreed(self, state: ChannelState) -> bytes:
-        """Return the newest co-signed state of an open channel, as bytes."""
+        """Return the encoded latest co-signed state of an open channel."""
         cached = self._cache.get(state.channel_id)
         if cached is not None and cached.state is state and cached.row.agreed:
             return cached.row.agreed
@@ -220,46 +212,47 @@ class Ledger:
             return self._cache[channel_id]
         if row is None:
             return None
-        # The caller may not hold the lock: what was read may be outdated.
+        # The caller may not hold the lock, so do not cache a row that raced with a
+        # write.
         if writes != self._writes:
             return _Cached(restored(row), row)
-        return self._remember(restored(row), row)
+        return self._cache_put(restored(row), row)
 
     async def _write(
         self, state: ChannelState, row: ChannelRow, payments: Sequence[PaymentRow]
     ) -> None:
-        before = self._forget(state.channel_id)
+        before = self._evict(state.channel_id)
         await self.store.save(
             row,
             *payments,
             now_unix_ns=self._clock.wall_ns(),
             with_life=before is None or before.row.life != row.life,
         )
-        self._remember(state, row)
+        self._cache_put(state, row)
         self.on_saved(state, row)
 
     async def _write_compared(
         self, state: ChannelState, row: ChannelRow, payments: Sequence[PaymentRow]
     ) -> None:
-        self._forget(state.channel_id)
+        self._evict(state.channel_id)
         await self.store.save_compared(
             row, *payments, now_unix_ns=self._clock.wall_ns()
         )
-        self._remember(state, row)
+        self._cache_put(state, row)
         self.on_saved(state, row)
 
-    def _forget(self, channel_id: ChannelId) -> "_Cached | None":
+    def _evict(self, channel_id: ChannelId) -> "_Cached | None":
         self._writes += 1
         return self._cache.pop(channel_id, None)
 
-    def _remember(self, state: ChannelState, row: ChannelRow) -> "_Cached":
+    def _cache_put(self, state: ChannelState, row: ChannelRow) -> "_Cached":
         cached = self._cache[state.channel_id] = _Cached(state, row)
         if len(self._cache) > self._max_in_memory:
             self._cache.popitem(last=False)
         return cached
 
     def _row(self, state: ChannelState, role: Role) -> ChannelRow:
-        """Return the row to save; unchanged parts are not encoded again."""
+        """Build the row for `state`, reusing the encodings of unchanged fields."""
         terms, agreed, proposed = state.terms, state.agreed, state.proposed
         cached = self._cache.get(state.channel_id)
         same = cached is not None and cached.state.terms is terms
@@ -295,11 +288,7 @@ def _ignore(_state: ChannelState, _row: ChannelRow) -> None:
 
 
 def restored(row: ChannelRow) -> ChannelState:
-    """Return the channel in `row` after verifying it.
-
-    Raises:
-        StoreCorruptError: Its signatures are wrong.
-    """
+    """Decode and verify a stored channel, or raise `StoreCorruptError`."""
     try:
         terms = open_terms(row.terms)
         agreed = _agreed(terms, decode_state(row.agreed)) if row.agreed else None
@@ -312,17 +301,17 @@ def restored(row: ChannelRow) -> ChannelState:
 
 
 def agreed_of(terms: ChannelTerms, state: bytes) -> Agreed:
-    """Return a co-signed state as `ChannelState` has it.
+    """Decode a co-signed state and recover its signers.
 
     Raises:
-        EvidenceError: It is malformed.
+        EvidenceError: The state is malformed.
         SignatureError: A signature is invalid.
     """
     return _agreed(terms, decode_state(state))
 
 
 def agreed_bytes(state: ChannelState) -> bytes:
-    """Return the newest co-signed state of an open channel, as bytes."""
+    """Encode the latest co-signed state of an open channel."""
     if state.agreed is None:
         raise ValueError(f"{state.channel_id} is not open")
     return _agreed_bytes(encode_terms(state.terms), state.agreed)
@@ -337,7 +326,7 @@ def _payments(
     paid: Minor = Minor(0),  # noqa: B008  # a NewType of an int
     trace_contexts: TraceContexts = _NO_CONTEXTS,
 ) -> tuple[PaymentRow, ...]:
-    """Return the payments of the newest update; `interim` and `paid` are of one task."""
+    """Return the latest update's payment rows; `interim` and `paid` describe one task."""
     signed = state.proposed or state.agreed
     if signed is None:
         return ()
@@ -345,16 +334,16 @@ def _payments(
         status = PaymentStatus.PROPOSED if state.proposed else PaymentStatus.AGREED
     return tuple(
         PaymentRow(
-            one.task_id,
+            payment.task_id,
             state.channel_id,
             signed.update.nonce,
             newest,
             status,
-            trace_contexts.get(one.task_id),
+            trace_contexts.get(payment.task_id),
             interim,
             paid,
         )
-        for one in signed.update.payments
+        for payment in signed.update.payments
     )
 
 

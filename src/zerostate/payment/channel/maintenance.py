@@ -1,4 +1,4 @@
-"""What the background loop does for channels: finish, expire, dispute, settle."""
+"""Background channel maintenance: resume, expire, dispute and settle."""
 
 import logging
 from dataclasses import dataclass
@@ -33,17 +33,17 @@ from zerostate.payment.store.rows import Role, open_channel_ids
 from zerostate.units import Minor
 
 LOOKS_PER_WINDOW: Final = 8
-"""Inspections of a channel during the shortest challenge window that we accept."""
+"""Inspections per channel within the shortest accepted challenge window."""
 
-MAX_PAUSE_S: Final = 3600.0
-"""Longest time between two inspections, in seconds, however long the window is."""
+MAX_INTERVAL_S: Final = 3600.0
+"""Maximum interval between inspections, regardless of the window."""
 
 _log: Final = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
 class Operations:
-    """The operations on funded channels, for callers and for the background loop."""
+    """Operations on funded channels, shared by the public API and the background loop."""
 
     funder: Funder
     closer: Closer
@@ -54,10 +54,9 @@ class Operations:
 
 @final
 class Maintenance:
-    """Does what is due for a channel, and no more.
+    """Maintenance steps for a single channel.
 
-    All methods raise a ZeroStateError for what could not be done now. Calling them again
-    continues.
+    Every method raises ZeroStateError on failure and resumes when called again.
     """
 
     def __init__(self, parts: Parts, operations: Operations) -> None:
@@ -69,36 +68,36 @@ class Maintenance:
         self._settler: Final = operations.settler
 
     async def maintain(self, channel_id: ChannelId) -> None:
-        """Do what is due for a channel in its phase."""
+        """Run the maintenance step for the channel's current phase."""
         held = await self._parts.look(channel_id)
         match held.life.phase:
             case Phase.OPENING:
-                await self._opening(held)
+                await self._maintain_opening(held)
             case Phase.OPEN:
-                await self._open(held)
+                await self._maintain_open(held)
             case Phase.CLOSING:
-                await self._closing(held)
+                await self._maintain_closing(held)
             case Phase.DISPUTED:
-                await self._disputed(held)
+                await self._maintain_disputed(held)
             case Phase.SETTLED:
                 pass
 
     async def react(self, channel_id: ChannelId, fact: ChainFact) -> None:
-        """Dispute a close, or take note of a withdrawal."""
+        """Challenge a close, or record a withdrawal."""
         if isinstance(fact, Closing | Challenged):
             await self._disputer.dispute(channel_id)
         elif isinstance(fact, Withdrawn):
             await self._withdrawer.seen(channel_id)
 
     async def grant(self, request: wire.ChannelRequest) -> None:
-        """Do as the payer what the payee requested."""
+        """Execute a payee's request as the payer."""
         if request.kind is wire.RequestKind.CLOSE:
             await self._closer.close(request.channel_id)
         else:
             await self._withdrawer.grant(request.channel_id, to_payee=request.to_payee)
 
     async def withdraw_owed(self, channel_id: ChannelId) -> None:
-        """Withdraw all that a channel owes us."""
+        """Withdraw the payee's entire outstanding balance."""
         held = await self._parts.look(channel_id)
         owed = held.state.exposure
         if owed and held.life.takes_payments:
@@ -106,24 +105,24 @@ class Maintenance:
                 channel_id, to_payer=Minor(0), to_payee=owed
             )
 
-    async def _opening(self, held: Held) -> None:
-        found = await self._parts.contract_state(held.channel_id)
-        if found.status is not ChannelStatus.UNKNOWN:
+    async def _maintain_opening(self, held: Held) -> None:
+        on_chain = await self._parts.contract_state(held.channel_id)
+        if on_chain.status is not ChannelStatus.UNKNOWN:
             if held.role is Role.PAYER and self._has_expired(held):
                 await self._closer.close(held.channel_id, force=True)
         elif held.role is Role.PAYEE:
-            # It was never worth anything. As the payer we keep it: a transaction that
-            # funds it may still arrive.
-            async with self._parts.held(held.channel_id) as now:
-                if now.life.phase is Phase.OPENING:
-                    await now.apply(GiveUp())
+            # The channel was never funded, so the payee abandons it. The payer retains
+            # it, because the funding transaction may still be mined.
+            async with self._parts.held(held.channel_id) as locked:
+                if locked.life.phase is Phase.OPENING:
+                    await locked.apply(GiveUp())
 
-    async def _open(self, held: Held) -> None:
+    async def _maintain_open(self, held: Held) -> None:
         if held.role is Role.PAYER and self._has_expired(held):
-            # A pending withdrawal counts as paid out, whether it gets on the chain or not.
+            # A pending withdrawal counts as paid out, whether or not it is mined.
             await self._closer.close(held.channel_id)
         elif isinstance(held.life.pending, SignedWithdrawal):
-            await self._withdrawal(held, held.life.pending)
+            await self._maintain_withdrawal(held, held.life.pending)
         elif held.role is Role.PAYER:
             pass
         elif self._has_expired(held, grace_s=EXPIRY_GRACE_S + GRACE_S):
@@ -132,35 +131,35 @@ class Maintenance:
         elif held.life.deposit_payee:
             await self._funder.deposit_own(held)
 
-    async def _withdrawal(self, held: Held, pending: SignedWithdrawal) -> None:
-        found = await self._parts.contract_state(held.channel_id, confirmed=True)
-        if found.nonce >= pending.withdrawal.nonce:
+    async def _maintain_withdrawal(self, held: Held, pending: SignedWithdrawal) -> None:
+        on_chain = await self._parts.contract_state(held.channel_id, confirmed=True)
+        if on_chain.nonce >= pending.withdrawal.nonce:
             await self._withdrawer.seen(held.channel_id)
         elif self._is_due(held) or not pending.payee_signature:
             await self._withdrawer.resume(held.channel_id)
 
-    async def _closing(self, held: Held) -> None:
-        found = await self._parts.contract_state(held.channel_id)
-        if found.status is ChannelStatus.SETTLED:
+    async def _maintain_closing(self, held: Held) -> None:
+        on_chain = await self._parts.contract_state(held.channel_id)
+        if on_chain.status is ChannelStatus.SETTLED:
             await self._settler.after_window(held.channel_id)
-        elif found.status is ChannelStatus.CLOSING and held.role is Role.PAYEE:
+        elif on_chain.status is ChannelStatus.CLOSING and held.role is Role.PAYEE:
             await self._disputer.dispute(held.channel_id)
         elif held.role is Role.PAYER or (
             isinstance(held.life.pending, SignedFinal) and self._is_due(held)
         ):
             await self._closer.close(held.channel_id)
 
-    async def _disputed(self, held: Held) -> None:
-        found = await self._parts.contract_state(held.channel_id)
-        if found.status is ChannelStatus.OPEN:
-            # Our own transaction to close it never got into a block.
+    async def _maintain_disputed(self, held: Held) -> None:
+        on_chain = await self._parts.contract_state(held.channel_id)
+        if on_chain.status is ChannelStatus.OPEN:
+            # Our close transaction was never mined.
             await self._closer.start(held.channel_id)
             return
         await self._disputer.dispute(held.channel_id)
         head = await self._parts.chain.head()
         if (
-            found.status is ChannelStatus.SETTLED
-            or head.timestamp_s >= found.deadline_s
+            on_chain.status is ChannelStatus.SETTLED
+            or head.timestamp_s >= on_chain.deadline_s
         ):
             await self._settler.after_window(held.channel_id)
 
@@ -174,40 +173,41 @@ class Maintenance:
 
 @final
 class Inspector:
-    """Reads each open channel from the contract when we start, and then regularly.
+    """Poller that reads each open channel from the contract at startup and periodically.
 
-    Events alone are not enough: several nodes may answer for one address, and one of
-    them may lack the newest blocks. And reading the events of a day can take hours.
+    Events alone are insufficient: a load-balanced node may lack the latest blocks, and
+    catching up on a day's events can take hours.
     """
 
     def __init__(self, parts: Parts) -> None:
         self._parts: Final = parts
         window_s = parts.party.config.window_s
-        self._pause_s: Final = min(window_s / LOOKS_PER_WINDOW, MAX_PAUSE_S)
-        self._left: list[ChannelId] = []
+        self._interval_s: Final = min(window_s / LOOKS_PER_WINDOW, MAX_INTERVAL_S)
+        self._remaining: list[ChannelId] = []
         self._next_s = float("-inf")
 
     async def inspect(self) -> None:
-        """Inspect the channels that are due. Only one call at a time.
+        """Inspect the channels that are due. Must not be called concurrently.
 
-        A channel that a party is closing becomes `Phase.DISPUTED`, and is maintained.
+        A channel that is closing on chain enters `Phase.DISPUTED`, which schedules its
+        maintenance.
 
         Raises:
-            ChainError: The node failed; the next call continues.
+            ChainError: An RPC request failed; the next call resumes.
             StoreError: The channels cannot be read or written.
         """
-        if not self._left and trio.current_time() >= self._next_s:
-            self._left += await self._parts.ledger.store.read(open_channel_ids)
-            self._next_s = trio.current_time() + self._pause_s
-        while self._left:
-            await self._inspect(self._left[-1])
-            self._left.pop()
+        if not self._remaining and trio.current_time() >= self._next_s:
+            self._remaining += await self._parts.ledger.store.read(open_channel_ids)
+            self._next_s = trio.current_time() + self._interval_s
+        while self._remaining:
+            await self._inspect(self._remaining[-1])
+            self._remaining.pop()
 
     async def _inspect(self, channel_id: ChannelId) -> None:
-        found = await self._parts.contract_state(channel_id)
-        if found.status not in {ChannelStatus.CLOSING, ChannelStatus.SETTLED}:
+        on_chain = await self._parts.contract_state(channel_id)
+        if on_chain.status not in {ChannelStatus.CLOSING, ChannelStatus.SETTLED}:
             return
         async with self._parts.held(channel_id, urgent=True) as held:
             if held.life.phase in {Phase.OPENING, Phase.OPEN}:
-                _log.warning("%s is %s on the chain", channel_id, found.status.name)
+                _log.warning("%s is %s on the chain", channel_id, on_chain.status.name)
                 await held.apply(Dispute())

@@ -1,8 +1,8 @@
-"""Accepts channels and payments, and countersigns them.
+"""Payee side of the protocol: validation and countersigning of proposals.
 
-`author` is the verified signer of the message. Everything else in it is checked first.
-A countersigned state is on disk before the answer is sent, and a repeated proposal gets
-the same answer.
+`author` is the verified signer of a message; all other content is untrusted. A
+countersigned state is persisted before the response is sent, and a repeated proposal
+gets the same response.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -49,11 +49,10 @@ from zerostate.telemetry.propagation import TRACEPARENT
 from zerostate.units import Minor
 
 EXPIRY_GRACE_S: Final = 120
-"""How long payments are accepted after a channel has expired, in seconds: the
-difference that we allow between two peers' clocks."""
+"""Time for which payments are accepted after expiry, to allow for clock skew."""
 
-Exposed = Callable[[ChannelId], None]
-"""Called with a channel that owes us a lot."""
+OnHighExposure = Callable[[ChannelId], None]
+"""Callback for a channel that is approaching its exposure limit."""
 
 
 def _expect_nothing(_task_id: TaskId) -> None:
@@ -62,16 +61,18 @@ def _expect_nothing(_task_id: TaskId) -> None:
 
 @final
 class Payee:
-    """Checks proposals, and countersigns the valid ones."""
+    """Validator and countersigner of a payer's proposals."""
 
     expects: Expects
     expects_stream: ExpectsStream
 
-    def __init__(self, parts: Parts, funder: Funder, exposed: Exposed) -> None:
+    def __init__(
+        self, parts: Parts, funder: Funder, on_high_exposure: OnHighExposure
+    ) -> None:
         self.expects = _expect_nothing
         self.expects_stream = _expect_nothing
-        self.exposed = exposed
-        """Called with a channel that owes us more than half of what we allow."""
+        self.on_high_exposure = on_high_exposure
+        """Called when a channel's exposure exceeds half of ``max_exposure``."""
 
         self._parts: Final = parts
         self._party: Final = parts.party
@@ -84,17 +85,17 @@ class Payee:
         proposal = decode_state(opening.proposal)
         terms = open_terms(proposal.terms)
         self._check_terms(author, terms, proposal.update)
-        # The payer only claims our address, so we replace it.
+        # Do not trust the payee address that the payer supplied.
         terms = replace(terms, payee_address=None, payee_binding=b"")
         terms = with_payee(terms, self._party.binding)
-        # Not the lock of our own openings: both parties may open a channel at the same
-        # time.
+        # Use a different lock from outgoing opens, because both peers may open a
+        # channel concurrently.
         async with self._ledger.locks.hold(f"from {author}"):
             row = await self._ledger.store.channel(terms.channel_id)
             if row is not None:
-                return _opened_before(restored(row))
+                return _replay_opened(restored(row))
             life = self._funder.accepted_life(opening)
-            await self._check_room(author)
+            await self._check_capacity(author)
             signature = recover(state_digest(terms, OPENING), proposal.payer_signature)
             state = new_channel(terms, life)
             state = apply(state, Propose(OPENING, signature))
@@ -116,39 +117,45 @@ class Payee:
             tracer.record_verdict(span, payment_verified=False, receipt_verified=None)
             async with self._ledger.locks.hold(channel_id):
                 state = await self._ledger.load(channel_id, Role.PAYEE, peer_id=author)
-                answer = await self._answered_before(proposal, task_id)
-                if answer is None:
-                    answer = await self._accept_next(state, proposal, contexts)
+                signed = await self._previous_response(proposal, task_id)
+                if signed is None:
+                    signed = await self._accept_next(state, proposal, contexts)
             tracer.record_verdict(span, payment_verified=True, receipt_verified=None)
-        return wire.encode_payment_accepted(answer)
+        return wire.encode_payment_accepted(signed)
 
     def _check_terms(
         self, author: PeerId, terms: ChannelTerms, update: ChannelUpdate
     ) -> None:
         config = self._party.config
         if update != OPENING:
-            raise StaleStateError(f"a channel opens with nonce 0, not {update.nonce}")
+            raise StaleStateError(
+                f"opening state must have nonce 0, got {update.nonce}"
+            )
         if terms.payer != author:
-            raise SignatureError(f"{author} proposes a channel of {terms.payer}")
+            raise SignatureError(
+                f"proposal from {author} names a different payer: {terms.payer}"
+            )
         if terms.payee != self._party.peer_id:
-            raise SignatureError(f"a channel to {terms.payee}, not to us")
+            raise SignatureError(f"proposal names a different payee: {terms.payee}")
         if (terms.chain_id, terms.contract) != (config.chain_id, config.contract):
             raise PaymentError(
-                f"a channel on chain {terms.chain_id}, contract {terms.contract}; "
-                f"ours are {config.chain_id}, {config.contract}"
+                f"proposal is for chain {terms.chain_id}, contract {terms.contract}; "
+                f"expected chain {config.chain_id}, contract {config.contract}"
             )
         self._party.check_deposit(terms.deposit)
 
-    async def _check_room(self, author: PeerId) -> None:
-        in_all, with_peer = await self._ledger.store.count_channels(author)
+    async def _check_capacity(self, author: PeerId) -> None:
+        total, with_peer = await self._ledger.store.count_channels(author)
         config = self._party.config
-        if in_all >= config.max_channels or with_peer >= config.max_channels_per_peer:
-            raise PaymentError(f"no room for another channel of {author}")
+        if total >= config.max_channels or with_peer >= config.max_channels_per_peer:
+            raise PaymentError(
+                f"cannot accept a channel from {author}: channel limit reached"
+            )
 
-    async def _answered_before(
+    async def _previous_response(
         self, proposal: SignedState, task_id: TaskId
     ) -> bytes | None:
-        """Return our earlier answer to the same proposal, if any."""
+        """Return the stored response to an identical proposal, if any."""
         row = await self._ledger.store.payment(task_id)
         if row is None:
             return None
@@ -156,7 +163,7 @@ class Payee:
         if replace(known, payee_signature=b"") == proposal:
             return row.state
         if not row.interim:
-            raise PriceError(f"{task_id} is paid already, by another state")
+            raise PriceError(f"{task_id} is already paid by another state")
         if open_terms(known.terms).channel_id != open_terms(proposal.terms).channel_id:
             raise PriceError(f"{task_id} is being paid on another channel")
         return None
@@ -166,38 +173,38 @@ class Payee:
     ) -> bytes:
         update = proposal.update
         first, *others = update.payments
-        begun = await self._begun(first.task_id)
+        previous = await self._previous_payment(first.task_id)
         for other in others:
-            if await self._begun(other.task_id) is not None:
-                raise PriceError(f"{other.task_id} is paid already, by another state")
-        interim = self._check_expected(first, begun)
+            if await self._previous_payment(other.task_id) is not None:
+                raise PriceError(f"{other.task_id} is already paid by another state")
+        interim = self._check_expected(first, previous)
         if interim and others:
             raise PriceError(f"{first.task_id} is still running; pay for it separately")
-        paid = begun.amount if begun else Minor(0)
+        paid = previous.amount if previous else Minor(0)
         self._check_limits(state, update, Minor(update.total - paid))
         if state.life is not None and state.life.takes_payments:
             await self._funder.check_seen(state.channel_id, state.life)
-        answer = await self._accept(
+        signed = await self._accept(
             state, proposal, contexts, paid=paid, interim=interim
         )
         limit = self._party.config.max_exposure
         if limit is not None and 2 * (state.exposure + update.total - paid) > limit:
-            self.exposed(state.channel_id)
-        return answer
+            self.on_high_exposure(state.channel_id)
+        return signed
 
-    async def _begun(self, task_id: TaskId) -> TaskPayment | None:
-        """Return what was paid for a task before, if anything."""
+    async def _previous_payment(self, task_id: TaskId) -> TaskPayment | None:
+        """Return the latest payment for a task, if any."""
         row = await self._ledger.store.payment(task_id)
         return decode_state(row.state).update.payment_of(task_id) if row else None
 
     @contextmanager
-    def _others_checked(
+    def _verify_batch(
         self, channel_id: ChannelId, update: ChannelUpdate, contexts: TraceContexts
     ) -> Iterator[tuple[TraceContexts, Sequence[PaymentSpan]]]:
-        """Check the other tasks that `update` pays for, each in its own trace.
+        """Validate the other payments in a batch, each in its own task's trace.
 
-        The spans are open during the block, but not current. If the block ends without
-        an error, they record that the payments are valid.
+        The spans stay open, but not current, for the duration of the block. If it exits
+        normally, they record the payments as verified.
 
         Yields:
             The trace context of each span, and the spans.
@@ -224,46 +231,54 @@ class Payee:
                 )
 
     def _check_new(self, payment: TaskPayment) -> None:
-        """Check a payment that shares its state, so it must be its task's only one."""
+        """Validate a batched payment, which must be its task's only payment."""
         if self._check_expected(payment, None):
             raise PriceError(
                 f"{payment.task_id} is still running; pay for it separately"
             )
 
-    def _check_expected(self, payment: TaskPayment, begun: TaskPayment | None) -> bool:
-        """Check that a payment is due, and return whether more may follow for its task.
+    def _check_expected(
+        self, payment: TaskPayment, previous: TaskPayment | None
+    ) -> bool:
+        """Validate a payment against the expected one, and return whether it is interim.
 
-        A payment that names the manifest may have been signed before there was a
-        receipt, or before we forgot the task. Refusing it would block the channel
-        forever.
+        A payment that references the manifest may have been signed before the receipt
+        existed or before the task was evicted. Rejecting it would block the channel
+        permanently.
         """
-        task_id, names = payment.task_id, payment.receipt_sha256
+        task_id, digest = payment.task_id, payment.receipt_sha256
         expected, stream = self.expects(task_id), self.expects_stream(task_id)
-        if stream is not None and names == stream.manifest_sha256:
+        if stream is not None and digest == stream.manifest_sha256:
             if payment.amount > stream.max_total:
-                raise PriceError(f"{payment.amount} for at most {stream.max_total}")
+                raise PriceError(
+                    f"payment of {payment.amount} exceeds the task's maximum of {stream.max_total}"
+                )
             return True
-        if begun is not None and names == begun.receipt_sha256:
+        if previous is not None and digest == previous.receipt_sha256:
             return True
         if expected is None:
             if stream is None:
-                raise PriceError(f"no receipt of ours for {task_id} is to be paid")
-            raise PriceError(f"names another manifest for {task_id}, not ours")
-        if names != expected.receipt_sha256:
-            raise PriceError(f"names another receipt for {task_id}, not ours")
+                raise PriceError(f"no payment is expected for {task_id}")
+            raise PriceError(f"payment for {task_id} references the wrong manifest")
+        if digest != expected.receipt_sha256:
+            raise PriceError(f"payment for {task_id} references the wrong receipt")
         if payment.amount != expected.price:
-            raise PriceError(f"{payment.amount} for a price of {expected.price}")
+            raise PriceError(
+                f"payment of {payment.amount} does not match the price of {expected.price}"
+            )
         return False
 
     def _check_limits(
-        self, state: ChannelState, update: ChannelUpdate, more: Minor
+        self, state: ChannelState, update: ChannelUpdate, increment: Minor
     ) -> None:
         life, limit = state.life, self._party.config.max_exposure
-        if limit is not None and self._is_too_much(state, update, more, limit):
-            self.exposed(state.channel_id)
+        if limit is not None and self._exceeds_exposure(
+            state, update, increment, limit
+        ):
+            self.on_high_exposure(state.channel_id)
             raise ExposureError(
-                f"{state.channel_id} owes {state.exposure} already, and at most {limit} "
-                "is accepted on one channel; withdraw a part, or open another one"
+                f"payment would exceed the exposure limit of {limit} on {state.channel_id}, "
+                f"which already owes {state.exposure}; withdraw or open another channel"
             )
         if (
             life is not None
@@ -272,17 +287,17 @@ class Payee:
             raise ChannelFrozenError(f"{state.channel_id} has expired")
 
     @staticmethod
-    def _is_too_much(
-        state: ChannelState, update: ChannelUpdate, more: Minor, limit: Minor
+    def _exceeds_exposure(
+        state: ChannelState, update: ChannelUpdate, increment: Minor, limit: Minor
     ) -> bool:
-        """Whether a channel would owe us more than we allow.
+        """Return whether the update would exceed the exposure limit.
 
-        If it owes nothing yet, no withdrawal could make room for a state that pays for
-        several tasks. Then it is enough that each payment alone is allowed.
+        At zero exposure, no withdrawal can free capacity for a batch, so the limit
+        applies to each of its payments individually.
         """
         if state.exposure == 0 and update.others:
-            return any(one.amount > limit for one in update.payments)
-        return state.exposure + more > limit
+            return any(payment.amount > limit for payment in update.payments)
+        return state.exposure + increment > limit
 
     async def _accept(
         self,
@@ -300,37 +315,38 @@ class Payee:
             signature = recover(digest, proposal.payer_signature)
             state = apply(state, Propose(update, signature, paid))
         with (
-            self._others_checked(state.channel_id, update, contexts) as (own, others),
+            self._verify_batch(state.channel_id, update, contexts) as (own, others),
             tracer.trace_channel_update(state.channel_id, update.nonce) as span,
         ):
             counter_signature = self._party.sign(state.terms, update)
             state = apply(state, CounterSign(counter_signature))
-            answer = await self._ledger.save(
+            signed = await self._ledger.save(
                 state,
                 Role.PAYEE,
                 interim=interim,
-                trace_contexts=_with_own(own, update),
+                trace_contexts=_with_current_context(own, update),
             )
-            for each in (span, *others):
-                tracer.record_state(each, answer, update.nonce)
-        return answer
+            for state_span in (span, *others):
+                tracer.record_state(state_span, signed, update.nonce)
+        return signed
 
 
 def _contexts(update: ChannelUpdate, traceparents: Sequence[str]) -> TraceContexts:
-    """Return the trace context that the payer names for each other task.
+    """Return the payer's trace context for each additional task in a batch.
 
-    There are none if the first task's context is not in the current trace. Then this
-    payer is not trusted to continue traces, or there is no trace.
+    Returns none unless the first task's context belongs to the current trace; a
+    mismatch means that the payer is not trusted to continue traces, or that there is no
+    trace.
     """
     # Malformed contexts are dropped and counted here.
-    named = [
-        TraceCarrier.from_headers({TRACEPARENT: one}).traceparent if one else ""
-        for one in traceparents[: len(update.payments)]
+    parsed = [
+        TraceCarrier.from_headers({TRACEPARENT: header}).traceparent if header else ""
+        for header in traceparents[: len(update.payments)]
     ]
     own = TraceCarrier.inject().traceparent
-    if not named or not own or _trace_id(named[0]) != _trace_id(own):
+    if not parsed or not own or _trace_id(parsed[0]) != _trace_id(own):
         return {}
-    pairs = zip(update.others, named[1:], strict=False)
+    pairs = zip(update.others, parsed[1:], strict=False)
     return {other.task_id: context for other, context in pairs if context}
 
 
@@ -340,15 +356,17 @@ def _trace_id(traceparent: str) -> str:
     return rest.partition("-")[0]
 
 
-def _with_own(contexts: TraceContexts, update: ChannelUpdate) -> TraceContexts:
-    """Return `contexts`, with the current span's for the first task."""
+def _with_current_context(
+    contexts: TraceContexts, update: ChannelUpdate
+) -> TraceContexts:
+    """Return `contexts` with the current span's context added for the first task."""
     if update.task_id is None:
         return contexts
     own = TraceCarrier.inject().traceparent or None
     return {update.task_id: own, **contexts}
 
 
-def _opened_before(state: ChannelState) -> bytes:
+def _replay_opened(state: ChannelState) -> bytes:
     if state.nonce != 0:
-        raise StaleStateError(f"{state.channel_id} is at nonce {state.nonce} already")
+        raise StaleStateError(f"{state.channel_id} is already at nonce {state.nonce}")
     return wire.encode_channel_opened(agreed_bytes(state))

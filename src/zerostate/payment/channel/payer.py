@@ -1,4 +1,4 @@
-"""Pays, and finishes payments that were interrupted."""
+"""Payer side of the protocol: payments, batching and recovery of interrupted payments."""
 
 import logging
 from collections.abc import Sequence
@@ -36,10 +36,10 @@ _log: Final = logging.getLogger(__name__)
 
 @final
 class Payer:
-    """Proposes states and collects the payee's signatures.
+    """Proposer of channel states.
 
-    A proposal is on disk before it is sent. From then on, no other state has its nonce,
-    and the same bytes are sent again until the payee has signed.
+    A proposal is persisted before it is sent. Its nonce is never reused, and the same
+    bytes are resent until the payee countersigns.
     """
 
     def __init__(self, parts: Parts) -> None:
@@ -51,12 +51,13 @@ class Payer:
     async def pay(
         self, channel_id: ChannelId, due: TaskPayment, *, interim: bool = False
     ) -> Payment:
-        """Pay until a task has been paid the amount of `due` in total.
+        """Bring the total paid for a task up to `due.amount`.
 
         Args:
-            channel_id: Where to pay, if nothing was paid for the task yet.
-            due: Names the task's receipt, or its manifest while it is running.
-            interim: The task is still running, and more may be paid for it.
+            channel_id: The channel to use if the task has no earlier payment.
+            due: References the task's receipt, or its manifest while it is running.
+            interim: Whether the task is still running, so that more payments may
+                follow.
 
         Raises:
             As `ChannelManager.pay`.
@@ -64,67 +65,67 @@ class Payer:
         task_id = due.task_id
         locks = self._ledger.locks
         async with locks.hold(task_id):
-            # Before the store: another payment may be taking this one along and saving
-            # it now.
+            # Check the queue before the store, because another call may be batching and
+            # saving this payment right now.
             taken_on = self.queue.taken_on(task_id)
-            begun = await self._ledger.store.payment(task_id)
-            begun_on = begun.channel_id if begun else taken_on
-            channel_id = begun_on or channel_id
-            if begun_on is None and not interim and due.amount > 0:
-                return await self._pay_shared(channel_id, due)
+            previous = await self._ledger.store.payment(task_id)
+            previous_channel = previous.channel_id if previous else taken_on
+            channel_id = previous_channel or channel_id
+            if previous_channel is None and not interim and due.amount > 0:
+                return await self._pay_batched(channel_id, due)
             async with locks.hold(channel_id):
-                return await self._pay_held(channel_id, due, interim=interim)
+                return await self._pay_locked(channel_id, due, interim=interim)
 
-    async def _pay_shared(self, channel_id: ChannelId, due: TaskPayment) -> Payment:
-        """Pay for a new task, together with others that wait for the channel."""
+    async def _pay_batched(self, channel_id: ChannelId, due: TaskPayment) -> Payment:
+        """Pay for a new task, batched with other payments queued on the channel."""
         tracer = self._party.tracer
         with tracer.trace_payment(channel_id, due.amount, None, due.task_id) as span:
-            mine = QueuedPayment(due, tracer.traceparent_of(span))
-            self.queue.join(channel_id, mine)
+            entry = QueuedPayment(due, tracer.traceparent_of(span))
+            self.queue.join(channel_id, entry)
             try:
-                await self.queue.turn(mine)
-                payment = mine.paid
+                await self.queue.turn(entry)
+                payment = entry.paid
                 if payment is None:
                     async with self._ledger.locks.hold(channel_id):
-                        payment = await self._pay_held(channel_id, due, mine, span)
+                        payment = await self._pay_locked(channel_id, due, entry, span)
             finally:
-                self.queue.leave(channel_id, mine)
+                self.queue.leave(channel_id, entry)
             tracer.record_nonce(span, payment.nonce)
             tracer.record_state(span, payment.state, payment.nonce)
             return payment
 
-    async def _pay_held(
+    async def _pay_locked(
         self,
         channel_id: ChannelId,
         due: TaskPayment,
-        mine: QueuedPayment | None = None,
+        entry: QueuedPayment | None = None,
         span: PaymentSpan | None = None,
         *,
         interim: bool = False,
     ) -> Payment:
-        """Pay while the channel is locked; with `mine`, take waiting payments along."""
+        """Pay while holding the channel lock; if `entry` is set, batch queued payments."""
         task_id, amount = due.task_id, due.amount
         state = await self._ledger.load(channel_id, Role.PAYER)
-        state = await self._without_overtaken(state)
-        state = await self._not_ending(state)
-        # Another task's payment may have finished this one in the meantime.
-        begun = await self._ledger.store.payment(task_id)
-        if begun is not None:
-            done = await self._finish(state, begun, due, span)
+        state = await self._drop_superseded(state)
+        state = await self._resolve_if_closing(state)
+        # Another task's call may have completed this payment in the meantime.
+        previous = await self._ledger.store.payment(task_id)
+        if previous is not None:
+            done = await self._finish(state, previous, due, span)
             if done is not None:
                 return done
-            begun = await self._ledger.store.payment(task_id)
+            previous = await self._ledger.store.payment(task_id)
             state = await self._ledger.load(channel_id, Role.PAYER)
         if state.proposed is not None:
-            state = await self._finish_earlier(state, state.proposed.update)
-        self._check_time(state)
-        paid = _paid_before(begun)
-        taken: tuple[QueuedPayment, ...] = ()
-        if mine is not None and begun is None:
-            left = Minor(state.balance_payer - amount)
-            taken = self.queue.take(channel_id, mine, left)
+            state = await self._resend_in_flight(state, state.proposed.update)
+        self._check_expiry(state)
+        paid = _paid_before(previous)
+        batch: tuple[QueuedPayment, ...] = ()
+        if entry is not None and previous is None:
+            remaining = Minor(state.balance_payer - amount)
+            batch = self.queue.take(channel_id, entry, remaining)
         try:
-            others = await self._never_paid(taken)
+            others = await self._unpaid(batch)
             update = payment_update(
                 state,
                 amount,
@@ -139,119 +140,122 @@ class Payer:
             for other in others:
                 other.paid = self._payment(state, other.payment.task_id)
         finally:
-            self.queue.wake(channel_id, taken)
+            self.queue.wake(channel_id, batch)
         return self._payment(state, task_id)
 
-    async def _never_paid(
-        self, taken: Sequence[QueuedPayment]
-    ) -> Sequence[QueuedPayment]:
-        """Return those whose tasks were not paid in the meantime."""
+    async def _unpaid(self, batch: Sequence[QueuedPayment]) -> Sequence[QueuedPayment]:
+        """Filter out payments whose tasks were paid in the meantime."""
         store = self._ledger.store
         return [
-            one for one in taken if await store.payment(one.payment.task_id) is None
+            queued
+            for queued in batch
+            if await store.payment(queued.payment.task_id) is None
         ]
 
-    async def _without_overtaken(self, state: ChannelState) -> ChannelState:
-        """Drop the update in flight if a confirmed withdrawal has taken its nonce.
+    async def _drop_superseded(self, state: ChannelState) -> ChannelState:
+        """Drop the in-flight update if a confirmed withdrawal has superseded its nonce.
 
-        Until the withdrawal is confirmed, the payee could still sign the update and use
-        it.
+        Until the withdrawal is confirmed, the payee could still countersign and use the
+        update.
         """
         proposed, life = state.proposed, state.life
         if proposed is None or life is None or proposed.update.nonce > life.base_nonce:
             return state
-        found = await self._parts.contract_state(state.channel_id, confirmed=True)
-        if found.nonce < proposed.update.nonce:
+        on_chain = await self._parts.contract_state(state.channel_id, confirmed=True)
+        if on_chain.nonce < proposed.update.nonce:
             raise NotConfirmedError(
-                f"{state.channel_id} takes no payment before its withdrawal is "
-                "confirmed; pay again then"
+                f"{state.channel_id} accepts no payments until its withdrawal is "
+                "confirmed; retry later"
             )
-        state = apply(state, Supersede(found.nonce))
+        state = apply(state, Supersede(on_chain.nonce))
         await self._ledger.keep(state, Role.PAYER)
         return state
 
-    async def _not_ending(self, state: ChannelState) -> ChannelState:
-        """Return the channel without an update in flight if it is closing or closed.
+    async def _resolve_if_closing(self, state: ChannelState) -> ChannelState:
+        """Resolve the in-flight update of a closing or closed channel by syncing.
 
-        Nothing is sent for signing any more: the payee might sign it too late to use it
-        on the chain. But it may have signed earlier.
+        The update is not resent, because the payee might countersign it too late to use
+        it on chain. It may already have done so, however.
         """
         if state.proposed is None or is_signing(state):
             return state
         state, _ = await compare(self._parts, state)
         if state.proposed is not None:
             raise ChannelFrozenError(
-                f"{state.channel_id} is closing with a payment in flight; if it is settled "
-                "without it, the next call pays on another channel"
+                f"{state.channel_id} is closing with a payment in flight; if it settles "
+                "without that payment, a retry uses another channel"
             )
         return state
 
     async def finish_in_flight(self, state: ChannelState) -> None:
-        """Try to have the update in flight countersigned. The channel must be locked."""
+        """Try to get the in-flight update countersigned. Requires the channel lock."""
         if state.proposed is None or state.proposed.update.task_id is None:
             return
         try:
             if is_signing(state):
-                await self._finish_earlier(state, state.proposed.update)
+                await self._resend_in_flight(state, state.proposed.update)
             else:
                 await compare(self._parts, state)
         except (EvidenceError, P2PError, PaymentError, WireError) as exc:
             _log.info(
-                "%s: the update in flight stays unsigned: %s", state.channel_id, exc
+                "%s: in-flight update was not countersigned: %s", state.channel_id, exc
             )
 
     async def _finish(
         self,
         state: ChannelState,
-        begun: PaymentRow,
+        previous: PaymentRow,
         due: TaskPayment,
         span: PaymentSpan | None,
     ) -> Payment | None:
-        """Finish an interrupted payment and return it; None if another must follow."""
-        update = decode_state(begun.state).update
-        paid = update.payment_of(begun.task_id)
+        """Complete an interrupted payment, or return None if a new one is needed."""
+        update = decode_state(previous.state).update
+        paid = update.payment_of(previous.task_id)
         same = paid == due
         in_flight = state.proposed is not None and state.proposed.update == update
-        if not (same or begun.interim):
+        if not (same or previous.interim):
             raise PriceError(
-                f"{_already_paid(begun.task_id, paid)}; nothing was paid again"
+                f"{_already_paid(previous.task_id, paid)}; no new payment was made"
             )
-        if begun.status is PaymentStatus.AGREED:
-            return self._signed_before(begun, due.amount, span) if same else None
+        if previous.status is PaymentStatus.AGREED:
+            return self._replay_payment(previous, due.amount, span) if same else None
         if not in_flight:
-            return None  # a withdrawal has ended it: it is worth nothing any more
+            return None  # superseded by a withdrawal
         if same:
             done = await self._transact(
                 state,
                 update,
-                paid=begun.paid,
-                interim=begun.interim,
-                about=begun.task_id,
+                paid=previous.paid,
+                interim=previous.interim,
+                for_task=previous.task_id,
                 span=span,
             )
-            return self._payment(done, begun.task_id)
-        await self._finish_earlier(state, update)
+            return self._payment(done, previous.task_id)
+        await self._resend_in_flight(state, update)
         return None
 
-    def _signed_before(
-        self, begun: PaymentRow, amount: Minor, span: PaymentSpan | None
+    def _replay_payment(
+        self, previous: PaymentRow, amount: Minor, span: PaymentSpan | None
     ) -> Payment:
-        """Return a payment that both parties signed, and record it in the task's trace.
+        """Return a co-signed payment, and record it in the task's trace.
 
-        It is not recorded there if the payment of another task in the same state
-        finished it.
+        The trace lacks the payment if another task in the same batch completed it.
         """
         tracer = self._party.tracer
-        if span is None and decode_state(begun.state).update.others:
+        if span is None and decode_state(previous.state).update.others:
             with tracer.trace_payment(
-                begun.channel_id, amount, begun.nonce, begun.task_id
+                previous.channel_id, amount, previous.nonce, previous.task_id
             ) as own:
-                tracer.record_state(own, begun.state, begun.nonce)
+                tracer.record_state(own, previous.state, previous.nonce)
         return Payment(
-            begun.channel_id, amount, begun.nonce, begun.task_id, begun.state
+            previous.channel_id,
+            amount,
+            previous.nonce,
+            previous.task_id,
+            previous.state,
         )
 
-    async def _finish_earlier(
+    async def _resend_in_flight(
         self, state: ChannelState, update: ChannelUpdate
     ) -> ChannelState:
         if update.task_id is None:
@@ -262,9 +266,8 @@ class Payer:
             return await self._transact(state, update, paid=paid, interim=interim)
         except RemoteError as exc:
             raise PaymentError(
-                f"{state.channel_id} cannot be used before the payee signs nonce "
-                f"{update.nonce} ({update.task_id}), which it refuses: {exc}; open "
-                "another channel"
+                f"{state.channel_id} is blocked because the payee rejects nonce "
+                f"{update.nonce} ({update.task_id}): {exc}; open another channel"
             ) from exc
 
     async def _transact(
@@ -275,25 +278,26 @@ class Payer:
         paid: Minor,
         interim: bool,
         others: Sequence[QueuedPayment] = (),
-        about: TaskId | None = None,
+        for_task: TaskId | None = None,
         span: PaymentSpan | None = None,
     ) -> ChannelState:
-        """Have `update` countersigned.
+        """Send `update` to the payee, and return the countersigned state.
 
         Args:
-            state: The channel.
             update: The next update, or the one in flight.
-            paid: What earlier states have paid for its first task.
+            paid: Amount that earlier states paid for its first task.
             interim: Whether that task is still running.
-            others: The waiting payments of its other tasks; empty if it is sent again.
-            about: The task that it is sent for; by default the first.
-            span: The span of that task's payment, in which the caller records the
-                result. By default, there is a new one.
+            others: Queued payments in the same batch; empty on a resend.
+            for_task: The task on whose behalf it is sent; by default the first.
+            span: That task's payment span, in which the caller records the result. By
+                default a new span is started.
         """
         tracer = self._party.tracer
-        sent_for = update.payment_of(about) if about else next(iter(update.payments))
+        sent_for = (
+            update.payment_of(for_task) if for_task else next(iter(update.payments))
+        )
         if sent_for is None:
-            raise ValueError(f"nonce {update.nonce} does not pay for {about}")
+            raise ValueError(f"nonce {update.nonce} does not pay for {for_task}")
         with (
             tracer.trace_payment(
                 state.channel_id, sent_for.amount, update.nonce, sent_for.task_id
@@ -307,8 +311,8 @@ class Payer:
             contexts = await self._contexts(update, others)
             contexts[sent_for.task_id] = TraceCarrier.inject().traceparent or None
             body = await self._send_update(state, contexts, paid=paid, interim=interim)
-            answer = decode_state(wire.decode_payment_accepted(body))
-            state = counter_signed(state, answer)
+            response = decode_state(wire.decode_payment_accepted(body))
+            state = counter_signed(state, response)
             await self._ledger.save(state, Role.PAYER, paid=paid, interim=interim)
             if span is None:
                 tracer.record_state(own, self._ledger.agreed(state), update.nonce)
@@ -319,9 +323,9 @@ class Payer:
     ) -> dict[TaskId, str | None]:
         """Return the trace context of each task's payment in `update`."""
         if not update.others or others:
-            return {one.payment.task_id: one.trace_context for one in others}
+            return {item.payment.task_id: item.trace_context for item in others}
         rows = [
-            await self._ledger.store.payment(one.task_id) for one in update.payments
+            await self._ledger.store.payment(item.task_id) for item in update.payments
         ]
         return {row.task_id: row.trace_context for row in rows if row is not None}
 
@@ -338,16 +342,15 @@ class Payer:
         )
         self.queue.state_saved(state.channel_id)
         traceparents = [
-            contexts.get(one.task_id) or ""
-            for one in (state.proposed.update.payments if state.proposed else ())
+            contexts.get(payment.task_id) or ""
+            for payment in (state.proposed.update.payments if state.proposed else ())
         ]
         # A single payment's context is in the message itself.
         body = wire.encode_payment_update(
             saved, traceparents if len(traceparents) > 1 else ()
         )
         try:
-            # The message is in the trace of the first task, whichever task it is sent
-            # for.
+            # Send the message in the first task's trace, whichever task triggered it.
             with self._party.tracer.told_within(TraceCarrier(*traceparents[:1])):
                 return await self._parts.request(
                     state.terms.payee, wire.PAYMENT_UPDATE, body
@@ -356,7 +359,7 @@ class Payer:
             await self._ledger.refuse(state, interim=interim, paid=paid)
             raise
 
-    def _check_time(self, state: ChannelState) -> None:
+    def _check_expiry(self, state: ChannelState) -> None:
         life = state.life
         if life is not None and self._parts.now_unix_s() >= life.expires_unix_s:
             raise ChannelFrozenError(
@@ -364,7 +367,7 @@ class Payer:
             )
 
     def _payment(self, state: ChannelState, task_id: TaskId) -> Payment:
-        """Return what the newest co-signed state pays for a task."""
+        """Return a task's payment in the latest co-signed state."""
         update = state.agreed.update if state.agreed else OPENING
         paid = update.payment_of(task_id)
         if paid is None:
@@ -380,18 +383,18 @@ class Payer:
 
 def _already_paid(task_id: TaskId, paid: TaskPayment | None) -> str:
     if paid is None:
-        return f"{task_id} is being paid already"
+        return f"{task_id} already has a payment"
     return (
-        f"{task_id} is being paid already, with {paid.amount} for receipt "
+        f"{task_id} already has a payment of {paid.amount} for receipt "
         f"{paid.receipt_sha256[:16]}…"
     )
 
 
-def _paid_before(begun: PaymentRow | None) -> Minor:
-    """Return what was paid so far for a task without an update in flight."""
-    if begun is None:
+def _paid_before(previous: PaymentRow | None) -> Minor:
+    """Return the total paid so far for a task that has no in-flight update."""
+    if previous is None:
         return Minor(0)
-    if begun.status is PaymentStatus.AGREED:
-        paid = decode_state(begun.state).update.payment_of(begun.task_id)
-        return paid.amount if paid else begun.paid
-    return begun.paid
+    if previous.status is PaymentStatus.AGREED:
+        paid = decode_state(previous.state).update.payment_of(previous.task_id)
+        return paid.amount if paid else previous.paid
+    return previous.paid

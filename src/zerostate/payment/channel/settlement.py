@@ -1,4 +1,4 @@
-"""Settles closed channels, claims our share, and checks again after reorganisations."""
+"""Settlement of closed channels, claiming of funds, and recovery from reorgs."""
 
 import json
 import logging
@@ -43,7 +43,7 @@ _CLAIM: Final = "claim"
 
 
 @dataclass(frozen=True, slots=True)
-class _End:
+class _Outcome:
     """The transaction that settled a channel."""
 
     receipt: TxReceipt
@@ -54,17 +54,17 @@ class _End:
 
 @final
 class Settler:
-    """Settles channels. After a crash, every method can be called again."""
+    """Channel settlement. Every method is safe to retry after a crash."""
 
     def __init__(self, parts: Parts) -> None:
         self._parts = parts
         self._has_claimed_all = False
 
     async def by_final(self, channel_id: ChannelId, signed: SignedFinal) -> Settlement:
-        """Settle immediately with a final state that both parties signed.
+        """Settle immediately with a co-signed final state.
 
         Raises:
-            ChainError: The chain failed or refused.
+            ChainError: The transaction failed or was rejected.
         """
 
         async def close() -> TxReceipt:
@@ -80,34 +80,34 @@ class Settler:
     async def after_window(
         self, channel_id: ChannelId, *, wait: bool = False
     ) -> Settlement:
-        """Settle a channel that one party closed, once the challenge window is over.
+        """Settle a unilateral close once its challenge window has ended.
 
         Raises:
-            PaymentError: The channel is not being closed; or the window is open and
+            PaymentError: The channel is not closing, or the window is still open and
                 `wait` is False.
-            ChainError: The chain failed or refused.
+            ChainError: The transaction failed or was rejected.
         """
-        await self._window_over(channel_id, wait=wait)
+        await self._await_deadline(channel_id, wait=wait)
 
         async def settle() -> TxReceipt:
             return await self._parts.account.settle(channel_id)
 
         return await self._settle(channel_id, settle, cooperative=False)
 
-    async def _window_over(self, channel_id: ChannelId, *, wait: bool) -> None:
+    async def _await_deadline(self, channel_id: ChannelId, *, wait: bool) -> None:
         while True:
-            found = await self._parts.contract_state(channel_id)
-            if found.status is ChannelStatus.SETTLED:
+            on_chain = await self._parts.contract_state(channel_id)
+            if on_chain.status is ChannelStatus.SETTLED:
                 return
-            if found.status is not ChannelStatus.CLOSING:
+            if on_chain.status is not ChannelStatus.CLOSING:
                 raise PaymentError(f"{channel_id} is not being closed; close it first")
             head = await self._parts.chain.head()
-            if head.timestamp_s >= found.deadline_s:
+            if head.timestamp_s >= on_chain.deadline_s:
                 return
             if not wait:
                 raise PaymentError(
                     f"{channel_id} can be challenged for another "
-                    f"{found.deadline_s - head.timestamp_s} s; settle it then"
+                    f"{on_chain.deadline_s - head.timestamp_s} s; settle it afterwards"
                 )
             await trio.sleep(self._parts.poll_s)
 
@@ -123,61 +123,68 @@ class Settler:
             held = await parts.look(channel_id)
             if held.life.settlement is not None:
                 return decode_settlement(held.life.settlement)
-            paid = await parts.ledger.store.read(lambda conn: _paid(conn, channel_id))
+            paid = await parts.ledger.store.read(
+                lambda conn: _paid_tasks(conn, channel_id)
+            )
             tracer = parts.party.tracer
             with tracer.trace_settlement(channel_id, held.peer_id, paid) as span:
-                end = await self._ended(channel_id, send, cooperative=cooperative)
+                outcome = await self._ensure_settled(
+                    channel_id, send, cooperative=cooperative
+                )
                 tracer.record_settlement(
-                    span, end.receipt, nonce=end.nonce, cooperative=end.cooperative
+                    span,
+                    outcome.receipt,
+                    nonce=outcome.nonce,
+                    cooperative=outcome.cooperative,
                 )
                 for first in range(MAX_LINKS, len(paid), MAX_LINKS):
                     batch = paid[first : first + MAX_LINKS]
                     with tracer.trace_settled_batch(channel_id, batch):
                         await self._mark_settled(batch)
                 await self._mark_settled(paid[:MAX_LINKS])
-                settlement = _settlement(channel_id, end, await self._claimed())
-                await self._save(channel_id, settlement, end.nonce)
+                settlement = _settlement(channel_id, outcome, await self._try_claim())
+                await self._save(channel_id, settlement, outcome.nonce)
         return settlement
 
-    async def _ended(
+    async def _ensure_settled(
         self,
         channel_id: ChannelId,
         send: Callable[[], Awaitable[TxReceipt]],
         *,
         cooperative: bool,
-    ) -> _End:
-        found = await self._parts.contract_state(channel_id)
-        if found.status is not ChannelStatus.SETTLED:
+    ) -> _Outcome:
+        on_chain = await self._parts.contract_state(channel_id)
+        if on_chain.status is not ChannelStatus.SETTLED:
             receipt = await self._parts.sent(channel_id, send(), _is_settled)
-            found = await self._parts.contract_state(channel_id)
+            on_chain = await self._parts.contract_state(channel_id)
             if receipt is not None:
-                return _End(receipt, found.nonce, found.net, cooperative)
-        return await self._by_another(found)
+                return _Outcome(receipt, on_chain.nonce, on_chain.net, cooperative)
+        return await self._external_outcome(on_chain)
 
-    async def _by_another(self, found: OnChainChannel) -> _End:
-        await self._parts.wait_confirmed(found.channel_id, _is_settled)
-        event = await self._event(
-            found.channel_id, lambda fact: isinstance(fact, Settled)
+    async def _external_outcome(self, on_chain: OnChainChannel) -> _Outcome:
+        await self._parts.wait_confirmed(on_chain.channel_id, _is_settled)
+        event = await self._find_event(
+            on_chain.channel_id, lambda fact: isinstance(fact, Settled)
         )
         fact, chain = event.fact, self._parts.chain
         receipt = await chain.receipt(event.tx_hash)
         if receipt is None or not isinstance(fact, Settled):
             raise ChainError(
-                f"{event.tx_hash} settled {found.channel_id} and was dropped"
+                f"settlement {event.tx_hash} of {on_chain.channel_id} was dropped by a reorg"
             )
-        return _End(receipt, fact.nonce, fact.net, fact.cooperative)
+        return _Outcome(receipt, fact.nonce, fact.net, fact.cooperative)
 
     async def withdrawn_event(self, channel_id: ChannelId, nonce: int) -> ChainEvent:
-        """Return the event of a withdrawal, or of a later one, which includes it.
+        """Return the event of withdrawal `nonce`, or of a later one that includes it.
 
         Raises:
-            ChainError: There is none.
+            ChainError: No such event was found.
         """
-        return await self._event(
+        return await self._find_event(
             channel_id, lambda fact: isinstance(fact, Withdrawn) and fact.nonce >= nonce
         )
 
-    async def _event(
+    async def _find_event(
         self, channel_id: ChannelId, matches: Callable[[ChainFact], bool]
     ) -> ChainEvent:
         def is_match(event: ChainEvent) -> bool:
@@ -187,20 +194,20 @@ class Settler:
 
         return await find_event(self._parts.chain, is_match)
 
-    async def _claimed(self) -> Minor:
-        """Claim if possible; the channel is settled in any case."""
+    async def _try_claim(self) -> Minor:
+        """Try to claim our funds; a failure does not affect the settlement."""
         try:
             return await self.claim()
         except ChainError as exc:
             self._has_claimed_all = False
-            _log.warning("settled, but not claimed yet: %s", exc)
+            _log.warning("channel settled, but claiming the funds failed: %s", exc)
             return Minor(0)
 
     async def claim_rest(self) -> None:
-        """Claim what could not be claimed when its channel was settled.
+        """Retry claims that failed at settlement time.
 
         Raises:
-            ChainError: It still cannot be claimed.
+            ChainError: The claim failed again.
         """
         if self._has_claimed_all:
             return
@@ -211,19 +218,19 @@ class Settler:
     async def claim_again(self) -> None:
         """Claim again if a reorganisation dropped a claim.
 
-        What could not be claimed at the settlement is left to `claim_rest`.
+        Claims that failed at settlement time are left to `claim_rest`.
 
         Raises:
-            ChainError: The chain failed or refused.
+            ChainError: The transaction failed or was rejected.
         """
         if not await self._parts.ledger.store.read(_any_unclaimed):
             await self.claim()
 
     async def claim(self) -> Minor:
-        """Claim all that the contract owes our account; return the amount in wei.
+        """Claim this account's balance from the contract, and return it in wei.
 
         Raises:
-            ChainError: The chain failed or refused.
+            ChainError: The transaction failed or was rejected.
         """
         parts = self._parts
         async with parts.ledger.locks.hold(_CLAIM):
@@ -258,24 +265,20 @@ class Settler:
 
 
 def decode_settlement(stored: str) -> Settlement:
-    """Return a stored settlement.
-
-    Raises:
-        StoreCorruptError: It is not what was stored.
-    """
+    """Decode a stored settlement, or raise `StoreCorruptError`."""
     try:
         return Settlement(**json.loads(stored))
     except (TypeError, ValueError) as exc:
-        raise StoreCorruptError(f"a settlement: {exc}") from exc
+        raise StoreCorruptError(f"corrupt settlement record: {exc}") from exc
 
 
 @final
 class Rechecker:
-    """Sends transactions again that a reorganisation dropped.
+    """Periodic check that resends transactions dropped by a reorg.
 
-    It checks while a channel is not settled, and until the newest settlement, and the
-    newest dropped transaction, have `WATCHED_BLOCKS` confirmations. A peer without
-    channels sends the chain no requests.
+    Active while any channel is unsettled, and until the latest settlement and the
+    latest dropped transaction have `WATCHED_BLOCKS` confirmations. A peer without
+    channels makes no RPC requests.
     """
 
     def __init__(self, parts: Parts, settler: Settler) -> None:
@@ -285,10 +288,10 @@ class Rechecker:
         self._final_settlement: int | None = None
 
     async def check(self) -> None:
-        """Check once, unless there is no need. Only one call at a time.
+        """Run one check if needed. Must not be called concurrently.
 
         Raises:
-            ChainError: The chain failed or refused.
+            ChainError: An RPC request or transaction failed.
             StoreError: The channels cannot be read.
         """
         store = self._parts.ledger.store
@@ -298,28 +301,26 @@ class Rechecker:
             self._final_settlement,
         }:
             return
-        await self._send_again()
+        await self._resend_dropped()
         if settled_at is None:
             return
         head = await self._parts.chain.head()
         if head.block.number - max(settled_at, self._dropped_at) >= WATCHED_BLOCKS:
             self._final_settlement = settled_at
         else:
-            # A claim that got into a block before its settlement paid out nothing.
+            # A claim that was mined before its settlement paid out nothing.
             await self._settler.claim_again()
 
-    async def _send_again(self) -> None:
+    async def _resend_dropped(self) -> None:
         chain = self._parts.chain
         try:
-            gone = await chain.vanished()
+            dropped = await chain.vanished()
         except ReorganisedError as exc:
             _log.warning("%s", exc)
             return
-        for tx_hash in gone:
-            _log.warning(
-                "%s was confirmed and has vanished; it was sent again", tx_hash
-            )
-        if gone:
+        for tx_hash in dropped:
+            _log.warning("resent %s, which was dropped by a reorg", tx_hash)
+        if dropped:
             self._dropped_at = (await chain.head()).block.number
 
 
@@ -327,16 +328,16 @@ def _is_settled(channel: OnChainChannel) -> bool:
     return channel.status is ChannelStatus.SETTLED
 
 
-def _settlement(channel_id: ChannelId, end: _End, claimed: Minor) -> Settlement:
+def _settlement(channel_id: ChannelId, outcome: _Outcome, claimed: Minor) -> Settlement:
     carrier = TraceCarrier.inject()
     _, trace_id, span_id, _ = (carrier.traceparent or "---").split("-")
     return Settlement(
         channel_id=channel_id,
-        tx_hash=TxHash(end.receipt.tx_hash),
-        block_number=end.receipt.block.number,
-        gas_used=end.receipt.gas_used,
-        cooperative=end.cooperative,
-        net=end.net,
+        tx_hash=TxHash(outcome.receipt.tx_hash),
+        block_number=outcome.receipt.block.number,
+        gas_used=outcome.receipt.gas_used,
+        cooperative=outcome.cooperative,
+        net=outcome.net,
         claimed=claimed,
         trace_id=trace_id,
         span_id=span_id,
@@ -352,7 +353,7 @@ def _any_unclaimed(connection: sqlite3.Connection) -> bool:
     return rows.fetchone() is not None
 
 
-def _paid(
+def _paid_tasks(
     connection: sqlite3.Connection, channel_id: ChannelId
 ) -> tuple[PaidTask, ...]:
     rows = connection.execute(
@@ -364,7 +365,7 @@ def _paid(
 
 
 def _newest_settlement(connection: sqlite3.Connection) -> int | None:
-    """Return the block of the newest settlement, if any."""
+    """Return the block number of the latest settlement, if any."""
     ((number,),) = connection.execute(
         "SELECT max(json_extract(settlement, '$.block_number')) FROM lifecycle "
         "WHERE settlement IS NOT NULL"

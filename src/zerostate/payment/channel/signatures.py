@@ -1,4 +1,4 @@
-"""Signs payments, final states and withdrawals; checks the other signature, and receipts."""
+"""Signing and verification of payments, final states, withdrawals and receipts."""
 
 from collections.abc import Iterable
 from dataclasses import replace
@@ -41,13 +41,13 @@ S = TypeVar("S", SignedFinal, SignedWithdrawal)
 def proposed(
     party: Party, state: ChannelState, update: ChannelUpdate, *, paid: Minor
 ) -> ChannelState:
-    """Return `state` with `update` in flight, signed by us as the payer.
+    """Sign `update` as the payer, and return `state` with it in flight.
 
-    If an update is in flight already, nothing is signed. `paid` is what earlier updates
-    have paid for the same task.
+    Signs nothing if an update is already in flight. `paid` is the amount that earlier
+    updates paid for the same task.
 
     Raises:
-        PaymentError: The update is not a valid next one; nothing was signed.
+        PaymentError: The update is not a valid successor; nothing was signed.
     """
     if state.proposed is not None:
         return state
@@ -56,16 +56,16 @@ def proposed(
     return apply(state, Propose(update, signature, paid))
 
 
-def counter_signed(state: ChannelState, answer: SignedState) -> ChannelState:
-    """Return `state` with the payee's signature from its `answer`; not saved yet.
+def counter_signed(state: ChannelState, response: SignedState) -> ChannelState:
+    """Apply the payee's signature from `response` to `state`, without persisting it.
 
     Raises:
-        SignatureError: It answers with another state, or the payee did not sign it.
+        SignatureError: The response contains a different state or an invalid signature.
     """
-    if state.proposed is None or answer.update != state.proposed.update:
-        raise SignatureError("the payee answered with another state")
-    digest = state_digest(state.terms, answer.update)
-    return apply(state, CounterSign(recover(digest, answer.payee_signature)))
+    if state.proposed is None or response.update != state.proposed.update:
+        raise SignatureError("payee responded with a different state")
+    digest = state_digest(state.terms, response.update)
+    return apply(state, CounterSign(recover(digest, response.payee_signature)))
 
 
 def digest_of(held: Held, pending: Pending) -> bytes:
@@ -74,43 +74,39 @@ def digest_of(held: Held, pending: Pending) -> bytes:
     match pending:
         case SignedFinal(final=final):
             return close_digest(terms.chain_id, terms.contract, terms.channel_id, final)
-        case SignedWithdrawal(withdrawal=part):
+        case SignedWithdrawal(withdrawal=withdrawal):
             return withdrawal_digest(
-                terms.chain_id, terms.contract, terms.channel_id, part
+                terms.chain_id, terms.contract, terms.channel_id, withdrawal
             )
 
 
 def sign(held: Held, pending: Pending) -> bytes:
-    """Return our signature of a final state or withdrawal, made in a span of its own."""
+    """Sign a final state or withdrawal in a dedicated span."""
     party = held.parts.party
     with party.tracer.trace_signature(held.channel_id):
         return party.key.sign(digest_of(held, pending)).signature
 
 
 def check_payer(held: Held, pending: Pending) -> None:
-    """Check the payer's signature of a final state or withdrawal.
-
-    Raises:
-        SignatureError: It is wrong.
-    """
+    """Verify the payer's signature on `pending`, or raise `SignatureError`."""
     _check(held, pending, pending.payer_signature, held.state.terms.payer_address)
 
 
-def with_payee(held: Held, ours: S, answer: S) -> S:
-    """Return our proposal with the payee's signature from its `answer`.
+def with_payee(held: Held, proposal: S, response: S) -> S:
+    """Add the payee's signature from `response` to our proposal.
 
     Raises:
-        SignatureError: The signature is wrong.
+        SignatureError: The signature is invalid.
     """
     address = held.state.terms.payee_address
     if address is None:
-        raise PaymentError(f"{held.channel_id} is not agreed on yet")
-    _check(held, ours, answer.payee_signature, address)
-    return replace(ours, payee_signature=answer.payee_signature)
+        raise PaymentError(f"{held.channel_id} has not been accepted by the payee yet")
+    _check(held, proposal, response.payee_signature, address)
+    return replace(proposal, payee_signature=response.payee_signature)
 
 
 def next_nonce(held: Held) -> int:
-    """Return a nonce above all that were ever signed on the channel."""
+    """Return a nonce higher than any signed on the channel so far."""
     state, pending = held.state, held.life.pending
     used = [state.nonce]
     if state.proposed is not None:
@@ -121,22 +117,24 @@ def next_nonce(held: Held) -> int:
 
 
 def check_shares(held: Held, total_payer: Minor, total_payee: Minor) -> None:
-    """Check the totals that a withdrawal pays out.
+    """Validate the cumulative totals of a withdrawal.
 
     Raises:
-        StaleStateError: They are lower than what was withdrawn already.
-        InsufficientBalanceError: They exceed a party's share.
+        StaleStateError: A total is less than the amount already withdrawn.
+        InsufficientBalanceError: A total exceeds that party's share.
     """
     state, life = held.state, held.life
     net = state.balance_payee
     if total_payer < life.withdrawn_payer or total_payee < life.withdrawn_payee:
-        raise StaleStateError("more than that was withdrawn already")
+        raise StaleStateError(
+            "withdrawal total is less than the amount already withdrawn"
+        )
     # The payee may not have made its deposit yet, so it does not count.
     left_payer = state.terms.deposit - net - total_payer
     if left_payer < 0 or total_payee > net:
         raise InsufficientBalanceError(
-            f"{total_payer} to the payer and {total_payee} to the payee in all; "
-            f"{state.terms.deposit - net} and {net} are theirs"
+            f"withdrawal totals ({total_payer} to the payer, {total_payee} to the payee) "
+            f"exceed their shares ({state.terms.deposit - net} and {net})"
         )
 
 
@@ -148,20 +146,20 @@ def _check(held: Held, pending: Pending, signature: bytes, address: EthAddress) 
 
 
 def open_evidence(
-    payment: Payment, receipt: bytes, said: Receipt | None = None
+    payment: Payment, receipt: bytes, verified: Receipt | None = None
 ) -> tuple[Receipt | None, ChannelStateEvidence | None, tuple[str, ...]]:
-    """Verify all signatures, and the address bindings of the state.
+    """Verify all signatures and the state's address bindings.
 
     Args:
-        payment: The payment as it is claimed.
+        payment: The unverified payment.
         receipt: The sealed receipt.
-        said: What the receipt says, if its signature was verified before.
+        verified: The decoded receipt, if its signature has already been verified.
 
     Returns:
-        The verified receipt and state (or None), and the problems.
+        The verified receipt and state (None if invalid), and any problems.
     """
     problems = []
-    opened = said
+    opened = verified
     evidence = None
     try:
         opened = opened or open_receipt(receipt)
@@ -183,15 +181,15 @@ def judge(
     max_total: Minor,
     price: Minor | None = None,
 ) -> PaymentVerdict:
-    """Return whether receipt and payment are what `payer` ordered and owes.
+    """Check that the receipt and the payment match the task that `payer` ordered.
 
     Args:
-        payment: The payment as it is claimed.
+        payment: The unverified payment.
         receipt_bytes: The sealed receipt.
         opened: The result of `open_evidence`.
         payer: The peer that ordered the task and pays.
-        max_total: The most that the task's terms allow.
-        price: The price that the terms give for the receipt; None to skip this check.
+        max_total: The maximum price under the task's terms.
+        price: The expected price of the receipt; None skips this check.
     """
     receipt, evidence, unsigned = opened
     receipt_problems = (
@@ -223,9 +221,11 @@ def _receipt_problems(
     )
     problems = _differences(checks)
     if receipt.price > max_total:
-        problems += (f"receipt.price: {receipt.price} is above the agreed {max_total}",)
+        problems += (
+            f"receipt.price: {receipt.price} exceeds the agreed maximum of {max_total}",
+        )
     if price is not None and receipt.price != price:
-        problems += (f"receipt.price: {receipt.price}; the terms make it {price}",)
+        problems += (f"receipt.price: {receipt.price}; expected {price}",)
     return problems
 
 
@@ -254,7 +254,7 @@ def _differences(
     checks: Iterable[tuple[str, object, object]],
 ) -> tuple[str, ...]:
     return tuple(
-        f"{name}: {is_value}; expected {should}"
-        for name, is_value, should in checks
-        if is_value != should
+        f"{name}: {actual}; expected {expected}"
+        for name, actual, expected in checks
+        if actual != expected
     )

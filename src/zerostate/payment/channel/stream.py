@@ -1,4 +1,4 @@
-"""Pays for a task while it runs."""
+"""Streaming payments for a running task."""
 
 from collections import Counter
 from typing import Final, final
@@ -16,11 +16,11 @@ from zerostate.units import Minor
 
 @final
 class PaymentStream:
-    """The payments for one running task. Made by `ChannelManager.stream`.
+    """Incremental payments for one running task. Created by `ChannelManager.stream`.
 
-    Each payment contains the total so far, so a later one makes up for one that failed.
-    Other payments on the channel may come in between. After a restart, a new stream for
-    the same task continues.
+    Amounts are cumulative, so a later payment covers an earlier one that failed. Other
+    payments on the channel may be interleaved. After a restart, a new stream for the
+    same task resumes where the old one stopped.
     """
 
     def __init__(
@@ -35,23 +35,23 @@ class PaymentStream:
         self._manifest_sha256: Final = manifest_sha256
         self.channel_id: Final = channel_id
         self.task_id: Final = task_id
-        self._turn: Final = trio.Lock()
+        self._lock: Final = trio.Lock()
         self._requested: Final[Counter[Minor]] = Counter()
         self._newest: Payment | None = None
 
     async def pay(self, total: Minor) -> Payment:
-        """Pay until the task has been paid `total`; the state names its manifest.
+        """Bring the task's cumulative payment up to `total`, referencing its manifest.
 
-        Calls that wait while a state is in flight are paid together by the next one. So
-        payments never lag behind the work by more than one state, however small they
-        are.
+        Calls that arrive while a state is in flight are coalesced into the next state,
+        so payments lag the work by at most one state, however small they are.
 
         Returns:
-            The payment that covers `total`. Its amount is higher if another call needed
+            The payment that covers `total`. Its amount is higher if it was coalesced
+                with a larger request.
             more.
 
         Raises:
-            PriceError: More was paid already, or the task's final payment was made.
+            PriceError: More has already been paid, or the final payment has been made.
             ZeroStateError: As `ChannelManager.pay`.
         """
         paid = self._newest
@@ -59,7 +59,7 @@ class PaymentStream:
             return await self._pay(total)
         self._requested[total] += 1
         try:
-            async with self._turn:
+            async with self._lock:
                 return await self._cover(total)
         finally:
             self._requested[total] -= 1
@@ -70,11 +70,11 @@ class PaymentStream:
         newest = self._newest
         if newest is not None and newest.amount >= total:
             return newest
-        together = max(self._requested)
+        coalesced = max(self._requested)
         try:
-            newest = await self._pay(together)
+            newest = await self._pay(coalesced)
         except ZeroStateError:
-            if together == total:
+            if coalesced == total:
                 raise
             # Another call's amount may be the problem.
             newest = await self._pay(total)
@@ -86,13 +86,13 @@ class PaymentStream:
         return await self._payer.pay(self.channel_id, due, interim=True)
 
     async def finish(self, total: Minor, receipt: bytes) -> Payment:
-        """Pay the rest of `total` for the sealed `receipt`. This is the last payment.
+        """Make the final payment, bringing the sum for the sealed `receipt` to `total`.
 
         Raises:
-            PriceError: More was paid already, or the final payment was made with
-                another amount or receipt.
+            PriceError: More has already been paid, or the final payment was made with a
+                different amount or receipt.
             ZeroStateError: As `ChannelManager.pay`.
         """
         due = TaskPayment(self.task_id, receipt_sha256(receipt), total)
-        async with self._turn:
+        async with self._lock:
             return await self._payer.pay(self.channel_id, due)

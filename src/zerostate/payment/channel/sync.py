@@ -1,8 +1,7 @@
-"""Compares the newest states of both parties, and adopts the newer one.
+"""State synchronisation: both parties compare states and adopt the newer one.
 
-A party may have signed a state and not know it: an answer was lost, or its store comes
-from a backup. Comparing signs nothing, so it is possible even while a channel is being
-closed.
+A party can lose a state that it signed, through a lost response or a restore from
+backup. Syncing signs nothing, so it also works while a channel is closing.
 """
 
 import logging
@@ -29,16 +28,17 @@ def is_signing(state: ChannelState) -> bool:
 
 
 async def compare(parts: Parts, state: ChannelState) -> tuple[ChannelState, bool]:
-    """Ask the payee for its newest state. The channel must be locked.
+    """Fetch the payee's latest state. The caller must hold the channel lock.
 
     Returns:
-        The newer of both states, which is on disk, and whether the payee has stopped
+        The newer of the two states (persisted), and whether the payee has stopped
+            signing.
         signing.
 
     Raises:
-        P2PError: No answer.
+        P2PError: The payee did not respond.
         EvidenceError: The payee's state is not signed by both parties.
-        StaleStateError: It belongs to another channel.
+        StaleStateError: The payee's state belongs to another channel.
     """
     body = wire.encode_channel_sync(state.channel_id, agreed_bytes(state))
     reply = await parts.request(state.terms.payee, wire.CHANNEL_SYNC, body)
@@ -49,21 +49,23 @@ async def compare(parts: Parts, state: ChannelState) -> tuple[ChannelState, bool
 async def adopt(
     parts: Parts, state: ChannelState, role: Role, theirs: bytes
 ) -> ChannelState:
-    """Save and return the newer of our state and `theirs`. The channel must be locked.
+    """Persist and return the newer of `state` and `theirs`. Requires the channel lock.
 
     Raises:
         EvidenceError: The counterparty's state is not signed by both parties.
-        StaleStateError: It belongs to another channel, or ours is not open yet.
+        StaleStateError: `theirs` belongs to another channel, or ours is not open yet.
     """
     if not state.is_open:
-        raise StaleStateError(f"{state.channel_id} is not agreed on yet")
+        raise StaleStateError(
+            f"{state.channel_id} has not been accepted by the payee yet"
+        )
     update = decode_state(theirs).update
     newer = update.nonce > (state.agreed.update.nonce if state.agreed else -1)
-    if newer and _may_matter(state):
+    if newer and _can_adopt(state):
         signed = _verified(state, theirs)
         state = apply(state, Compare(agreed_of(state.terms, signed)))
         _log.warning(
-            "%s: adopted nonce %d, which we had signed",
+            "%s: adopted co-signed nonce %d from the counterparty",
             state.channel_id,
             update.nonce,
         )
@@ -76,12 +78,11 @@ async def adopt(
 
 @final
 class Synchroniser:
-    """Compares channels after a reconnection, in both roles."""
+    """Channel sync after a reconnection; `finish` completes an in-flight payment."""
 
     def __init__(
         self, parts: Parts, finish: Callable[[ChannelState], Awaitable[None]]
     ) -> None:
-        """Take the parts, and `finish`, which finishes a payment in flight."""
         self._parts: Final = parts
         self._finish: Final = finish
 
@@ -118,10 +119,10 @@ class Synchroniser:
                 await self._finish(state)
 
 
-def _may_matter(state: ChannelState) -> bool:
-    """Whether a newer state can still matter.
+def _can_adopt(state: ChannelState) -> bool:
+    """Return whether adopting a newer state can still have an effect.
 
-    Once a channel is settled, that is only so for the update in flight; see `Settler`.
+    After settlement, only the in-flight update can be affected; see `Settler`.
     """
     is_settled = state.life is not None and state.life.phase is Phase.SETTLED
     return state.proposed is not None or not is_settled
@@ -134,5 +135,7 @@ def _verified(state: ChannelState, theirs: bytes) -> bytes:
         open_terms(decode_state(theirs).terms).payee_address == ours.payee_address
     )
     if evidence.channel_id != state.channel_id or not same:
-        raise EvidenceError(f"a state of {evidence.channel_id}, not {state.channel_id}")
+        raise EvidenceError(
+            f"state belongs to {evidence.channel_id}, expected {state.channel_id}"
+        )
     return theirs

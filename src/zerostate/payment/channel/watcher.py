@@ -1,4 +1,4 @@
-"""The background loop: follows the chain, and starts what each channel needs."""
+"""Background loop that follows the chain and schedules channel maintenance."""
 
 import logging
 from collections import Counter
@@ -25,40 +25,38 @@ from zerostate.payment.lifecycle import Dispute, LifeChange, NoteTransaction
 from zerostate.payment.store.rows import Role, any_live, due_channels
 
 MAX_DUE: Final = 64
-"""Channels that are maintained in one turn; the others wait for the next turns."""
+"""Maximum channels maintained per tick; the rest wait for later ticks."""
 
 MAX_REQUESTS: Final = 256
-"""Channels with a request of the payee that was not started yet; more are refused."""
+"""Maximum channels with a queued payee request; further requests are rejected."""
 
 MAX_GRANTED: Final = 16
-"""Requests of payees that are carried out concurrently."""
+"""Maximum payee requests executed concurrently."""
 
 RECHECK_TURNS: Final = 16
-"""Turns between two checks for transactions that a reorganisation dropped."""
+"""Ticks between checks for transactions dropped by a reorg."""
 
 CLAIM_TURNS: Final = 256
-"""Turns between two attempts to claim what could not be claimed after a settlement,
-because the account had no money for gas, for example."""
+"""Ticks between retries of a failed claim (for example, after running out of gas)."""
 
 RETRY_TURNS: Final = 10
-"""Turns before a channel is maintained again after an error."""
+"""Ticks to back off after a channel's maintenance fails."""
 
 PATIENCE_S: Final = 1.0
-"""How long an event may hold up the loop, in seconds. An operation that waits for the
-chain can lock its channel for minutes."""
+"""Maximum time that one event may block the loop; a channel can stay locked for minutes."""
 
 Work = Callable[[], Awaitable[object]]
-"""Something that the loop starts."""
+"""A background job."""
 
 _log: Final = logging.getLogger(__name__)
 
 
 @final
 class Watcher:
-    """Follows the chain, and runs each piece of work in a task of its own.
+    """Chain watcher that runs each background job in a separate task.
 
     Attributes:
-        failures: Errors in the background, by code. All of this work is tried again.
+        failures: Background error counts by code. Failed jobs are retried.
     """
 
     def __init__(
@@ -75,35 +73,35 @@ class Watcher:
         self._granting: set[ChannelId] = set()
         self._exposed: set[ChannelId] = set()
         self._started: set[tuple[str, ChannelId | None]] = set()
-        """The work of `_start_once` that has not ended."""
+        """Keys of the `_start_once` jobs that are still running."""
 
         self._recording: set[ChannelId] = set()
-        """Channels of which an event is being saved."""
+        """Channels for which an event is being recorded."""
 
         self._busy_until_s: dict[ChannelId, float] = {}
         self._is_running = False
         self._is_behind = False
-        self._turns = 0
+        self._ticks = 0
         self._skipped = 0
 
-    async def run(self, beside: Callable[[], Awaitable[None]]) -> None:
-        """Run until cancelled, with `beside` in a task of its own.
+    async def run(self, companion: Callable[[], Awaitable[None]]) -> None:
+        """Run until cancelled, with `companion` in a sibling task.
 
-        Only once at a time. Without a chain, it only waits.
+        Must not be called concurrently. Without a chain, it sleeps forever.
         """
         if not self._parts.has_chain:
             await trio.sleep_forever()
         if self._is_running:
-            raise RuntimeError("it is running already")
+            raise RuntimeError("channel watcher is already running")
         self._is_running = True
-        # The tasks of a cancelled run are gone.
+        # Discard state left by a cancelled run.
         self._busy_until_s.clear()
         self._granting.clear()
         try:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(beside)
+                nursery.start_soon(companion)
                 while True:
-                    await self._guarded("turn", lambda: self._turn(nursery))
+                    await self._guarded("watcher tick", lambda: self._tick(nursery))
                     await trio.sleep(0 if self._is_behind else self._parts.poll_s)
         finally:
             self._is_running = False
@@ -114,13 +112,15 @@ class Watcher:
         held = await self._parts.look(request.channel_id, peer_id=author)
         held.require(Role.PAYER)
         if not self._is_running:
-            raise PaymentError("this peer does not maintain its channels now; retry")
+            raise PaymentError(
+                "channel maintenance is not running on this peer; retry later"
+            )
         if request.kind is wire.RequestKind.WITHDRAW and (
             request.to_payer or not request.to_payee
         ):
             raise PaymentError(
-                f"asks for {request.to_payee} to the payee, {request.to_payer} to the "
-                "payer; a payee may only ask for its own share"
+                "a payee may only withdraw its own share, got "
+                f"to_payee={request.to_payee}, to_payer={request.to_payer}"
             )
         self._add_request(request)
         return wire.encode_channel_requested(request.channel_id)
@@ -128,8 +128,10 @@ class Watcher:
     def _add_request(self, request: wire.ChannelRequest) -> None:
         other = self._requests.get(request.channel_id)
         if other is None and len(self._requests) >= MAX_REQUESTS:
-            raise OverloadedError(f"requests for {MAX_REQUESTS} channels are waiting")
-        # Only a request to close replaces another one.
+            raise OverloadedError(
+                f"request queue is full ({MAX_REQUESTS} channels); retry later"
+            )
+        # Only a close request replaces a queued request.
         if other not in {None, request} and request.kind is not wire.RequestKind.CLOSE:
             raise OverloadedError(
                 f"another request for {request.channel_id} is waiting; retry later"
@@ -137,16 +139,16 @@ class Watcher:
         self._requests[request.channel_id] = request
 
     def withdraw_soon(self, channel_id: ChannelId) -> None:
-        """Withdraw what a channel owes us in the next turn."""
+        """Schedule a withdrawal of the outstanding balance for the next tick."""
         if len(self._exposed) < MAX_REQUESTS:
             self._exposed.add(channel_id)
 
-    async def _turn(self, nursery: trio.Nursery) -> None:
+    async def _tick(self, nursery: trio.Nursery) -> None:
         store = self._parts.ledger.store
-        if self._turns % CLAIM_TURNS == 0:
+        if self._ticks % CLAIM_TURNS == 0:
             self._start(nursery, "claiming", self._settler.claim_rest)
-        self._turns += 1
-        if self._turns % RECHECK_TURNS == 0:
+        self._ticks += 1
+        if self._ticks % RECHECK_TURNS == 0:
             self._start_once(nursery, "checking confirmations", self._rechecker.check)
         self._is_behind = False
         if not await store.read(any_live):
@@ -155,7 +157,7 @@ class Watcher:
         self._start_once(nursery, "inspecting open channels", self._inspector.inspect)
         while self._exposed:
             self._withdraw(nursery, self._exposed.pop())
-        self._grant_some(nursery)
+        self._grant_queued(nursery)
         now_s, skip = self._parts.now_unix_s(), self._skipped
         due = await store.read(
             lambda conn: due_channels(conn, now_s, limit=MAX_DUE, skip=skip)
@@ -165,7 +167,7 @@ class Watcher:
             self._maintain(nursery, channel_id)
 
     async def _follow(self, nursery: trio.Nursery) -> None:
-        """Handle new events. If there are none to be had, the turn continues."""
+        """Handle new events. If only the log query fails, the tick continues."""
 
         async def handle(events: Sequence[ChainEvent]) -> bool:
             saved = [await self._save(nursery, event) for event in events]
@@ -174,15 +176,15 @@ class Watcher:
         try:
             self._is_behind = not await self._follower.follow(self._parts.chain, handle)
         except ChainError as exc:
-            # If the node does not answer at all, the rest of the turn would fail too.
+            # If the node is unreachable, this raises and aborts the tick.
             await self._parts.chain.head()
             self._failed("following the chain", exc)
 
     async def _save(self, nursery: trio.Nursery, event: ChainEvent) -> bool:
-        """Save what an event changes, then react to it.
+        """Record an event, then react to it.
 
         Returns:
-            Whether that is done, or the event is not about a channel of ours.
+            True if it was recorded or concerns none of our channels.
         """
         if isinstance(event.fact, Claimed):
             return True
@@ -216,7 +218,7 @@ class Watcher:
         async with self._parts.held(channel_id, urgent=True) as held:
             changes: list[LifeChange] = [NoteTransaction(event.tx_hash)]
             if isinstance(event.fact, Closing | Challenged | Settled):
-                # Now it is maintained until it is settled, even after a crash.
+                # This phase schedules maintenance until settlement, even after a crash.
                 changes.append(Dispute())
             await held.apply(*changes)
 
@@ -244,16 +246,16 @@ class Watcher:
             )
             self._busy_until_s.pop(channel_id, None)
             if not is_done:
-                pause_s = RETRY_TURNS * self._parts.poll_s
-                self._busy_until_s[channel_id] = trio.current_time() + pause_s
+                backoff_s = RETRY_TURNS * self._parts.poll_s
+                self._busy_until_s[channel_id] = trio.current_time() + backoff_s
 
         nursery.start_soon(maintain)
 
-    def _grant_some(self, nursery: trio.Nursery) -> None:
-        """Start requests of payees: one per channel, `MAX_GRANTED` in total."""
-        room = MAX_GRANTED - len(self._granting)
-        ready = [each for each in self._requests if each not in self._granting]
-        for channel_id in ready[:room]:
+    def _grant_queued(self, nursery: trio.Nursery) -> None:
+        """Start queued payee requests: one per channel, at most `MAX_GRANTED` in total."""
+        capacity = MAX_GRANTED - len(self._granting)
+        ready = [queued for queued in self._requests if queued not in self._granting]
+        for channel_id in ready[:capacity]:
             self._grant(nursery, self._requests.pop(channel_id))
 
     def _grant(self, nursery: trio.Nursery, request: wire.ChannelRequest) -> None:
@@ -268,47 +270,47 @@ class Watcher:
         self._start(nursery, f"a request to {request.kind.name.lower()}", grant)
 
     def _withdraw(self, nursery: trio.Nursery, channel_id: ChannelId) -> None:
-        # Each payment asks for a withdrawal, and each of those would cost gas.
+        # Deduplicate: every payment triggers a withdrawal, and each one costs gas.
         withdraw = partial(self._maintenance.withdraw_owed, channel_id)
         self._start_once(nursery, "a withdrawal", withdraw, channel_id)
 
     def _start_once(
         self,
         nursery: trio.Nursery,
-        what: str,
+        name: str,
         work: Work,
         channel_id: ChannelId | None = None,
     ) -> None:
-        """Start `work`, unless the same is still running for that channel."""
-        key = what, channel_id
+        """Start `work` unless the same job is already running for the channel."""
+        key = name, channel_id
         if key in self._started:
             return
         self._started.add(key)
 
         async def run() -> None:
             try:
-                await self._guarded(what, work)
+                await self._guarded(name, work)
             finally:
                 self._started.discard(key)
 
         nursery.start_soon(run)
 
-    def _start(self, nursery: trio.Nursery, what: str, work: Work) -> None:
-        nursery.start_soon(self._guarded, what, work)
+    def _start(self, nursery: trio.Nursery, name: str, work: Work) -> None:
+        nursery.start_soon(self._guarded, name, work)
 
-    async def _guarded(self, what: str, work: Work) -> bool:
-        """Return whether `work` succeeded. Errors are logged and counted."""
+    async def _guarded(self, name: str, work: Work) -> bool:
+        """Run `work` and return whether it succeeded. Errors are logged and counted."""
         try:
             await work()
         except ZeroStateError as exc:
-            self._failed(what, exc)
+            self._failed(name, exc)
             return False
-        except Exception:  # noqa: BLE001  # the task's top: logged and counted
+        except Exception:  # noqa: BLE001  # task boundary: logged and counted
             self.failures["internal"] += 1
-            _log.exception("%s failed", what)
+            _log.exception("%s failed", name)
             return False
         return True
 
-    def _failed(self, what: str, exc: ZeroStateError) -> None:
+    def _failed(self, name: str, exc: ZeroStateError) -> None:
         self.failures[exc.code] += 1
-        _log.warning("%s failed and will be tried again: %s", what, exc)
+        _log.warning("%s failed and will be retried: %s", name, exc)

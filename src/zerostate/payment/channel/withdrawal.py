@@ -1,8 +1,8 @@
-"""Pays out a part of a channel while it stays open.
+"""Partial withdrawals from an open channel.
 
-The party that asks for a withdrawal sends it to the chain and pays the gas, so neither
-can make the other spend money. Amounts are totals, so a later withdrawal includes
-earlier ones that were signed and not sent.
+The party that requests a withdrawal submits it and pays the gas, so neither party can
+impose costs on the other. Amounts are cumulative, so a later withdrawal includes
+earlier ones that were signed but never submitted.
 """
 
 from dataclasses import replace
@@ -43,21 +43,23 @@ from zerostate.units import Minor
 
 @final
 class Withdrawer:
-    """Withdraws, in both roles. After a crash, every method can be called again."""
+    """Withdrawals for either role. Every method is safe to retry after a crash."""
 
     def __init__(self, parts: Parts, payer: Payer, settler: Settler) -> None:
         self._parts: Final = parts
         self._payer: Final = payer
         self._settler: Final = settler
         self._requested: Final[dict[ChannelId, int]] = {}
-        """As the payee: the total that we asked for, by channel."""
+        """Cumulative total that this peer requested as the payee, by channel."""
 
     async def withdraw(
         self, channel_id: ChannelId, *, to_payer: Minor, to_payee: Minor
     ) -> TxReceipt:
         """See `ChannelManager.withdraw`."""
         if min(to_payer, to_payee) < 0 or not to_payer + to_payee:
-            raise PaymentError("say how much to withdraw: to the payer, or the payee")
+            raise PaymentError(
+                "to_payer or to_payee must be positive, and neither may be negative"
+            )
         held = await self._parts.look(channel_id)
         if held.role is Role.PAYEE:
             if to_payer:
@@ -71,12 +73,12 @@ class Withdrawer:
                 return await self._finish(held)
 
     async def grant(self, channel_id: ChannelId, *, to_payee: Minor) -> None:
-        """Propose what the payee asked for. The payee sends it to the chain.
+        """Propose the withdrawal that the payee requested; the payee submits it.
 
         Raises:
-            InsufficientBalanceError: It exceeds the payee's share.
+            InsufficientBalanceError: The amount exceeds the payee's share.
             ChannelFrozenError: The channel is not open.
-            P2PError: The payee does not answer, or refuses.
+            P2PError: The payee did not respond or rejected the proposal.
         """
         tracer = self._parts.party.tracer
         held = await self._parts.look(channel_id)
@@ -84,14 +86,14 @@ class Withdrawer:
             async with self._parts.held(channel_id) as held:
                 nonce = await self._propose(held, Minor(0), to_payee, is_requested=True)
                 tracer.record_nonce(span, nonce)
-                await self._signed_by_both(held)
+                await self._ensure_cosigned(held)
 
     async def resume(self, channel_id: ChannelId) -> None:
-        """Continue a pending withdrawal, if there is one.
+        """Resume a pending withdrawal, if any.
 
         Raises:
-            P2PError: The payee does not answer.
-            ChainError: The chain failed or refused.
+            P2PError: The payee did not respond.
+            ChainError: The transaction failed or was rejected.
         """
         held = await self._parts.look(channel_id)
         if not isinstance(held.life.pending, SignedWithdrawal):
@@ -118,63 +120,62 @@ class Withdrawer:
                 == (proposal.withdrawal, proposal.payer_signature)
             )
             if not same:
-                signed = await self._countersigned(held, proposal)
+                signed = await self._countersign(held, proposal)
         if not isinstance(signed, SignedWithdrawal):
-            raise TypeError("a withdrawal was signed")
+            raise TypeError("expected a signed withdrawal")
         return wire.encode_channel_withdrawn(signed)
 
     async def seen(self, channel_id: ChannelId) -> None:
-        """Save what was withdrawn on the chain, and claim our share.
+        """Record the confirmed on-chain withdrawal and claim our share.
 
         Raises:
-            ChainError: The chain does not answer.
+            ChainError: The RPC node does not respond.
         """
         async with self._parts.held(channel_id) as held:
             await self._save_confirmed(held)
         await self._settler.claim()
 
-    async def _countersigned(
+    async def _countersign(
         self, held: Held, proposal: SignedWithdrawal
     ) -> SignedWithdrawal:
-        part = proposal.withdrawal
+        withdrawal = proposal.withdrawal
         if not held.life.takes_payments:
             raise ChannelFrozenError(f"{held.channel_id} is {held.life.phase}")
-        if part.nonce < signatures.next_nonce(held):
+        if withdrawal.nonce < signatures.next_nonce(held):
             raise StaleStateError(
-                f"nonce {part.nonce}; the next is {signatures.next_nonce(held)}"
+                f"withdrawal has stale nonce {withdrawal.nonce}, expected {signatures.next_nonce(held)}"
             )
-        if part.net != held.state.balance_payee:
+        if withdrawal.net != held.state.balance_payee:
             raise StaleStateError(
-                f"names {part.net} as paid; the newest state pays "
+                f"withdrawal has net amount {withdrawal.net}, but the latest state pays "
                 f"{held.state.balance_payee}"
             )
-        signatures.check_shares(held, part.total_payer, part.total_payee)
+        signatures.check_shares(held, withdrawal.total_payer, withdrawal.total_payee)
         signatures.check_payer(held, proposal)
         signed = replace(proposal, payee_signature=signatures.sign(held, proposal))
-        is_ours = await self._is_ours_to_send(held, part)
-        # Otherwise the channel is closed then.
+        payee_submits = await self._payee_submits(held, withdrawal)
+        # If the payer is to submit it, defer until the channel is closed on expiry.
         last_s = held.life.expires_unix_s + EXPIRY_GRACE_S
-        send_s = (self._parts.now_unix_s() if is_ours else last_s) + GRACE_S
+        send_s = (self._parts.now_unix_s() if payee_submits else last_s) + GRACE_S
         await held.apply(SignPending(signed, send_s))
-        if is_ours:
+        if payee_submits:
             self._requested.pop(held.channel_id, None)
         return signed
 
-    async def _is_ours_to_send(self, held: Held, part: Withdrawal) -> bool:
-        """Whether we send the withdrawal to the chain as the payee.
+    async def _payee_submits(self, held: Held, withdrawal: Withdrawal) -> bool:
+        """Return whether the payee should submit this withdrawal itself.
 
-        We do if we asked for it, or if it is needed to limit what the channel owes us.
-        Other withdrawals are the payer's to send, and we are paid in the end without
-        them.
+        It does so if it requested the withdrawal or needs it to limit its exposure. The
+        payer submits all others; the payee is paid at settlement either way.
         """
         requested = self._requested.get(held.channel_id)
-        if requested is not None and part.total_payee >= requested:
+        if requested is not None and withdrawal.total_payee >= requested:
             return True
-        most = self._parts.party.config.max_exposure
-        if most is None:
+        limit = self._parts.party.config.max_exposure
+        if limit is None:
             return False
-        found = await self._parts.contract_state(held.channel_id)
-        return 2 * (part.total_payee - found.withdrawn_payee) > most
+        on_chain = await self._parts.contract_state(held.channel_id)
+        return 2 * (withdrawal.total_payee - on_chain.withdrawn_payee) > limit
 
     async def _propose(
         self,
@@ -191,43 +192,43 @@ class Withdrawer:
         if held.life.pending is not None:
             await self._continue(held)
         if held.state.proposed is not None:
-            # If the payee refuses that update, the withdrawal's higher nonce
+            # If the payee rejects that update, the withdrawal's higher nonce
             # invalidates it.
             await self._payer.finish_in_flight(held.state)
             await held.reload()
         life = held.life
-        part = Withdrawal(
+        withdrawal = Withdrawal(
             signatures.next_nonce(held),
             held.state.balance_payee,
             Minor(life.withdrawn_payer + to_payer),
             Minor(life.withdrawn_payee + to_payee),
         )
-        signatures.check_shares(held, part.total_payer, part.total_payee)
-        signed = SignedWithdrawal(part, b"")
+        signatures.check_shares(held, withdrawal.total_payer, withdrawal.total_payee)
+        signed = SignedWithdrawal(withdrawal, b"")
         signed = replace(signed, payer_signature=signatures.sign(held, signed))
-        # We never send a withdrawal that the payee asked for: the channel is closed
-        # then.
+        # The payer never submits a withdrawal that the payee requested: it is deferred
+        # until expiry, when the channel is closed instead.
         send_unix_s = life.expires_unix_s if is_requested else None
         await held.apply(SignPending(signed, send_unix_s))
-        return part.nonce
+        return withdrawal.nonce
 
     async def _continue(self, held: Held) -> None:
-        """As the payer, do our part of a pending withdrawal."""
+        """Perform the payer's remaining steps of a pending withdrawal."""
         if held.life.send_unix_s is None:
             await self._finish(held)
         else:
-            await self._signed_by_both(held)
+            await self._ensure_cosigned(held)
 
     async def _finish(self, held: Held) -> TxReceipt:
-        """Have a pending withdrawal signed by the payee, and send it to the chain."""
-        signed = await self._signed_by_both(held)
-        receipt = await self._on_chain(held.channel_id, signed)
+        """Get a pending withdrawal countersigned, and submit it to the chain."""
+        signed = await self._ensure_cosigned(held)
+        receipt = await self._submit(held.channel_id, signed)
         await held.apply(NoteTransaction(receipt.tx_hash))
         await self._save_confirmed(held)
         await self._settler.claim()
         return receipt
 
-    async def _signed_by_both(self, held: Held) -> SignedWithdrawal:
+    async def _ensure_cosigned(self, held: Held) -> SignedWithdrawal:
         signed = held.life.pending
         if not isinstance(signed, SignedWithdrawal):
             raise PaymentError(f"no withdrawal is pending on {held.channel_id}")
@@ -237,12 +238,12 @@ class Withdrawer:
         try:
             reply = await self._parts.request(held.peer_id, wire.CHANNEL_WITHDRAW, body)
         except RemoteError:
-            # If the payee signed it nevertheless, only the payee loses by it: none of
-            # our states needs that money.
+            # If the payee signed it anyway, only the payee can lose: none of our states
+            # depends on those funds.
             await held.apply(DropPending())
             raise
-        answer = wire.decode_channel_withdrawn(reply)
-        signed = signatures.with_payee(held, signed, answer)
+        response = wire.decode_channel_withdrawn(reply)
+        signed = signatures.with_payee(held, signed, response)
         await held.apply(CounterSignPending(signed))
         return signed
 
@@ -251,14 +252,13 @@ class Withdrawer:
         parts, channel_id = self._parts, held.channel_id
         tracer = parts.party.tracer
         with tracer.trace_withdrawal(channel_id, held.peer_id) as span:
-            # Not the channel's own lock: payments continue while the chain takes its
-            # time.
+            # Use a separate lock so that payments continue during confirmation.
             async with parts.ledger.locks.hold(f"withdraw {channel_id}"):
                 held = await parts.look(channel_id)
                 signed, nonce = held.life.pending, held.life.base_nonce
                 if isinstance(signed, SignedWithdrawal):
                     nonce = signed.withdrawal.nonce
-                    receipt = await self._on_chain(channel_id, signed)
+                    receipt = await self._submit(channel_id, signed)
                 elif held.life.phase is Phase.OPEN:
                     receipt = await self._receipt(channel_id, nonce)
                 else:
@@ -269,46 +269,48 @@ class Withdrawer:
             await self.seen(channel_id)
         return receipt
 
-    async def _on_chain(
+    async def _submit(
         self, channel_id: ChannelId, signed: SignedWithdrawal
     ) -> TxReceipt:
-        parts, part = self._parts, signed.withdrawal
+        parts, withdrawal = self._parts, signed.withdrawal
         withdrawing = parts.account.withdraw(
             channel_id,
-            part,
+            withdrawal,
             payer_signature=signed.payer_signature,
             payee_signature=signed.payee_signature,
         )
         receipt = await parts.sent(
-            channel_id, withdrawing, lambda now: now.nonce >= part.nonce
+            channel_id, withdrawing, lambda now: now.nonce >= withdrawal.nonce
         )
-        return receipt or await self._receipt(channel_id, part.nonce)
+        return receipt or await self._receipt(channel_id, withdrawal.nonce)
 
     async def _receipt(self, channel_id: ChannelId, nonce: int) -> TxReceipt:
         event = await self._settler.withdrawn_event(channel_id, nonce)
         receipt = await self._parts.chain.receipt(event.tx_hash)
         if receipt is None:
-            raise NotConfirmedError(f"{event.tx_hash} is not in a block any more")
+            raise NotConfirmedError(f"{event.tx_hash} was dropped by a reorg")
         return receipt
 
     async def _save_confirmed(self, held: Held) -> None:
-        found = await self._parts.contract_state(held.channel_id, confirmed=True)
-        part = None
-        if found.status is ChannelStatus.OPEN:
-            totals = found.withdrawn_payer, found.withdrawn_payee
-            part = Withdrawal(found.nonce, found.net, *totals)
-        await held.apply(Withdraw(found.nonce, part))
+        on_chain = await self._parts.contract_state(held.channel_id, confirmed=True)
+        withdrawal = None
+        if on_chain.status is ChannelStatus.OPEN:
+            totals = on_chain.withdrawn_payer, on_chain.withdrawn_payee
+            withdrawal = Withdrawal(on_chain.nonce, on_chain.net, *totals)
+        await held.apply(Withdraw(on_chain.nonce, withdrawal))
 
     async def _withdraw_as_payee(self, held: Held, to_payee: Minor) -> TxReceipt:
-        """As the payee, have the payer sign a withdrawal, and send it to the chain."""
+        """As the payee, get a withdrawal signed by the payer and submit it."""
         if not held.life.takes_payments:
             raise ChannelFrozenError(f"{held.channel_id} is {held.life.phase}")
-        left = held.state.exposure
-        if to_payee <= left:
+        available = held.state.exposure
+        if to_payee <= available:
             await self._request_signature(held, to_payee)
         elif not isinstance(held.life.pending, SignedWithdrawal):
-            raise InsufficientBalanceError(f"{to_payee} to the payee; {left} is left")
-        # Or both had signed it before, and it never got into a block.
+            raise InsufficientBalanceError(
+                f"cannot withdraw {to_payee} to the payee: only {available} is available"
+            )
+        # This also covers an earlier co-signed withdrawal that was never mined.
         return await self._send_as_payee(held)
 
     async def _request_signature(self, held: Held, to_payee: Minor) -> None:
@@ -317,16 +319,16 @@ class Withdrawer:
             channel_id, wire.RequestKind.WITHDRAW, to_payee=to_payee
         )
         body = wire.encode_channel_request(requested)
-        in_all = held.life.withdrawn_payee + to_payee
-        # This stays if the wait ends: the payer may still come to the request later.
-        self._requested[channel_id] = in_all
+        total = held.life.withdrawn_payee + to_payee
+        # Retained after a timeout, because the payer may process the request later.
+        self._requested[channel_id] = total
         try:
             await self._parts.request(held.peer_id, wire.CHANNEL_REQUEST, body)
         except RemoteError:
             self._requested.pop(channel_id, None)
             raise
         with trio.move_on_after(self._parts.confirm_timeout_s):
-            while (await self._parts.look(channel_id)).life.withdrawn_payee < in_all:  # noqa: ASYNC110  # what the payer's request writes has no event
+            while (await self._parts.look(channel_id)).life.withdrawn_payee < total:  # noqa: ASYNC110  # no event signals this write
                 await trio.sleep(self._parts.poll_s)
             return
         raise NotConfirmedError(f"{held.peer_id} has not signed the withdrawal yet")

@@ -1,4 +1,4 @@
-"""The channel contract: source, compiled form, and what it lets parties sign.
+"""The channel contract: source, compiled artifact and signed message types.
 
 ``Channel.vy`` is authoritative for the whole payment layer.
 """

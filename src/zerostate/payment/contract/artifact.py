@@ -1,4 +1,4 @@
-"""The compiled contract, which is committed, so that no compiler is needed."""
+"""The compiled contract, checked in so that no compiler is needed at run time."""
 
 import json
 from dataclasses import dataclass
@@ -7,7 +7,7 @@ from importlib import resources
 from typing import Any, Final
 
 ARTIFACT_FILE: Final = "channel.json"
-"""In this directory; ``python tools/build_contract.py`` writes it."""
+"""Generated in this directory by ``python tools/build_contract.py``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,11 +20,10 @@ class ContractArtifact:
 
     abi: tuple[dict[str, Any], ...]
     bytecode: bytes
-    """The data of a transaction that deploys it."""
+    """Creation bytecode."""
 
     runtime_bytecode: bytes
-    """The code at the contract's address afterwards. The contract has no immutables, so
-    a peer can compare the code byte for byte."""
+    """Deployed bytecode. The contract has no immutables, so it can be compared exactly."""
 
 
 @lru_cache(maxsize=1)

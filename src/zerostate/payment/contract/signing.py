@@ -1,7 +1,7 @@
-"""Final states and withdrawals, and what both parties sign for them.
+"""EIP-712 digests of final states and withdrawals.
 
-Running states are signed as `zerostate.evidence.channel.state_digest` describes, which
-the contract checks too.
+Payment states use `zerostate.evidence.channel.state_digest`, which the contract also
+verifies.
 """
 
 from dataclasses import dataclass
@@ -18,7 +18,7 @@ from zerostate.ids import ChannelId, PeerId
 from zerostate.units import Minor
 
 NO_PAYMENT: Final = bytes(32)
-"""In place of the payment hash of a state that the contract knows already."""
+"""Placeholder payment hash for a state that is already recorded on chain."""
 
 _WORD_BYTES: Final = 32
 _DOMAIN_TYPE: Final = keccak256(
@@ -36,36 +36,36 @@ _WITHDRAWAL_TYPE: Final = keccak256(
 
 @dataclass(frozen=True, slots=True)
 class FinalState:
-    """The end of a channel that both parties agree on; settles immediately.
+    """The state of a cooperative close, which settles immediately.
 
     After signing one, a party signs no other state.
     """
 
     nonce: int
-    """Above all nonces that either party has signed."""
+    """Higher than any nonce that either party has signed."""
 
     net: Minor
 
 
 @dataclass(frozen=True, slots=True)
 class Withdrawal:
-    """A part that is paid out of an open channel; invalidates states up to `nonce`.
+    """A partial withdrawal from an open channel; invalidates states up to `nonce`.
 
-    Both parties must deduct it as soon as they have signed it: the contract refuses
-    later states that need this money.
+    Both parties must deduct it as soon as they sign it, because the contract rejects
+    later states that depend on these funds.
     """
 
     nonce: int
     net: Minor
     total_payer: Minor
-    """The total that the payer has withdrawn, with this withdrawal."""
+    """The payer's cumulative withdrawals, including this one."""
 
     total_payee: Minor
 
 
 @dataclass(frozen=True, slots=True)
 class CosignedState:
-    """A running state as the contract expects it. Its signatures are not verified here."""
+    """A payment state in the contract's format. Signatures are not verified here."""
 
     nonce: int
     net: Minor
@@ -75,7 +75,7 @@ class CosignedState:
 
     @classmethod
     def of(cls, state: SignedState) -> "CosignedState":
-        """Return `state`, which both parties signed, as the contract expects it."""
+        """Convert a co-signed state to the contract's format."""
         return cls(
             nonce=state.update.nonce,
             net=state.update.net,
@@ -91,7 +91,7 @@ class CosignedState:
 
 
 def channel_id_bytes(channel_id: ChannelId) -> bytes:
-    """Return the 32 bytes of a channel's id, as the contract and messages have them."""
+    """Return a channel id in the 32-byte form used by the contract and on the wire."""
     return bytes.fromhex(channel_id[2:])
 
 

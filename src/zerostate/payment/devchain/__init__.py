@@ -1,8 +1,8 @@
-"""A blockchain for the demo and the tests: py-evm over SQLite, behind JSON-RPC.
+"""Development blockchain for the demo and tests: py-evm on SQLite, served over JSON-RPC.
 
-It runs in its own process (``python -m zerostate.payment.devchain``). Its blocks prove
-nothing: the owner of the file can write any. Importing this loads py-evm, which takes
-about a second.
+It runs as a separate process (``python -m zerostate.payment.devchain``). It offers no
+security, because the owner of the database can forge any block. Importing this package
+loads py-evm, which takes about a second.
 """
 
 from zerostate.payment.devchain import _evm as _evm

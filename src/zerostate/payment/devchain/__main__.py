@@ -1,8 +1,8 @@
 """Run a development chain: ``python -m zerostate.payment.devchain --db FILE``.
 
-Standard output is that of `zerostate._base.launcher`; the ready line has ``url``, ``chain_id``
-and ``contract``. It runs until it is interrupted or terminated. Exit code 2: it could not
-be started.
+Standard output follows the `zerostate._base.launcher` protocol; the ready line contains
+``url``, ``chain_id`` and ``contract``. Runs until interrupted or terminated, and exits
+with code 2 if startup fails.
 """
 
 import argparse
@@ -23,8 +23,7 @@ from zerostate.payment.devchain.chain import Genesis, load_genesis
 from zerostate.payment.keys.key_file import load_or_create_key
 
 FUNDS_WEI: Final = 10**18
-"""What ``--fund`` gives an account, in wei: a thousand times what the demo spends on
-deposit and gas."""
+"""Balance granted by ``--fund``: 1,000 times what the demo spends on deposit and gas."""
 
 
 def main() -> int:
@@ -56,8 +55,9 @@ def main() -> int:
 
 def _genesis(arguments: argparse.Namespace) -> Genesis:
     genesis = load_genesis(arguments.genesis) if arguments.genesis else Genesis()
-    # A node that starts at the same time may make its key first; both get the same.
-    keys = [load_or_create_key(each / KEY_FILE) for each in arguments.fund]
+    # A node that starts concurrently may create the key first; both then load the same
+    # key.
+    keys = [load_or_create_key(data_dir / KEY_FILE) for data_dir in arguments.fund]
     balances = {key.address: FUNDS_WEI for key in keys} | genesis.balances
     code = dict(genesis.code)
     if arguments.contract:
@@ -66,28 +66,34 @@ def _genesis(arguments: argparse.Namespace) -> Genesis:
 
 
 def address(text: str) -> EthAddress:
-    """Return the value of ``--contract``; argparse names this function in its error."""
+    """Parse ``--contract``; argparse shows this function's name in its error message."""
     return address_from_bytes(bytes.fromhex(text.removeprefix("0x")))
 
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="python -m zerostate.payment.devchain",
-        description="A blockchain for development: JSON-RPC on loopback, one file.",
+        description="Run a single-file development blockchain with JSON-RPC on loopback.",
     )
-    parser.add_argument("--db", type=Path, required=True, help="the chain's file")
-    parser.add_argument("--port", type=int, default=0, help="0: any free port")
-    parser.add_argument("--host", default="127.0.0.1", help="a loopback address")
+    parser.add_argument(
+        "--db", type=Path, required=True, help="path of the chain database"
+    )
+    parser.add_argument(
+        "--port", type=int, default=0, help="port to listen on (default: any free port)"
+    )
+    parser.add_argument(
+        "--host", default="127.0.0.1", help="loopback address to listen on"
+    )
     parser.add_argument(
         "--genesis",
         type=Path,
-        help="chain id, first balances and code, as JSON or TOML",
+        help="JSON or TOML file with the chain id, initial balances and code",
     )
     parser.add_argument(
         "--contract",
         type=address,
         metavar="ADDRESS",
-        help="put the channel contract there",
+        help="predeploy the channel contract at this address",
     )
     parser.add_argument(
         "--fund",
@@ -95,12 +101,12 @@ def _parser() -> argparse.ArgumentParser:
         action="append",
         default=[],
         metavar="DIR",
-        help="give money to the payment key in a node's data directory; may be repeated",
+        help="fund the payment key in a node's data directory (repeatable)",
     )
     parser.add_argument(
         "--supervised",
         action="store_true",
-        help="for a program that starts it: report a failure as a line of JSON, too",
+        help="also report startup failures as a JSON line, for a parent process",
     )
     return parser
 

@@ -1,11 +1,11 @@
-"""Loads py-evm without its side effects, and without parts that are not used.
+"""Import py-evm without its side effects and unused precompiles.
 
-py-evm raises Python's recursion limit a hundredfold, for contracts with calls that are
-a thousand levels deep. With that limit, a request of nested brackets would crash the
-interpreter instead of raising RecursionError.
+py-evm raises the recursion limit a hundredfold to support call depths of 1,000. With
+that limit, a deeply nested JSON request would crash the interpreter instead of raising
+RecursionError.
 
-It also loads the precompiled contracts of forks that this chain does not run. Those of
-Prague compute pairings of BLS12-381, which takes half of the loading time.
+It also loads precompiles for forks that this chain does not run. Prague's BLS12-381
+pairings account for half of the import time.
 """
 
 import sys
@@ -22,14 +22,14 @@ _BLS12: tuple[str, ...] = (
     "bls12_map_fp2_to_g2",
     "bls12_pairing_check",
 )
-_BEFORE = sys.getrecursionlimit()
+_RECURSION_LIMIT = sys.getrecursionlimit()
 
 
-def _of_prague(_computation: object) -> NoReturn:
-    raise NotImplementedError("BLS12-381 came with Prague; this chain runs Cancun")
+def _unsupported(_computation: object) -> NoReturn:
+    raise NotImplementedError("BLS12-381 requires Prague, but this chain runs Cancun")
 
 
-with standing_in({"eth.precompiles.bls12_381": dict.fromkeys(_BLS12, _of_prague)}):
+with standing_in({"eth.precompiles.bls12_381": dict.fromkeys(_BLS12, _unsupported)}):
     import eth  # noqa: F401  # the limit must be read first
 
-sys.setrecursionlimit(_BEFORE)
+sys.setrecursionlimit(_RECURSION_LIMIT)

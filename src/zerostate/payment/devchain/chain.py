@@ -1,7 +1,7 @@
-"""The development chain itself, from its genesis on: one transaction per block.
+"""The development chain and its genesis. Each block has at most one transaction.
 
-A challenge window ends by the chain's clock, which only advances with blocks. So while
-one is open, empty blocks are added.
+Challenge windows expire by block timestamp, so empty blocks are mined while a window is
+open.
 """
 
 import hashlib
@@ -42,21 +42,21 @@ if TYPE_CHECKING:
     from eth.typing import AccountDetails, HeaderParams
 
 GAS_LIMIT: Final = 30_000_000
-"""Gas limit of a block, and so of a transaction."""
+"""Block gas limit, which also limits each transaction."""
 
 _GENESIS_META: Final = "genesis"
 
 MAX_ACCOUNTS: Final = 10_000
-"""Most accounts with an initial balance."""
+"""Maximum number of genesis accounts."""
 
 MAX_GENESIS_BYTES: Final = 4 << 20
 """Largest genesis file; 10,000 accounts take 1 MB."""
 
 MAX_BALANCE: Final = 2**128 - 1
-"""Largest balance, in wei; sums of them stay far below 2^256."""
+"""Maximum initial balance, in wei; sums stay far below 2^256."""
 
 MAX_CODE_BYTES: Final = 24_576
-"""Longest code of one contract (EIP-170)."""
+"""Maximum contract code size (EIP-170)."""
 
 _ADDRESS: Final = re.compile(r"0x[0-9a-fA-F]{40}")
 _CODE: Final = re.compile(r"0x((?:[0-9a-fA-F]{2})*)")
@@ -64,10 +64,10 @@ _T = TypeVar("_T")
 _FIELDS: Final = frozenset({"chain_id", "balances", "code"})
 
 CLOSING_TOPIC: Final = keccak256(b"Closing(bytes32,address,uint64,int256,uint64)")
-"""Event: a party closes alone. The last word of its data is the deadline."""
+"""Topic of the unilateral close event, whose last data word is the deadline."""
 
 SETTLED_TOPIC: Final = keccak256(b"Settled(bytes32,uint64,int256,uint256,uint256,bool)")
-"""Event: a channel is settled."""
+"""Topic of the settlement event."""
 
 _WORD_BYTES: Final = 32
 _CLOSING_DATA_BYTES: Final = 3 * _WORD_BYTES
@@ -79,7 +79,7 @@ class Genesis:
     """The initial state of a chain."""
 
     chain_id: int = LOCAL_CHAIN_ID
-    """Part of every signature, so that it is invalid on other chains."""
+    """Included in every signature to prevent replay on other chains."""
 
     balances: dict[EthAddress, int] = field(default_factory=dict)
     """Initial balances, in wei."""
@@ -91,35 +91,37 @@ class Genesis:
 def load_genesis(path: Path) -> Genesis:
     """Read a genesis file: ``{"chain_id": …, "balances": {…}, "code": {…}}``.
 
-    Every field is optional. Balances are in wei, as decimal text or integers: JSON
-    readers of other languages lose digits of large numbers. Code is runtime code.
+    All fields are optional. Balances are in wei, as integers or decimal strings (some
+    JSON parsers lose precision on large numbers). Code is runtime bytecode.
 
     Raises:
-        ConfigError: Lists everything that is wrong with the file.
+        ConfigError: Lists every problem in the file.
     """
     return parse_genesis(read_settings(path, max_bytes=MAX_GENESIS_BYTES), str(path))
 
 
-def parse_genesis(content: Any, where: str) -> Genesis:  # noqa: ANN401  # JSON as it came
-    """Return the genesis in `content`; `where` names it in errors.
+def parse_genesis(content: Any, source: str) -> Genesis:  # noqa: ANN401  # unvalidated JSON
+    """Validate and parse a genesis document; `source` labels the error messages.
 
     Raises:
-        ConfigError: Lists everything that is wrong with it.
+        ConfigError: Lists every problem in the document.
     """
     if not isinstance(content, dict):
-        raise ConfigError(f"{where}: not an object")
+        raise ConfigError(f"{source}: must be an object")
     unknown = sorted(set(content) - _FIELDS)
-    problems = [f"{where}: {name}: unknown; remove it" for name in unknown]
+    problems = [f"{source}: {name}: unknown field" for name in unknown]
     chain_id = content.get("chain_id", LOCAL_CHAIN_ID)
     if type(chain_id) is not int or not 0 < chain_id <= MAX_CHAIN_ID:
-        problems.append(f"{where}: chain_id: {chain_id!r} is not a positive number")
-    balances, wrong = _accounts(
-        content.get("balances", {}), f"{where}: balances", _balance, "in wei"
+        problems.append(
+            f"{source}: chain_id: must be a positive integer, got {chain_id!r}"
+        )
+    balances, balance_problems = _accounts(
+        content.get("balances", {}), f"{source}: balances", _balance, "an amount in wei"
     )
-    code, wrong_code = _accounts(
-        content.get("code", {}), f"{where}: code", _code, "code in hex"
+    code, code_problems = _accounts(
+        content.get("code", {}), f"{source}: code", _code, "hex-encoded code"
     )
-    problems += wrong + wrong_code
+    problems += balance_problems + code_problems
     if problems:
         raise ConfigError(*problems)
     return Genesis(chain_id=chain_id, balances=balances, code=code)
@@ -127,10 +129,10 @@ def parse_genesis(content: Any, where: str) -> Genesis:  # noqa: ANN401  # JSON 
 
 @final
 class DevChain:
-    """The chain in one database. For any number of threads.
+    """A thread-safe chain backed by one database.
 
-    Methods that add a block return when it is on disk. After a crash, the chain has all
-    of these blocks, and possibly one more.
+    Blocks are durable once the method that mines them returns. After a crash, the chain
+    contains all such blocks and at most one more.
     """
 
     def __init__(self, db: KeyValueFile, genesis: Genesis, clock: Clock) -> None:
@@ -148,12 +150,12 @@ class DevChain:
 
     @contextmanager
     def held(self) -> Iterator[MiningChain]:
-        """Lock the chain for a block of code, and yield py-evm's view of it."""
+        """Lock the chain and yield the underlying py-evm chain."""
         with self._lock:
             yield self._chain
 
     def head(self) -> BlockHeaderAPI:
-        """Return the header of the newest block."""
+        """Return the header of the latest block."""
         with self._lock:
             return self._chain.get_canonical_head()
 
@@ -168,7 +170,7 @@ class DevChain:
                 return None
 
     def find(self, tx_hash: bytes) -> tuple[BlockAPI, ReceiptAPI] | None:
-        """Return the block and the receipt of a transaction, if it is in one."""
+        """Return the block and receipt of a mined transaction, or None."""
         with self._lock:
             try:
                 number, index = self._chain.chaindb.get_transaction_index(
@@ -180,9 +182,10 @@ class DevChain:
             return block, self._chain.get_transaction_receipt_by_index(number, index)
 
     def state(self, header: BlockHeaderAPI) -> StateAPI:
-        """Return the state that a transaction after `header`'s block would find.
+        """Return a scratch state for executing a transaction after `header`'s block.
 
-        Gas is free in it, and changes are lost. Lock the chain (`held`) while using it.
+        The base fee is zero and changes are discarded. Hold the lock (`held`) while
+        using it.
         """
         following = self._chain.create_header_from_parent(
             header, timestamp=self._next_time_s(header), gas_limit=header.gas_limit
@@ -195,7 +198,7 @@ class DevChain:
         )
 
     def mine(self, transactions: Sequence[SignedTransactionAPI] = ()) -> BlockAPI:
-        """Add a block with `transactions`, and return it when it is on disk.
+        """Mine a block with `transactions`, and return it once it is persisted.
 
         Raises:
             eth_utils.ValidationError: A transaction is invalid; no block was added.
@@ -207,20 +210,20 @@ class DevChain:
                 with self._db.transaction():
                     return self._mine(head, transactions)
             except BaseException:
-                # py-evm's cache has a block that was never added.
+                # Discard py-evm's cache, which contains the uncommitted block.
                 self._chain = self._reopen()
                 raise
 
     def keep_awake(self) -> BlockAPI | None:
-        """Add an empty block if a challenge window is open."""
+        """Mine an empty block if a challenge window is open."""
         with self._lock:
             return self.mine() if self._db.has_window() else None
 
     def turn_clock(self, seconds: int) -> int:
-        """Make the next block at least `seconds` later than now; for tests.
+        """Advance the chain's clock by at least `seconds`, for tests.
 
-        Returns how far the chain is then ahead of the wall clock. A restart resets
-        this, but each block is still later than the one before.
+        Returns the resulting offset from the wall clock. A restart resets the offset,
+        but block timestamps still increase monotonically.
         """
         with self._lock:
             wall_s = self._clock.wall_ns() // NS_PER_S
@@ -231,25 +234,24 @@ class DevChain:
             return self._ahead_s
 
     def close(self) -> None:
-        """Close the database."""
         with self._lock:
             self._db.close()
 
     def _open(self, genesis: Genesis) -> MiningChain:
         digest = _digest(genesis)
-        noted = self._db.meta(_GENESIS_META)
-        if noted is None:
+        stored = self._db.meta(_GENESIS_META)
+        if stored is None:
             with self._db.transaction():
-                self._begin(genesis)
+                self._write_genesis(genesis)
                 self._db.set_meta(_GENESIS_META, digest)
-        elif noted != digest:
+        elif stored != digest:
             raise ConfigError(
-                "the chain's database began with another genesis (chain id, "
-                "balances or code); use that one, or another file"
+                "the chain database was created with a different genesis (chain id, "
+                "balances or code); use the original genesis or another database file"
             )
         return self._reopen()
 
-    def _begin(self, genesis: Genesis) -> None:
+    def _write_genesis(self, genesis: Genesis) -> None:
         accounts: dict[Address, AccountDetails] = {
             Address(address_bytes(address)): {
                 "balance": genesis.balances.get(address, 0),
@@ -289,7 +291,7 @@ class DevChain:
 
 
 def note_windows(db: KeyValueFile, logs: Iterable[LogAPI], time_s: int) -> None:
-    """Save which challenge windows the `logs` of a block at `time_s` open and end."""
+    """Record the challenge windows that a block's `logs` open and close."""
     for log in logs:
         topics = [topic.to_bytes(_WORD_BYTES) for topic in log.topics]
         if len(topics) < _TOPICS:
@@ -299,26 +301,26 @@ def note_windows(db: KeyValueFile, logs: Iterable[LogAPI], time_s: int) -> None:
             db.drop_window(contract, channel)
         elif topics[0] == CLOSING_TOPIC and len(log.data) == _CLOSING_DATA_BYTES:
             deadline_s = int.from_bytes(log.data[-_WORD_BYTES:])
-            # Later deadlines come from other contracts.
+            # A later deadline must come from a different contract.
             if deadline_s <= time_s + MAX_WINDOW_S:
                 db.set_window(contract, channel, deadline_s)
     db.drop_windows_until(time_s)
 
 
 def _accounts(
-    entries: object, where: str, parse: Callable[[object], _T | None], form: str
+    entries: object, source: str, parse: Callable[[object], _T | None], form: str
 ) -> tuple[dict[EthAddress, _T], list[str]]:
-    """Return the valid values by account, and the problems with the others."""
+    """Return the valid values by account, and errors for the invalid ones."""
     if not isinstance(entries, dict) or len(entries) > MAX_ACCOUNTS:
-        return {}, [f"{where}: not an object of at most {MAX_ACCOUNTS}"]
+        return {}, [f"{source}: must be an object with at most {MAX_ACCOUNTS} entries"]
     parsed: dict[EthAddress, _T] = {}
     problems = []
     for address, text in entries.items():
         value = parse(text)
         if _ADDRESS.fullmatch(address) is None:
-            problems.append(f"{where}: {address[:60]!r} is not an address")
+            problems.append(f"{source}: {address[:60]!r} is not an address")
         elif value is None:
-            problems.append(f"{where}: {address}: {repr(text)[:60]} is not {form}")
+            problems.append(f"{source}: {address}: {repr(text)[:60]} is not {form}")
         else:
             parsed[EthAddress(address.lower())] = value
     return parsed, problems
@@ -333,10 +335,10 @@ def _balance(value: object) -> int | None:
 
 
 def _code(value: object) -> bytes | None:
-    found = _CODE.fullmatch(value) if isinstance(value, str) else None
-    if found is None or not 0 < len(found[1]) <= 2 * MAX_CODE_BYTES:
+    match = _CODE.fullmatch(value) if isinstance(value, str) else None
+    if match is None or not 0 < len(match[1]) <= 2 * MAX_CODE_BYTES:
         return None
-    return bytes.fromhex(found[1])
+    return bytes.fromhex(match[1])
 
 
 def _digest(genesis: Genesis) -> str:

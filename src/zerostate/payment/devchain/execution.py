@@ -1,4 +1,4 @@
-"""Runs transactions: in a block, for their result only, or to estimate their gas."""
+"""Transaction execution: mining, read-only calls and gas estimation."""
 
 from dataclasses import dataclass
 from typing import Any, Final
@@ -26,7 +26,7 @@ from zerostate.payment.devchain.wire import (
 )
 
 _KINDS: Final = (0, 1, 2)
-"""Accepted types of transactions: all but blobs."""
+"""Supported transaction types: all except blob transactions."""
 
 _ERROR_SELECTOR: Final = bytes.fromhex("08c379a0")
 _REASON_BYTES: Final = 256
@@ -44,28 +44,24 @@ class Call:
 
 
 def parse_call(value: object) -> Call:
-    """Return the call in a JSON object.
-
-    Raises:
-        RpcError: It contains none.
-    """
+    """Parse a JSON-RPC call object, or raise `RpcError`."""
     if not isinstance(value, dict):
-        raise RpcError(INVALID_PARAMS, "the call is not an object")
-    given: dict[str, Any] = {k: v for k, v in value.items() if v is not None}
+        raise RpcError(INVALID_PARAMS, "call must be a JSON object")
+    fields: dict[str, Any] = {k: v for k, v in value.items() if v is not None}
     return Call(
-        sender=parse_address(given.get("from", "0x" + "00" * 20)),
-        to=parse_address(given["to"]) if "to" in given else b"",
-        value=parse_quantity(given.get("value", "0x0")),
-        data=parse_data(given.get("input", given.get("data", "0x"))),
-        gas=min(parse_quantity(given.get("gas", hex(GAS_LIMIT))), GAS_LIMIT),
+        sender=parse_address(fields.get("from", "0x" + "00" * 20)),
+        to=parse_address(fields["to"]) if "to" in fields else b"",
+        value=parse_quantity(fields.get("value", "0x0")),
+        data=parse_data(fields.get("input", fields.get("data", "0x"))),
+        gas=min(parse_quantity(fields.get("gas", hex(GAS_LIMIT))), GAS_LIMIT),
     )
 
 
 def call(chain: DevChain, request: Call, header: BlockHeaderAPI) -> bytes:
-    """Return the result of `request` after `header`'s block, without changing anything.
+    """Execute `request` read-only after `header`'s block, and return its output.
 
     Raises:
-        RpcError: It reverts, or cannot be run.
+        RpcError: The call reverted or is invalid.
     """
     with chain.held():
         _, computation = _run(chain, request, header, request.gas)
@@ -73,17 +69,17 @@ def call(chain: DevChain, request: Call, header: BlockHeaderAPI) -> bytes:
 
 
 def estimate_gas(chain: DevChain, request: Call) -> int:
-    """Return a gas limit that is enough for `request` in the next block.
+    """Return a sufficient gas limit for `request` in the next block.
 
     Raises:
-        RpcError: It reverts, or needs more than a block has.
+        RpcError: The call reverted or exceeds the block gas limit.
     """
     with chain.held():
         header = chain.head()
         tx, computation = _run(chain, request, header, request.gas)
         used = int(tx.intrinsic_gas) + computation.get_gas_used()
-        # A call passes on 63/64 of its gas at most (EIP-150), and gas that is refunded
-        # must be available first. So higher limits are tried.
+        # A call forwards at most 63/64 of its gas (EIP-150), and refunded gas must be
+        # available up front, so search upwards from the gas used.
         limit = used * 64 // 63 + 1
         while limit < request.gas and not _suffices(chain, request, header, limit):
             limit += limit // 8
@@ -99,11 +95,11 @@ def _suffices(chain: DevChain, request: Call, header: BlockHeaderAPI, gas: int) 
 
 
 def send(chain: DevChain, raw: bytes) -> bytes:
-    """Add a block with a signed transaction; return the transaction's hash.
+    """Mine a signed transaction and return its hash.
 
     Raises:
-        RpcError: It is malformed, for another chain, a repetition, or out of order, or
-            its sender cannot pay for it. No block was added.
+        RpcError: The transaction is malformed, for another chain, a duplicate, out of
+            order or unaffordable. No block was added.
     """
     tx = _decode(raw)
     with chain.held():
@@ -169,7 +165,7 @@ def _run(
     )
     tx = SpoofTransaction(unsigned, from_=sender)
     try:
-        computation = state.apply_transaction(tx)  # type: ignore[arg-type]  # py-evm's own way to run what nobody signed
+        computation = state.apply_transaction(tx)  # type: ignore[arg-type]  # py-evm's API for unsigned transactions
         computation.raise_if_error()
     except Revert as exc:
         output = bytes(exc.args[0]) if exc.args else b""
@@ -189,7 +185,7 @@ def _run(
 
 
 def reason(output: bytes) -> str:
-    """Return the text of a revert's ``Error(string)``, if it is one."""
+    """Decode an ``Error(string)`` revert reason, or return an empty string."""
     if output[:4] != _ERROR_SELECTOR or len(output) < 4 + 64:
         return ""
     length = int.from_bytes(output[36:68])

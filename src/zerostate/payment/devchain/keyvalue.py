@@ -1,7 +1,7 @@
-"""The chain's database: keys and values in one SQLite file.
+"""SQLite key-value backend for the development chain.
 
-py-evm writes a block's trie nodes, header, receipts and indexes one by one. Here they
-are committed together, so a crash leaves no partial block.
+py-evm writes a block's trie nodes, header, receipts and indexes individually. They are
+committed in one transaction here, so a crash cannot leave a partial block.
 """
 
 import sqlite3
@@ -21,8 +21,7 @@ from zerostate._base.sqlite import (
 )
 
 LOCK_WAIT_S: Final = 2.0
-"""How long to wait for another process to release the file, in seconds. A process that
-was killed takes a moment to disappear."""
+"""Timeout for acquiring the database lock; a killed process takes a moment to release it."""
 
 _VERSION_1: Final = (
     "CREATE TABLE kv (key BLOB PRIMARY KEY, value BLOB NOT NULL)",
@@ -31,32 +30,31 @@ _VERSION_1: Final = (
         contract TEXT, channel TEXT, deadline_s INTEGER, PRIMARY KEY (contract, channel)
     )""",
 )
-SCHEMA: Final = Schema("chain's database", (_VERSION_1,))
-"""The file's schema."""
+SCHEMA: Final = Schema("chain database", (_VERSION_1,))
 
 
 @final
 class KeyValueFile(BaseDB):
-    """py-evm's database interface over SQLite. For one thread at a time."""
+    """py-evm's database interface on SQLite. Not thread-safe."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._connection = connection
 
     @classmethod
     def open(cls, path: Path) -> "KeyValueFile":
-        """Open the file at `path` and lock it. Create it if it does not exist.
+        """Open and lock the database at `path`, creating it if necessary.
 
         Raises:
-            ConfigError: A newer version of this program wrote it.
+            ConfigError: The database was written by a newer version.
             StoreLockedError: Another process has it open.
-            StoreCorruptError: It is not a chain's database.
+            StoreCorruptError: The file is not a chain database.
             StoreUnavailableError: It cannot be opened or created.
         """
         return cls(open_database(path, SCHEMA, lock_wait_s=LOCK_WAIT_S))
 
     @contextmanager
     def transaction(self) -> Iterator[None]:
-        """Commit what the block of code writes, or nothing if it raises.
+        """Commit the enclosed writes atomically, or roll back on an exception.
 
         Raises:
             StoreUnavailableError: The disk failed; nothing was written.
@@ -65,24 +63,21 @@ class KeyValueFile(BaseDB):
             yield
 
     def close(self) -> None:
-        """Close the file and unlock it."""
         self._connection.close()
 
     def meta(self, name: str) -> str | None:
-        """Return the value saved under `name`."""
         row = self._connection.execute(
             "SELECT value FROM meta WHERE name = ?", (name,)
         ).fetchone()
         return None if row is None else str(row[0])
 
     def set_meta(self, name: str, value: str) -> None:
-        """Save `value` under `name`."""
         self._connection.execute(
             "INSERT OR REPLACE INTO meta VALUES (?, ?)", (name, value)
         )
 
     def set_window(self, contract: str, channel: str, deadline_s: int) -> None:
-        """Save until when a close can be challenged."""
+        """Record the deadline of a challenge window."""
         self._connection.execute(
             "INSERT OR REPLACE INTO windows VALUES (?, ?, ?)",
             (contract, channel, deadline_s),
@@ -100,7 +95,7 @@ class KeyValueFile(BaseDB):
         self._connection.execute("DELETE FROM windows WHERE deadline_s <= ?", (time_s,))
 
     def has_window(self) -> bool:
-        """Whether there is an open window."""
+        """Return whether any challenge window is open."""
         row = self._connection.execute("SELECT 1 FROM windows LIMIT 1").fetchone()
         return row is not None
 

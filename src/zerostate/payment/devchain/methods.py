@@ -1,4 +1,4 @@
-"""The JSON-RPC methods of a development chain, including the search for logs."""
+"""JSON-RPC methods of the development chain, including log filtering."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -34,55 +34,50 @@ from zerostate.payment.devchain.wire import (
 )
 
 PRIORITY_FEE_WEI: Final = 1_000_000_000
-"""The suggested tip. Transactions are accepted whatever they offer."""
+"""Suggested priority fee. Transactions are accepted regardless of their tip."""
 
-MAX_TURN_S: Final = 366 * 86_400
-"""How far the clock can be advanced with one call, in seconds: a year."""
+MAX_TIME_INCREASE_S: Final = 366 * 86_400
+"""Maximum clock advance per call: one year."""
 
 _LATEST: Final = ("latest", "pending", "safe", "finalized")
 
 Method = Callable[[DevChain, Sequence[Any]], Any]
 
 MAX_LOG_BLOCKS: Final = 10_000
-"""Most blocks of one search: about a second of work."""
+"""Maximum block range of a log query: about a second of work."""
 
 MAX_LOGS: Final = 10_000
-"""Most log entries in one answer: about 6 MB."""
+"""Maximum log entries per response: about 6 MB."""
 
 MAX_CHOICES: Final = 100
-"""Most addresses, and most topics in one place."""
+"""Maximum addresses in a filter, and maximum alternatives per topic position."""
 
 _MAX_TOPICS: Final = 4
 _TOPIC_BYTES: Final = 32
 
 
-def answer(chain: DevChain, method: str, params: Sequence[Any]) -> Any:  # noqa: ANN401  # JSON
-    """Return the result of a method.
-
-    Raises:
-        RpcError: It failed.
-    """
-    found = _METHODS.get(method)
-    if found is None:
+def dispatch(chain: DevChain, method: str, params: Sequence[Any]) -> Any:  # noqa: ANN401  # JSON
+    """Call a JSON-RPC method and return its result, or raise `RpcError`."""
+    entry = _METHODS.get(method)
+    if entry is None:
         raise RpcError(METHOD_NOT_FOUND, f"the method {method[:60]!r} does not exist")
-    handler, least, most = found
-    if not least <= len(params) <= most:
-        raise RpcError(INVALID_PARAMS, f"{len(params)} parameters; {least} to {most}")
+    handler, min_params, max_params = entry
+    if not min_params <= len(params) <= max_params:
+        raise RpcError(
+            INVALID_PARAMS,
+            f"expected {min_params} to {max_params} parameters, got {len(params)}",
+        )
     return handler(chain, params)
 
 
 def header_at(chain: DevChain, tag: object) -> BlockHeaderAPI:
-    """Return the header of the block with the number or name `tag`.
-
-    Raises:
-        RpcError: There is none.
-    """
+    """Return the header for a block number or tag, or raise `RpcError`."""
     if tag in _LATEST:
         return chain.head()
     number = 0 if tag == "earliest" else parse_quantity(tag)
     header = chain.header(number)
     if header is None:
-        raise RpcError(INVALID_PARAMS, f"there is no block {number} yet")
+        raise RpcError(INVALID_PARAMS, f"block {number} does not exist yet")
     return header
 
 
@@ -136,18 +131,18 @@ def _call(chain: DevChain, params: Sequence[Any]) -> str:
 
 
 def _receipt(chain: DevChain, params: Sequence[Any]) -> Any:  # noqa: ANN401  # JSON
-    found = chain.find(parse_hash(params[0]))
-    if found is None:
+    mined = chain.find(parse_hash(params[0]))
+    if mined is None:
         return None
-    block, receipt = found
+    block, receipt = mined
     return receipt_json(block.header, block.transactions[0], receipt)
 
 
 def _transaction(chain: DevChain, params: Sequence[Any]) -> Any:  # noqa: ANN401  # JSON
-    found = chain.find(parse_hash(params[0]))
-    if found is None:
+    mined = chain.find(parse_hash(params[0]))
+    if mined is None:
         return None
-    block, _ = found
+    block, _ = mined
     return transaction_json(block.header, block.transactions[0])
 
 
@@ -155,11 +150,14 @@ def _gas_price(chain: DevChain, _params: Sequence[Any]) -> str:
     return hex(base_fee_wei(chain.head()) + PRIORITY_FEE_WEI)
 
 
-def _turn_clock(chain: DevChain, params: Sequence[Any]) -> str:
+def _increase_time(chain: DevChain, params: Sequence[Any]) -> str:
     value = params[0]
     seconds = value if type(value) is int else parse_quantity(value)
-    if not 0 <= seconds <= MAX_TURN_S:
-        raise RpcError(INVALID_PARAMS, f"0 to {MAX_TURN_S} seconds")
+    if not 0 <= seconds <= MAX_TIME_INCREASE_S:
+        raise RpcError(
+            INVALID_PARAMS,
+            f"seconds must be between 0 and {MAX_TIME_INCREASE_S}, got {seconds}",
+        )
     return hex(chain.turn_clock(seconds))
 
 
@@ -169,7 +167,7 @@ def _mine(chain: DevChain, _params: Sequence[Any]) -> str:
 
 
 _METHODS: Final[dict[str, tuple[Method, int, int]]] = {
-    # name: function, fewest and most parameters
+    # name: (handler, minimum parameters, maximum parameters)
     "web3_clientVersion": (lambda _c, _p: "ZeroState/devchain", 0, 0),
     "net_version": (lambda c, _p: str(c.chain_id), 0, 0),
     "eth_chainId": (lambda c, _p: hex(c.chain_id), 0, 0),
@@ -196,14 +194,14 @@ _METHODS: Final[dict[str, tuple[Method, int, int]]] = {
     "eth_getTransactionByHash": (_transaction, 1, 1),
     "eth_getTransactionReceipt": (_receipt, 1, 1),
     "eth_getLogs": (lambda c, p: find_logs(c, p[0]), 1, 1),
-    "evm_increaseTime": (_turn_clock, 1, 1),
+    "evm_increaseTime": (_increase_time, 1, 1),
     "evm_mine": (_mine, 0, 0),
 }
 
 
 @dataclass(frozen=True, slots=True)
 class LogFilter:
-    """A search for log entries; an empty set matches anything."""
+    """An ``eth_getLogs`` filter; an empty set matches anything."""
 
     first: int
     last: int
@@ -217,15 +215,14 @@ class LogFilter:
         return all(any(item in bloom for item in items) for items in sets if items)
 
     def matches(self, log: LogAPI) -> bool:
-        """Whether `log` matches."""
         if self.addresses and log.address not in self.addresses:
             return False
         if len(log.topics) < len(self.topics):
             return False
-        found = [topic.to_bytes(_TOPIC_BYTES) for topic in log.topics]
+        topics = [topic.to_bytes(_TOPIC_BYTES) for topic in log.topics]
         return all(
             not choices or topic in choices
-            for choices, topic in zip(self.topics, found, strict=False)
+            for choices, topic in zip(self.topics, topics, strict=False)
         )
 
 
@@ -233,41 +230,49 @@ def find_logs(chain: DevChain, query: object) -> list[dict[str, Any]]:
     """Return the log entries that match the JSON object `query`, oldest first.
 
     Raises:
-        RpcError: It is not a valid search, or finds too many.
+        RpcError: The filter is invalid or matches too many entries.
     """
     with chain.held() as evm:
-        logs = _parse(query, chain.head().block_number)
-        found: list[dict[str, Any]] = []
-        for number in range(logs.first, logs.last + 1):
+        log_filter = _parse(query, chain.head().block_number)
+        entries: list[dict[str, Any]] = []
+        for number in range(log_filter.first, log_filter.last + 1):
             header = chain.header(number)
-            if header is None or not logs.may_be_in(header):
+            if header is None or not log_filter.may_be_in(header):
                 continue
             block = evm.get_block_by_header(header)
             receipts = block.get_receipts(evm.chaindb)
             # A block has one transaction at most, so both indexes are the same.
-            found.extend(
+            entries.extend(
                 log_json(header, tx, log, index)
                 for tx, receipt in zip(block.transactions, receipts, strict=True)
                 for index, log in enumerate(receipt.logs)
-                if logs.matches(log)
+                if log_filter.matches(log)
             )
-            if len(found) > MAX_LOGS:
+            if len(entries) > MAX_LOGS:
                 raise RpcError(
-                    LIMIT_EXCEEDED, f"over {MAX_LOGS} logs; ask for fewer blocks"
+                    LIMIT_EXCEEDED,
+                    f"query matches more than {MAX_LOGS} logs; narrow the block range",
                 )
-        return found
+        return entries
 
 
 def _parse(query: object, head: int) -> LogFilter:
     if not isinstance(query, dict) or "blockHash" in query:
-        raise RpcError(INVALID_PARAMS, "the filter is an object with block numbers")
+        raise RpcError(
+            INVALID_PARAMS,
+            "filter must be an object with a block range; blockHash is not supported",
+        )
     first = _number(query.get("fromBlock"), head)
     last = min(_number(query.get("toBlock"), head), head)
     if last - first >= MAX_LOG_BLOCKS:
-        raise RpcError(LIMIT_EXCEEDED, f"over {MAX_LOG_BLOCKS} blocks; ask for fewer")
+        raise RpcError(
+            LIMIT_EXCEEDED, f"block range exceeds the limit of {MAX_LOG_BLOCKS} blocks"
+        )
     topics = query.get("topics") or []
     if not isinstance(topics, list) or len(topics) > _MAX_TOPICS:
-        raise RpcError(INVALID_PARAMS, f"topics: at most {_MAX_TOPICS}")
+        raise RpcError(
+            INVALID_PARAMS, f"topics must be an array of at most {_MAX_TOPICS} entries"
+        )
     return LogFilter(
         first=first,
         last=last,
@@ -287,5 +292,7 @@ def _choices(value: object) -> list[object]:
         return []
     choices = value if isinstance(value, list) else [value]
     if len(choices) > MAX_CHOICES:
-        raise RpcError(INVALID_PARAMS, f"over {MAX_CHOICES} choices in one place")
+        raise RpcError(
+            INVALID_PARAMS, f"filter field has more than {MAX_CHOICES} alternatives"
+        )
     return choices

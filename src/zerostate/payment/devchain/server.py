@@ -13,7 +13,7 @@ from zerostate._base.loopback_http import LoopbackHandler, LoopbackServer
 from zerostate.clock import Clock
 from zerostate.payment.devchain.chain import DevChain, Genesis
 from zerostate.payment.devchain.keyvalue import KeyValueFile
-from zerostate.payment.devchain.methods import answer
+from zerostate.payment.devchain.methods import dispatch
 from zerostate.payment.devchain.wire import (
     INTERNAL_ERROR,
     INVALID_REQUEST,
@@ -25,18 +25,19 @@ IDLE_BLOCK_S: Final = 2.0
 """Time between empty blocks while a challenge window is open, in seconds."""
 
 MAX_REQUEST_BYTES: Final = 1 << 20
-"""Largest request. A transaction has at most 256 KiB, and twice that in hex."""
+"""Maximum request size. A transaction is at most 256 KiB, or twice that in hex."""
 
 MAX_BATCH: Final = 100
-"""Most calls in one request."""
+"""Maximum calls per batch request."""
 
 _log: Final = logging.getLogger(__name__)
 
 
 class DevChainServer(LoopbackServer):
-    """Serves one chain until `close`.
+    """JSON-RPC server for one development chain.
 
-    Only for loopback: all clients can send transactions and advance the clock.
+    Restricted to loopback, because any client can send transactions and advance the
+    clock.
 
     Args:
         chain: The chain to serve; closed by `close`.
@@ -51,9 +52,9 @@ class DevChainServer(LoopbackServer):
 
     Attributes:
         chain: The chain served.
-        failed_calls: Calls that ended in an unexpected error; each is logged.
-        failed_idle_blocks: Empty blocks that could not be added; each is logged, and
-            tried again after `idle_block_s`.
+        failed_calls: Number of calls that failed unexpectedly; each is logged.
+        failed_idle_blocks: Number of empty blocks that could not be mined; each failure
+            is logged and retried after `idle_block_s`.
     """
 
     def __init__(
@@ -68,31 +69,31 @@ class DevChainServer(LoopbackServer):
         self.failed_calls = 0
         self.failed_idle_blocks = 0
         self._idle_block_s: Final = idle_block_s
-        self._ended = threading.Event()
+        self._stopped = threading.Event()
         super().__init__(host, port, _Handler)
-        self._awake = threading.Thread(target=self._keep_awake, daemon=True)
+        self._idle_miner = threading.Thread(target=self._mine_idle_blocks, daemon=True)
 
     def run(self) -> None:
         """Serve until `close` is called from another thread."""
-        self._awake.start()
+        self._idle_miner.start()
         self.serve_forever(poll_interval=0.1)
 
     def close(self) -> None:
         """Stop serving, and close the chain's database."""
-        self._ended.set()
-        if self._awake.is_alive():
+        self._stopped.set()
+        if self._idle_miner.is_alive():
             self.shutdown()
-            self._awake.join()
+            self._idle_miner.join()
         self.server_close()
         self.chain.close()
 
-    def _keep_awake(self) -> None:
-        while not self._ended.wait(self._idle_block_s):
+    def _mine_idle_blocks(self) -> None:
+        while not self._stopped.wait(self._idle_block_s):
             try:
                 self.chain.keep_awake()
-            except Exception:  # noqa: BLE001  # the thread's top: logged and counted
+            except Exception:  # noqa: BLE001  # thread boundary: logged and counted
                 self.failed_idle_blocks += 1
-                _log.exception("no block could be added while a window is open")
+                _log.exception("cannot mine an empty block during a challenge window")
 
 
 @final
@@ -106,19 +107,19 @@ class _Handler(LoopbackHandler):
         if refusal is not None:
             self.reply(refusal, ends=True)
             return
-        answered = json.dumps(_respond(self.server, self.read_body()))
-        self.reply(HTTPStatus.OK, answered.encode())
+        response = json.dumps(_respond(self.server, self.read_body()))
+        self.reply(HTTPStatus.OK, response.encode())
 
 
 def serve_devchain(
     db: Path, *, genesis: Genesis, host: str, port: int, clock: Clock
 ) -> DevChainServer:
-    """Open or create the chain in `db` and listen; then call `run` on the result.
+    """Open or create the chain in `db` and bind the port; call `run` to serve.
 
     Raises:
         ConfigError: `host` is not a loopback address, or the file has another genesis.
         PortInUseError: Another program listens on the port.
-        StoreError: The file cannot be used.
+        StoreError: The database cannot be opened.
     """
     file = KeyValueFile.open(db)
     try:
@@ -131,12 +132,12 @@ def serve_devchain(
 def run_until_signalled(server: DevChainServer) -> None:
     """Serve until SIGTERM or SIGINT, then close; only in the main thread."""
 
-    def end(_number: int, _frame: FrameType | None) -> None:
-        # In a thread, because closing waits for the loop that this signal interrupts.
+    def on_signal(_number: int, _frame: FrameType | None) -> None:
+        # Use a thread, because `close` waits for the loop that this signal interrupted.
         threading.Thread(target=server.close).start()
 
-    signal.signal(signal.SIGTERM, end)
-    signal.signal(signal.SIGINT, end)
+    signal.signal(signal.SIGTERM, on_signal)
+    signal.signal(signal.SIGINT, on_signal)
     server.run()
 
 
@@ -144,34 +145,39 @@ def _respond(server: DevChainServer, body: bytes) -> Any:  # noqa: ANN401  # JSO
     try:
         request = json.loads(body)
     except (ValueError, RecursionError):
-        return _error(None, RpcError(PARSE_ERROR, "not JSON"))
+        return _error(None, RpcError(PARSE_ERROR, "request body is not valid JSON"))
     if not isinstance(request, list):
-        return _one(server, request)
+        return _handle_call(server, request)
     if not 0 < len(request) <= MAX_BATCH:
-        return _error(None, RpcError(INVALID_REQUEST, f"1 to {MAX_BATCH} calls"))
-    return [_one(server, entry) for entry in request]
+        return _error(
+            None,
+            RpcError(INVALID_REQUEST, f"batch must contain 1 to {MAX_BATCH} calls"),
+        )
+    return [_handle_call(server, entry) for entry in request]
 
 
-def _one(server: DevChainServer, request: object) -> dict[str, Any]:
+def _handle_call(server: DevChainServer, request: object) -> dict[str, Any]:
     if not isinstance(request, dict) or not isinstance(request.get("method"), str):
         return _error(None, RpcError(INVALID_REQUEST, "not a JSON-RPC request"))
-    number = request.get("id")
+    request_id = request.get("id")
     params = request.get("params", [])
     if not isinstance(params, list):
-        return _error(number, RpcError(INVALID_REQUEST, "params is not an array"))
+        return _error(request_id, RpcError(INVALID_REQUEST, "params is not an array"))
     try:
-        result = answer(server.chain, request["method"], params)
+        result = dispatch(server.chain, request["method"], params)
     except RpcError as exc:
-        return _error(number, exc)
-    except Exception:  # noqa: BLE001  # the top of one request; the chain rolled back
+        return _error(request_id, exc)
+    except Exception:  # noqa: BLE001  # request boundary; the chain rolled back
         server.failed_calls += 1
         _log.exception("%s failed", request["method"][:60])
-        return _error(number, RpcError(INTERNAL_ERROR, "internal error; see the log"))
-    return {"jsonrpc": "2.0", "id": number, "result": result}
+        return _error(
+            request_id, RpcError(INTERNAL_ERROR, "internal error; see the log")
+        )
+    return {"jsonrpc": "2.0", "id": request_id, "result": result}
 
 
-def _error(number: object, exc: RpcError) -> dict[str, Any]:
+def _error(request_id: object, exc: RpcError) -> dict[str, Any]:
     error: dict[str, Any] = {"code": exc.code, "message": str(exc)}
     if exc.data is not None:
         error["data"] = exc.data
-    return {"jsonrpc": "2.0", "id": number, "error": error}
+    return {"jsonrpc": "2.0", "id": request_id, "error": error}

@@ -13,32 +13,26 @@ from eth.abc import BlockHeaderAPI, LogAPI, ReceiptAPI, SignedTransactionAPI
 from eth_utils.hexadecimal import encode_hex
 
 PARSE_ERROR: Final = -32700
-"""JSON-RPC 2.0: not JSON."""
 
 INVALID_REQUEST: Final = -32600
-"""JSON-RPC 2.0: not a request."""
 
 METHOD_NOT_FOUND: Final = -32601
-"""JSON-RPC 2.0: no such method."""
 
 INVALID_PARAMS: Final = -32602
-"""JSON-RPC 2.0: the parameters are wrong."""
 
 INTERNAL_ERROR: Final = -32603
-"""JSON-RPC 2.0: a bug, or the disk failed."""
 
 SERVER_ERROR: Final = -32000
-"""The code with which Ethereum's nodes refuse a transaction."""
+"""Error code that Ethereum nodes use to reject a transaction."""
 
 LIMIT_EXCEEDED: Final = -32005
-"""EIP-1474: more was requested than one answer can contain."""
+"""EIP-1474: the request exceeds a limit."""
 
 EXECUTION_REVERTED: Final = 3
-"""The code of Ethereum's nodes for a call that reverts; ``data`` is its result."""
+"""Error code for a reverted call; ``data`` contains the revert output."""
 
 MAX_DATA_BYTES: Final = 256 * 1024
-"""Longest byte string that is accepted; a contract's creation code has at most 48
-KiB."""
+"""Maximum size of a byte string; contract creation code is at most 48 KiB."""
 
 _QUANTITY: Final = re.compile(r"0x[0-9a-fA-F]{1,64}")
 _DATA: Final = re.compile(r"0x(?:[0-9a-fA-F]{2})*")
@@ -50,8 +44,8 @@ class RpcError(Exception):
     """An error response.
 
     Attributes:
-        code: JSON-RPC's error code.
-        data: Further data in hex, if any.
+        code: The JSON-RPC error code.
+        data: Optional hex-encoded error data.
     """
 
     def __init__(self, code: int, message: str, data: str | None = None) -> None:
@@ -61,54 +55,41 @@ class RpcError(Exception):
 
 
 def parse_quantity(value: object) -> int:
-    """Parse a quantity in hex.
-
-    Raises:
-        RpcError: It is not one.
-    """
+    """Parse a hex quantity, or raise `RpcError`."""
     if not isinstance(value, str) or _QUANTITY.fullmatch(value) is None:
-        raise RpcError(INVALID_PARAMS, f"not a quantity: {str(value)[:80]!r}")
+        raise RpcError(INVALID_PARAMS, f"invalid hex quantity: {str(value)[:80]!r}")
     return int(value, 16)
 
 
 def parse_data(value: object, length: int | None = None) -> bytes:
-    """Parse a byte string in hex, of `length` bytes if given.
-
-    Raises:
-        RpcError: It is not one, or has another length, or is too long.
-    """
+    """Parse hex data, optionally of exactly `length` bytes, or raise `RpcError`."""
     if not isinstance(value, str) or len(value) > 2 * MAX_DATA_BYTES + 2:
-        raise RpcError(INVALID_PARAMS, "not hex data, or too long")
+        raise RpcError(
+            INVALID_PARAMS,
+            f"data must be a hex string of at most {MAX_DATA_BYTES} bytes",
+        )
     if _DATA.fullmatch(value) is None:
-        raise RpcError(INVALID_PARAMS, f"not hex data: {value[:80]!r}")
+        raise RpcError(INVALID_PARAMS, f"invalid hex data: {value[:80]!r}")
     data = bytes.fromhex(value[2:])
     if length is not None and len(data) != length:
-        raise RpcError(INVALID_PARAMS, f"{len(data)} bytes instead of {length}")
+        raise RpcError(INVALID_PARAMS, f"expected {length} bytes, got {len(data)}")
     return data
 
 
 def parse_address(value: object) -> bytes:
-    """Parse an address of 20 bytes.
-
-    Raises:
-        RpcError: It is not one.
-    """
+    """Parse a 20-byte address, or raise `RpcError`."""
     return parse_data(value, _ADDRESS_BYTES)
 
 
 def parse_hash(value: object) -> bytes:
-    """Parse a hash of 32 bytes.
-
-    Raises:
-        RpcError: It is not one.
-    """
+    """Parse a 32-byte hash, or raise `RpcError`."""
     return parse_data(value, _HASH_BYTES)
 
 
 def block_json(
     header: BlockHeaderAPI, transactions: Sequence[SignedTransactionAPI]
 ) -> dict[str, Any]:
-    """Return a block with the hashes of its transactions."""
+    """Serialise a block, listing its transactions by hash."""
     return {
         "number": hex(header.block_number),
         "hash": encode_hex(header.hash),
@@ -133,16 +114,15 @@ def block_json(
 
 
 def base_fee_wei(header: BlockHeaderAPI) -> int:
-    """Return the base fee of a block."""
     fee = header.base_fee_per_gas
-    assert fee is not None  # noqa: S101  # for mypy: every block is of London or later
+    assert fee is not None  # noqa: S101  # for mypy: every block is London or later
     return fee
 
 
 def transaction_json(
     header: BlockHeaderAPI, tx: SignedTransactionAPI
 ) -> dict[str, Any]:
-    """Return the only transaction of a block."""
+    """Serialise a block's only transaction."""
     return {
         "hash": encode_hex(tx.hash),
         "type": hex(tx.type_id or 0),
@@ -168,7 +148,7 @@ def transaction_json(
 def receipt_json(
     header: BlockHeaderAPI, tx: SignedTransactionAPI, receipt: ReceiptAPI
 ) -> dict[str, Any]:
-    """Return the receipt of the only transaction of a block."""
+    """Serialise the receipt of a block's only transaction."""
     created = generate_contract_address(tx.sender, tx.nonce) if not tx.to else None
     return {
         "transactionHash": encode_hex(tx.hash),
@@ -193,7 +173,7 @@ def receipt_json(
 def log_json(
     header: BlockHeaderAPI, tx: SignedTransactionAPI, log: LogAPI, index: int
 ) -> dict[str, Any]:
-    """Return one log of the only transaction of a block."""
+    """Serialise a log entry of a block's only transaction."""
     return {
         "address": encode_hex(log.address),
         "topics": [f"0x{topic:064x}" for topic in log.topics],

@@ -1,1 +1,1 @@
-"""The key that a peer pays with: its file, encryption and backups."""
+"""Storage, encryption and backup of the payment key."""

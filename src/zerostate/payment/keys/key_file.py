@@ -1,4 +1,4 @@
-"""Creates, loads, encrypts, backs up and restores the key that a peer pays with."""
+"""Payment key files: creation, loading, encryption, backup and restore."""
 
 import re
 from contextlib import suppress
@@ -21,33 +21,30 @@ from zerostate.payment.keys.keystore import (
 
 _SECRET_HEX: Final = re.compile(rb"[0-9a-f]{%d}\n?" % (2 * SECRET_BYTES))
 _MAX_FILE_BYTES: Final = 2 * SECRET_BYTES + 1
-_HOLDS: Final = "the key that spends your money"
+_HOLDS: Final = "the payment key"
 
 
 @dataclass(frozen=True, slots=True)
 class KeyFacts:
-    """What is known about a stored key without the passphrase."""
+    """Key metadata that is readable without the passphrase."""
 
     address: EthAddress
     path: Path
     is_encrypted: bool
-    """If so, the address is the one that the keystore names, unverified."""
+    """If True, `address` is the keystore's unverified address field."""
 
 
 def key_of(data_dir: Path, passphrase: Passphrase | None) -> EthKey:
-    """Return the key of a peer; create a random one if there is none.
+    """Load a peer's key, generating one if none exists.
 
-    It is encrypted if there is a passphrase. A plain key is then refused, because the
-    operator believes it to be safe. Decryption takes some tenths of a second.
-
-    Args:
-        data_dir: The peer's directory.
-        passphrase: Opens the keystore.
+    With a passphrase, the key is stored encrypted, and an unencrypted key is rejected
+    because the operator expects it to be protected. Decryption takes a few hundred
+    milliseconds.
 
     Raises:
-        ConfigError: Other users have access to the file, it is a link, it contains no
-            key, it needs another passphrase, or it cannot be read or written; or there
-            are both an encrypted and a plain key. Nothing was changed.
+        ConfigError: The file is accessible to other users, is a symlink, is invalid, or
+            cannot be read or written; the passphrase is wrong; or both an encrypted and
+            an unencrypted key exist. Nothing was changed.
     """
     plain, sealed = data_dir / KEY_FILE, data_dir / KEYSTORE_FILE
     if not _exists(sealed):
@@ -55,27 +52,27 @@ def key_of(data_dir: Path, passphrase: Passphrase | None) -> EthKey:
             return load_or_create_key(plain)
         if _exists(plain):
             raise ConfigError(
-                f"{plain}: there is a passphrase ({passphrase.source}), but this key is "
+                f"{plain}: a passphrase is set ({passphrase.source}), but the key is "
                 "not encrypted; run: zerostate key encrypt"
             )
         _create_if_missing(sealed, seal_key(EthKey.generate(), passphrase))
     elif _exists(plain):
         raise ConfigError(
             f"{data_dir}: has both {KEY_FILE} and {KEYSTORE_FILE}; if both hold the "
-            "same key, solve this with: zerostate key encrypt"
+            "same key, run: zerostate key encrypt"
         )
     return load_sealed(sealed, passphrase)
 
 
 def load_or_create_key(path: Path) -> EthKey:
-    """Return the plain key in `path`; create a random one if there is no file.
+    """Load the unencrypted key at `path`, generating one if the file is missing.
 
-    The key is not derived from the peer's identity, so both can be kept, backed up and
-    replaced separately. The file contains 64 hex digits.
+    The key is independent of the peer's identity, so the two can be stored, backed up
+    and replaced separately. The file contains 64 hex digits.
 
     Raises:
-        ConfigError: Other users have access to the file, it is a link, it contains no
-            key, or it cannot be read or written. It is unchanged.
+        ConfigError: The file is accessible to other users, is a symlink, is invalid, or
+            cannot be read or written. It is left unchanged.
     """
     with suppress(FileNotFoundError):
         return load_plain(path)
@@ -84,7 +81,7 @@ def load_or_create_key(path: Path) -> EthKey:
 
 
 def load_plain(path: Path) -> EthKey:
-    """Return the key in a plain key file.
+    """Load an unencrypted key file.
 
     Raises:
         FileNotFoundError: It does not exist.
@@ -100,7 +97,7 @@ def load_plain(path: Path) -> EthKey:
 
 
 def load_sealed(path: Path, passphrase: Passphrase | None) -> EthKey:
-    """Return the key in an encrypted key file.
+    """Load and decrypt a keystore file.
 
     Raises:
         FileNotFoundError: It does not exist.
@@ -109,22 +106,22 @@ def load_sealed(path: Path, passphrase: Passphrase | None) -> EthKey:
     content = read_own(path, max_bytes=MAX_KEYSTORE_BYTES, holds=_HOLDS)
     if passphrase is None:
         raise ConfigError(
-            f"{path}: is encrypted; name a file with its passphrase as "
-            f"payment_passphrase_file, or set {PASSPHRASE_VARIABLE}"
+            f"{path}: key is encrypted; set payment_passphrase_file or "
+            f"{PASSPHRASE_VARIABLE}"
         )
     return open_key(content, passphrase, name=str(path))
 
 
 def plain_file(key: EthKey) -> bytes:
-    """Return the content of a plain key file."""
+    """Encode `key` as an unencrypted key file."""
     return key.secret.hex().encode() + b"\n"
 
 
 def look_at_key(data_dir: Path) -> KeyFacts:
-    """Return what is known about a peer's key without the passphrase.
+    """Read the metadata of a peer's key without decrypting it.
 
     Raises:
-        ConfigError: There is none, or `key_of` would refuse it.
+        ConfigError: The key is missing or invalid; see `key_of`.
     """
     sealed, plain = data_dir / KEYSTORE_FILE, data_dir / KEY_FILE
     with suppress(FileNotFoundError):
@@ -134,7 +131,7 @@ def look_at_key(data_dir: Path) -> KeyFacts:
     with suppress(FileNotFoundError):
         return KeyFacts(load_plain(plain).address, plain, is_encrypted=False)
     raise ConfigError(
-        f"{data_dir}: has neither {KEY_FILE} nor {KEYSTORE_FILE}; a node makes its key "
+        f"{data_dir}: has neither {KEY_FILE} nor {KEYSTORE_FILE}; a node creates its key "
         "when it first starts"
     )
 
@@ -142,30 +139,30 @@ def look_at_key(data_dir: Path) -> KeyFacts:
 def encrypt_key(data_dir: Path, passphrase: Passphrase) -> KeyFacts:
     """Replace a peer's plain key with an encrypted one.
 
-    The plain file is deleted once the encrypted one is on disk and was opened
-    successfully. After a crash, calling this again finishes it. No node may be running
-    in the directory.
+    The unencrypted file is deleted only after the keystore has been written and
+    successfully decrypted. Safe to retry after a crash. No node may be running in the
+    directory.
 
     Raises:
-        ConfigError: There is no plain key; there is another, encrypted one; the
-            passphrase is too short or does not open the encrypted file; or the disk
-            failed. The plain key still exists.
+        ConfigError: There is no unencrypted key, a keystore with a different key
+            exists, the passphrase is too short or wrong, or the write failed. The
+            unencrypted key is preserved.
     """
     plain, sealed = data_dir / KEY_FILE, data_dir / KEYSTORE_FILE
     try:
         key = load_plain(plain)
     except FileNotFoundError as exc:
-        facts = look_at_key(data_dir)
-        raise ConfigError(f"{facts.path}: is encrypted already") from exc
+        info = look_at_key(data_dir)
+        raise ConfigError(f"{info.path}: key is already encrypted") from exc
     try:
         if not _exists(sealed):
             create_private(sealed, seal_key(key, passphrase))
         opened = load_sealed(sealed, passphrase)
         if opened.address != key.address:
             raise ConfigError(
-                f"{data_dir}: {KEYSTORE_FILE} holds the key of {opened.address}, and "
-                f"{KEY_FILE} that of {key.address}; move the one away that you do not "
-                "want, and keep it"
+                f"{data_dir}: {KEYSTORE_FILE} holds the key of {opened.address}, but "
+                f"{KEY_FILE} holds the key of {key.address}; move the unwanted file "
+                "to a safe location"
             )
         remove_durably(plain)
     except OSError as exc:
@@ -174,54 +171,51 @@ def encrypt_key(data_dir: Path, passphrase: Passphrase) -> KeyFacts:
 
 
 def back_up_key(data_dir: Path, target: Path, passphrase: Passphrase) -> KeyFacts:
-    """Write a peer's key to `target`, encrypted even if the peer's own file is not.
-
-    Returns:
-        What is known about the backup.
+    """Write an encrypted backup of a peer's key to `target`, and return its metadata.
 
     Raises:
-        ConfigError: There is no key, the passphrase does not open it (or is too short
-            to encrypt it), or `target` exists or cannot be written.
+        ConfigError: The key is missing, the passphrase is wrong or too short, or
+            `target` exists or cannot be written.
     """
-    facts = look_at_key(data_dir)
-    if facts.is_encrypted:
-        key = load_sealed(facts.path, passphrase)
-        # Unchanged: it was just opened successfully.
-        content = read_any(facts.path, max_bytes=MAX_KEYSTORE_BYTES)
+    info = look_at_key(data_dir)
+    if info.is_encrypted:
+        key = load_sealed(info.path, passphrase)
+        # Copy the keystore verbatim; it was just decrypted successfully.
+        content = read_any(info.path, max_bytes=MAX_KEYSTORE_BYTES)
     else:
-        key = load_plain(facts.path)
+        key = load_plain(info.path)
         content = seal_key(key, passphrase)
     _create(target, content)
     return KeyFacts(key.address, target, is_encrypted=True)
 
 
 def restore_key(source: Path, data_dir: Path, passphrase: Passphrase) -> KeyFacts:
-    """Restore a peer's key from a keystore, if `passphrase` opens it.
+    """Restore a peer's key from a keystore, after verifying `passphrase`.
 
-    The key stays encrypted with that passphrase. If the peer has the same key already,
-    nothing changes, so an interrupted restore can be repeated. No node may be running
-    in the directory.
+    The key stays encrypted with that passphrase. Does nothing if the peer already has
+    the same key, so an interrupted restore can be retried. No node may be running in
+    the directory.
 
     Raises:
-        ConfigError: `source` is missing, or not a keystore that `passphrase` opens; the
-            peer has another key; or the disk failed. Nothing was changed.
+        ConfigError: `source` is missing or cannot be decrypted, the peer has a
+            different key, or the write failed. Nothing was changed.
     """
     try:
         content = read_any(source, max_bytes=MAX_KEYSTORE_BYTES)
     except FileNotFoundError as exc:
-        raise ConfigError(f"{source}: there is no such file") from exc
+        raise ConfigError(f"{source}: no such file") from exc
     key = open_key(content, passphrase, name=str(source))
     target = data_dir / KEYSTORE_FILE
     for name in (KEYSTORE_FILE, KEY_FILE):
         path = data_dir / name
         if not _exists(path):
             continue
-        facts = look_at_key(data_dir)
-        if facts.address == key.address:
-            return facts
+        info = look_at_key(data_dir)
+        if info.address == key.address:
+            return info
         raise ConfigError(
-            f"{path}: this peer has a key already, that of {facts.address}; its money "
-            "is lost without it: move it away and keep it, or use another directory"
+            f"{path}: this peer already has a key ({info.address}), and overwriting it "
+            "would lose its funds; move it to a safe location or use another directory"
         )
     _create(target, content)
     return KeyFacts(key.address, target, is_encrypted=True)
@@ -234,7 +228,7 @@ def _exists(path: Path) -> bool:
 
 def _create_if_missing(path: Path, content: bytes) -> None:
     try:
-        # If another process was faster, its key is used.
+        # If another process wins the race, use its key.
         with suppress(FileExistsError):
             create_private(path, content)
     except OSError as exc:
@@ -245,6 +239,8 @@ def _create(path: Path, content: bytes) -> None:
     try:
         create_private(path, content)
     except FileExistsError as exc:
-        raise ConfigError(f"{path}: exists already, and is not overwritten") from exc
+        raise ConfigError(
+            f"{path}: already exists and will not be overwritten"
+        ) from exc
     except OSError as exc:
         raise ConfigError(f"{path}: cannot be written: {exc.strerror}") from exc

@@ -1,8 +1,8 @@
-"""The encrypted format of a key, Web3 Secret Storage version 3, and its passphrase.
+"""Encrypted keystores (Web3 Secret Storage version 3) and passphrases.
 
-geth, MetaMask and eth-account read and write it, so the key can be used without
-ZeroState. We do not use ``eth_keyfile``: importing it takes a second of processor time,
-and it lets a file request any amount of memory. The tests compare our results with it.
+The format is compatible with geth, MetaMask and eth-account. ``eth_keyfile`` is not
+used because it takes a second of CPU time to import and lets a file demand unbounded
+memory; the tests compare our results with it.
 """
 
 import hashlib
@@ -32,21 +32,19 @@ from zerostate.evidence.ethereum import (
 )
 
 MAX_KEYSTORE_BYTES: Final = 16 << 10
-"""Largest keystore that is read; usually they have about 500 bytes."""
+"""Maximum keystore size; a typical one is about 500 bytes."""
 
 SCRYPT_N: Final = 1 << 17
-"""The cost of each guess: 128 MiB and some tenths of a second (OWASP's recommendation
-of 2023 for scrypt)."""
+"""scrypt cost recommended by OWASP in 2023: 128 MiB and a few hundred ms per guess."""
 
 MAX_SCRYPT_BYTES: Final = 1 << 29
-"""Most memory that a keystore may make us use; geth's default takes 256 MiB."""
+"""Maximum scrypt memory that a keystore may require; geth's default is 256 MiB."""
 
 MAX_SCRYPT_WORK_BYTES: Final = 1 << 30
-"""Most memory, times scrypt's p, that a keystore may make us process: some seconds."""
+"""Maximum of scrypt memory times p: a few seconds of work."""
 
 MAX_PBKDF2_ROUNDS: Final = 10_000_000
-"""Most rounds that a keystore may make us compute: some seconds. Other programs write
-1,000,000."""
+"""Maximum PBKDF2 rounds: a few seconds of work. Other programs use 1,000,000."""
 
 _SCRYPT_R: Final = 8
 _DERIVED_BYTES: Final = 32
@@ -60,19 +58,17 @@ PASSPHRASE_VARIABLE: Final = "ZEROSTATE_PAYMENT_PASSPHRASE"  # noqa: S105  # its
 """Environment variable with the passphrase, if no file is configured."""
 
 MAX_PASSPHRASE_BYTES: Final = 1024
-"""Longest passphrase."""
 
 MIN_NEW_CHARS: Final = 8
-"""Shortest passphrase for encryption (NIST SP 800-63B). Anyone who has the file can try
-any number of passphrases."""
+"""Minimum length of a new passphrase (NIST SP 800-63B); keystores allow offline guessing."""
 
 
 @final
 class Passphrase:
-    """A passphrase. Its ``repr`` does not show it."""
+    """A passphrase whose ``repr`` hides the secret."""
 
     def __init__(self, secret: bytes, source: str) -> None:
-        """Store `secret`, which came from `source`.
+        """Validate and wrap `secret`.
 
         Raises:
             ConfigError: It is empty, too long, or contains a line break.
@@ -82,22 +78,22 @@ class Passphrase:
         if len(secret) > MAX_PASSPHRASE_BYTES:
             raise ConfigError(f"{source}: longer than {MAX_PASSPHRASE_BYTES} bytes")
         if b"\n" in secret or b"\0" in secret:
-            raise ConfigError(f"{source}: a passphrase is one line of text")
+            raise ConfigError(f"{source}: passphrase must be a single line of text")
         self.secret: Final = secret
         self.source: Final = source
-        """Its origin, for messages."""
+        """The file or environment variable that supplied it, for error messages."""
 
     @classmethod
     def find(
         cls, file: Path | None, environ: Mapping[str, str] = os.environ
     ) -> Self | None:
-        """Return the passphrase in `file`, or else in the environment, if any.
+        """Read the passphrase from `file`, or from the environment if `file` is None.
 
         A line break at the end of the file is ignored.
 
         Raises:
-            ConfigError: The file is missing, other users have access to it, it cannot
-                be read, or it contains no passphrase.
+            ConfigError: The file is missing, unreadable, empty or accessible to other
+                users.
         """
         if file is None:
             text = environ.get(PASSPHRASE_VARIABLE)
@@ -106,19 +102,14 @@ class Passphrase:
         try:
             content = read_private(file, max_bytes=limit, holds="the passphrase")
         except FileNotFoundError as exc:
-            raise ConfigError(f"{file}: there is no such passphrase file") from exc
+            raise ConfigError(f"{file}: no such passphrase file") from exc
         return cls(content.removesuffix(b"\n").removesuffix(b"\r"), str(file))
 
     def check_strength(self) -> None:
-        """Check that the passphrase is good enough for encryption.
-
-        Raises:
-            ConfigError: It is too short.
-        """
+        """Raise `ConfigError` if the passphrase is too short for a new keystore."""
         if len(self.secret.decode("utf-8", "replace")) < MIN_NEW_CHARS:
             raise ConfigError(
-                f"{self.source}: a passphrase of fewer than {MIN_NEW_CHARS} characters "
-                "is easy to guess; use a longer one"
+                f"{self.source}: passphrase must have at least {MIN_NEW_CHARS} characters"
             )
 
     @override
@@ -127,14 +118,10 @@ class Passphrase:
 
 
 def seal_key(key: EthKey, passphrase: Passphrase, *, scrypt_n: int = SCRYPT_N) -> bytes:
-    """Encrypt `key` with `passphrase`; return the keystore.
+    """Encrypt `key` with `passphrase` and return the keystore.
 
-    This takes some tenths of a second without blocking other threads.
-
-    Args:
-        key: The key.
-        passphrase: The passphrase.
-        scrypt_n: Scrypt's cost, a power of two. Tests use less than the default.
+    Takes a few hundred milliseconds and does not block other threads. `scrypt_n` must
+    be a power of two; tests use a lower cost.
 
     Raises:
         ConfigError: The passphrase is too short.
@@ -166,52 +153,49 @@ def seal_key(key: EthKey, passphrase: Passphrase, *, scrypt_n: int = SCRYPT_N) -
 
 
 def open_key(content: bytes, passphrase: Passphrase, *, name: str) -> EthKey:
-    """Decrypt the key in a keystore.
+    """Decrypt a keystore; `name` labels the error messages.
 
-    This takes some tenths of a second, and some seconds at most for any keystore.
-
-    Args:
-        content: The keystore's bytes.
-        passphrase: The passphrase that it was encrypted with.
-        name: The name of the keystore in messages.
+    Typically takes a few hundred milliseconds, and at most a few seconds.
 
     Raises:
-        ConfigError: The passphrase is wrong, or the keystore cannot be used.
+        ConfigError: The passphrase is wrong, or the keystore is invalid.
     """
-    document = _parsed(content, name)
-    crypto = _part(document, "crypto", name)
+    document = _parse(content, name)
+    crypto = _object(document, "crypto", name)
     sealed = _bytes(crypto, "ciphertext", name, SECRET_BYTES)
-    derived = _derived(crypto, passphrase, name)
+    derived = _derive_key(crypto, passphrase, name)
     if not hmac.compare_digest(
         _mac(derived, sealed), _bytes(crypto, "mac", name, _MAC_BYTES)
     ):
-        raise ConfigError(f"{name}: the passphrase of {passphrase.source} is wrong")
+        raise ConfigError(f"{name}: wrong passphrase (from {passphrase.source})")
     if crypto.get("cipher") != "aes-128-ctr":
-        raise ConfigError(f"{name}: its cipher is not aes-128-ctr")
-    iv = _bytes(_part(crypto, "cipherparams", name), "iv", name, _IV_BYTES)
+        raise ConfigError(f"{name}: unsupported cipher; expected aes-128-ctr")
+    iv = _bytes(_object(crypto, "cipherparams", name), "iv", name, _IV_BYTES)
     try:
         key = EthKey(_aes_ctr(derived, iv, sealed))
     except ValueError as exc:
-        raise ConfigError(f"{name}: its content is not a secp256k1 key") from exc
+        raise ConfigError(f"{name}: decrypted content is not a secp256k1 key") from exc
     if "address" in document and claimed_address(content, name=name) != key.address:
-        raise ConfigError(f"{name}: holds the key of {key.address}, but names another")
+        raise ConfigError(
+            f"{name}: holds the key of {key.address}, but its address field differs"
+        )
     return key
 
 
 def claimed_address(content: bytes, *, name: str) -> EthAddress:
-    """Return the address that a keystore names, unverified.
+    """Return a keystore's address field, without verifying it.
 
     Raises:
-        ConfigError: It is not a keystore, or names no address.
+        ConfigError: The keystore is invalid or has no address.
     """
-    address = _parsed(content, name).get("address")
+    address = _parse(content, name).get("address")
     match = _ADDRESS.fullmatch(address.lower()) if isinstance(address, str) else None
     if match is None:
-        raise ConfigError(f"{name}: does not name its address")
+        raise ConfigError(f"{name}: address field is missing or invalid")
     return EthAddress(f"0x{match[1]}")
 
 
-def _parsed(content: bytes, name: str) -> Mapping[str, object]:
+def _parse(content: bytes, name: str) -> Mapping[str, object]:
     if len(content) > MAX_KEYSTORE_BYTES:
         raise ConfigError(f"{name}: longer than {MAX_KEYSTORE_BYTES} bytes")
     try:
@@ -220,20 +204,22 @@ def _parsed(content: bytes, name: str) -> Mapping[str, object]:
         raise ConfigError(f"{name}: not a keystore (not JSON)") from exc
     if not isinstance(document, dict):
         raise ConfigError(f"{name}: not a keystore (not a JSON object)")
-    # Some programs capitalise the names.
+    # Some programs capitalise the field names.
     document = {str(key).lower(): value for key, value in document.items()}
     if document.get("version") != 3:  # noqa: PLR2004  # the format's own number
-        raise ConfigError(f"{name}: not a keystore of version 3")
+        raise ConfigError(f"{name}: not a version 3 keystore")
     return document
 
 
-def _derived(crypto: Mapping[str, object], passphrase: Passphrase, name: str) -> bytes:
-    params = _part(crypto, "kdfparams", name)
+def _derive_key(
+    crypto: Mapping[str, object], passphrase: Passphrase, name: str
+) -> bytes:
+    params = _object(crypto, "kdfparams", name)
     salt = _bytes(params, "salt", name)
     if not 0 < len(salt) <= _MAX_SALT_BYTES:
-        raise ConfigError(f"{name}: salt: not 1 to {_MAX_SALT_BYTES} bytes")
+        raise ConfigError(f"{name}: salt: must be 1 to {_MAX_SALT_BYTES} bytes")
     if params.get("dklen") != _DERIVED_BYTES:
-        raise ConfigError(f"{name}: dklen: not {_DERIVED_BYTES}")
+        raise ConfigError(f"{name}: dklen: must be {_DERIVED_BYTES}")
     match crypto.get("kdf"):
         case "scrypt":
             n, r, p = (
@@ -243,24 +229,25 @@ def _derived(crypto: Mapping[str, object], passphrase: Passphrase, name: str) ->
             used_bytes = 128 * n * r
             if used_bytes > MAX_SCRYPT_BYTES or used_bytes * p > MAX_SCRYPT_WORK_BYTES:
                 raise ConfigError(
-                    f"{name}: n, r, p: take more than {MAX_SCRYPT_BYTES} bytes of "
-                    f"memory, or {MAX_SCRYPT_WORK_BYTES} in p passes"
+                    f"{name}: n, r, p: exceed the limit of {MAX_SCRYPT_BYTES} bytes of "
+                    f"memory, or {MAX_SCRYPT_WORK_BYTES} bytes over p passes"
                 )
             try:
                 return _scrypt(passphrase, salt=salt, n=n, r=r, p=p)
             except ValueError as exc:
-                raise ConfigError(f"{name}: n, r, p: not scrypt's ({exc})") from exc
+                raise ConfigError(
+                    f"{name}: n, r, p: invalid scrypt parameters ({exc})"
+                ) from exc
         case "pbkdf2" if params.get("prf") == "hmac-sha256":
             rounds = _count(params, "c", name, MAX_PBKDF2_ROUNDS)
             return hashlib.pbkdf2_hmac(
                 "sha256", passphrase.secret, salt, rounds, _DERIVED_BYTES
             )
-    raise ConfigError(f"{name}: kdf: neither scrypt nor pbkdf2 with hmac-sha256")
+    raise ConfigError(f"{name}: kdf: must be scrypt or pbkdf2 with hmac-sha256")
 
 
 def _scrypt(passphrase: Passphrase, *, salt: bytes, n: int, r: int, p: int) -> bytes:
-    # Not OpenSSL's scrypt, which refuses r = 1 with n = 2**18. web3.py has long used
-    # that.
+    # OpenSSL's scrypt rejects r = 1 with n = 2**18, which web3.py has long used.
     derived = scrypt(
         passphrase.secret,  # type: ignore[arg-type]  # bytes are taken as they are
         salt,  # type: ignore[arg-type]  # see above
@@ -270,31 +257,31 @@ def _scrypt(passphrase: Passphrase, *, salt: bytes, n: int, r: int, p: int) -> b
         p=p,
     )
     if not isinstance(derived, bytes):
-        raise TypeError("several keys; one was asked for")
+        raise TypeError("scrypt returned multiple keys, expected one")
     return derived
 
 
 def _aes_ctr(derived: bytes, iv: bytes, content: bytes) -> bytes:
-    """Encrypt or decrypt: in this mode, both are the same."""
-    worker = Cipher(AES(derived[:16]), CTR(iv)).encryptor()
-    return worker.update(content) + worker.finalize()
+    """Encrypt or decrypt; CTR mode is symmetric."""
+    encryptor = Cipher(AES(derived[:16]), CTR(iv)).encryptor()
+    return encryptor.update(content) + encryptor.finalize()
 
 
 def _mac(derived: bytes, sealed: bytes) -> bytes:
     return keccak256(derived[16:32] + sealed)
 
 
-def _part(holder: Mapping[str, object], field: str, name: str) -> dict[str, object]:
-    value = holder.get(field)
+def _object(parent: Mapping[str, object], field: str, name: str) -> dict[str, object]:
+    value = parent.get(field)
     if not isinstance(value, dict):
         raise ConfigError(f"{name}: not a keystore (no {field})")
     return {str(key).lower(): part for key, part in value.items()}
 
 
 def _bytes(
-    holder: Mapping[str, object], field: str, name: str, length: int | None = None
+    parent: Mapping[str, object], field: str, name: str, length: int | None = None
 ) -> bytes:
-    value = holder.get(field)
+    value = parent.get(field)
     try:
         content = (
             bytes.fromhex(value.removeprefix("0x")) if isinstance(value, str) else b""
@@ -302,14 +289,18 @@ def _bytes(
     except ValueError:
         content = b""
     if not content or length not in {None, len(content)}:
-        raise ConfigError(f"{name}: {field}: not {length or 'some'} bytes in hex")
+        raise ConfigError(
+            f"{name}: {field}: must be {length or 'one or more'} hex-encoded bytes"
+        )
     return content
 
 
-def _count(holder: Mapping[str, object], field: str, name: str, maximum: int) -> int:
-    value = holder.get(field)
+def _count(parent: Mapping[str, object], field: str, name: str, maximum: int) -> int:
+    value = parent.get(field)
     if isinstance(value, bool) or not isinstance(value, int):
-        raise ConfigError(f"{name}: {field}: not a number")
+        raise ConfigError(f"{name}: {field}: must be an integer")
     if not 1 <= value <= maximum:
-        raise ConfigError(f"{name}: {field}: {value} is not within 1 to {maximum}")
+        raise ConfigError(
+            f"{name}: {field}: must be between 1 and {maximum}, got {value}"
+        )
     return value

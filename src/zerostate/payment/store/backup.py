@@ -1,9 +1,9 @@
-"""Copies of the channel store, and restoring one.
+"""Backup and restore of the channel store.
 
-A copy is outdated as soon as it is made. A peer that signs on the basis of an old state
-signs two states with one nonce, and the counterparty can use the one that suits it. So
-a restored store is marked: it refuses new signatures on each channel until the
-counterparty has reported its newest state (`channel_sync`).
+A backup is stale as soon as it is made. Signing from a stale state would produce two
+states with the same nonce, and the counterparty could use either. A restored store
+therefore rejects new signatures on each channel until the counterparty has reported its
+latest state (`channel_sync`).
 """
 
 import os
@@ -24,13 +24,13 @@ from zerostate.payment.config import STORE_FILE
 from zerostate.payment.store.schema import SCHEMA
 
 LOCK_WAIT_S: Final = 1.0
-"""How long to wait for another process that has the store open, in seconds."""
+"""Timeout for acquiring the database lock."""
 
 _SIDE_FILES: Final = ("", "-wal", "-shm", "-journal")
 
 
 def back_up_store(data_dir: Path, target: Path) -> int:
-    """Copy a peer's channel store to a private file, completely or not at all.
+    """Atomically copy a peer's channel store to a private file.
 
     No node may be running in the directory. An older store is migrated first.
 
@@ -45,7 +45,7 @@ def back_up_store(data_dir: Path, target: Path) -> int:
     """
     path = data_dir / STORE_FILE
     if not path.is_file():
-        raise ConfigError(f"{path}: there is no channel store")
+        raise ConfigError(f"{path}: channel store does not exist")
     try:
         with closing(open_database(path, SCHEMA, lock_wait_s=LOCK_WAIT_S)) as source:
             draft = draft_beside(target)
@@ -57,7 +57,9 @@ def back_up_store(data_dir: Path, target: Path) -> int:
             finally:
                 draft.unlink(missing_ok=True)
     except FileExistsError as exc:
-        raise ConfigError(f"{target}: exists already, and is not overwritten") from exc
+        raise ConfigError(
+            f"{target}: already exists and will not be overwritten"
+        ) from exc
     except OSError as exc:
         raise ConfigError(f"{target}: cannot be written: {exc.strerror}") from exc
     return count
@@ -66,30 +68,28 @@ def back_up_store(data_dir: Path, target: Path) -> int:
 def restore_store(
     source: Path, data_dir: Path, *, address: EthAddress, peer_id: PeerId | None
 ) -> int:
-    """Restore a peer's channel store from a copy, and mark it as a backup.
+    """Restore a peer's channel store from a backup, and mark its channels as unsynced.
 
-    No node may be running in the directory. The copy at `source` is unchanged.
+    No node may be running in the directory. `source` is not modified.
 
     Args:
-        source: The copy.
-        data_dir: The peer's directory.
-        address: The address of the peer's key, which must be a party of the channels.
-        peer_id: The peer, which must be a party of the channels; None if it has no
-            identity yet.
+        address: The peer's payment address, which must be a party to every channel.
+        peer_id: The peer's id, which must also match; None if it has no identity yet.
 
     Returns:
-        The number of channels in it.
+        The number of restored channels.
 
     Raises:
-        ConfigError: `source` is missing, another peer's or of a newer version; the peer
-            already has a channel store; or the disk failed. Nothing was changed.
-        StoreCorruptError: It is damaged, or not a channel store.
-        StoreError: It cannot be read.
+        ConfigError: `source` is missing, belongs to another peer or is from a newer
+            version; the peer already has a channel store; or the write failed. Nothing
+            was changed.
+        StoreCorruptError: `source` is corrupt or is not a channel store.
+        StoreError: `source` cannot be read.
     """
     path = data_dir / STORE_FILE
     check_no_store(data_dir)
     if not source.is_file():
-        raise ConfigError(f"{source}: there is no such file")
+        raise ConfigError(f"{source}: no such file")
     try:
         folder = Path(tempfile.mkdtemp(prefix=".restore-", dir=data_dir))
         try:
@@ -106,24 +106,20 @@ def restore_store(
 
 
 def check_no_store(data_dir: Path) -> None:
-    """Check that a peer has no channel store, not even a part of one.
-
-    Raises:
-        ConfigError: It has one.
-    """
+    """Raise `ConfigError` if a channel store or one of its sidecar files exists."""
     for suffix in _SIDE_FILES:
         path = data_dir / f"{STORE_FILE}{suffix}"
         if os.path.lexists(path):
             raise ConfigError(
-                f"{path}: this peer has channels already, newer ones than any backup; "
-                "move the file away and keep it, or use another directory"
+                f"{path}: this peer already has channels, which are newer than any "
+                "backup; move the file to a safe location or use another directory"
             )
 
 
 def _copy(source: sqlite3.Connection, draft: Path) -> None:
     with closing(sqlite3.connect(draft, isolation_level=None)) as target:
         source.backup(target)
-        # One file, because files beside a copy are easily lost.
+        # Produce a single file; sidecar files are easily lost.
         target.execute("PRAGMA journal_mode = DELETE")
 
 
@@ -136,7 +132,7 @@ def _copy_from(source: Path, draft: Path) -> None:
 def _prepare(
     draft: Path, source: Path, *, address: EthAddress, peer_id: PeerId | None
 ) -> int:
-    """Check and mark the copy; return the number of channels in it."""
+    """Validate the copy, mark it as unsynced, and return its channel count."""
     with (
         mapped_errors(SCHEMA.name, source),
         closing(sqlite3.connect(draft, isolation_level=None)) as copied,
@@ -144,7 +140,7 @@ def _prepare(
         ((verdict,),) = copied.execute("PRAGMA quick_check(1)")
         tables = {name for (name,) in copied.execute("SELECT name FROM sqlite_schema")}
     if verdict != "ok":
-        raise StoreCorruptError(f"{source}: not what was written: {verdict}")
+        raise StoreCorruptError(f"{source}: database is corrupt: {verdict}")
     if not {"channels", "payments"} <= tables:
         raise StoreCorruptError(f"{source}: not a channel store")
     with (
@@ -173,17 +169,17 @@ def _check_owner(
         except EvidenceError as exc:
             raise StoreCorruptError(f"{source}: channel {channel_id}: {exc}") from exc
         is_payer = role == "payer"
-        whose = terms.payer_address if is_payer else terms.payee_address
-        # If the payee has not answered yet, the terms do not contain its address.
-        if whose not in {address, None}:
+        owner_address = terms.payer_address if is_payer else terms.payee_address
+        # The terms lack the payee's address until the payee has responded.
+        if owner_address not in {address, None}:
             raise ConfigError(
-                f"{source}: holds channels of {whose}, but the key is that of {address}"
+                f"{source}: holds channels of {owner_address}, but the key belongs to {address}"
             )
-        named = terms.payer if is_payer else terms.payee
-        if peer_id not in {named, None}:
+        owner_id = terms.payer if is_payer else terms.payee
+        if peer_id not in {owner_id, None}:
             raise ConfigError(
-                f"{source}: holds channels of peer {named}, but this is {peer_id}; put "
-                "that peer's identity.key back first"
+                f"{source}: holds channels of peer {owner_id}, but this is {peer_id}; "
+                "restore that peer's identity.key first"
             )
 
 

@@ -1,4 +1,4 @@
-"""An index in memory: tasks with payments, and payments in flight."""
+"""In-memory indexes of paid tasks and in-flight payments."""
 
 import sqlite3
 from collections.abc import Sequence
@@ -18,8 +18,7 @@ from zerostate.payment.store.rows import (
 _SEPARATOR: Final = "\n"
 
 FILTER_BITS: Final = 1 << 24
-"""Size of the filter: 2 MiB. With a million entries, one in 70 positive answers is
-wrong; with five million, one in five."""
+"""2 MiB. The false positive rate is 1 in 70 at a million entries, and 1 in 5 at five million."""
 
 _MASK: Final = FILTER_BITS - 1
 _SHIFT: Final = 24
@@ -27,36 +26,31 @@ _SHIFT: Final = 24
 
 @final
 class BloomFilter:
-    """A set of strings in constant memory.
-
-    A negative answer is always right. A positive one may be wrong.
-    """
+    """A fixed-size probabilistic set of strings, with no false negatives."""
 
     def __init__(self) -> None:
         self._bits = bytearray(FILTER_BITS // 8)
 
     def add(self, key: str) -> None:
-        """Add `key`."""
-        one, other = _places(key)
-        self._bits[one >> 3] |= 1 << (one & 7)
-        self._bits[other >> 3] |= 1 << (other & 7)
+        first, second = _bit_positions(key)
+        self._bits[first >> 3] |= 1 << (first & 7)
+        self._bits[second >> 3] |= 1 << (second & 7)
 
     def maybe(self, key: str) -> bool:
         """Return whether `key` may be in the set."""
-        one, other = _places(key)
-        in_one = self._bits[one >> 3] >> (one & 7)
-        in_other = self._bits[other >> 3] >> (other & 7)
-        return bool(in_one & in_other & 1)
+        first, second = _bit_positions(key)
+        first_bit = self._bits[first >> 3] >> (first & 7)
+        second_bit = self._bits[second >> 3] >> (second & 7)
+        return bool(first_bit & second_bit & 1)
 
 
 @final
 class InFlight:
-    """Payments in flight, by task; there is one state in flight per channel at most.
+    """Index of in-flight payments by task; each channel has at most one in-flight state.
 
-    The row of their channel contains everything about them. Rows of their own would be
-    written now, and again when the payee has signed, which is most of what a payment
-    costs the disk. Only refused payments, and those of running tasks, have their own
-    row.
+    The channel row fully describes these payments. Separate rows would be written
+    twice, on proposal and on countersignature, which would dominate a payment's disk
+    cost. Only rejected payments and those of running tasks get a row while in flight.
     """
 
     def __init__(self) -> None:
@@ -71,7 +65,7 @@ class InFlight:
         """Load the payments in flight from disk, and return their tasks.
 
         Raises:
-            StoreCorruptError: A row is not what was written.
+            StoreCorruptError: A row is corrupt.
         """
         with_rows = "SELECT 1 FROM payments WHERE task_id = ?"
         contexts = dict(
@@ -82,16 +76,17 @@ class InFlight:
             self.note(
                 channel,
                 [
-                    one
-                    for one in _payments(channel, contexts[channel.channel_id])
-                    if connection.execute(with_rows, (one.task_id,)).fetchone() is None
+                    payment
+                    for payment in _payments(channel, contexts[channel.channel_id])
+                    if connection.execute(with_rows, (payment.task_id,)).fetchone()
+                    is None
                 ],
                 (),
             )
         return tuple(self._rows)
 
     def has(self, payment: PaymentRow) -> bool:
-        """Whether `payment` is in flight without a row of its own."""
+        """Return whether `payment` is in flight and has no row."""
         known = self._rows.get(payment.task_id)
         return (
             known is not None and needs_no_row(payment) and known.state == payment.state
@@ -106,27 +101,28 @@ class InFlight:
         """Update the index after a channel was saved.
 
         Args:
-            channel: The channel.
-            payments: The payments in its newest update.
-            written: Those of them that now have a row of their own.
+            payments: The payments in the channel's latest update.
+            written: The subset that now has a row.
         """
         if channel.proposed is not None and not payments:
-            return  # saved for something else
+            return  # the write did not change the in-flight state
         for task_id in self._tasks_on.pop(channel.channel_id, ()):
             known = self._rows.get(task_id)
             if known is not None and known.channel_id == channel.channel_id:
                 del self._rows[task_id]
-        with_rows = {one.task_id for one in written}
-        without_rows = [one for one in payments if one.task_id not in with_rows]
+        with_rows = {payment.task_id for payment in written}
+        without_rows = [
+            payment for payment in payments if payment.task_id not in with_rows
+        ]
         if without_rows:
             self._tasks_on[channel.channel_id] = tuple(
-                one.task_id for one in without_rows
+                payment.task_id for payment in without_rows
             )
-            self._rows.update((one.task_id, one) for one in without_rows)
+            self._rows.update((payment.task_id, payment) for payment in without_rows)
 
 
 def needs_no_row(payment: PaymentRow) -> bool:
-    """Whether a payment needs no row of its own."""
+    """Return whether the channel row fully describes `payment`."""
     return (
         payment.status is PaymentStatus.PROPOSED
         and not payment.interim
@@ -135,14 +131,14 @@ def needs_no_row(payment: PaymentRow) -> bool:
 
 
 def traceparents(payments: Sequence[PaymentRow]) -> str | None:
-    """Return the trace contexts of `payments` as their channel's row has them."""
-    contexts = [one.trace_context or "" for one in payments]
+    """Encode the trace contexts of `payments` for the channel row."""
+    contexts = [payment.trace_context or "" for payment in payments]
     return _SEPARATOR.join(contexts) if any(contexts) else None
 
 
-def _places(key: str) -> tuple[int, int]:
-    # Python hashes strings with a new key in each process, so nobody can choose entries
-    # that fill the filter.
+def _bit_positions(key: str) -> tuple[int, int]:
+    # String hashes are randomised per process, so an attacker cannot choose keys that
+    # saturate the filter.
     mixed = hash(key)
     return mixed & _MASK, mixed >> _SHIFT & _MASK
 
@@ -154,16 +150,16 @@ def _payments(channel: ChannelRow, contexts: str | None) -> list[PaymentRow]:
         update = decode_state(channel.proposed).update
     except EvidenceError as exc:
         raise StoreCorruptError(f"channel {channel.channel_id}: {exc}") from exc
-    named = (contexts or "").split(_SEPARATOR)
-    named += [""] * (len(update.payments) - len(named))
+    headers = (contexts or "").split(_SEPARATOR)
+    headers += [""] * (len(update.payments) - len(headers))
     return [
         PaymentRow(
-            one.task_id,
+            payment.task_id,
             channel.channel_id,
             update.nonce,
             channel.proposed,
             PaymentStatus.PROPOSED,
             context or None,
         )
-        for one, context in zip(update.payments, named, strict=False)
+        for payment, context in zip(update.payments, headers, strict=False)
     ]

@@ -1,12 +1,11 @@
-"""Channels, payments and the position in the chain on disk, in SQLite.
+"""SQLite store for channels, payments and chain checkpoints.
 
-Each `save` is on disk when it returns. After a crash, the store has the state before it
-or after it, never a mix. The database is locked while it is open: two processes could
-sign two different states with the same nonce.
+Each `save` is atomic and durable on return. The database is locked exclusively, because
+two processes could sign different states with the same nonce.
 
-The signed bytes are stored, and other columns never replace what they contain. The
-terms are the same in all states of a channel, so they are stored once, in its row.
-Files of version 1 may have them in each state.
+The signed bytes are authoritative; other columns never replace them. A channel's terms
+never change, so they are stored once, in its row. Version 1 files may repeat them in
+each state.
 """
 
 import sqlite3
@@ -47,8 +46,7 @@ from zerostate.payment.store.rows import (
 from zerostate.payment.store.schema import FROZEN, SCHEMA
 
 MAX_RECENT: Final = 2048
-"""Payments that are cached, at about 1.5 KB each. While a task runs, each of its
-payments reads the one before."""
+"""Payment cache capacity, at about 1.5 KB each. Each streaming payment reads its predecessor."""
 
 _CURSORS: Final = ("head", "older", "oldest")
 
@@ -57,12 +55,11 @@ T = TypeVar("T")
 
 @final
 class PaymentStore:
-    """Channels and payments on disk. Disk access runs in a worker thread.
+    """Persistent store of channels and payments. I/O runs in a worker thread.
 
-    Writes that wait at the same time are committed together, in the order of the calls
-    (`Committer`).
+    Concurrent writes are group-committed in call order (see `Committer`).
 
-    Cancellation: a call that has started is finished, and its effect stays.
+    Cancellation: a call that has started runs to completion and takes effect.
     """
 
     def __init__(self, connection: sqlite3.Connection) -> None:
@@ -72,36 +69,36 @@ class PaymentStore:
             connection, self._lock, SCHEMA.name, make_all, rows_of
         )
         self._tasks = BloomFilter()
-        """All tasks with payments, and possibly more."""
+        """Superset of the tasks that have payments."""
 
         self._recent: OrderedDict[TaskId, PaymentRow] = OrderedDict()
-        """The newest payments, as they are on disk."""
+        """Cache of the most recently written payments."""
 
         self._in_flight = InFlight()
-        self._begun: dict[TaskId, Change[None]] = {}
-        """The newest unfinished write about each task."""
+        self._writing: dict[TaskId, Change[None]] = {}
+        """The latest in-progress write for each task."""
 
     @classmethod
     async def open(cls, path: Path) -> Self:
         """Open the store at `path`; create it if it does not exist.
 
         Raises:
-            ConfigError: A newer version of this program wrote it. An older store is
-                migrated after a backup; see `open_database`.
+            ConfigError: The store was written by a newer version. Older stores are
+                backed up and migrated; see `open_database`.
             StoreLockedError: Another process has it open.
-            StoreCorruptError: It is not a channel store, or damaged.
+            StoreCorruptError: The file is corrupt or is not a channel store.
             StoreUnavailableError: The disk failed.
         """
         store = cls(await trio.to_thread.run_sync(open_database, path, SCHEMA))
         try:
-            await store.read(store._note_tasks)
+            await store.read(store._load_indexes)
         except BaseException:
             await store.close()
             raise
         return store
 
     async def close(self) -> None:
-        """Close the store; calling this again does nothing."""
+        """Close the store. Idempotent."""
         with trio.CancelScope(shield=True):
             await self._run(lambda connection: connection.close())
 
@@ -114,7 +111,7 @@ class PaymentStore:
     async def channels(
         self, *, peer_id: PeerId | None = None, role: Role | None = None
     ) -> tuple[ChannelRow, ...]:
-        """Return the channels with `peer_id` in which we are `role`, oldest first."""
+        """Return the channels that match `peer_id` and `role`, oldest first."""
         query = (
             f"{CHANNELS} "
             "WHERE peer_id = ifnull(?, peer_id) AND role = ifnull(?, role) "
@@ -124,13 +121,13 @@ class PaymentStore:
         return tuple(channel_row(row) for row in rows)
 
     async def count_channels(self, peer_id: PeerId) -> tuple[int, int]:
-        """Return how many channels are not settled: in total, and with `peer_id`."""
+        """Count the unsettled channels, in total and with `peer_id`."""
         return await self.read(lambda conn: count_live(conn, peer_id))
 
     async def payment(self, task_id: TaskId) -> PaymentRow | None:
         """Return the payment for `task_id`, if there is one.
 
-        New tasks, and the `MAX_RECENT` newest payments, take no disk access.
+        New tasks and the `MAX_RECENT` latest payments need no disk access.
         """
         if not self._tasks.maybe(task_id):
             return None
@@ -148,18 +145,15 @@ class PaymentStore:
         now_unix_ns: int,
         with_life: bool = True,
     ) -> None:
-        """Write everything in one transaction; it is on disk when this returns.
+        """Durably write a channel and its payments in one transaction.
 
         Args:
-            channel: The channel.
-            payments: The payments in its newest update, if they have changed.
-            now_unix_ns: The current time.
-            with_life: Whether the channel's life has changed; this costs one more
-                statement.
+            payments: The payments in the channel's latest update, if they changed.
+            with_life: Also write the lifecycle, at the cost of one more statement.
 
         Raises:
-            ChannelFrozenError: The channel's signed states may not change any more.
-            StoreError: Nothing was written.
+            ChannelFrozenError: The channel's signed states can no longer change.
+            StoreError: The write failed and had no effect.
         """
         rows: list[PaymentRow] = []
         known: set[TaskId] = set()
@@ -176,18 +170,18 @@ class PaymentStore:
                 rows.append(_with_context(payment, before))
         contexts = traceparents(payments) if channel.proposed else None
         change = Save(channel, rows, now_unix_ns, with_life, contexts)
-        alone = await self._write_payments(rows, change)
+        uncontended = await self._write_payments(rows, change)
         self._in_flight.note(channel, payments, rows)
         for row in rows:
-            if row.task_id in alone and row.task_id in known:
-                self._remember(row)
+            if row.task_id in uncontended and row.task_id in known:
+                self._cache_put(row)
 
     async def save_compared(
         self, channel: ChannelRow, *payments: PaymentRow, now_unix_ns: int
     ) -> None:
-        """As `save`, for a channel whose parties have just compared their states.
+        """Like `save`, but for a channel that has just been synced.
 
-        This also works if the channel is frozen, because the state was signed before.
+        This also works on a frozen channel, because the state was signed earlier.
         """
 
         def compared(connection: sqlite3.Connection) -> None:
@@ -195,7 +189,7 @@ class PaymentStore:
                 "UPDATE channels SET unsynced = 0 WHERE channel_id = ?",
                 (channel.channel_id,),
             )
-            _thaw(connection, channel)
+            _unfreeze(connection, channel)
             Save(channel, payments, now_unix_ns)(connection)
 
         for payment in payments:
@@ -207,14 +201,12 @@ class PaymentStore:
     async def settle(
         self, channel: ChannelRow, nonce: int, *, now_unix_ns: int
     ) -> None:
-        """Save a settled channel, and delete payments that were not settled with it.
+        """Save a settled channel, and delete the payments that the settlement excluded.
 
         Args:
-            channel: The channel. An update that is still in flight was settled with it.
-            nonce: The newest state that counted. Payments in later states, or that were
-                never agreed, can be made on another channel, unless a part was paid on
-                this one.
-            now_unix_ns: The current time.
+            channel: An update that is still in flight here counts as settled.
+            nonce: The nonce of the settled state. Later or unagreed payments can be
+                made on another channel, unless their task was partly paid on this one.
         """
         is_void = (
             "channel_id = ? AND paid = 0 AND (nonce > ? OR (status != 'agreed' AND ?))"
@@ -223,10 +215,12 @@ class PaymentStore:
 
         def settled(connection: sqlite3.Connection) -> list[TaskId]:
             query = f"DELETE FROM payments WHERE {is_void} RETURNING task_id"  # noqa: S608  # a constant
-            forgotten = [TaskId(one) for (one,) in connection.execute(query, void)]
-            _thaw(connection, channel)
+            deleted = [
+                TaskId(deleted_id) for (deleted_id,) in connection.execute(query, void)
+            ]
+            _unfreeze(connection, channel)
             Save(channel, (), now_unix_ns)(connection)
-            return forgotten
+            return deleted
 
         for task_id in await self.write(settled):
             self._recent.pop(task_id, None)
@@ -238,26 +232,25 @@ class PaymentStore:
         await self._rows(query, channel_id)
 
     async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
-        """Return the result of `query`, which sees a consistent state; writes nothing.
+        """Run a read-only `query` on a consistent snapshot, and return its result.
 
         Raises:
-            StoreError: It could not be read.
+            StoreError: The read failed.
         """
         return await self._run(query)
 
     async def write(self, change: Callable[[sqlite3.Connection], T]) -> T:
-        """Call `change` in a transaction; its changes are on disk when this returns.
+        """Run `change` in a transaction that is durable on return.
 
-        `change` runs in another thread, may not block, and may not begin or end a
-        transaction. It shares one with other writes, and is called again if one of
-        those fails. If it raises, none of its changes are kept. Only `save` may add
-        payments.
+        `change` runs in a worker thread, and must not block or begin or end a
+        transaction. It shares the transaction with other writes, and is called again if
+        one of them fails. If it raises, its changes are rolled back. Only `save` may
+        add payments.
 
         Raises:
-            ChannelFrozenError: It would change the signed states of a frozen channel.
-            StoreError: Nothing was written.
-            InternalError: It violates another constraint of the tables; nothing was
-                written.
+            ChannelFrozenError: `change` modifies the signed states of a frozen channel.
+            StoreError: The write failed and had no effect.
+            InternalError: `change` violates another constraint; nothing was written.
         """
         try:
             return await self._committer.write(change)
@@ -269,25 +262,25 @@ class PaymentStore:
     async def _write_payments(
         self, payments: Sequence[PaymentRow], change: Change[None]
     ) -> set[TaskId]:
-        """Write; return the tasks without a newer unfinished write."""
-        alone: set[TaskId] = set()
+        """Apply `change`, and return the tasks that have no later write in progress."""
+        uncontended: set[TaskId] = set()
         for payment in payments:
-            self._begun[payment.task_id] = change
+            self._writing[payment.task_id] = change
         try:
             await self.write(change)
         finally:
             for payment in payments:
-                if self._begun.get(payment.task_id) is change:
-                    del self._begun[payment.task_id]
-                    alone.add(payment.task_id)
-        return alone
+                if self._writing.get(payment.task_id) is change:
+                    del self._writing[payment.task_id]
+                    uncontended.add(payment.task_id)
+        return uncontended
 
-    def _remember(self, payment: PaymentRow) -> None:
+    def _cache_put(self, payment: PaymentRow) -> None:
         self._recent[payment.task_id] = payment
         if len(self._recent) > MAX_RECENT:
             self._recent.popitem(last=False)
 
-    def _note_tasks(self, connection: sqlite3.Connection) -> None:
+    def _load_indexes(self, connection: sqlite3.Connection) -> None:
         for (task_id,) in connection.execute("SELECT task_id FROM payments"):
             self._tasks.add(str(task_id))
         for in_flight in self._in_flight.load(connection):
@@ -306,18 +299,16 @@ class PaymentStore:
 
 @final
 class StoredPosition:
-    """Implements `zerostate.payment.chain.follower.Position` in the channel store."""
+    """`zerostate.payment.chain.follower.Position` backed by the channel store."""
 
     def __init__(self, store: PaymentStore) -> None:
         self._store: Final = store
 
     async def newest(self) -> BlockRef | None:
-        """Return the newest block whose events were handled, if any."""
         blocks = await self._store.read(_load_cursors)
         return blocks[0] if blocks else None
 
     async def advance(self, block: BlockRef) -> None:
-        """Add `block`, which becomes the newest."""
 
         def add(connection: sqlite3.Connection) -> None:
             blocks = _load_cursors(connection)
@@ -331,31 +322,31 @@ class StoredPosition:
         await self._store.write(add)
 
     async def rewind(self, _blocks: int, /) -> None:
-        """Forget one block: the next is `STEP_BLOCKS` before it."""
+        """Discard one checkpoint; checkpoints are `STEP_BLOCKS` apart."""
 
         def forget(connection: sqlite3.Connection) -> None:
             newest, *earlier = _load_cursors(connection)
-            left = [block for block in earlier if block != newest]
+            remaining = [block for block in earlier if block != newest]
             connection.execute("DELETE FROM cursors")
-            if left:
-                _save_cursors(connection, [left[0], left[0], left[-1]])
+            if remaining:
+                _save_cursors(connection, [remaining[0], remaining[0], remaining[-1]])
 
         await self._store.write(forget)
 
 
-def _thaw(connection: sqlite3.Connection, channel: ChannelRow) -> None:
-    """Delete the life of a frozen channel, so that its states can be written."""
+def _unfreeze(connection: sqlite3.Connection, channel: ChannelRow) -> None:
+    """Delete a frozen channel's lifecycle row, so that its states can be written."""
     connection.execute(
         "DELETE FROM lifecycle WHERE channel_id = ?", (channel.channel_id,)
     )
 
 
 def _with_context(payment: PaymentRow, before: PaymentRow | None) -> PaymentRow:
-    """Return `payment` as it is on disk, if `before` was there."""
-    kept = before.trace_context if before else None
-    if payment.trace_context is not None or kept is None:
+    """Return `payment`, inheriting the trace context of `before` if it has none."""
+    stored = before.trace_context if before else None
+    if payment.trace_context is not None or stored is None:
         return payment
-    return replace(payment, trace_context=kept)
+    return replace(payment, trace_context=stored)
 
 
 def _load_cursors(connection: sqlite3.Connection) -> list[BlockRef]:

@@ -1,7 +1,7 @@
-"""Channels and payments as table rows: reading and writing.
+"""Row mapping and batched writes for channels and payments.
 
-Many rows are written with one statement. Each statement releases the interpreter's lock
-and has to wait for it again, which takes much longer than writing a row.
+Rows are written with multi-row statements, because each statement releases and
+reacquires the GIL, which takes much longer than writing a row.
 """
 
 import sqlite3
@@ -23,10 +23,8 @@ LIFE_COLUMNS: Final = (
     "phase, window_s, expires_unix_s, deposit_payee, withdrawn_payer, "
     "withdrawn_payee, base_nonce, pending, deadline_s, tx_hash, settlement"
 )
-"""The columns of a `Life`, in order."""
 
 CHANNEL_COLUMNS: Final = "channel_id, peer_id, role, terms, agreed, proposed"
-"""The columns of a channel, in order."""
 
 CHANNELS: Final = (
     f"SELECT {CHANNEL_COLUMNS}, unsynced, {LIFE_COLUMNS} FROM channels "  # noqa: S608  # constants
@@ -37,7 +35,6 @@ CHANNELS: Final = (
 PAYMENT_COLUMNS: Final = (
     "task_id, channel_id, nonce, state, status, trace_context, interim, paid"
 )
-"""The columns of a payment, in order."""
 
 _SHARED_STATE: Final = (
     "(SELECT other.state FROM payments AS other WHERE other.nonce = payments.nonce "
@@ -52,13 +49,14 @@ PAYMENTS: Final = (
 """Selects the columns that `payment_row` expects."""
 
 UNFUNDED_KEPT_S: Final = 3600
-"""How long the payee keeps a channel that was proposed but not funded, in seconds.
-Otherwise strangers could fill the store at no cost."""
+"""Time after which a payee abandons an unfunded proposal, so peers cannot fill the store."""
 
 
 MAX_ROWS: Final = 64
-"""Most rows in one statement, a power of two. SQLite accepts 32,766 values, and caches
-each prepared statement."""
+"""Maximum rows per statement; a power of two.
+
+SQLite accepts 32,766 parameters, and each distinct statement is cached.
+"""
 
 T = TypeVar("T")
 
@@ -67,10 +65,10 @@ _PAYMENT_VALUES: Final = "(?, ?, ?, ?, ?, ?, ?, ?, ?)"
 
 
 def life_of(row: tuple[object, ...]) -> Life | None:
-    """Return the life in `LIFE_COLUMNS` of a row; None for an unfunded channel.
+    """Decode `LIFE_COLUMNS`, or return None for an unfunded channel.
 
     Raises:
-        StoreCorruptError: It is not what was written.
+        StoreCorruptError: The row is corrupt.
     """
     phase, *numbers, pending, deadline_s, tx_hash, settlement = row
     if phase is None:
@@ -79,7 +77,7 @@ def life_of(row: tuple[object, ...]) -> Life | None:
         window_s, expires_unix_s, deposit_payee, *withdrawn, base_nonce = (
             int(str(number)) for number in numbers
         )
-        # One column has both: what is pending does not matter in a dispute.
+        # `deadline_s` stores either time; the send time is irrelevant in a dispute.
         is_disputed = phase == Phase.DISPUTED
         end_s = None if deadline_s is None else int(str(deadline_s))
         return Life(
@@ -97,13 +95,12 @@ def life_of(row: tuple[object, ...]) -> Life | None:
             settlement=None if settlement is None else str(settlement),
         )
     except ValueError as exc:
-        raise StoreCorruptError(f"the life of a channel: {exc}") from exc
+        raise StoreCorruptError(f"corrupt channel lifecycle: {exc}") from exc
 
 
 def save_life(
     connection: sqlite3.Connection, channel_id: ChannelId, life: Life
 ) -> None:
-    """Write the life of a stored channel."""
     connection.execute(
         f"INSERT OR REPLACE INTO lifecycle (channel_id, {LIFE_COLUMNS}) "  # noqa: S608  # a constant
         "VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
@@ -125,13 +122,13 @@ def save_life(
 
 
 def count_live(connection: sqlite3.Connection, peer_id: PeerId) -> tuple[int, int]:
-    """Return how many channels are not settled: in total, and with `peer_id`."""
-    ((in_all, with_peer),) = connection.execute(
+    """Count the unsettled channels, in total and with `peer_id`."""
+    ((total, with_peer),) = connection.execute(
         "SELECT count(*), count(CASE WHEN peer_id = ? THEN 1 END) FROM channels "
         "LEFT JOIN lifecycle USING (channel_id) WHERE phase IS NOT 'settled'",
         (peer_id,),
     )
-    return int(in_all), int(with_peer)
+    return int(total), int(with_peer)
 
 
 def due_channels(
@@ -139,9 +136,9 @@ def due_channels(
 ) -> tuple[ChannelId, ...]:
     """Return channels that may need maintenance, by urgency and age.
 
-    Returns at most `limit` of them, without the first `skip`. They are being closed,
-    have something pending, need a deposit, have expired, or were proposed to us
-    `UNFUNDED_KEPT_S` ago and not funded.
+    Includes channels that are closing, have a pending proposal, need a deposit, have
+    expired, or were proposed to this peer `UNFUNDED_KEPT_S` ago and never funded.
+    `limit` and `skip` paginate the result.
     """
     rows = connection.execute(
         "SELECT channel_id FROM lifecycle JOIN channels USING (channel_id) "
@@ -163,7 +160,7 @@ def due_channels(
 
 
 def open_channel_ids(connection: sqlite3.Connection) -> tuple[ChannelId, ...]:
-    """Return the funded channels that are not being closed, as far as we know."""
+    """Return the funded channels that are not known to be closing."""
     rows = connection.execute(
         "SELECT channel_id FROM lifecycle WHERE phase IN ('opening', 'open')"
     )
@@ -172,10 +169,10 @@ def open_channel_ids(connection: sqlite3.Connection) -> tuple[ChannelId, ...]:
 
 def any_live(connection: sqlite3.Connection) -> bool:
     """Return whether there is a funded channel that is not settled."""
-    ((found,),) = connection.execute(
+    ((exists,),) = connection.execute(
         "SELECT EXISTS (SELECT 1 FROM lifecycle WHERE phase != 'settled')"
     )
-    return bool(found)
+    return bool(exists)
 
 
 class Role(StrEnum):
@@ -192,8 +189,7 @@ class PaymentStatus(StrEnum):
     """Signed by the payer. The payee may or may not have received it."""
 
     REFUSED = "refused"
-    """Refused by the payee. The payee still has our signature, so the state stays in
-    flight, and no other one may have its nonce."""
+    """Rejected by the payee, which still holds our signature, so the nonce stays in flight."""
 
     AGREED = "agreed"
     """Signed by both parties."""
@@ -212,7 +208,7 @@ class ChannelRow:
 
     terms: bytes
     agreed: bytes | None
-    """The newest co-signed state."""
+    """The latest co-signed state."""
 
     proposed: bytes | None
     """The update in flight."""
@@ -221,8 +217,7 @@ class ChannelRow:
     """None for an unfunded channel. Saving None changes nothing."""
 
     unsynced: bool = False
-    """Restored from a backup, and not compared with the counterparty's state yet.
-    Saving does not change it."""
+    """Restored from a backup and not yet synced. Ignored when saving."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -244,13 +239,13 @@ class PaymentRow:
     """The task is still running: a later state will pay for it too."""
 
     paid: Minor = Minor(0)  # noqa: RUF009  # a NewType of an int
-    """What earlier states have paid for the task."""
+    """Amount that earlier states paid for the task."""
 
 
 def channel_row(row: tuple[object, ...]) -> ChannelRow:
-    """Return a row of `CHANNELS`."""
-    channel_id, peer_id, role, kept_terms, agreed, proposed, unsynced, *life = row
-    terms = _blob(kept_terms)
+    """Decode a result row of `CHANNELS`."""
+    channel_id, peer_id, role, stored_terms, agreed, proposed, unsynced, *life = row
+    terms = _blob(stored_terms)
     return ChannelRow(
         ChannelId(str(channel_id)),
         PeerId(str(peer_id)),
@@ -264,7 +259,7 @@ def channel_row(row: tuple[object, ...]) -> ChannelRow:
 
 
 def payment_row(row: tuple[object, ...]) -> PaymentRow:
-    """Return a row of `PAYMENTS`."""
+    """Decode a result row of `PAYMENTS`."""
     task_id, channel_id, nonce, state, status, trace_context, interim, paid, terms = row
     return PaymentRow(
         TaskId(str(task_id)),
@@ -280,7 +275,7 @@ def payment_row(row: tuple[object, ...]) -> PaymentRow:
 
 @dataclass(frozen=True, slots=True)
 class Save:
-    """A channel and its newest payments, to be written together."""
+    """An atomic write of a channel and its latest payments."""
 
     channel: ChannelRow
     payments: Sequence[PaymentRow]
@@ -290,13 +285,9 @@ class Save:
     """The trace contexts of payments in flight; see `zerostate.payment.store.index`."""
 
     def __call__(self, connection: sqlite3.Connection) -> None:
-        """Write both.
-
-        Raises:
-            InternalError: The task is paid by another state already.
-        """
+        """Execute the write; raise `InternalError` if another state already paid a task."""
         _save_all(connection, (self,))
-        # Last, because a frozen life makes the table refuse new states.
+        # Write this last, because a frozen phase makes the trigger reject new states.
         if self.channel.life is not None and self.with_life:
             save_life(connection, self.channel.channel_id, self.channel.life)
 
@@ -304,26 +295,26 @@ class Save:
 def make_all(
     connection: sqlite3.Connection, changes: Sequence[Change[Any]]
 ) -> Sequence[Any]:
-    """Make `changes` in order, and return their results."""
-    made: list[Any] = []
+    """Apply `changes` in order, merging consecutive saves, and return their results."""
+    results: list[Any] = []
     for is_only_rows, run in groupby(changes, _is_only_rows):
         if is_only_rows:
             saves = [save for save in run if isinstance(save, Save)]
             _save_all(connection, saves)
-            made += [None] * len(saves)
+            results += [None] * len(saves)
         else:
-            made += [change(connection) for change in run]
-    return made
+            results += [change(connection) for change in run]
+    return results
 
 
 def rows_of(change: Change[Any]) -> int:
-    """Return about how many rows a change writes."""
+    """Estimate the number of rows that a change writes."""
     return 1 + len(change.payments) if isinstance(change, Save) else 1
 
 
 def _blob(value: object) -> bytes:
     if not isinstance(value, bytes):
-        raise StoreCorruptError(f"expected bytes, stored is {type(value).__name__}")
+        raise StoreCorruptError(f"expected bytes, got {type(value).__name__}")
     return value
 
 
@@ -334,19 +325,19 @@ def _is_only_rows(change: Change[Any]) -> bool:
 
 
 def _save_all(connection: sqlite3.Connection, saves: Sequence[Save]) -> None:
-    for some in _in_runs(saves):
-        _save_channels(connection, some)
+    for batch in _batches(saves):
+        _save_channels(connection, batch)
     payments = [(save, paid) for save in saves for paid in save.payments]
-    for run in _in_runs(payments):
+    for run in _batches(payments):
         _save_payments(connection, run)
 
 
-def _in_runs(rows: Sequence[T]) -> Iterator[Sequence[T]]:
-    begin = 0
-    while begin < len(rows):
-        size = min(MAX_ROWS, 1 << (len(rows) - begin).bit_length() - 1)
-        yield rows[begin : begin + size]
-        begin += size
+def _batches(rows: Sequence[T]) -> Iterator[Sequence[T]]:
+    start = 0
+    while start < len(rows):
+        size = min(MAX_ROWS, 1 << (len(rows) - start).bit_length() - 1)
+        yield rows[start : start + size]
+        start += size
 
 
 def _save_channels(connection: sqlite3.Connection, saves: Sequence[Save]) -> None:
@@ -354,7 +345,7 @@ def _save_channels(connection: sqlite3.Connection, saves: Sequence[Save]) -> Non
     for save in saves:
         row = save.channel
         values += (row.channel_id, row.peer_id, row.role, row.terms)
-        values += (_kept(row.agreed, row), _kept(row.proposed, row))
+        values += (_strip_terms(row.agreed, row), _strip_terms(row.proposed, row))
         values += (save.traceparents, save.now_unix_ns)
     connection.execute(_channels_statement(len(saves)), values)
 
@@ -365,20 +356,20 @@ def _save_payments(
     values: list[object] = []
     for save, paid in payments:
         values += (paid.task_id, paid.channel_id, paid.nonce)
-        is_kept = _shares(paid, save.payments[0])
-        values.append(None if is_kept else _kept(paid.state, save.channel))
+        is_shared = _shares_state(paid, save.payments[0])
+        values.append(None if is_shared else _strip_terms(paid.state, save.channel))
         values += (paid.status, paid.trace_context, paid.interim, paid.paid)
         values.append(save.now_unix_ns)
-    done = connection.execute(_payments_statement(len(payments)), values)
-    if done.rowcount != len(payments):
+    cursor = connection.execute(_payments_statement(len(payments)), values)
+    if cursor.rowcount != len(payments):
         tasks = ", ".join(paid.task_id for _, paid in payments)
         raise InternalError(f"{tasks} would be paid a second time")
 
 
-def _shares(payment: PaymentRow, first: PaymentRow) -> bool:
-    """Whether the state of `payment` is stored in the row of `first` only.
+def _shares_state(payment: PaymentRow, first: PaymentRow) -> bool:
+    """Return whether `payment` can reference the state stored in `first`'s row.
 
-    Not if one of them may get another state later.
+    This requires that neither payment can move to another state later.
     """
     return (
         payment is not first
@@ -388,7 +379,7 @@ def _shares(payment: PaymentRow, first: PaymentRow) -> bool:
     )
 
 
-def _kept(state: bytes | None, channel: ChannelRow) -> bytes | None:
+def _strip_terms(state: bytes | None, channel: ChannelRow) -> bytes | None:
     return None if state is None else without_terms(state, channel.terms)
 
 

@@ -1,4 +1,4 @@
-"""The tables of the channel store, version by version.
+"""Versioned schema of the channel store.
 
 Never change a released version; add a new one.
 """
@@ -8,8 +8,7 @@ from typing import Final
 from zerostate._base.sqlite import Schema
 
 FROZEN: Final = "channel frozen"
-"""The beginning of the trigger's message that refuses new states of a frozen
-channel."""
+"""Prefix of the trigger error raised for a new state on a frozen channel."""
 
 _WHY_FROZEN: Final = (
     "it is closed or being closed, or the store is a backup that was not yet compared "
@@ -45,19 +44,17 @@ _VERSION_1: Final = (
     ) STRICT""",
 )
 
-# One state may pay for several tasks, but two states of a channel never have the same
-# nonce.
-# * `unsynced`: restored from a backup. Nothing is signed until both parties have
-#   compared their states.
+# One state may pay for several tasks, but nonces are unique within a channel.
+# * `unsynced`: restored from a backup; nothing is signed until the next sync.
 # * `state`: NULL if another row with this nonce contains it.
-# * `traceparents`: of the payments in flight, one line per task.
-# * `interim`: the task is still running, and a later state pays for it too.
-# * `paid`: what earlier states have paid for the task.
-# * `lifecycle`: has a row for each funded channel.
-# * `pending`: the final state or withdrawal that is being agreed on.
-# * `cursors`: the blocks up to which the chain's events were handled.
+# * `traceparents`: trace contexts of the in-flight payments, one line per task.
+# * `interim`: the task is still running, so a later state also pays for it.
+# * `paid`: amount that earlier states paid for the task.
+# * `lifecycle`: one row per funded channel.
+# * `pending`: the final state or withdrawal under negotiation.
+# * `cursors`: checkpoints of the chain event follower.
 _VERSION_2: Final = (
-    "UPDATE schema_version SET version = 2",  # what programs of version 1 look at
+    "UPDATE schema_version SET version = 2",  # read by version 1 programs
     """ALTER TABLE channels ADD COLUMN
         unsynced INTEGER NOT NULL DEFAULT 0 CHECK (unsynced IN (0, 1))""",
     "ALTER TABLE channels ADD COLUMN traceparents TEXT",
@@ -127,4 +124,3 @@ _VERSION_2: Final = (
 )
 
 SCHEMA: Final = Schema("payment store", (_VERSION_1, _VERSION_2))
-"""The schema of the channel store."""

@@ -1,7 +1,7 @@
-"""A watchtower: a service that answers stale closes for peers that are offline.
+"""Watchtower: a service that challenges stale closes on behalf of offline peers.
 
-It has its own key and store. Peers submit the newest state of each channel
-(`client.WatchtowerClient`). The watchtower (`app.run`) follows the chain, and submits
-that state if a party closes the channel with an older one. It needs no trust: it only
-has states that both parties signed, and can do no more with them than either party.
+It has its own key and store. Peers submit each channel's latest state
+(`client.WatchtowerClient`); the watchtower (`app.run`) follows the chain and submits
+that state if the channel is closed with an older one. It need not be trusted, because
+it holds only co-signed states and can do no more with them than either party.
 """

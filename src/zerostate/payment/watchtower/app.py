@@ -1,4 +1,4 @@
-"""Puts the parts of a watchtower together, and runs it."""
+"""Watchtower composition root and entry point."""
 
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -27,21 +27,21 @@ STORE_FILE: Final = "watchtower.db"
 """Name of the watchtower's store in the data directory."""
 
 TELEMETRY_SHUTDOWN_S: Final = 2.0
-"""Longest wait for the last spans at the end, in seconds."""
+"""Timeout for flushing spans at shutdown."""
 
 
 @dataclass(frozen=True, slots=True)
 class Ready:
-    """A running watchtower."""
+    """Startup information of a running watchtower."""
 
     url: str
-    """Where peers submit their states."""
+    """URL to which peers submit states."""
 
     address: EthAddress
-    """The account that pays for its answers: it needs money for gas."""
+    """The account that sends challenges; it must be funded for gas."""
 
     channels: int
-    """Number of channels that it watches already."""
+    """Number of channels being watched at startup."""
 
 
 async def run(
@@ -50,14 +50,13 @@ async def run(
     """Run a watchtower until cancelled.
 
     Args:
-        config: Its settings.
-        on_ready: Called once, when it watches the chain and accepts states.
+        on_ready: Called once it is watching the chain and accepting states.
 
     Raises:
-        ConfigError: The settings cannot be used, or a newer version wrote the store.
+        ConfigError: The settings are invalid, or a newer version wrote the store.
         StoreLockedError: Another watchtower runs on ``data_dir``.
         PortInUseError: The port is in use.
-        ChainError: The chain does not answer, or has no such contract.
+        ChainError: The chain is unreachable, or the contract is not deployed.
     """
     telemetry = init_tracer(
         TelemetryConfig(
@@ -88,11 +87,11 @@ async def run(
 async def open_tower(
     config: WatchtowerConfig, chain: Chain, tracer: PaymentTracer
 ) -> AsyncIterator[Ready]:
-    """Watch `chain` and accept states until the block ends.
+    """Watch `chain` and accept states for the duration of the context.
 
     Raises:
-        ConfigError: A newer version wrote the store, or the address is not on this
-            machine.
+        ConfigError: A newer version wrote the store, or the listen address is not
+            local.
         StoreLockedError: Another watchtower runs on ``data_dir``.
         PortInUseError: The port is in use.
     """

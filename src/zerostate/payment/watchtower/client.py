@@ -1,8 +1,8 @@
-"""Submits states to watchtowers, without delaying payments.
+"""Asynchronous client that submits states to watchtowers.
 
-Only the newest state of a channel matters, so it replaces one that is still waiting.
-Each watchtower gets new states every `ROUND_S` seconds at most. If the peer dies in
-between, the state before protects it.
+Only a channel's latest state matters, so it replaces any queued one. Each watchtower
+receives new states at most every `ROUND_S` seconds; if the peer crashes in between, it
+is protected up to the previous state.
 """
 
 import http.client
@@ -21,23 +21,22 @@ from zerostate.ids import ChannelId
 from zerostate.payment.watchtower.intake import STATE_TYPE, STATES_PATH, Refusal
 
 ROUND_S: Final = 1.0
-"""Shortest time between two submissions to one watchtower, in seconds."""
+"""Minimum interval between submission rounds to one watchtower."""
 
 MAX_WAITING: Final = 10_000
-"""Channels with a state that waits for one watchtower, at about 1 KiB each."""
+"""Maximum queued channels per watchtower, at about 1 KiB each."""
 
 TIMEOUT_S: Final = 5.0
-"""Longest wait for a watchtower's answer, in seconds."""
+"""Request timeout."""
 
 MAX_PAUSE_S: Final = 60.0
-"""Longest pause before a state is submitted again, in seconds."""
+"""Maximum retry backoff."""
 
 MAX_ATTEMPTS: Final = 100
-"""How often a state is submitted to a watchtower that refuses it: for more than an
-hour. A watchtower does not know a channel before it is confirmed."""
+"""Attempts per rejected state: over an hour, as unconfirmed channels are rejected."""
 
 MAX_ANSWER_BYTES: Final = 1 << 16
-"""Largest part of an answer that is read."""
+"""Maximum number of response bytes to read."""
 
 _log: Final = logging.getLogger(__name__)
 _RETRIED: Final = frozenset(
@@ -51,20 +50,19 @@ _RETRIED: Final = frozenset(
 
 @dataclass(slots=True)
 class SubmissionCounts:
-    """How many states one watchtower accepted and refused."""
+    """Submission counters for one watchtower."""
 
     submitted: int = 0
     """Accepted states."""
 
     failures: int = 0
-    """Submissions without an answer."""
+    """Submissions that got no response."""
 
     dropped: int = 0
-    """States given up, because the watchtower is full or `MAX_WAITING` were waiting."""
+    """States dropped because the watchtower or the local queue was full."""
 
     refused: Counter[str] = field(default_factory=Counter)
-    """Refused submissions by the watchtower's reason; ``other`` if it is not a
-    `Refusal`. Includes states that are submitted again later."""
+    """Rejections by `Refusal` code (``other`` if unknown), including those later retried."""
 
 
 @dataclass(slots=True)
@@ -76,11 +74,9 @@ class _Submission:
 
 @final
 class WatchtowerClient:
-    """Submits the newest states of this peer's channels to its watchtowers.
+    """Client that submits this peer's latest channel states to its watchtowers.
 
-    Args:
-        urls: The watchtowers; each must have passed
-            `zerostate.payment.config.tower_url_problem`.
+    Each URL must have been validated with `zerostate.payment.config.tower_url_problem`.
     """
 
     def __init__(self, urls: Sequence[str]) -> None:
@@ -88,7 +84,7 @@ class WatchtowerClient:
 
     @property
     def counts(self) -> tuple[SubmissionCounts, ...]:
-        """How many states each watchtower accepted and refused."""
+        """Submission counters for each watchtower."""
         return tuple(submitter.counts for submitter in self._submitters)
 
     def submit(self, channel_id: ChannelId, state: bytes) -> None:
@@ -108,14 +104,14 @@ class WatchtowerClient:
 
 @final
 class _Submitter:
-    """The connection to one watchtower."""
+    """Submission queue for one watchtower."""
 
     def __init__(self, url: SplitResult) -> None:
         self.counts: Final = SubmissionCounts()
         self._url = url
         self._waiting: dict[ChannelId, _Submission] = {}
         self._woken = trio.Event()
-        self._pause_s = ROUND_S
+        self._backoff_s = ROUND_S
 
     def put(self, channel_id: ChannelId, state: bytes) -> None:
         if channel_id not in self._waiting and len(self._waiting) >= MAX_WAITING:
@@ -132,17 +128,17 @@ class _Submitter:
                 await self._round()
             except (OSError, http.client.HTTPException) as exc:
                 self.counts.failures += 1
-                if self._pause_s == ROUND_S:
+                if self._backoff_s == ROUND_S:
                     _log.warning("watchtower %s: %s", self._url.netloc, exc)
-                self._pause_s = min(2 * self._pause_s, MAX_PAUSE_S)
+                self._backoff_s = min(2 * self._backoff_s, MAX_PAUSE_S)
             else:
-                self._pause_s = ROUND_S
+                self._backoff_s = ROUND_S
             if self._waiting:
                 self._woken.set()
-            await trio.sleep(self._pause_s)
+            await trio.sleep(self._backoff_s)
 
     async def _round(self) -> None:
-        """Submit what is due; after an error it waits again, unless there is news."""
+        """Submit the due states; on error, requeue those that were not superseded."""
         now_s = trio.current_time()
         due = {
             channel_id: submission
@@ -161,13 +157,13 @@ class _Submitter:
                     due[channel_id].state,
                     abandon_on_cancel=True,  # type: ignore[call-arg]  # trio-typing stubs are older
                 )
-                self._handle_answer(channel_id, due.pop(channel_id), status, reason)
+                self._handle_response(channel_id, due.pop(channel_id), status, reason)
         finally:
             for channel_id, submission in due.items():
                 self._waiting.setdefault(channel_id, submission)
             connection.close()
 
-    def _handle_answer(
+    def _handle_response(
         self, channel_id: ChannelId, submission: _Submission, status: int, reason: str
     ) -> None:
         if status == HTTPStatus.OK:
@@ -181,14 +177,14 @@ class _Submitter:
         if submission.attempts >= MAX_ATTEMPTS:
             self.counts.dropped += 1
             _log.warning(
-                "watchtower %s refuses %s: %s",
+                "watchtower %s repeatedly rejected %s: %s",
                 self._url.netloc,
                 channel_id,
                 reason,
             )
             return
-        pause_s = min(ROUND_S * 2 ** min(submission.attempts, 8), MAX_PAUSE_S)
-        submission.not_before_s = trio.current_time() + pause_s
+        backoff_s = min(ROUND_S * 2 ** min(submission.attempts, 8), MAX_PAUSE_S)
+        submission.not_before_s = trio.current_time() + backoff_s
         self._waiting.setdefault(channel_id, submission)
 
 
@@ -202,7 +198,7 @@ def _connection(url: SplitResult) -> http.client.HTTPConnection:
 
 
 def _post(connection: http.client.HTTPConnection, state: bytes) -> tuple[int, str]:
-    """Submit one state; return the status and the watchtower's reason for a refusal."""
+    """Submit one state, and return the HTTP status and any rejection reason."""
     connection.request("POST", STATES_PATH, state, {"Content-Type": STATE_TYPE})
     response = connection.getresponse()
     body = response.read(MAX_ANSWER_BYTES)

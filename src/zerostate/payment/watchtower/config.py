@@ -15,13 +15,13 @@ from zerostate.payment.chain.config import (
 )
 
 MAX_CONFIG_BYTES: Final = 1 << 20
-"""Largest settings file that is read."""
+"""Maximum size of a settings file."""
 
 _MAX_PORT: Final = 65_535
 
 
 class WatchtowerConfig(BaseModel):
-    """Settings of a watchtower, read from a file in JSON or TOML.
+    """Watchtower settings, read from a JSON or TOML file.
 
     Unknown keys are errors.
     """
@@ -33,39 +33,37 @@ class WatchtowerConfig(BaseModel):
     0700) if missing."""
 
     chain: Annotated[dict[str, object], Field(repr=False)]
-    """How to reach the chain and how much to spend there, as in the settings of a node:
-    ``url``, ``contract``, ``chain_id`` (31337 by default), and the numbers of
+    """Chain connection and fee limits, as in a node's settings: ``url``, ``contract``,
+    ``chain_id`` (31337 by default), and the numeric fields of
     `zerostate.payment.chain.config.ChainConfig`."""
 
     passphrase_file: Path | None = None
-    """File with the passphrase of the encrypted key; only its owner may have access.
-    None takes ``ZEROSTATE_PAYMENT_PASSPHRASE``; without either, the key is not
-    encrypted."""
+    """File containing the key's passphrase; must be accessible only to its owner.
+    Defaults to ``ZEROSTATE_PAYMENT_PASSPHRASE``. If neither is set, the key is stored
+    unencrypted."""
 
     listen: str = "127.0.0.1:8480"
-    """Loopback address and port for submitting states; port 0 takes a free one. All
-    programs on this machine can submit states, which the watchtower pays to answer for,
-    and can block others with many connections. They can do nothing else."""
+    """Loopback address and port for state submissions; port 0 selects a free port. Any
+    local process can submit states, whose challenges the watchtower pays for, and can
+    block other clients by opening many connections. It has no other access."""
 
     max_channels: Annotated[int, Field(ge=1, le=1_000_000)] = 10_000
-    """Most watched channels; a state takes about 1 KiB on disk."""
+    """Maximum number of watched channels; each state uses about 1 KiB of disk."""
 
     max_channels_per_owner: Annotated[int, Field(ge=1, le=1_000_000)] = 1_000
-    """Most watched channels with one Ethereum address, so that nobody can fill the
-    watchtower alone."""
+    """Maximum watched channels per Ethereum address, so that one party cannot fill the store."""
 
     poll_s: Annotated[float, Field(gt=0, le=3600, allow_inf_nan=False)] = 1.0
-    """Time between two requests for events, in seconds; far less than any challenge
-    window."""
+    """Event polling interval, in seconds; must be far shorter than any challenge window."""
 
     service_name: Annotated[str, Field(min_length=1, max_length=128)] = "watchtower"
     """``service.name`` of the tower's spans."""
 
     otlp_endpoint: str | None = None
-    """Where spans are sent; None takes OTEL_EXPORTER_OTLP_ENDPOINT and its default."""
+    """OTLP endpoint for spans; defaults to OTEL_EXPORTER_OTLP_ENDPOINT or its default."""
 
     tracing: bool = True
-    """False: no spans are recorded."""
+    """Whether to record spans."""
 
     @field_validator("listen")
     @classmethod
@@ -75,7 +73,7 @@ class WatchtowerConfig(BaseModel):
 
     @property
     def address(self) -> tuple[str, int]:
-        """`listen`, parsed."""
+        """The host and port parsed from `listen`."""
         return _address(self.listen)
 
     @field_validator("chain")
@@ -88,12 +86,12 @@ class WatchtowerConfig(BaseModel):
 
     @property
     def chain_config(self) -> ChainConfig:
-        """`chain`, parsed; sent transactions are saved in `data_dir`."""
+        """The parsed `chain` settings, with the transaction journal in `data_dir`."""
         return chain_config(self.chain, self.data_dir)
 
     @property
     def chain_id(self) -> int:
-        """The id that the chain must have."""
+        """The expected chain id."""
         return chain_id(self.chain)
 
     @classmethod
@@ -101,7 +99,7 @@ class WatchtowerConfig(BaseModel):
         """Read the settings file `path`.
 
         Raises:
-            ConfigError: It cannot be read, or contains problems, which are listed.
+            ConfigError: The file is unreadable or invalid; lists every problem.
         """
         return read_model(cls, path, max_bytes=MAX_CONFIG_BYTES)
 

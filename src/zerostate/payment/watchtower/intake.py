@@ -1,11 +1,10 @@
-"""Receives states over HTTP on loopback, and accepts or refuses them.
+"""The watchtower's loopback HTTP API and state validation.
 
-``POST /v1/states`` takes one co-signed state as its body
-(``application/octet-stream``), and answers when it is on disk. ``GET /v1/status``
-reports what the watchtower has done.
+``POST /v1/states`` takes one co-signed state (``application/octet-stream``) and
+responds once it is persisted. ``GET /v1/status`` returns the watchtower's counters.
 
-A state is accepted if both parties signed it and the contract knows the channel. So it
-does not matter who submits it, and there are no accounts.
+A state is accepted if both parties signed it and its channel exists on chain, so
+submitters need no authentication.
 """
 
 import json
@@ -40,55 +39,53 @@ from zerostate.payment.watchtower.store import (
 )
 
 if TYPE_CHECKING:
-    # Every peer imports this to submit its states, and needs no watchtower settings.
+    # Every peer imports this module, but only watchtowers need the settings model.
     from zerostate.payment.watchtower.config import WatchtowerConfig
 
 _log: Final = logging.getLogger(__name__)
 
 STATES_PATH: Final = "/v1/states"
-"""Path for submitting states."""
 
 STATUS_PATH: Final = "/v1/status"
-"""Path of the watchtower's status."""
 
 STATE_TYPE: Final = "application/octet-stream"
 """Content type of a state."""
 
 
 class Refusal(StrEnum):
-    """Why a state was refused."""
+    """Reason for rejecting a state."""
 
     NOT_PROVEN = "not_proven"
     """Malformed, or not signed by both parties."""
 
     OTHER_CHAIN = "other_chain"
-    """For another chain or contract than the watchtower's."""
+    """The state is for a different chain or contract."""
 
     UNKNOWN_CHANNEL = "unknown_channel"
-    """The contract does not know the channel yet."""
+    """The channel does not exist on chain yet."""
 
     OTHER_PARTIES = "other_parties"
-    """The contract has the channel with another payer or payee."""
+    """The on-chain channel has a different payer or payee."""
 
     SETTLED = "settled"
     """The channel is settled."""
 
     STALE = "stale"
-    """The watchtower or the contract knows this state or a newer one."""
+    """The watchtower or the contract already has this nonce or a higher one."""
 
     FULL = "full"
-    """The watchtower has reached its limit of channels."""
+    """The watchtower's channel limit is reached."""
 
     OWNER_FULL = "owner_full"
-    """It has reached its limit of channels for one of the parties."""
+    """The channel limit for one of the parties is reached."""
 
     UNAVAILABLE = "unavailable"
-    """The chain or the disk does not answer; try again later."""
+    """The chain or the store is unavailable; retry later."""
 
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """The answer to a submitted state."""
+    """The result of a state submission."""
 
     refusal: Refusal | None
     detail: str = ""
@@ -107,22 +104,19 @@ STATUS_OF: Final = {
     Refusal.OWNER_FULL: HTTPStatus.INSUFFICIENT_STORAGE,
     Refusal.UNAVAILABLE: HTTPStatus.SERVICE_UNAVAILABLE,
 }
-"""HTTP status of each refusal."""
+"""HTTP status for each rejection reason."""
 
 
 @final
 class Intake:
-    """Accepts states.
+    """Validator that stores submitted states.
 
     Args:
-        chain: Must know the channels.
-        store: Stores the states.
-        config: The limits.
         on_kept: Called with each channel that has a newer state; must not block.
 
     Attributes:
         kept: Number of newer states accepted.
-        refused: Number of states refused, by reason.
+        refused: Number of rejected states, by reason.
     """
 
     def __init__(
@@ -141,44 +135,48 @@ class Intake:
         self._locks = KeyedLocks()
 
     async def accept(self, data: bytes) -> Answer:
-        """Save the state in `data` if it is proven and newer; then it is on disk.
+        """Durably store the state in `data` if it is valid and newer.
 
-        Repeating the newest state is accepted and changes nothing. Invalid data, and a
-        chain or disk that does not answer, lead to a refusal, not an error.
+        Resubmitting the latest state succeeds without effect. Invalid data and chain or
+        store failures are returned as rejections, not raised.
         """
-        answer = await self._judge(data)
-        if answer.refusal is not None:
-            self.refused[answer.refusal] += 1
-            _log.info("refused a state: %s: %s", answer.refusal, answer.detail)
-        return answer
+        result = await self._validate_and_store(data)
+        if result.refusal is not None:
+            self.refused[result.refusal] += 1
+            _log.info("rejected a state: %s: %s", result.refusal, result.detail)
+        return result
 
-    async def _judge(self, data: bytes) -> Answer:
+    async def _validate_and_store(self, data: bytes) -> Answer:
         if len(data) > MAX_STATE_BYTES:
             return Answer(
-                Refusal.NOT_PROVEN, f"{len(data)} bytes; the limit is {MAX_STATE_BYTES}"
+                Refusal.NOT_PROVEN,
+                f"state has {len(data)} bytes; the limit is {MAX_STATE_BYTES}",
             )
         try:
             evidence = verify_cosigned(data)
         except EvidenceError as exc:
             return Answer(Refusal.NOT_PROVEN, str(exc))
         terms = evidence.terms
-        ours = self._chain.chain_id, self._chain.contract
-        if (terms.chain_id, terms.contract) != ours:
+        expected = self._chain.chain_id, self._chain.contract
+        if (terms.chain_id, terms.contract) != expected:
             return Answer(
-                Refusal.OTHER_CHAIN, f"this tower watches {ours[1]} on chain {ours[0]}"
+                Refusal.OTHER_CHAIN,
+                f"this tower watches {expected[1]} on chain {expected[0]}",
             )
         try:
             async with self._locks.hold(evidence.channel_id):
-                return await self._keep(evidence, data)
+                return await self._store_if_newer(evidence, data)
         except (ChainError, StoreError, PaymentError) as exc:
             # PaymentError: too many submissions wait for this channel.
             return Answer(Refusal.UNAVAILABLE, str(exc))
 
-    async def _keep(self, evidence: ChannelStateEvidence, data: bytes) -> Answer:
+    async def _store_if_newer(
+        self, evidence: ChannelStateEvidence, data: bytes
+    ) -> Answer:
         channel_id, nonce = evidence.channel_id, evidence.update.nonce
         known = await self._store.get(channel_id)
         if known is None:
-            refusal = _of_chain(
+            refusal = _check_on_chain(
                 evidence, await self._chain.channel(channel_id, depth=NEWEST)
             )
             if refusal is not None:
@@ -186,7 +184,7 @@ class Intake:
         elif known.nonce >= nonce:
             if known.state == data:
                 return Answer(None, channel_id=channel_id, nonce=nonce)
-            return Answer(Refusal.STALE, f"state {known.nonce} is known already")
+            return Answer(Refusal.STALE, f"state {known.nonce} is already known")
         admission = await self._store.keep(
             WatchedChannel(
                 channel_id,
@@ -209,17 +207,17 @@ class Intake:
         if admission is Admission.FULL:
             return Answer(
                 Refusal.FULL,
-                f"{self._config.max_channels} channels are watched already",
+                f"limit of {self._config.max_channels} watched channels reached",
             )
-        most = self._config.max_channels_per_owner
+        limit = self._config.max_channels_per_owner
         return Answer(
-            Refusal.OWNER_FULL, f"{most} channels of one party are watched already"
+            Refusal.OWNER_FULL, f"limit of {limit} watched channels per party reached"
         )
 
 
 @final
 class TowerServer(LoopbackServer):
-    """Serves one intake from threads; that runs in the loop that creates this.
+    """Threaded HTTP server for an `Intake`, which runs in the creating event loop.
 
     Raises:
         ConfigError: `host` is not a loopback address.
@@ -266,14 +264,14 @@ class _Handler(LoopbackHandler):
         if refusal is not None:
             self.reply(refusal, ends=True)
             return
-        answer = self.server.accept(self.read_body())
-        if answer.refusal is None:
+        result = self.server.accept(self.read_body())
+        if result.refusal is None:
             self._reply_json(
-                HTTPStatus.OK, {"channel_id": answer.channel_id, "nonce": answer.nonce}
+                HTTPStatus.OK, {"channel_id": result.channel_id, "nonce": result.nonce}
             )
             return
-        error = {"code": answer.refusal, "message": answer.detail}
-        self._reply_json(STATUS_OF[answer.refusal], {"error": error})
+        error = {"code": result.refusal, "message": result.detail}
+        self._reply_json(STATUS_OF[result.refusal], {"error": error})
 
     def do_GET(self) -> None:  # noqa: N802  # the name that http.server looks for
         if not self.names_loopback():
@@ -283,18 +281,18 @@ class _Handler(LoopbackHandler):
         else:
             self._reply_json(HTTPStatus.OK, self.server.status())
 
-    def _reply_json(self, status: HTTPStatus, answer: dict[str, object]) -> None:
-        self.reply(status, json.dumps(answer).encode())
+    def _reply_json(self, status: HTTPStatus, body: dict[str, object]) -> None:
+        self.reply(status, json.dumps(body).encode())
 
     @override
     def log_error(self, format: str, *args: object) -> None:
         self.log_message(format, *args)
 
 
-def _of_chain(
+def _check_on_chain(
     evidence: ChannelStateEvidence, on_chain: OnChainChannel
 ) -> Answer | None:
-    """Return why a state is worthless, given the contract's channel; None if it is not."""
+    """Check a state against its on-chain channel; return a rejection or None."""
     if on_chain.status is ChannelStatus.UNKNOWN:
         return Answer(
             Refusal.UNKNOWN_CHANNEL,
@@ -306,17 +304,15 @@ def _of_chain(
     if (on_chain.payer, on_chain.payee) != signers:
         return Answer(
             Refusal.OTHER_PARTIES,
-            f"the contract has {evidence.channel_id} with other parties",
+            f"{evidence.channel_id} has different parties on the chain",
         )
     if on_chain.nonce >= evidence.update.nonce:
-        return Answer(
-            Refusal.STALE, f"the contract knows state {on_chain.nonce} already"
-        )
+        return Answer(Refusal.STALE, f"the contract already has state {on_chain.nonce}")
     return None
 
 
 def _payee(evidence: ChannelStateEvidence) -> EthAddress:
     address = evidence.terms.payee_address
     if address is None:
-        raise ValueError("a verified state names the payee's address")
+        raise ValueError("verified state has no payee address")
     return address

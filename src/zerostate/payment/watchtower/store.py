@@ -1,7 +1,7 @@
-"""The states that a watchtower holds, in SQLite.
+"""SQLite store for the watchtower.
 
-It has the newest co-signed state of each channel, and the blocks whose events were
-handled. Each call is one transaction, and on disk when it returns.
+It contains each channel's latest co-signed state and the event follower's checkpoints.
+Each call is one transaction, durable on return.
 """
 
 import sqlite3
@@ -26,8 +26,7 @@ from zerostate.ids import ChannelId
 from zerostate.payment.chain import BlockHash, BlockRef
 
 KEPT_BLOCKS: Final = 512
-"""Blocks that are remembered, to continue from after a reorganisation: an hour and a half
-of Ethereum."""
+"""Checkpoints retained for resuming after a reorg: about 90 minutes on Ethereum."""
 
 _VERSION_1: Final = (
     """
@@ -45,8 +44,7 @@ _VERSION_1: Final = (
     "CREATE INDEX channels_in_phase ON channels (phase)",
     "CREATE TABLE blocks (number INTEGER PRIMARY KEY, hash TEXT NOT NULL) STRICT",
 )
-SCHEMA: Final = Schema("watchtower's states", (_VERSION_1,))
-"""The file's schema."""
+SCHEMA: Final = Schema("watchtower store", (_VERSION_1,))
 
 T = TypeVar("T")
 
@@ -60,7 +58,7 @@ class Phase(StrEnum):
 
 
 class Admission(StrEnum):
-    """Whether a channel is watched, or which limit prevents it."""
+    """Result of admitting a channel: accepted, or the limit that was reached."""
 
     ADMITTED = "admitted"
     FULL = "full"
@@ -69,24 +67,24 @@ class Admission(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class WatchedChannel:
-    """The newest state of one channel."""
+    """The latest state of a watched channel."""
 
     channel_id: ChannelId
     payer: EthAddress
     payee: EthAddress
     nonce: int
     state: bytes
-    """As it was submitted, and verified then."""
+    """The encoded state, verified on submission."""
 
     phase: Phase
 
 
 @final
 class TowerStore:
-    """The watchtower's file. Every method runs in a worker thread.
+    """The watchtower's database. I/O runs in a worker thread.
 
-    If the disk fails, every method raises StoreUnavailableError and changes nothing.
-    Cancellation: a call that has started is finished, and its effect stays.
+    On disk failure, every method raises StoreUnavailableError and has no effect.
+    Cancellation: a call that has started runs to completion and takes effect.
     """
 
     def __init__(self, connection: sqlite3.Connection) -> None:
@@ -98,7 +96,7 @@ class TowerStore:
         """Open the store at `path`; create it if it does not exist.
 
         Raises:
-            ConfigError: A newer version of this program wrote it.
+            ConfigError: The store was written by a newer version.
             StoreLockedError: Another watchtower has it open.
             StoreCorruptError: It is not a watchtower's store.
             StoreUnavailableError: The disk failed.
@@ -106,12 +104,12 @@ class TowerStore:
         return cls(await trio.to_thread.run_sync(open_database, path, SCHEMA))
 
     async def close(self) -> None:
-        """Close the store; calling this again does nothing."""
+        """Close the store. Idempotent."""
         with trio.CancelScope(shield=True):
             await self._run(lambda connection: connection.close())
 
     async def get(self, channel_id: ChannelId) -> WatchedChannel | None:
-        """Return the newest state of a channel, if there is one."""
+        """Return a channel's latest state, if any."""
         query = (
             "SELECT channel_id, payer, payee, nonce, state, phase FROM channels "
             "WHERE channel_id = ?"
@@ -138,7 +136,7 @@ class TowerStore:
         )
         values = channel_id, limit
         rows = await self._run(lambda conn: conn.execute(query, values).fetchall())
-        return tuple(ChannelId(str(found)) for (found,) in rows)
+        return tuple(ChannelId(str(row_id)) for (row_id,) in rows)
 
     async def count(self) -> int:
         """Return the number of watched channels."""
@@ -148,12 +146,12 @@ class TowerStore:
     async def keep(
         self, watched: WatchedChannel, *, max_channels: int, max_per_owner: int
     ) -> Admission:
-        """Save a state, which replaces an older one of its channel.
+        """Save a state, replacing any older one for its channel.
 
         The limits apply to new channels, and are checked in the same transaction.
         """
         return await self._run(
-            lambda conn: _keep(conn, watched, max_channels, max_per_owner)
+            lambda conn: _upsert(conn, watched, max_channels, max_per_owner)
         )
 
     async def forget(self, channel_id: ChannelId) -> None:
@@ -164,24 +162,24 @@ class TowerStore:
     async def set_phases(
         self, phases: Iterable[tuple[ChannelId, Phase]]
     ) -> frozenset[ChannelId]:
-        """Save the status of several channels; return those of them that are watched."""
+        """Update the phases of several channels, and return those that are watched."""
         seen = tuple(phases)
         if not seen:
             return frozenset()
         return await self._run(lambda conn: _set_phases(conn, seen))
 
     async def newest(self) -> BlockRef | None:
-        """Return the newest block whose events were handled; None at the first start."""
+        """Return the latest checkpoint, or None on first start."""
         query = "SELECT number, hash FROM blocks ORDER BY number DESC LIMIT 1"
         row = await self._run(lambda conn: conn.execute(query).fetchone())
         return None if row is None else BlockRef(int(row[0]), BlockHash(str(row[1])))
 
     async def advance(self, block: BlockRef) -> None:
-        """Add `block`, which becomes the newest."""
+        """Add `block` as the latest checkpoint."""
         await self._run(lambda conn: _advance(conn, block))
 
     async def rewind(self, blocks: int, /) -> None:
-        """Forget the newest `blocks`."""
+        """Discard the latest `blocks` checkpoints."""
         query = (
             "DELETE FROM blocks WHERE number IN "
             "(SELECT number FROM blocks ORDER BY number DESC LIMIT ?)"
@@ -196,14 +194,14 @@ class TowerStore:
         return await trio.to_thread.run_sync(locked)
 
 
-def _keep(
+def _upsert(
     connection: sqlite3.Connection,
     watched: WatchedChannel,
     max_channels: int,
     max_per_owner: int,
 ) -> Admission:
     with transaction(connection):
-        done = connection.execute(
+        updated = connection.execute(
             "UPDATE channels SET nonce = ?, state = ? "
             "WHERE channel_id = ? AND nonce < ?",
             (watched.nonce, watched.state, watched.channel_id, watched.nonce),
@@ -211,10 +209,10 @@ def _keep(
         known = connection.execute(
             "SELECT 1 FROM channels WHERE channel_id = ?", (watched.channel_id,)
         )
-        if done.rowcount or known.fetchone():
+        if updated.rowcount or known.fetchone():
             return Admission.ADMITTED
-        ((in_all,),) = connection.execute("SELECT count(*) FROM channels")
-        if in_all >= max_channels:
+        ((total,),) = connection.execute("SELECT count(*) FROM channels")
+        if total >= max_channels:
             return Admission.FULL
         for owner in (watched.payer, watched.payee):
             ((count,),) = connection.execute(
@@ -266,7 +264,7 @@ def _row(row: tuple[object, ...]) -> WatchedChannel:
     channel_id, payer, payee, nonce, state, phase = row
     if not isinstance(state, bytes):
         raise StoreCorruptError(
-            "a state in the watchtower's store is not a byte string"
+            f"corrupt watchtower state: expected bytes, got {type(state).__name__}"
         )
     return WatchedChannel(
         ChannelId(str(channel_id)),

@@ -1,7 +1,7 @@
-"""Follows the chain, and answers stale closes.
+"""The watchtower's chain follower, which challenges stale closes.
 
-Events only say which channel to look at. It is read from the chain before anything is
-sent. So an event that is repeated, late or missing after a reorganisation does no harm.
+Events are only hints: a channel is always read from the contract before anything is
+sent, so duplicate, late or missing events after a reorg are harmless.
 """
 
 import logging
@@ -31,72 +31,68 @@ from zerostate.payment.tracing import PaymentTracer
 from zerostate.payment.watchtower.store import Phase, TowerStore, WatchedChannel
 
 MAX_CONCURRENT: Final = 256
-"""Channels that are read, and answers that wait for their confirmation,
-concurrently."""
+"""Maximum concurrent channel inspections, including challenges awaiting confirmation."""
 
 LOOK_AGAIN_S: Final = 60.0
-"""Time between two checks of all channels that are being closed, in seconds, regardless
-of events."""
+"""Interval for rechecking all closing channels, regardless of events."""
 
 LOOK_AT_OPEN_S: Final = 600.0
-"""Shortest time between two checks of an open channel without news, in seconds. A node
-may omit an event, and challenge windows take hours."""
+"""Minimum interval for rechecking idle open channels, in case a node omitted an event.
+
+Challenge windows last for hours, so this can be long.
+"""
 
 OPEN_PER_TURN: Final = 32
-"""Most such channels in one turn, so that news does not wait for them."""
+"""Maximum idle channels rechecked per tick, so that they do not delay new events."""
 
 FIRST_PAUSE_S: Final = 1.0
-"""Pause after the first error with a channel, in seconds. It doubles with each further
-error."""
+"""Initial backoff after an error on a channel; doubles with each further error."""
 
 MAX_PAUSE_S: Final = 15.0
-"""Longest such pause, in seconds; far shorter than a useful challenge window."""
+"""Maximum backoff; far shorter than any practical challenge window."""
 
 BEHIND_PAUSES_S: Final = (1.0, 2.0, 4.0, 8.0)
-"""Pauses before a channel is read again that is open although an event says otherwise,
-in seconds. Several nodes may answer for one address, some of them a few blocks behind.
-After a reorganisation, the channel may be open again."""
+"""Delays between rereads of a channel that is still open despite a close event.
+
+A load-balanced node may lag by a few blocks, or a reorg may have undone the close.
+"""
 
 _log: Final = logging.getLogger(__name__)
 
 
 @dataclass(slots=True)
-class Due:
-    """When to look at a channel."""
+class _Inspection:
+    """A scheduled channel inspection."""
 
     at_s: float
     """Earliest time, by trio's clock."""
 
-    pause_s: float = FIRST_PAUSE_S
+    backoff_s: float = FIRST_PAUSE_S
 
 
 @dataclass(slots=True)
 class WatchCounts:
-    """What the watchtower has done."""
+    """Watchtower counters."""
 
     answered: int = 0
-    """Stale closes answered with a newer state, which is confirmed."""
+    """Stale closes with a confirmed challenge."""
 
     missed: int = 0
     """Stale closes that were noticed too late."""
 
     failures: int = 0
-    """Failed attempts; each is logged and repeated."""
+    """Failed attempts; each is logged and retried."""
 
     reorganisations: int = 0
-    """How often the chain dropped blocks whose events were read."""
+    """Reorgs that dropped blocks already read."""
 
     followed_block: int = 0
-    """The newest block whose events were read."""
+    """The latest block whose events were read."""
 
 
 @final
 class Watcher:
-    """Answers stale closes of the channels in the store.
-
-    Attributes:
-        counts: What it has done.
-    """
+    """Chain watcher that challenges stale closes of the stored channels."""
 
     def __init__(
         self,
@@ -112,8 +108,8 @@ class Watcher:
         self._store = store
         self._tracer = tracer
         self._poll_s = poll_s
-        self._due: dict[ChannelId, Due] = {}
-        self._looking: set[ChannelId] = set()
+        self._due: dict[ChannelId, _Inspection] = {}
+        self._inspecting: set[ChannelId] = set()
         self._missed: set[ChannelId] = set()
         self._is_failing = False
         self._follower: Final = Follower(store)
@@ -122,11 +118,11 @@ class Watcher:
         self._last_open = ChannelId("")
 
     def look_at(self, channel_id: ChannelId) -> None:
-        """Look at a channel soon, because of a newer state or an event."""
-        self._due[channel_id] = Due(trio.current_time())
+        """Schedule an inspection of a channel after a newer state or an event."""
+        self._due[channel_id] = _Inspection(trio.current_time())
 
     async def run(self) -> None:
-        """Watch until cancelled. Transactions that were sent by then stay sent.
+        """Watch until cancelled. Cancellation does not withdraw sent transactions.
 
         Raises:
             StoreCorruptError: The store is damaged.
@@ -135,7 +131,7 @@ class Watcher:
             while True:
                 is_behind = False
                 try:
-                    await self._look_again()
+                    await self._schedule_periodic()
                     is_behind = await self._follow()
                 except (ChainError, StoreUnavailableError) as exc:
                     self._follow_failed(exc)
@@ -146,32 +142,32 @@ class Watcher:
                 await trio.sleep(0 if is_behind else self._poll_s)
 
     async def _is_node_reachable(self) -> bool:
-        """Whether the node answers at all; it may only refuse to return events."""
+        """Return whether the node responds at all; it may reject only log queries."""
         try:
             await self._chain.head()
         except ChainError:
             return False
         return True
 
-    async def _look_again(self) -> None:
-        """Look at the channels that are due regardless of events."""
+    async def _schedule_periodic(self) -> None:
+        """Schedule the periodic inspections that do not depend on events."""
         now_s = trio.current_time()
         if now_s >= self._open_at_s and len(self._due) < OPEN_PER_TURN:
-            some = await self._store.open_after(self._last_open, limit=OPEN_PER_TURN)
-            for channel_id in some:
-                self._due.setdefault(channel_id, Due(now_s))
-            self._last_open = some[-1] if some else ChannelId("")
-            if not some:
+            batch = await self._store.open_after(self._last_open, limit=OPEN_PER_TURN)
+            for channel_id in batch:
+                self._due.setdefault(channel_id, _Inspection(now_s))
+            self._last_open = batch[-1] if batch else ChannelId("")
+            if not batch:
                 self._open_at_s = now_s + LOOK_AT_OPEN_S
         if now_s >= self._closing_at_s:
-            await self._look_at_all(Phase.CLOSING, Phase.SETTLED)
+            await self._schedule_all(Phase.CLOSING, Phase.SETTLED)
             self._closing_at_s = now_s + LOOK_AGAIN_S
 
     async def _follow(self) -> bool:
-        """Handle new events; return whether there may be more of them."""
+        """Handle new events, and return whether more may be waiting."""
         if await self._follower.start(self._chain):
             # States may have been submitted before.
-            await self._look_at_all(*Phase)
+            await self._schedule_all(*Phase)
         is_newest = await self._follower.follow(self._chain, self._handle)
         if self._follower.block is not None:
             self.counts.followed_block = self._follower.block.number
@@ -187,50 +183,52 @@ class Watcher:
         return True
 
     async def _recover(self) -> None:
-        """Look again at everything that a reorganisation may have changed."""
+        """Reinspect every channel that a reorg may have affected."""
         losses = self._follower.losses
         is_lost = losses != self._recovered_losses
-        await self._look_at_all(*(Phase if is_lost else (Phase.CLOSING, Phase.SETTLED)))
+        await self._schedule_all(
+            *(Phase if is_lost else (Phase.CLOSING, Phase.SETTLED))
+        )
         self._recovered_losses = losses
         for tx_hash in await self._chain.vanished():
-            _log.warning("%s was dropped from the chain and sent again", tx_hash)
+            _log.warning("resent %s, which was dropped by a reorg", tx_hash)
 
-    async def _look_at_all(self, *phases: Phase) -> None:
+    async def _schedule_all(self, *phases: Phase) -> None:
         for channel_id in await self._store.in_phases(*phases):
-            self._due.setdefault(channel_id, Due(trio.current_time()))
+            self._due.setdefault(channel_id, _Inspection(trio.current_time()))
 
     def _start(self, nursery: trio.Nursery) -> None:
         now_s = trio.current_time()
         for channel_id, due in list(self._due.items()):
-            if len(self._looking) >= MAX_CONCURRENT:
+            if len(self._inspecting) >= MAX_CONCURRENT:
                 return
-            if due.at_s <= now_s and channel_id not in self._looking:
+            if due.at_s <= now_s and channel_id not in self._inspecting:
                 del self._due[channel_id]
-                self._looking.add(channel_id)
-                nursery.start_soon(self._look, channel_id, due)
+                self._inspecting.add(channel_id)
+                nursery.start_soon(self._inspect, channel_id, due)
 
-    async def _look(self, channel_id: ChannelId, due: Due) -> None:
+    async def _inspect(self, channel_id: ChannelId, due: _Inspection) -> None:
         try:
-            await self._look_once(channel_id)
+            await self._inspect_once(channel_id)
         except (ChainError, StoreUnavailableError) as exc:
             self.counts.failures += 1
             _log.warning("%s could not be protected: %s", channel_id, exc)
-            again = Due(
-                trio.current_time() + due.pause_s, min(2 * due.pause_s, MAX_PAUSE_S)
+            retry = _Inspection(
+                trio.current_time() + due.backoff_s, min(2 * due.backoff_s, MAX_PAUSE_S)
             )
-            self._due.setdefault(channel_id, again)
+            self._due.setdefault(channel_id, retry)
         finally:
-            self._looking.discard(channel_id)
+            self._inspecting.discard(channel_id)
 
-    async def _look_once(self, channel_id: ChannelId) -> None:
+    async def _inspect_once(self, channel_id: ChannelId) -> None:
         watched = await self._store.get(channel_id)
         if watched is None:
             return
-        on_chain = await self._newest(watched)
+        on_chain = await self._read_channel(watched)
         if on_chain.status is ChannelStatus.CLOSING:
             await self._save_phase(watched, Phase.CLOSING)
             if on_chain.nonce < watched.nonce:
-                await self._answer(watched, on_chain)
+                await self._challenge(watched, on_chain)
         elif on_chain.status is ChannelStatus.SETTLED:
             await self._save_phase(watched, Phase.SETTLED)
             confirmed = await self._chain.channel(channel_id)
@@ -240,20 +238,22 @@ class Watcher:
         else:
             await self._save_phase(watched, Phase.OPEN)
 
-    async def _newest(self, watched: WatchedChannel) -> OnChainChannel:
-        """Return a channel as the contract knows it; ask again if events disagree."""
-        for pause_s in BEHIND_PAUSES_S:
+    async def _read_channel(self, watched: WatchedChannel) -> OnChainChannel:
+        """Read a channel from the contract, retrying if it contradicts the events."""
+        for backoff_s in BEHIND_PAUSES_S:
             on_chain = await self._chain.channel(watched.channel_id, depth=NEWEST)
             is_open = on_chain.status is ChannelStatus.OPEN
             if not (is_open and watched.phase is Phase.CLOSING):
                 return on_chain
-            await trio.sleep(pause_s)
+            await trio.sleep(backoff_s)
         return await self._chain.channel(watched.channel_id, depth=NEWEST)
 
-    async def _answer(self, watched: WatchedChannel, on_chain: OnChainChannel) -> None:
+    async def _challenge(
+        self, watched: WatchedChannel, on_chain: OnChainChannel
+    ) -> None:
         head = await self._chain.head()
         if head.timestamp_s >= on_chain.deadline_s:
-            self._too_late(watched, on_chain)
+            self._record_missed(watched, on_chain)
             return
         with self._tracer.trace_dispute(
             watched.channel_id, closing_nonce=on_chain.nonce, nonce=watched.nonce
@@ -262,7 +262,7 @@ class Watcher:
             receipt = await self._account.challenge(watched.channel_id, state)
         self.counts.answered += 1
         _log.warning(
-            "%s: the close by state %d was answered by state %d in %s",
+            "%s: close with state %d was challenged with state %d in %s",
             watched.channel_id,
             on_chain.nonce,
             watched.nonce,
@@ -273,13 +273,13 @@ class Watcher:
         if watched.phase is not phase:
             await self._store.set_phases([(watched.channel_id, phase)])
 
-    def _too_late(self, watched: WatchedChannel, on_chain: OnChainChannel) -> None:
+    def _record_missed(self, watched: WatchedChannel, on_chain: OnChainChannel) -> None:
         if watched.channel_id in self._missed:
             return
         self._missed.add(watched.channel_id)
         self.counts.missed += 1
         _log.error(
-            "%s: closed by state %d; state %d is too late, the window ended at %d",
+            "%s: closed with state %d; too late to challenge with state %d, the window ended at %d",
             watched.channel_id,
             on_chain.nonce,
             watched.nonce,
@@ -289,7 +289,7 @@ class Watcher:
     def _follow_failed(self, exc: Exception) -> None:
         self.counts.failures += 1
         if not self._is_failing:
-            _log.warning("the chain cannot be followed now: %s", exc)
+            _log.warning("cannot follow the chain: %s", exc)
         self._is_failing = True
 
 

@@ -1,6 +1,6 @@
-"""Access to the chain by JSON-RPC. Only this package imports web3.
+"""JSON-RPC chain backend; the only package that imports web3.
 
-Importing it takes up to two seconds, so `zerostate.payment.chain.account` does it when
+The import takes up to two seconds, so `zerostate.payment.chain.account` defers it until
 a chain is first used.
 """
 

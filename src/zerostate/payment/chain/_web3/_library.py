@@ -1,9 +1,8 @@
-"""Loads web3 without eth_keyfile and aiohttp, which take half of its loading time.
+"""Import web3 with eth_keyfile and aiohttp stubbed out, which halves its import time.
 
-eth_keyfile encrypts keys of accounts, and loads pairings of BLS12-381 for those of
-validators. We do not use it: our keys are in `zerostate.evidence.ethereum`, and their
-encryption in `zerostate.payment.keys.keystore`. web3 needs aiohttp for asynchronous
-providers, and ours is synchronous.
+eth_keyfile encrypts account keys and loads BLS12-381 pairings for validator keys; we
+use `zerostate.evidence.ethereum` and `zerostate.payment.keys.keystore` instead. web3
+needs aiohttp only for asynchronous providers, and ours is synchronous.
 """
 
 from typing import Literal, NoReturn
@@ -11,15 +10,15 @@ from typing import Literal, NoReturn
 from zerostate._base.stub_imports import Unused, standing_in
 
 
-def _not_ours(*_arguments: object, **_options: object) -> NoReturn:
+def _unsupported(*_arguments: object, **_options: object) -> NoReturn:
     raise NotImplementedError(
-        "web3 has no keys here; see zerostate.payment.keys.keystore"
+        "eth_keyfile is stubbed out; use zerostate.payment.keys.keystore"
     )
 
 
 _KEYFILE = {
-    "create_keyfile_json": _not_ours,
-    "decode_keyfile_json": _not_ours,
+    "create_keyfile_json": _unsupported,
+    "decode_keyfile_json": _unsupported,
     "KDFType": Literal["pbkdf2", "scrypt"],
 }
 

@@ -1,4 +1,4 @@
-"""Encodes calls of the contract, and decodes its results and events."""
+"""ABI encoding of contract calls, and decoding of results and events."""
 
 from collections.abc import Callable, Sequence
 from typing import Any, Final, final
@@ -48,7 +48,7 @@ _FACTS: Final[dict[str, Callable[..., ChainFact]]] = {
 
 @final
 class ContractAbi:
-    """The binary interface of the committed contract."""
+    """ABI codec for the bundled channel contract."""
 
     def __init__(self) -> None:
         self._calls: dict[str, tuple[bytes, list[str]]] = {}
@@ -57,33 +57,25 @@ class ContractAbi:
             inputs = [item["type"] for item in entry["inputs"]]
             signature = keccak256(f"{entry['name']}({','.join(inputs)})".encode())
             if entry["type"] == "event":
-                marks = [bool(item["indexed"]) for item in entry["inputs"]]
-                fields = list(zip(inputs, marks, strict=True))
+                indexed = [bool(item["indexed"]) for item in entry["inputs"]]
+                fields = list(zip(inputs, indexed, strict=True))
                 self._events[signature] = (entry["name"], fields)
             elif entry["type"] == "function":
                 self._calls[entry["name"]] = (signature[:_SELECTOR_BYTES], inputs)
 
     def call(self, name: str, *values: object) -> bytes:
-        """Return the data of a call to the function `name`."""
+        """Return the calldata for the function `name`."""
         selector, types = self._calls[name]
         return selector + encode(types, values)
 
     def number(self, output: bytes) -> int:
-        """Decode the result of a function that returns a number.
-
-        Raises:
-            ChainError: It is something else.
-        """
-        (number,) = _decoded(("uint256",), output)
+        """Decode a ``uint256`` result, or raise `ChainError`."""
+        (number,) = _decode(("uint256",), output)
         return int(number)
 
     def channel(self, channel_id: ChannelId, output: bytes) -> OnChainChannel:
-        """Decode the result of ``channels``.
-
-        Raises:
-            ChainError: It is something else.
-        """
-        payer, payee, *numbers = _decoded(_CHANNEL, output)
+        """Decode the result of ``channels``, or raise `ChainError`."""
+        payer, payee, *numbers = _decode(_CHANNEL, output)
         dep_a, dep_b, wd_a, wd_b, nonce, net, window, deadline, status = numbers
         return OnChainChannel(
             channel_id=channel_id,
@@ -106,16 +98,22 @@ class ContractAbi:
         Raises:
             ChainError: It is not an event of this contract.
         """
-        found = self._events.get(log.topics[0]) if log.topics else None
-        if found is None:
-            raise ChainError(f"{log.tx_hash}: an event that the contract does not have")
-        name, fields = found
-        indexed = [kind for kind, mark in fields if mark]
-        rest = iter(_decoded([kind for kind, mark in fields if not mark], log.data))
+        definition = self._events.get(log.topics[0]) if log.topics else None
+        if definition is None:
+            raise ChainError(f"{log.tx_hash}: log does not match any contract event")
+        name, fields = definition
+        indexed = [kind for kind, is_indexed in fields if is_indexed]
+        rest = iter(
+            _decode([kind for kind, is_indexed in fields if not is_indexed], log.data)
+        )
         if len(log.topics) != len(indexed) + 1:
-            raise ChainError(f"{log.tx_hash}: {name} with {len(log.topics)} topics")
-        topics = iter(_decoded(indexed, b"".join(log.topics[1:])))
-        values = [next(topics) if mark else next(rest) for _, mark in fields]
+            raise ChainError(
+                f"{log.tx_hash}: {name} has {len(log.topics)} topics, expected {len(indexed) + 1}"
+            )
+        topics = iter(_decode(indexed, b"".join(log.topics[1:])))
+        values = [
+            next(topics) if is_indexed else next(rest) for _, is_indexed in fields
+        ]
         return ChainEvent(_fact(name, values), log.block, log.tx_hash, log.index)
 
 
@@ -128,8 +126,8 @@ def _id(raw: bytes) -> ChannelId:
     return ChannelId("0x" + raw.hex())
 
 
-def _decoded(types: Sequence[str], data: bytes) -> tuple[Any, ...]:
+def _decode(types: Sequence[str], data: bytes) -> tuple[Any, ...]:
     try:
         return decode(types, data)
     except DecodingError as exc:
-        raise ChainError(f"the contract's answer makes no sense: {exc}") from exc
+        raise ChainError(f"cannot decode contract response: {exc}") from exc

@@ -1,4 +1,4 @@
-"""Implements `Chain` with a node, a journal and a sender."""
+"""`Chain` implementation built on an RPC node, a journal and a transaction sender."""
 
 import logging
 from collections.abc import AsyncIterator
@@ -38,15 +38,14 @@ from zerostate.payment.contract.signing import channel_id_bytes
 from zerostate.units import Minor
 
 BEHIND_PAUSES_S: Final = (0.2, 0.6, 1.8)
-"""Pauses before a node is asked again for a missing block, in seconds. Several nodes
-may answer for one address, and one of them may be behind."""
+"""Delays between retries for a missing block; a load-balanced node may lag behind."""
 
 _log: Final = logging.getLogger(__name__)
 
 
 @final
 class NodeChain:
-    """The connection of one account to one chain; implements `Chain`."""
+    """`Chain` client for one account; the protocol documents the methods."""
 
     def __init__(self, parts: ChainParts) -> None:
         self._node = parts.node
@@ -61,15 +60,13 @@ class NodeChain:
 
     @property
     def contract(self) -> EthAddress:
-        """The channel contract; the zero address while there is none."""
         return self._contract
 
     async def recover(self) -> int:
-        """Send again what an earlier process left; return the number of transactions."""
+        """Resend a previous process's pending transactions and return their count."""
         return await self._sender.recover()
 
     async def use_contract(self, address: EthAddress) -> None:
-        """Use the channel contract at `address` after checking its code."""
         if await self._node.code(address) != channel_contract().runtime_bytecode:
             raise ChainError(
                 f"{address} on chain {self.chain_id} is not the channel contract of "
@@ -78,40 +75,34 @@ class NodeChain:
         self._contract = address
 
     async def head(self) -> Head:
-        """Return the newest block."""
         return await self._node.head()
 
     async def block(self, number: int) -> BlockRef | None:
-        """Return the block that has `number` now, if any."""
         block_hash = await self._node.block_hash(number)
         return None if block_hash is None else BlockRef(number, block_hash)
 
     async def balance(self, address: EthAddress) -> Minor:
-        """Return the balance of an account without its channels, in wei."""
         return Minor(await self._node.balance(address))
 
     async def channel(
         self, channel_id: ChannelId, *, depth: int | None = None
     ) -> OnChainChannel:
-        """Return a channel as the contract knows it."""
-        contract = self._required()
+        contract = self._require_contract()
         data = self._abi.call("channels", channel_id_bytes(channel_id))
         block = await self._block_at(depth)
         output = await self._node.call(contract, data, block)
-        # An empty answer is correct for blocks before the contract was deployed.
+        # An empty result is valid for blocks before the contract was deployed.
         return self._abi.channel(channel_id, output or bytes(11 * 32))
 
     async def claimable(self, owner: EthAddress) -> Minor:
-        """Return what `owner` can claim from the contract."""
         data = self._abi.call("claimable", owner)
-        output = await self._node.call(self._required(), data, None)
+        output = await self._node.call(self._require_contract(), data, None)
         return Minor(self._abi.number(output))
 
     async def events(
         self, since: BlockRef | None = None, *, depth: int | None = None
     ) -> EventPage:
-        """Return one page of the contract's events after `since`."""
-        contract = self._required()
+        contract = self._require_contract()
         if since is not None and await self._hash_of(since.number) != since.hash:
             raise ReorganisedError(f"block {since.number} was replaced")
         newest = await self._block_at(depth)
@@ -121,7 +112,7 @@ class NodeChain:
         last = min(newest, first + self._logs.page_blocks - 1)
         if since is not None and last < first:
             return EventPage((), since)
-        # The hash first: if the block is dropped in between, the next call notices it.
+        # Read the hash first, so that the next call detects a reorg in between.
         until = await self._hash_of(last)
         if until is None:
             raise ReorganisedError(f"block {last} was dropped")
@@ -129,7 +120,6 @@ class NodeChain:
         return EventPage(tuple(map(self._abi.event, logs)), BlockRef(last, until))
 
     async def deploy(self) -> TxHash:
-        """Deploy the channel contract; the receipt contains its address."""
         return await self._submit(
             TxRequest(None, data=channel_contract().bytecode),
             may_use_reserve=False,
@@ -137,7 +127,6 @@ class NodeChain:
         )
 
     async def transfer(self, receiver: EthAddress, amount: Minor) -> TxHash:
-        """Send wei to another account."""
         request = TxRequest(receiver, amount)
         return await self._submit(request, may_use_reserve=False, once=False)
 
@@ -151,19 +140,17 @@ class NodeChain:
         salt: bytes,
         window_s: int,
     ) -> TxHash:
-        """Open a channel as its payer."""
         data = self._abi.call(
             "open", channel_id_bytes(channel_id), payee, payee_peer_hash, salt, window_s
         )
-        request = TxRequest(self._required(), deposit, data)
+        request = TxRequest(self._require_contract(), deposit, data)
         return await self._submit(request, may_use_reserve=False)
 
     async def deposit(
         self, channel_id: ChannelId, amount: Minor, *, total: Minor
     ) -> TxHash:
-        """Add `amount` to this account's deposit, which must then be `total`."""
         data = self._abi.call("deposit", channel_id_bytes(channel_id), total)
-        request = TxRequest(self._required(), amount, data)
+        request = TxRequest(self._require_contract(), amount, data)
         return await self._submit(request, may_use_reserve=False)
 
     async def close(
@@ -174,7 +161,6 @@ class NodeChain:
         payer_signature: bytes,
         payee_signature: bytes,
     ) -> TxHash:
-        """Settle immediately with a final state that both parties signed."""
         return await self._call_contract(
             "close",
             channel_id,
@@ -192,7 +178,6 @@ class NodeChain:
         payer_signature: bytes,
         payee_signature: bytes,
     ) -> TxHash:
-        """Pay out a part that both parties signed for."""
         return await self._call_contract(
             "withdraw",
             channel_id,
@@ -206,26 +191,21 @@ class NodeChain:
         )
 
     async def start_close(self, channel_id: ChannelId, state: CosignedState) -> TxHash:
-        """Close alone with the newest state."""
-        return await self._call_contract("start_close", channel_id, *_state(state))
+        return await self._call_contract("start_close", channel_id, *_state_args(state))
 
     async def challenge(self, channel_id: ChannelId, state: CosignedState) -> TxHash:
-        """Answer a close with a newer state."""
-        return await self._call_contract("challenge", channel_id, *_state(state))
+        return await self._call_contract("challenge", channel_id, *_state_args(state))
 
     async def settle(self, channel_id: ChannelId) -> TxHash:
-        """Settle a channel that one party closed, after its challenge window."""
         return await self._call_contract("settle", channel_id)
 
     async def claim(self, receiver: EthAddress | None = None) -> TxHash:
-        """Send everything that the contract owes this account to `receiver`."""
         data = self._abi.call("claim", receiver or self.address)
         return await self._submit(
-            TxRequest(self._required(), data=data), may_use_reserve=True
+            TxRequest(self._require_contract(), data=data), may_use_reserve=True
         )
 
     async def receipt(self, tx_hash: TxHash) -> TxReceipt | None:
-        """Return the receipt of a transaction that is in a block."""
         return await self._node.receipt(tx_hash)
 
     async def confirm(
@@ -235,7 +215,6 @@ class NodeChain:
         timeout_s: float | None = None,
         depth: int | None = None,
     ) -> TxReceipt:
-        """Wait until a transaction of this account is confirmed."""
         return await self._confirmer.confirm(
             tx_hash,
             self._config.confirm_timeout_s if timeout_s is None else timeout_s,
@@ -243,11 +222,10 @@ class NodeChain:
         )
 
     async def vanished(self) -> tuple[TxHash, ...]:
-        """Return confirmed transactions that have vanished, and send them again."""
         return await self._confirmer.vanished()
 
     async def _hash_of(self, number: int) -> BlockHash | None:
-        """Return the hash of a block that existed a moment ago; None if it was dropped."""
+        """Return the hash of a recently seen block, or None if a reorg dropped it."""
         for pause_s in BEHIND_PAUSES_S:
             block_hash = await self._node.block_hash(number)
             if block_hash is not None:
@@ -263,7 +241,7 @@ class NodeChain:
         may_use_reserve: bool = True,
     ) -> TxHash:
         data = self._abi.call(name, channel_id_bytes(channel_id), *values)
-        request = TxRequest(self._required(), data=data)
+        request = TxRequest(self._require_contract(), data=data)
         return await self._submit(request, may_use_reserve=may_use_reserve)
 
     async def _submit(
@@ -280,13 +258,15 @@ class NodeChain:
         head = await self._node.head()
         return max(0, head.block.number - confirmations + 1)
 
-    def _required(self) -> EthAddress:
+    def _require_contract(self) -> EthAddress:
         if self._contract == ZERO_ADDRESS:
-            raise ChainError("there is no channel contract yet: deploy or use one")
+            raise ChainError(
+                "no channel contract is set; call deploy() or use_contract() first"
+            )
         return self._contract
 
 
-def _state(state: CosignedState) -> tuple[object, ...]:
+def _state_args(state: CosignedState) -> tuple[object, ...]:
     return (
         state.nonce,
         state.net,
@@ -326,5 +306,5 @@ def _open_journal(config: ChainConfig, chain: str, key: EthKey) -> Journal:
 async def _genesis(node: Web3Node) -> str:
     genesis = await node.block_hash(0)
     if genesis is None:
-        raise ChainError("the node has no block 0")
+        raise ChainError("RPC node did not return the genesis block")
     return genesis

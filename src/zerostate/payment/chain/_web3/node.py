@@ -1,4 +1,4 @@
-"""Implements `Node` with web3, and translates web3's errors."""
+"""`Node` implementation on top of web3, with error translation."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -47,21 +47,20 @@ from zerostate.payment.chain.node import RawLog, SendOutcome
 from zerostate.payment.chain.transactions import TxRequest
 
 MAX_THREADS: Final = 4
-"""Concurrent requests, each in a thread."""
+"""Maximum number of concurrent requests; each runs in a worker thread."""
 
 GRACE_S: Final = 1.0
-"""How long after its own deadline a request is given up, in seconds."""
+"""Extra time after the request timeout before the worker thread is abandoned."""
 
 BUSY_PAUSES_S: Final = (0.1, 0.3, 0.9)
-"""Pauses before a request is repeated that the node refuses temporarily, in seconds. In
-total, they are longer than the second for which providers count requests."""
+"""Backoff after transient errors; the total exceeds providers' 1 s rate-limit window."""
 
 _T = TypeVar("_T")
 
 
 @contextmanager
-def mapped(where: str) -> Iterator[None]:
-    """Convert web3's errors in the block into ours; `where` names the node."""
+def mapped(endpoint: str) -> Iterator[None]:
+    """Translate web3 exceptions into `ChainError`; `endpoint` labels the messages."""
     try:
         yield
     except ContractLogicError as exc:
@@ -73,40 +72,39 @@ def mapped(where: str) -> Iterator[None]:
         TooManyRequests,
         BadResponseFormat,
     ) as exc:
-        # Without its text, which contains the whole address and maybe a key.
-        raise ChainUnreachableError(f"{where}: {type(exc).__name__}") from exc
+        # Omit the message: it contains the full URL, which may include an API key.
+        raise ChainUnreachableError(f"{endpoint}: {type(exc).__name__}") from exc
     except Web3RPCError as exc:
         text = message_of(exc)
         if any(words in text.lower() for words in NO_MONEY):
             raise InsufficientGasError(text) from exc
-        raise ChainError(f"{where}: {text}") from exc
+        raise ChainError(f"{endpoint}: {text}") from exc
     except Web3Exception as exc:
-        raise ChainError(f"{where}: {str(exc)[:MAX_TEXT]}") from exc
+        raise ChainError(f"{endpoint}: {str(exc)[:MAX_TEXT]}") from exc
     except (ValueError, KeyError, TypeError) as exc:
-        # The answer of a web page that is not a node.
+        # The endpoint responded, but is not a JSON-RPC node.
         raise ChainUnreachableError(
-            f"{where}: not an answer of a node ({type(exc).__name__})"
+            f"{endpoint}: invalid JSON-RPC response ({type(exc).__name__})"
         ) from exc
 
 
 def message_of(exc: Web3RPCError) -> str:
-    """Return the node's error message."""
     return text_of((exc.rpc_response or {}).get("error")) or str(exc)[:MAX_TEXT]
 
 
 @final
 class Web3Node:
-    """One node, over HTTP, with a limited number of threads and limited waits."""
+    """`Node` client over HTTP, with a bounded thread pool and request timeouts."""
 
     def __init__(self, config: ChainConfig) -> None:
         parts = urlsplit(config.url)
-        # The address without path, user and query, which may be secret.
-        self._where = f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}"
+        # Strip the credentials, path and query, which may contain secrets.
+        self._endpoint = f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}"
         self._timeout_s = config.request_timeout_s
         self._limiter = trio.CapacityLimiter(MAX_THREADS)
-        self._places = trio.Semaphore(MAX_THREADS)
+        self._slots = trio.Semaphore(MAX_THREADS)
         self._session = requests.Session()
-        # The environment's proxy is not for a node on this machine.
+        # Ignore proxy environment variables for a loopback node.
         self._session.trust_env = not is_loopback(parts.hostname or "")
         adapter = HTTPAdapter(pool_connections=1, pool_maxsize=MAX_THREADS)
         self._session.mount("http://", adapter)
@@ -115,56 +113,47 @@ class Web3Node:
             config.url,
             request_kwargs={"timeout": config.request_timeout_s},
             session=self._session,
-            # We repeat requests ourselves, where it is safe.
+            # Retries are handled in this class, and only where they are safe.
             exception_retry_configuration=None,
         )
-        # A contract must not make us fetch addresses of its choice (EIP-3668).
+        # Do not let a contract make us fetch arbitrary URLs (EIP-3668).
         provider.global_ccip_read_enabled = False
-        # Without web3's own middleware. It asks for the chain's id before each call,
-        # and refuses blocks with more than 32 bytes of `extraData`. Chains with proof
-        # of authority have signatures there, which this one accepts.
+        # Replace web3's default middleware, which fetches the chain id before each call
+        # and rejects blocks with more than 32 bytes of `extraData`. Proof-of-authority
+        # chains store signatures in that field.
         self._web3 = Web3(provider, middleware=[ExtraDataToPOAMiddleware])
 
     def close(self) -> None:
-        """Close the connections."""
         self._session.close()
 
     async def chain_id(self) -> int:
-        """Return the chain's id."""
-        return await self._ask(lambda: int(self._web3.eth.chain_id))
+        return await self._request(lambda: int(self._web3.eth.chain_id))
 
     async def head(self) -> Head:
-        """Return the newest block."""
-        return await self._ask(self._head)
+        return await self._request(self._head)
 
     async def block_hash(self, number: int) -> BlockHash | None:
-        """Return the hash of block `number`, if it exists."""
-        return await self._ask(partial(self._block_hash, number))
+        return await self._request(partial(self._block_hash, number))
 
     async def balance(self, address: EthAddress) -> int:
-        """Return an account's wei at the newest block."""
         account = Web3.to_checksum_address(address)
-        return await self._ask(lambda: int(self._web3.eth.get_balance(account)))
+        return await self._request(lambda: int(self._web3.eth.get_balance(account)))
 
     async def nonce(self, address: EthAddress, *, pending: bool) -> int:
-        """Return the account's next nonce, with or without pending transactions."""
         account = Web3.to_checksum_address(address)
         count = self._web3.eth.get_transaction_count
-        return await self._ask(
+        return await self._request(
             lambda: int(count(account, "pending" if pending else "latest"))
         )
 
     async def code(self, address: EthAddress) -> bytes:
-        """Return the code of the contract at `address`; empty if there is none."""
         account = Web3.to_checksum_address(address)
-        return await self._ask(lambda: bytes(self._web3.eth.get_code(account)))
+        return await self._request(lambda: bytes(self._web3.eth.get_code(account)))
 
     async def call(self, to: EthAddress, data: bytes, block: int | None) -> bytes:
-        """Return the result of a call after `block`, by default the newest."""
-        return await self._ask(partial(self._call, to, data, block))
+        return await self._request(partial(self._call, to, data, block))
 
     async def estimate_gas(self, sender: EthAddress, request: TxRequest) -> int:
-        """Return the gas that a transaction would need now."""
         fields: Any = {
             "from": Web3.to_checksum_address(sender),
             "value": request.value_wei,
@@ -172,55 +161,50 @@ class Web3Node:
         }
         if request.to is not None:
             fields["to"] = Web3.to_checksum_address(request.to)
-        return await self._ask(lambda: int(self._web3.eth.estimate_gas(fields)))
+        return await self._request(lambda: int(self._web3.eth.estimate_gas(fields)))
 
     async def tip_wei(self) -> int:
-        """Return the tip that the node suggests for a unit of gas."""
-        return await self._ask(lambda: int(self._web3.eth.max_priority_fee))
+        return await self._request(lambda: int(self._web3.eth.max_priority_fee))
 
     async def send(self, raw: bytes) -> SendOutcome:
-        """Submit a signed transaction."""
-        return await self._ask(partial(self._send, raw))
+        return await self._request(partial(self._send, raw))
 
     async def has(self, tx_hash: TxHash) -> bool:
-        """Return whether the node knows a transaction, in a block or not."""
-        return await self._ask(partial(self._has, tx_hash))
+        return await self._request(partial(self._has, tx_hash))
 
     async def receipt(self, tx_hash: TxHash) -> TxReceipt | None:
-        """Return the receipt of a transaction; None if it is not in a block."""
-        return await self._ask(partial(self._receipt, tx_hash))
+        return await self._request(partial(self._receipt, tx_hash))
 
     async def logs(
         self, contract: EthAddress, first: int, last: int
     ) -> tuple[RawLog, ...]:
-        """Return the contract's log entries in blocks `first` to `last`, oldest first."""
-        return await self._ask(partial(self._logs, contract, first, last))
+        return await self._request(partial(self._logs, contract, first, last))
 
-    async def _ask(self, question: Callable[[], _T]) -> _T:
+    async def _request(self, func: Callable[[], _T]) -> _T:
         for pause_s in BUSY_PAUSES_S:
             try:
-                return await self._ask_once(question)
+                return await self._request_once(func)
             except BusyError:
                 await trio.sleep(pause_s)
-        return await self._ask_once(question)
+        return await self._request_once(func)
 
-    async def _ask_once(self, question: Callable[[], _T]) -> _T:
-        def asked() -> _T:
-            with mapped(self._where):
-                return question()
+    async def _request_once(self, func: Callable[[], _T]) -> _T:
+        def run() -> _T:
+            with mapped(self._endpoint):
+                return func()
 
         try:
-            # The deadline does not include the wait for a thread.
-            async with self._places:
+            # The timeout excludes time spent waiting for a worker thread.
+            async with self._slots:
                 with trio.fail_after(self._timeout_s + GRACE_S):
                     return await trio.to_thread.run_sync(
-                        asked,
+                        run,
                         abandon_on_cancel=True,  # type: ignore[call-arg]  # trio-typing stubs are older
                         limiter=self._limiter,
                     )
         except trio.TooSlowError as exc:
             raise ChainUnreachableError(
-                f"{self._where}: no answer in {self._timeout_s:g} s"
+                f"{self._endpoint}: no response within {self._timeout_s:g} s"
             ) from exc
 
     def _head(self) -> Head:
@@ -257,25 +241,25 @@ class Web3Node:
 
     def _has(self, tx_hash: TxHash) -> bool:
         method = RPCEndpoint("eth_getTransactionByHash")
-        answer = self._web3.provider.make_request(method, [tx_hash])
-        if "error" in answer:
-            raise ChainError(f"{self._where}: {text_of(answer['error'])}")
-        return answer["result"] is not None
+        response = self._web3.provider.make_request(method, [tx_hash])
+        if "error" in response:
+            raise ChainError(f"{self._endpoint}: {text_of(response['error'])}")
+        return response["result"] is not None
 
     def _receipt(self, tx_hash: TxHash) -> TxReceipt | None:
         try:
-            found = self._web3.eth.get_transaction_receipt(tx_hash)  # type: ignore[arg-type]  # web3 takes hex too
+            receipt = self._web3.eth.get_transaction_receipt(tx_hash)  # type: ignore[arg-type]  # web3 takes hex too
         except TransactionNotFound:
             return None
-        contract = found.get("contractAddress")
+        contract = receipt.get("contractAddress")
         return TxReceipt(
-            tx_hash=TxHash(_hex(found["transactionHash"])),
+            tx_hash=TxHash(_hex(receipt["transactionHash"])),
             block=BlockRef(
-                int(found["blockNumber"]), BlockHash(_hex(found["blockHash"]))
+                int(receipt["blockNumber"]), BlockHash(_hex(receipt["blockHash"]))
             ),
-            gas_used=int(found["gasUsed"]),
-            fee_wei=int(found["gasUsed"]) * int(found["effectiveGasPrice"]),
-            succeeded=bool(found["status"]),
+            gas_used=int(receipt["gasUsed"]),
+            fee_wei=int(receipt["gasUsed"]) * int(receipt["effectiveGasPrice"]),
+            succeeded=bool(receipt["status"]),
             contract=EthAddress(contract.lower()) if contract else None,
         )
 

@@ -1,8 +1,8 @@
-"""Sends requests to a node, and tells temporary refusals from permanent ones.
+"""HTTP provider that classifies RPC errors as transient or permanent.
 
-Providers use different texts and codes for the same refusal, so both are checked. This
-happens before web3 reads the answer, because it takes some refusals for those of a
-contract. All texts here are in lower case.
+Providers use different messages and codes for the same error, so both are checked. This
+happens before web3 parses the response, because web3 mistakes some errors for contract
+reverts. All patterns are lower case.
 """
 
 import json
@@ -17,20 +17,19 @@ from zerostate.errors import ChainUnreachableError
 from zerostate.payment.chain.node import SendOutcome
 
 MAX_TEXT: Final = 200
-"""How much of a node's message we quote, in characters."""
+"""Maximum number of characters quoted from a node's error message."""
 
 LOGS_METHOD: Final = "eth_getLogs"
-"""Nodes refuse this for too many blocks or events, with any code. That is not
-temporary."""
+"""Oversized log queries fail with arbitrary codes, and must not count as transient."""
 
 TOO_MANY_REQUESTS: Final = 429
-"""HTTP's status, which some providers also use as JSON-RPC's code."""
+"""HTTP status that some providers also use as a JSON-RPC error code."""
 
 REVERTED: Final = "execution reverted"
 NO_MONEY: Final = ("insufficient funds", "insufficient balance")
 
-# The messages of geth, anvil, Erigon, Nethermind, Besu and Reth. The codes do not help:
-# all of them are -32000 or similar.
+# Messages of geth, anvil, Erigon, Nethermind, Besu and Reth. Their error codes (-32000
+# or similar) do not distinguish these cases.
 _OUTCOMES: Final = (
     (
         ("already known", "already imported", "alreadyknown", "known transaction"),
@@ -54,9 +53,9 @@ _OUTCOMES: Final = (
 _BUSY_STATUS: Final = frozenset({TOO_MANY_REQUESTS, 502, 503, 504})
 _CLIENT_ERRORS: Final = range(400, 500)
 _BUSY_CODES: Final = frozenset({TOO_MANY_REQUESTS, -32005, -32603})
-"""Limit exceeded, and an internal error."""
+"""Rate limited, limit exceeded, and internal error."""
 
-_TOO_FAST: Final = (
+_RATE_LIMITED: Final = (
     "too many requests",
     "rate limit",
     "request rate",
@@ -64,10 +63,10 @@ _TOO_FAST: Final = (
     "/sec",
     "throughput",
 )
-_NOT_YET: Final = ("header not found", "indexing is in progress")
+_NOT_SYNCED: Final = ("header not found", "indexing is in progress")
 _TEMPORARY: Final = (
-    *_TOO_FAST,
-    *_NOT_YET,
+    *_RATE_LIMITED,
+    *_NOT_SYNCED,
     "limit exceeded",
     "temporarily",
     "try again",
@@ -77,7 +76,7 @@ _TEMPORARY: Final = (
 
 
 def send_outcome(error: object) -> SendOutcome | None:
-    """Return what a refusal of a transaction means; None if it is an error."""
+    """Map a transaction rejection to a `SendOutcome`, or None if unrecognised."""
     text = text_of(error).lower()
     for words, outcome in _OUTCOMES:
         if any(word in text for word in words):
@@ -86,16 +85,11 @@ def send_outcome(error: object) -> SendOutcome | None:
 
 
 def is_temporary(method: str, error: object) -> bool:
-    """Whether the same request may succeed a moment later.
-
-    Args:
-        method: The method of the request.
-        error: JSON-RPC's error object.
-    """
+    """Return whether a retry of `method` may succeed after this JSON-RPC error."""
     text = text_of(error).lower()
     code = error.get("code") if isinstance(error, dict) else None
     if method == LOGS_METHOD:
-        words = (*_TOO_FAST, *_NOT_YET)
+        words = (*_RATE_LIMITED, *_NOT_SYNCED)
         return code == TOO_MANY_REQUESTS or any(word in text for word in words)
     if is_revert(error) or any(word in text for word in NO_MONEY):
         return False
@@ -105,7 +99,7 @@ def is_temporary(method: str, error: object) -> bool:
 
 
 def is_revert(error: object) -> bool:
-    """Whether the contract refused."""
+    """Return whether the error is a contract revert."""
     return "revert" in text_of(error).lower()
 
 
@@ -116,51 +110,51 @@ def text_of(error: Any) -> str:  # noqa: ANN401  # JSON
 
 
 class BusyError(ChainUnreachableError):
-    """The node refuses temporarily: the same request may succeed a moment later."""
+    """A transient RPC error; a retry may succeed."""
 
 
 @final
 class Provider(HTTPProvider):
-    """Sends requests to one node, and raises BusyError for temporary refusals."""
+    """HTTP provider that raises `BusyError` for transient errors."""
 
     @override
     def make_request(self, method: RPCEndpoint, params: Any) -> RPCResponse:
         try:
             response = super().make_request(method, params)
         except requests.HTTPError as exc:
-            response = _refusal(method, exc)
+            response = _from_http_error(method, exc)
         error = _error_in(response)
         if error and is_temporary(method, error):
-            raise BusyError(f"the node refuses temporarily: {text_of(error)}")
+            raise BusyError(f"RPC node is temporarily unavailable: {text_of(error)}")
         has_text = isinstance(error, dict) and isinstance(error.get("data", ""), str)
         if isinstance(error, dict) and not has_text and not is_revert(error):
-            # web3 takes any error for a revert if this is not text.
+            # web3 treats any error with non-string `data` as a revert.
             del error["data"]
         return response
 
 
-def _refusal(method: str, exc: requests.HTTPError) -> RPCResponse:
-    """Return the error of an HTTP error response, as if its status were 200."""
+def _from_http_error(method: str, exc: requests.HTTPError) -> RPCResponse:
+    """Convert an HTTP error response into a JSON-RPC error response."""
     if exc.response is None:
         raise exc
     status = exc.response.status_code
     try:
-        answer = json.loads(exc.response.content)
+        body = json.loads(exc.response.content)
     except (ValueError, RecursionError):
-        answer = None
-    if error := _error_in(answer):
+        body = None
+    if error := _error_in(body):
         return _error(error)
     if status in _BUSY_STATUS:
-        raise BusyError(f"the node refuses temporarily: HTTP {status}") from exc
+        raise BusyError(f"RPC node is temporarily unavailable: HTTP {status}") from exc
     if method == LOGS_METHOD and status in _CLIENT_ERRORS:
-        # From a gateway that finds the answer too large (413), or the request (400).
+        # A gateway rejected the response (413) or the request (400) as too large.
         return _error({"code": status, "message": f"HTTP {status}"})
     raise exc
 
 
-def _error_in(answer: object) -> object:
-    # Typed as an object, but a node can send anything.
-    return answer.get("error") if isinstance(answer, dict) else None
+def _error_in(response: object) -> object:
+    # web3 types the response as a dict, but a node can send any JSON value.
+    return response.get("error") if isinstance(response, dict) else None
 
 
 def _error(error: Any) -> RPCResponse:  # noqa: ANN401  # JSON
