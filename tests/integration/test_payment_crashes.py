@@ -1,7 +1,7 @@
-"""Crashes at every step of a payment, on copies of the real files.
+"""Crash recovery at every step of a payment, using snapshots of the real files.
 
-A copy of a peer's directory at some moment is what its disk would hold after a crash
-at that moment; both peers are then started again from such copies.
+A copy of a peer's directory is what its disk would contain after a crash at that
+moment. Both peers are restarted from such copies.
 """
 
 import shutil
@@ -20,11 +20,11 @@ from zerostate.units import Minor
 
 TASK = TaskId("task-" + "0a" * 16)
 MOMENTS = ("before the request", "request lost", "reply lost", "done")
-"""When a peer's power fails, in the order of one payment."""
+"""Crash points of one payment, in order."""
 
 
 async def record_disks(root, receipt):
-    """Pay once; keep a copy of both disks at each moment. Returns what was sent."""
+    """Pay once, snapshot both disks at each crash point, and return the sent proposal."""
     async with open_pair(root / "live") as pair:
         channel_id = await pair.payer.open_channel(PAYEE.peer_id, Minor(1000))
         copy_disk(root / "live", root / MOMENTS[0])
@@ -52,7 +52,7 @@ CRASHES = [
 
 
 @pytest.mark.parametrize(("payer_fails", "payee_fails"), CRASHES)
-async def test_after_any_crash_the_task_is_paid_exactly_once(
+async def test_task_is_paid_exactly_once_after_any_crash(
     tmp_path, payer_fails, payee_fails
 ):
     receipt = sealed_receipt(TASK, 10)
@@ -75,7 +75,7 @@ async def test_after_any_crash_the_task_is_paid_exactly_once(
 
 
 async def record_shared_disks(root):
-    """As `record_disks`, for a state that pays for several. Returns what was paid."""
+    """Like `record_disks`, but for a batch of three payments."""
     async with open_pair(root / "live") as pair:
         channel_id = await pair.payer.open_channel(PAYEE.peer_id, Minor(1000))
         async with trio.open_nursery() as nursery:
@@ -98,15 +98,15 @@ async def record_shared_disks(root):
 
 @pytest.mark.parametrize(
     ("payer_fails", "payee_fails"),
-    # The payee has nothing before it is on the payer's disk; and whoever is paid alone
-    # is not paid by the same bytes.
+    # The payee cannot have the batch before the payer has persisted it, and payments
+    # that are retried individually use different states.
     [
         (payer, payee)
         for payer, payee in CRASHES
         if payer != MOMENTS[0] or payee in MOMENTS[:2]
     ],
 )
-async def test_after_any_crash_each_task_of_a_shared_state_is_paid_exactly_once(
+async def test_batched_tasks_are_paid_exactly_once_after_any_crash(
     tmp_path, payer_fails, payee_fails
 ):
     line, prices, sent = await record_shared_disks(tmp_path)
@@ -115,7 +115,7 @@ async def test_after_any_crash_each_task_of_a_shared_state_is_paid_exactly_once(
 
     async with open_pair(tmp_path / "again") as pair:
         pair.issued.update(line.pair.issued)
-        # Not in the order in which they were paid: each finds its own payment.
+        # Retry in reverse order: each call must find its own payment.
         for task_id in reversed(prices):
             await pair.payer.pay(
                 line.channel_id,
@@ -126,8 +126,8 @@ async def test_after_any_crash_each_task_of_a_shared_state_is_paid_exactly_once(
         ours = await pair.payer.get(line.channel_id)
         assert ours.balance_payee == sum(prices.values())
         for task_id, price in prices.items():
-            for end in (pair.payer, pair.payee):
-                row = await end._ledger.store.payment(task_id)
+            for manager in (pair.payer, pair.payee):
+                row = await manager._ledger.store.payment(task_id)
                 update = verify_cosigned(row.state).for_task(task_id).update
                 assert (update.task_id, update.amount) == (task_id, price)
                 assert row.status == "agreed"
@@ -141,39 +141,39 @@ async def test_after_any_crash_each_task_of_a_shared_state_is_paid_exactly_once(
                 ), "no second proposal"
 
 
-async def test_a_proposal_is_on_disk_before_it_is_sent(tmp_path):
+async def test_proposal_is_persisted_before_sending(tmp_path):
     receipt = sealed_receipt(TASK, 10)
     _channel_id, sent = await record_disks(tmp_path, receipt)
     disk = tmp_path / MOMENTS[1] / "payer" / "payments.db"
     with sqlite3.connect(disk) as connection:
-        ((kept, terms),) = connection.execute("SELECT proposed, terms FROM channels")
+        ((stored, terms),) = connection.execute("SELECT proposed, terms FROM channels")
     connection.close()
-    assert with_terms(kept, terms) == wire.decode_payment_update(sent)
+    assert with_terms(stored, terms) == wire.decode_payment_update(sent)
 
 
-async def test_a_counter_signature_is_on_disk_before_it_is_sent(tmp_path):
+async def test_countersignature_is_persisted_before_sending(tmp_path):
     receipt = sealed_receipt(TASK, 10)
     await record_disks(tmp_path, receipt)
     disk = tmp_path / MOMENTS[2] / "payee" / "payments.db"
     with sqlite3.connect(disk) as connection:
-        ((kept, terms),) = connection.execute(
+        ((stored, terms),) = connection.execute(
             "SELECT state, terms FROM payments JOIN channels USING (channel_id)"
         )
     connection.close()
-    assert verify_cosigned(with_terms(kept, terms)).update.amount == 10
+    assert verify_cosigned(with_terms(stored, terms)).update.amount == 10
 
 
-async def test_a_torn_write_leaves_the_state_before_or_after_it(tmp_path):
-    """Cut the write-ahead log at many lengths: no mix of two states ever loads."""
+async def test_torn_write_leaves_consistent_state(tmp_path):
+    """Truncate the write-ahead log at many offsets; a mix of two states must never load."""
     receipt = sealed_receipt(TASK, 10)
     channel_id, _sent = await record_disks(tmp_path, receipt)
-    whole = tmp_path / MOMENTS[3] / "payer"
-    log_bytes = (whole / "payments.db-wal").stat().st_size
+    complete = tmp_path / MOMENTS[3] / "payer"
+    log_bytes = (complete / "payments.db-wal").stat().st_size
     assert log_bytes > 4096
     seen = set()
     for cut in [*range(0, log_bytes, log_bytes // 12), log_bytes]:
         root = tmp_path / f"cut-{cut}"
-        copy_disk(whole, root / "payer")
+        copy_disk(complete, root / "payer")
         with (root / "payer" / "payments.db-wal").open("r+b") as log:
             log.truncate(cut)
         async with open_pair(root) as pair:
@@ -184,11 +184,11 @@ async def test_a_torn_write_leaves_the_state_before_or_after_it(tmp_path):
                 inflight = state.proposed.update.nonce if state.proposed else None
                 seen.add((state.nonce, inflight))
         shutil.rmtree(root)
-    assert (1, None) in seen, "the whole log has the payment"
+    assert (1, None) in seen, "the complete log contains the payment"
     assert seen <= {(-1, 0), (0, None), (0, 1), (1, None)}
 
 
-async def test_a_transaction_without_commit_leaves_nothing(tmp_path):
+async def test_uncommitted_transaction_has_no_effect(tmp_path):
     receipt = sealed_receipt(TASK, 10)
     channel_id, _sent = await record_disks(tmp_path, receipt)
     root = tmp_path / MOMENTS[0]

@@ -1,8 +1,8 @@
-"""The contract against a pure model: who owns what, over random operations.
+"""Model-based test of the channel contract over random operations.
 
-Each operation is first asked of the contract as a call: it refuses exactly what the
-model refuses, for the same reason. What neither refuses is sent, and afterwards the
-contract's balance is what the model says is locked and claimable, to the wei.
+Each operation first runs as a call, which must revert exactly when the model does and
+for the same reason. Valid operations are then sent, and the contract's balance must
+equal the model's locked plus claimable funds.
 """
 
 from dataclasses import dataclass, field, replace
@@ -38,24 +38,24 @@ from zerostate.payment.contract import (
 from zerostate.payment.devchain import DevChain, Genesis
 from zerostate.payment.devchain.execution import Call, call
 from zerostate.payment.devchain.keyvalue import KeyValueFile
-from zerostate.payment.devchain.methods import answer
+from zerostate.payment.devchain.methods import dispatch
 from zerostate.payment.devchain.wire import RpcError
 from zerostate.testing import FakeClock
 from zerostate.units import Minor
 
 KEYS = tuple(EthKey(bytes((n,)) * 32) for n in (1, 2, 3))
-"""Payer, payee, and one who belongs to no channel."""
+"""The payer, the payee and a third party."""
 
 CHANNELS = 6
-"""More than one run ends, so that there is always one to go on with."""
+"""More than one run can settle, so that a usable channel always remains."""
 WINDOW_S = 50
 ABI = ContractAbi()
 
-who = st.sampled_from(range(len(KEYS)))
+senders = st.sampled_from(range(len(KEYS)))
 which = st.tuples(
     st.sampled_from(range(CHANNELS)), st.sampled_from([True, True, True, True, False])
 )
-"""A channel, and whether to look for one that fits instead."""
+"""A channel index, and whether to prefer a channel with a suitable status."""
 
 newer = st.sampled_from([1, 1, 1, 2, 3, 0, -1])
 nets = st.integers(0, 60) | st.integers(0, 400)
@@ -65,7 +65,7 @@ flags = st.sampled_from([False, False, True])
 
 @dataclass
 class Channel:
-    """What the model knows of one channel; the contract should know the same."""
+    """The model's state of one channel, which the contract must match."""
 
     status: str = "unknown"
     deposits: list[int] = field(default_factory=lambda: [0, 0])
@@ -87,7 +87,7 @@ class Channel:
 
 
 class Conservation(RuleBasedStateMachine):
-    """Both sides by side."""
+    """Runs the contract and the model side by side."""
 
     @initialize()
     def begin(self) -> None:
@@ -128,7 +128,7 @@ class Conservation(RuleBasedStateMachine):
         return any(channel.status == status for channel in self.channels)
 
     def picked(self, pick, *statuses: str) -> int:
-        """Return the number of a channel, most often one with a fitting status."""
+        """Return a channel index, usually one whose status is in `statuses`."""
         number, fits = pick
         fitting = [n for n, c in enumerate(self.channels) if c.status in statuses]
         return fitting[number % len(fitting)] if fits and fitting else number
@@ -136,14 +136,16 @@ class Conservation(RuleBasedStateMachine):
     def mined(self, sender, to, value, data, gas):
         raw = signed(KEYS[sender], self.nonces[sender], to, value, data=data, gas=gas)
         self.nonces[sender] += 1
-        tx_hash = answer(self.chain, "eth_sendRawTransaction", [raw])
-        receipt = answer(self.chain, "eth_getTransactionReceipt", [tx_hash])
+        tx_hash = dispatch(self.chain, "eth_sendRawTransaction", [raw])
+        receipt = dispatch(self.chain, "eth_getTransactionReceipt", [tx_hash])
         assert receipt["status"] == "0x1"
         return receipt
 
-    def tell(self, sender: int, data: bytes, refusal: str, value: int = 0) -> bool:
-        """Do it, if neither refuses; return whether it was done."""
-        wanted = Call(
+    def execute(
+        self, sender: int, data: bytes, revert_reason: str, value: int = 0
+    ) -> bool:
+        """Check the expected revert reason; if there is none, mine the call and return True."""
+        request = Call(
             address_bytes(KEYS[sender].address),
             address_bytes(self.contract),
             value,
@@ -151,14 +153,14 @@ class Conservation(RuleBasedStateMachine):
             1_000_000,
         )
         try:
-            call(self.chain, wanted, self.chain.head())
-            found = ""
+            call(self.chain, request, self.chain.head())
+            actual = ""
         except RpcError as exc:
-            found = str(exc).removeprefix("execution reverted: ")
-        assert found == refusal
-        if not refusal:
+            actual = str(exc).removeprefix("execution reverted: ")
+        assert actual == revert_reason
+        if not revert_reason:
             self.mined(sender, self.contract, value, data, 1_000_000)
-        return not refusal
+        return not revert_reason
 
     def id_of(self, number: int) -> bytes:
         return bytes.fromhex(self.terms[number].channel_id[2:])
@@ -189,42 +191,42 @@ class Conservation(RuleBasedStateMachine):
             terms.salt,
             WINDOW_S,
         )
-        refusal = "" if channel.status == "unknown" else "exists"
-        if self.tell(0, data, refusal, terms.deposit):
+        revert_reason = "" if channel.status == "unknown" else "exists"
+        if self.execute(0, data, revert_reason, terms.deposit):
             channel.status, channel.deposits = "open", [terms.deposit, 0]
 
-    @rule(pick=which, sender=who, amount=amounts, off=st.sampled_from([0, 0, 0, 1]))
+    @rule(pick=which, sender=senders, amount=amounts, off=st.sampled_from([0, 0, 0, 1]))
     def deposit(self, pick, sender: int, amount: int, off: int) -> None:
         number = self.picked(pick, "open")
         channel = self.channels[number]
         before = channel.deposits[sender] if sender < 2 else 0
         total = before + amount + off
-        refusal = ""
+        revert_reason = ""
         if channel.status != "open":
-            refusal = "status"
+            revert_reason = "status"
         elif amount == 0:
-            refusal = "deposit"
+            revert_reason = "deposit"
         elif sender == 2:
-            refusal = "party"
+            revert_reason = "party"
         elif off:
-            refusal = "total"
+            revert_reason = "total"
         data = ABI.call("deposit", self.id_of(number), total)
-        if self.tell(sender, data, refusal, amount):
+        if self.execute(sender, data, revert_reason, amount):
             channel.deposits[sender] = total
 
-    @rule(pick=which, sender=who, newer=newer, net=nets)
+    @rule(pick=which, sender=senders, newer=newer, net=nets)
     def close(self, pick, sender: int, newer: int, net: int) -> None:
         number = self.picked(pick, "open", "closing")
         channel = self.channels[number]
         nonce = max(0, channel.nonce + newer)
         after = replace(channel, nonce=nonce, net=net)
-        refusal = ""
+        revert_reason = ""
         if channel.status not in {"open", "closing"}:
-            refusal = "status"
+            revert_reason = "status"
         elif nonce <= channel.nonce:
-            refusal = "stale"
+            revert_reason = "stale"
         elif after.shares() is None:
-            refusal = "overspend"
+            revert_reason = "overspend"
         digest = close_digest(
             31337,
             self.contract,
@@ -234,12 +236,12 @@ class Conservation(RuleBasedStateMachine):
         data = ABI.call(
             "close", self.id_of(number), nonce, net, *self.signatures(digest)
         )
-        if self.tell(sender, data, refusal):
+        if self.execute(sender, data, revert_reason):
             self.settled(number, after)
 
     @rule(
         pick=which,
-        sender=who,
+        sender=senders,
         newer=newer,
         net=nets,
         more=st.tuples(st.integers(-5, 60), st.integers(-5, 60)),
@@ -250,27 +252,27 @@ class Conservation(RuleBasedStateMachine):
         nonce = max(0, channel.nonce + newer)
         totals = [max(0, a + b) for a, b in zip(channel.withdrawn, more, strict=True)]
         after = replace(channel, nonce=nonce, net=net, withdrawn=totals)
-        refusal = ""
+        revert_reason = ""
         if channel.status != "open":
-            refusal = "status"
+            revert_reason = "status"
         elif nonce <= channel.nonce:
-            refusal = "stale"
+            revert_reason = "stale"
         elif any(a < b for a, b in zip(totals, channel.withdrawn, strict=True)):
-            refusal = "total"
+            revert_reason = "total"
         elif after.shares() is None:
-            refusal = "overspend"
-        part = Withdrawal(nonce, Minor(net), *map(Minor, totals))
+            revert_reason = "overspend"
+        withdrawal = Withdrawal(nonce, Minor(net), *map(Minor, totals))
         digest = withdrawal_digest(
-            31337, self.contract, self.terms[number].channel_id, part
+            31337, self.contract, self.terms[number].channel_id, withdrawal
         )
         values = (nonce, net, *totals, *self.signatures(digest))
         data = ABI.call("withdraw", self.id_of(number), *values)
-        if self.tell(sender, data, refusal):
+        if self.execute(sender, data, revert_reason):
             for party in (0, 1):
                 self.claimable[party] += totals[party] - channel.withdrawn[party]
             self.channels[number] = after
 
-    @rule(pick=which, sender=who, newer=newer, net=nets, known=flags)
+    @rule(pick=which, sender=senders, newer=newer, net=nets, known=flags)
     def start_close(self, pick, sender, newer, net, known) -> None:
         number = self.picked(pick, "open")
         channel = self.channels[number]
@@ -278,63 +280,65 @@ class Conservation(RuleBasedStateMachine):
         nonce, net = (channel.nonce, channel.net) if known else (nonce, net)
         after = replace(channel, nonce=nonce, net=net)
         if nonce == channel.nonce:
-            after = replace(channel)  # what is handed in is not read
-        refusal = ""
+            after = replace(channel)  # the submitted state is ignored
+        revert_reason = ""
         if channel.status != "open":
-            refusal = "status"
+            revert_reason = "status"
         elif sender == 2:
-            refusal = "party"
+            revert_reason = "party"
         elif nonce < channel.nonce:
-            refusal = "stale"
+            revert_reason = "stale"
         elif after.shares() is None:
-            refusal = "overspend"
+            revert_reason = "overspend"
         data = ABI.call(
             "start_close", self.id_of(number), *self.state(number, nonce, net)
         )
-        if self.tell(sender, data, refusal):
+        if self.execute(sender, data, revert_reason):
             after.status = "closing"
             after.deadline_s = self.chain.head().timestamp + WINDOW_S
             self.channels[number] = after
 
     @precondition(lambda self: self.has("closing"))
-    @rule(pick=which, sender=who, newer=newer, net=nets)
+    @rule(pick=which, sender=senders, newer=newer, net=nets)
     def challenge(self, pick, sender: int, newer: int, net: int) -> None:
         number = self.picked(pick, "closing")
         channel = self.channels[number]
         nonce = max(0, channel.nonce + newer)
         after = replace(channel, nonce=nonce, net=net)
-        refusal = ""
+        revert_reason = ""
         if channel.status != "closing":
-            refusal = "status"
+            revert_reason = "status"
         elif self.now_s() >= channel.deadline_s:
-            refusal = "window over"
+            revert_reason = "window over"
         elif nonce <= channel.nonce:
-            refusal = "stale"
+            revert_reason = "stale"
         elif after.shares() is None:
-            refusal = "overspend"
+            revert_reason = "overspend"
         data = ABI.call(
             "challenge", self.id_of(number), *self.state(number, nonce, net)
         )
-        if self.tell(sender, data, refusal):
+        if self.execute(sender, data, revert_reason):
             self.channels[number] = after
 
     @precondition(lambda self: self.has("closing"))
-    @rule(pick=which, sender=who)
+    @rule(pick=which, sender=senders)
     def settle(self, pick, sender: int) -> None:
         number = self.picked(pick, "closing")
         channel = self.channels[number]
-        refusal = ""
+        revert_reason = ""
         if channel.status != "closing":
-            refusal = "status"
+            revert_reason = "status"
         elif self.now_s() < channel.deadline_s:
-            refusal = "window open"
-        if self.tell(sender, ABI.call("settle", self.id_of(number)), refusal):
+            revert_reason = "window open"
+        if self.execute(sender, ABI.call("settle", self.id_of(number)), revert_reason):
             self.settled(number, replace(channel))
 
-    @rule(sender=who, receiver=who)
+    @rule(sender=senders, receiver=senders)
     def claim(self, sender: int, receiver: int) -> None:
-        refusal = "" if self.claimable[sender] else "nothing"
-        if self.tell(sender, ABI.call("claim", KEYS[receiver].address), refusal):
+        revert_reason = "" if self.claimable[sender] else "nothing"
+        if self.execute(
+            sender, ABI.call("claim", KEYS[receiver].address), revert_reason
+        ):
             self.claimable[sender] = 0
 
     @rule(seconds=st.integers(1, WINDOW_S))
@@ -350,22 +354,22 @@ class Conservation(RuleBasedStateMachine):
         self.channels[number] = after
 
     @invariant()
-    def nothing_is_made_or_lost(self) -> None:
+    def funds_are_conserved(self) -> None:
         if not hasattr(self, "claimable"):
             return
         owned = sum(self.claimable) + sum(c.locked for c in self.channels)
-        held = int(answer(self.chain, "eth_getBalance", [self.contract]), 16)
-        assert held == owned
+        balance = int(dispatch(self.chain, "eth_getBalance", [self.contract]), 16)
+        assert balance == owned
         for key, amount in zip(KEYS, self.claimable, strict=True):
-            wanted = Call(
+            request = Call(
                 bytes(20),
                 address_bytes(self.contract),
                 0,
                 ABI.call("claimable", key.address),
                 1_000_000,
             )
-            found = call(self.chain, wanted, self.chain.head())
-            assert int.from_bytes(found) == amount
+            output = call(self.chain, request, self.chain.head())
+            assert int.from_bytes(output) == amount
 
 
 def run(examples: int, steps: int) -> None:
@@ -380,11 +384,11 @@ def run(examples: int, steps: int) -> None:
     )
 
 
-def test_the_contract_conserves_every_wei_and_refuses_what_the_model_refuses() -> None:
+def test_contract_matches_model_and_conserves_funds() -> None:
     run(examples=6, steps=25)
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(1800)
-def test_the_contract_conserves_every_wei_over_thousands_of_operations() -> None:
+def test_contract_conserves_funds_over_thousands_of_operations() -> None:
     run(examples=150, steps=60)

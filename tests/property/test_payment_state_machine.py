@@ -1,4 +1,4 @@
-"""The channel state machine under any order of right, wrong and repeated changes."""
+"""The channel state machine under any order of valid, invalid and repeated changes."""
 
 from dataclasses import replace
 
@@ -65,7 +65,7 @@ def channel(salt: bytes):
 
 
 class ChannelMachine(RuleBasedStateMachine):
-    """Drives one channel; a model of plain numbers says what must come out."""
+    """Drives one channel and compares it with an integer model."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -74,7 +74,7 @@ class ChannelMachine(RuleBasedStateMachine):
         self.nonce = -1
         self.past: list[Propose | CounterSign] = []
 
-    def refused(self, change, *errors):
+    def assert_rejected(self, change, *errors):
         with pytest.raises(errors):
             apply(self.state, change)
 
@@ -106,7 +106,7 @@ class ChannelMachine(RuleBasedStateMachine):
     @initialize()
     def open(self):
         self.accept(self.signed(OPENING))
-        self.refused(self.counter(PAYER_KEY), SignatureError)
+        self.assert_rejected(self.counter(PAYER_KEY), SignatureError)
         self.accept(self.counter())
         self.nonce = 0
 
@@ -115,52 +115,52 @@ class ChannelMachine(RuleBasedStateMachine):
     def propose(self, amount):
         change = self.signed(self.next_update(amount))
         if amount > DEPOSIT - self.paid:
-            self.refused(change, InsufficientBalanceError)
+            self.assert_rejected(change, InsufficientBalanceError)
         else:
             self.accept(change)
             assert self.state.proposed.update.amount == amount
 
     @precondition(lambda self: self.state.proposed is None)
     @rule(amounts=st.lists(st.integers(1, DEPOSIT // 3), min_size=2, max_size=16))
-    def propose_for_several(self, amounts):
+    def propose_batch(self, amounts):
         change = self.signed(self.next_update(*amounts))
         if sum(amounts) > DEPOSIT - self.paid:
-            self.refused(change, InsufficientBalanceError)
+            self.assert_rejected(change, InsufficientBalanceError)
         else:
             self.accept(change)
             payments = self.state.proposed.update.payments
-            assert [one.amount for one in payments] == amounts
+            assert [payment.amount for payment in payments] == amounts
 
     @precondition(lambda self: self.state.proposed is None and self.paid < DEPOSIT - 2)
     @rule(amount=st.integers(max_value=0), is_first=st.booleans())
-    def propose_nothing_or_less_for_one_of_several(self, amount, is_first):
+    def propose_batch_with_non_positive_amount(self, amount, is_first):
         update = self.next_update(*((amount, 2) if is_first else (2, amount)))
-        self.refused(Propose(update, PAYER_KEY.sign(b"\0" * 32)), PriceError)
+        self.assert_rejected(Propose(update, PAYER_KEY.sign(b"\0" * 32)), PriceError)
 
     @precondition(lambda self: self.state.proposed is None and self.paid < DEPOSIT - 6)
     @rule(data=st.data())
-    def propose_what_was_signed_otherwise(self, data):
-        """Signed for the same sum, other tasks or another order: not signed at all."""
+    def propose_batch_that_differs_from_signed_one(self, data):
+        """A signature does not cover another batch with the same total."""
         signed = self.next_update(1, 2, 3)
-        _one, two, three = signed.payments
+        _first, second, third = signed.payments
         shown = data.draw(
             st.sampled_from(
                 [
-                    replace(signed, others=(three, two)),
+                    replace(signed, others=(third, second)),
                     replace(signed, others=(), amount=signed.total),
-                    replace(signed, others=(replace(two, amount=Minor(5)),)),
+                    replace(signed, others=(replace(second, amount=Minor(5)),)),
                     replace(signed, receipt_sha256="cd" * 32),
-                    replace(signed, others=(two, replace(three, task_id=task(77)))),
+                    replace(signed, others=(second, replace(third, task_id=task(77)))),
                 ]
             )
         )
         assert (shown.total, shown.net) == (signed.total, signed.net)
         change = Propose(shown, self.signed(signed).signature)
-        self.refused(change, SignatureError)
+        self.assert_rejected(change, SignatureError)
 
     @precondition(lambda self: self.state.proposed is None)
     @rule(amount=st.integers(max_value=0))
-    def propose_nothing_or_less(self, amount):
+    def propose_non_positive_amount(self, amount):
         update = ChannelUpdate(
             self.nonce + 1,
             Minor(self.paid + amount),
@@ -169,7 +169,7 @@ class ChannelMachine(RuleBasedStateMachine):
             Minor(amount),
         )
         change = Propose(update, PAYER_KEY.sign(b"\0" * 32))
-        self.refused(change, PriceError)
+        self.assert_rejected(change, PriceError)
 
     @precondition(lambda self: self.state.proposed is None and self.paid < DEPOSIT)
     @rule(skip=st.integers(min_value=-5, max_value=5).filter(bool))
@@ -179,38 +179,38 @@ class ChannelMachine(RuleBasedStateMachine):
         if nonce == good.nonce:
             return
         update = ChannelUpdate(nonce, good.net, good.task_id, RECEIPT, Minor(1))
-        self.refused(self.signed(update), StaleStateError)
+        self.assert_rejected(self.signed(update), StaleStateError)
 
     @precondition(lambda self: self.state.proposed is None and self.paid < DEPOSIT)
     @rule(off=st.integers(min_value=-DEPOSIT, max_value=DEPOSIT).filter(bool))
-    def propose_a_sum_that_does_not_add_up(self, off):
+    def propose_inconsistent_net(self, off):
         good = self.next_update(1)
         net = Minor(max(0, good.net + off))
         if net == good.net:
             return
         update = ChannelUpdate(good.nonce, net, good.task_id, RECEIPT, Minor(1))
-        self.refused(self.signed(update), PaymentError)
+        self.assert_rejected(self.signed(update), PaymentError)
 
     @precondition(lambda self: self.state.proposed is None and self.paid < DEPOSIT)
     @rule(key=st.sampled_from([PAYEE_KEY, STRANGER_KEY]))
-    def propose_with_anothers_signature(self, key):
-        self.refused(self.signed(self.next_update(1), key), SignatureError)
+    def propose_with_wrong_signer(self, key):
+        self.assert_rejected(self.signed(self.next_update(1), key), SignatureError)
 
     @precondition(lambda self: self.state.proposed is None and self.paid < DEPOSIT)
     @rule()
     def propose_with_a_signature_for_another_channel(self):
         update = self.next_update(1)
         digest = state_digest(channel(b"\x08" * 32).terms, update)
-        self.refused(Propose(update, PAYER_KEY.sign(digest)), SignatureError)
+        self.assert_rejected(Propose(update, PAYER_KEY.sign(digest)), SignatureError)
 
     @precondition(lambda self: self.state.proposed is not None)
     @rule()
-    def propose_a_second_one(self):
+    def propose_while_in_flight(self):
         inflight = self.state.proposed.update
         update = ChannelUpdate(
             inflight.nonce, inflight.net, task(999), RECEIPT, inflight.amount
         )
-        self.refused(self.signed(update), StaleStateError)
+        self.assert_rejected(self.signed(update), StaleStateError)
 
     @precondition(lambda self: self.state.proposed is not None)
     @rule()
@@ -218,19 +218,19 @@ class ChannelMachine(RuleBasedStateMachine):
         update = self.state.proposed.update
         self.accept(self.counter())
         assert self.state.agreed.update == update
-        self.paid += sum(one.amount for one in update.payments)
+        self.paid += sum(payment.amount for payment in update.payments)
         self.nonce += 1
 
     @precondition(lambda self: self.state.proposed is not None)
     @rule(key=st.sampled_from([PAYER_KEY, STRANGER_KEY]))
-    def counter_sign_with_anothers_key(self, key):
-        self.refused(self.counter(key), SignatureError)
+    def counter_sign_with_wrong_key(self, key):
+        self.assert_rejected(self.counter(key), SignatureError)
 
     @precondition(lambda self: len(self.past) > 4)
     @rule(data=st.data())
     def replay(self, data):
         change = data.draw(st.sampled_from(self.past[:-2]))
-        self.refused(change, StaleStateError, SignatureError)
+        self.assert_rejected(change, StaleStateError, SignatureError)
 
     @rule()
     def store_and_load(self):
@@ -238,24 +238,24 @@ class ChannelMachine(RuleBasedStateMachine):
         assert loaded == self.state
 
     @invariant()
-    def money_is_neither_made_nor_lost(self):
+    def funds_are_conserved(self):
         assert self.state.balance_payer + self.state.balance_payee == DEPOSIT
         assert min(self.state.balance_payer, self.state.balance_payee) >= 0
         assert self.state.balance_payee == self.paid
 
     @invariant()
-    def the_nonce_counts_agreed_states(self):
+    def nonce_counts_agreed_states(self):
         assert self.state.nonce == self.nonce
 
     @invariant()
-    def what_is_agreed_carries_both_signatures(self):
+    def agreed_state_has_both_signatures(self):
         agreed = self.state.agreed
         if agreed is None:
             return
         digest = state_digest(self.state.terms, agreed.update)
         signers = [
-            recover(digest, part.signature).signer
-            for part in (agreed.payer, agreed.payee)
+            recover(digest, signature.signature).signer
+            for signature in (agreed.payer, agreed.payee)
         ]
         assert signers == [PAYER_KEY.address, PAYEE_KEY.address]
 

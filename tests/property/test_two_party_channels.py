@@ -1,4 +1,4 @@
-"""Nobody loses money on a channel, whatever fails; see `two_party_machine`."""
+"""Neither party loses funds under any failure; see `two_party_machine`."""
 
 import sys
 
@@ -25,20 +25,20 @@ def run(machine: type[Parties], examples: int, steps: int) -> int:
     return machine.steps_run - before
 
 
-def test_nobody_loses_money_whatever_fails() -> None:
+def test_funds_are_safe_under_random_faults() -> None:
     run(TwoParties, examples=12, steps=30)
 
 
-def test_nobody_loses_money_while_many_payments_wait_for_each_other() -> None:
+def test_funds_are_safe_with_batched_payments() -> None:
     run(PayingParties, examples=10, steps=20)
     assert PayingParties.states_shared > 0
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(3600)
-def test_nobody_loses_money_in_10000_steps() -> None:
+def test_funds_are_safe_over_10000_steps() -> None:
     done = 0
     while done < 10_000:
         done += run(TwoParties, examples=40, steps=60)
         done += run(PayingParties, examples=10, steps=60)
-    sys.stdout.write(f"{done} steps of two ends, a chain and a network\n")
+    sys.stdout.write(f"{done} state machine steps\n")

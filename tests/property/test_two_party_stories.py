@@ -1,4 +1,4 @@
-"""Stories of two ends that once lost money; see `two_party_machine`."""
+"""Regression scenarios that used to lose funds; see `two_party_machine`."""
 
 from collections.abc import Iterator
 
@@ -9,7 +9,7 @@ from kit.payment.two_party_machine import TwoParties
 
 @pytest.fixture
 def parties() -> Iterator[TwoParties]:
-    """Two ends without a channel; in the end all is settled and checked."""
+    """Two parties with one channel; teardown settles it and checks the balances."""
     parties = TwoParties()
     parties.begin(confirmations=1, channels=0, ends_alone=None)
     parties.open(deposit=100, own=0, faults=[])
@@ -17,7 +17,7 @@ def parties() -> Iterator[TwoParties]:
     parties.teardown()
 
 
-def test_a_payment_whose_answer_was_lost_counts_when_the_payee_closes_by_an_old_state(
+def test_payment_with_lost_response_counts_when_payee_closes_with_stale_state(
     parties: TwoParties,
 ) -> None:
     parties.pay_together(
@@ -36,7 +36,7 @@ def test_a_payment_whose_answer_was_lost_counts_when_the_payee_closes_by_an_old_
     parties.the_time_of_channels_is_over()
 
 
-def test_a_stream_whose_first_payment_was_lost_is_paid_on_another_channel(
+def test_stream_with_lost_first_payment_is_paid_on_another_channel(
     parties: TwoParties,
 ) -> None:
     parties.crash_soon(is_payer=False, points=1)

@@ -1,4 +1,4 @@
-"""Chains for the tests: each started once a session, each test with fresh accounts."""
+"""Session-scoped chains; each test gets fresh accounts."""
 
 import pytest
 
@@ -8,14 +8,14 @@ from kit.payment.chain_world import open_world
 
 @pytest.fixture(scope="session", params=BACKENDS)
 def backend(request, tmp_path_factory):
-    """A running chain; every test that takes it runs on each kind."""
+    """A running chain, parametrised over all backends."""
     with running_backend(request.param, tmp_path_factory.mktemp("chain")) as running:
         yield running
 
 
 @pytest.fixture(scope="session")
 def embedded(tmp_path_factory):
-    """A running chain of the embedded kind."""
+    """A running development chain."""
     with running_backend("embedded", tmp_path_factory.mktemp("chain")) as running:
         yield running
 

@@ -1,4 +1,4 @@
-"""Payments through a provider that limits, refuses, and has unusual blocks."""
+"""Disputes through a rate-limited, flaky RPC provider with non-standard blocks."""
 
 from contextlib import asynccontextmanager
 
@@ -17,7 +17,7 @@ from zerostate.payment.watchtower.config import WatchtowerConfig
 from zerostate.testing import SpanRecorder
 
 BLOCKS_AWAY = 30
-"""Blocks that nobody looked at: of their events the provider tells in six requests."""
+"""Blocks mined while the payee is offline; the provider needs six log queries for them."""
 
 TIMEOUT_S = 60
 
@@ -38,7 +38,7 @@ async def accounts(embedded, provider, tmp_path):
 
 @asynccontextmanager
 async def running_tower(accounts, folder, url):
-    """Run a watchtower that reaches the chain at `url`; give where states go."""
+    """Run a watchtower against the chain at `url`, and yield its submission URL."""
     backend = accounts.backend
     settings = WatchtowerConfig(
         data_dir=folder,
@@ -47,15 +47,15 @@ async def running_tower(accounts, folder, url):
         poll_s=0.05,
     )
     key = await trio.to_thread.run_sync(next, backend.keys)
-    reached = config(url, folder, contract=backend.contract)
-    async with open_chain(reached, key) as chain:
+    chain_config = config(url, folder, contract=backend.contract)
+    async with open_chain(chain_config, key) as chain:
         tracer = PaymentTracer(SpanRecorder().provider)
         async with open_tower(settings, chain, tracer) as ready:
             yield ready.url
 
 
 async def pay_700(pair):
-    """Pay in two states; return the channel and the first of them, outdated now."""
+    """Pay in two states, and return the channel and the first, now stale, state."""
     channel_id = await pair.open(1000)
     await pair.pay(channel_id, 100)
     old = newest_state(await pair.payer.get(channel_id), 0)
@@ -63,8 +63,8 @@ async def pay_700(pair):
     return channel_id, old
 
 
-async def close_by(old, channel_id, pair, accounts):
-    """Close as the payer, while the payee is away for long."""
+async def close_with(old, channel_id, pair, accounts):
+    """Close as the payer with a stale state, then mine `BLOCKS_AWAY` blocks."""
     payer = pair.chains["payer"]
     await payer.confirm(await payer.start_close(channel_id, old))
     for _ in range(BLOCKS_AWAY):
@@ -78,7 +78,7 @@ async def nonce_becomes_2(pair, channel_id):
 
 
 async def settled(accounts, pair, channel_id):
-    """Let the window pass; return what the payee claims then."""
+    """Skip the challenge window, and return the amount that the payee claims."""
     await accounts.travel(WINDOW_S + 1)
     with trio.fail_after(TIMEOUT_S):
         while (view := await pair.view("payee", channel_id)).settlement is None:  # noqa: ASYNC110  # what others write has no event
@@ -86,10 +86,10 @@ async def settled(accounts, pair, channel_id):
     return view.settlement.claimed
 
 
-async def test_a_peer_answers_a_stale_close_and_gets_all(accounts, provider):
+async def test_peer_challenges_stale_close_and_claims_full_amount(accounts, provider):
     async with accounts.started() as pair:
         channel_id, old = await pay_700(pair)
-        await close_by(old, channel_id, pair, accounts)
+        await close_with(old, channel_id, pair, accounts)
 
     async with accounts.started() as pair, pair.watching("payee"):
         await nonce_becomes_2(pair, channel_id)
@@ -99,7 +99,7 @@ async def test_a_peer_answers_a_stale_close_and_gets_all(accounts, provider):
     assert provider.refused["eth_sendRawTransaction"]
 
 
-async def test_a_tower_answers_a_stale_close_and_its_owner_gets_all(
+async def test_watchtower_challenges_stale_close_for_offline_payee(
     accounts, provider, tmp_path
 ):
     tower = running_tower(accounts, tmp_path / "tower", provider.url)
@@ -108,7 +108,7 @@ async def test_a_tower_answers_a_stale_close_and_its_owner_gets_all(
             channel_id, old = await pay_700(pair)
             async with pair.watching("payee"):
                 await pair.eventually(lambda: pair.payee.handed_in[0].submitted)
-            await close_by(old, channel_id, pair, accounts)
+            await close_with(old, channel_id, pair, accounts)
             await nonce_becomes_2(pair, channel_id)
 
     async with accounts.started() as pair, pair.watching("payee"):

@@ -1,4 +1,4 @@
-"""Reaching a chain: nodes that fail, restarts, and a chain that goes back."""
+"""Chain client against failing nodes, restarts and reorgs."""
 
 import shutil
 import subprocess
@@ -55,8 +55,8 @@ def embedded_chain(db, port):
 
 
 @contextmanager
-def answering(status, body, *, silent=False):
-    """Run a server that answers everything the same, or nothing."""
+def stub_server(status, body, *, silent=False):
+    """Run a server that returns a fixed response, or hangs if `silent`."""
     ended = threading.Event()
 
     class Handler(BaseHTTPRequestHandler):
@@ -85,7 +85,7 @@ def answering(status, body, *, silent=False):
         server.server_close()
 
 
-async def open_and_leave(url, folder, **changes):
+async def connect(url, folder, **changes):
     async with open_chain(config(url, folder, **changes), KEY):
         pass
 
@@ -102,49 +102,51 @@ async def open_and_leave(url, folder, **changes):
         (200, b'{"jsonrpc": "2.0", "id": 0, "result": "nonsense"}'),
     ],
 )
-async def test_what_is_not_a_node_is_unreachable(tmp_path, status, body):
-    with answering(status, body) as url:
+async def test_invalid_rpc_response_raises_unreachable_without_leaking_url(
+    tmp_path, status, body
+):
+    with stub_server(status, body) as url:
         with pytest.raises(ChainUnreachableError) as caught:
-            await open_and_leave(url, tmp_path)
+            await connect(url, tmp_path)
 
     assert "key-of-mine" not in str(caught.value)
 
 
-async def test_a_node_that_is_not_there_is_unreachable(tmp_path, port):
+async def test_connection_error_raises_unreachable(tmp_path, port):
     with pytest.raises(ChainUnreachableError, match="ConnectionError"):
-        await open_and_leave(f"http://127.0.0.1:{port}", tmp_path)
+        await connect(f"http://127.0.0.1:{port}", tmp_path)
 
 
-async def test_a_node_that_does_not_answer_is_given_up(tmp_path):
-    with answering(200, b"", silent=True) as url:
+async def test_request_timeout_raises_unreachable(tmp_path):
+    with stub_server(200, b"", silent=True) as url:
         with trio.fail_after(10), pytest.raises(ChainUnreachableError):
-            await open_and_leave(url, tmp_path, request_timeout_s=0.2)
+            await connect(url, tmp_path, request_timeout_s=0.2)
 
 
-async def test_a_node_that_refuses_for_good_is_told_so(tmp_path):
+async def test_permanent_rpc_error_raises_chain_error(tmp_path):
     body = b'{"jsonrpc": "2.0", "id": 0, "error": {"code": -1, "message": "banned"}}'
-    with answering(200, body) as url:
+    with stub_server(200, body) as url:
         with pytest.raises(ChainError, match="banned") as caught:
-            await open_and_leave(url, tmp_path)
+            await connect(url, tmp_path)
 
     assert not isinstance(caught.value, ChainUnreachableError)
 
 
-async def test_another_contract_than_ours_is_refused(world):
+async def test_use_contract_rejects_other_bytecode(world):
     with pytest.raises(ChainError, match="is not the channel contract"):
         await world.payer.chain.use_contract(NOBODY)
     with pytest.raises(ChainError, match="is not the channel contract"):
         await world.payer.chain.use_contract(world.tower.address)
 
 
-async def test_without_a_contract_channels_are_refused(world, tmp_path):
+async def test_channel_call_without_contract_fails(world, tmp_path):
     key = await trio.to_thread.run_sync(next, world.backend.keys)
     async with open_chain(config(world.backend.url, tmp_path / "new"), key) as chain:
-        with pytest.raises(ChainError, match="no channel contract yet"):
+        with pytest.raises(ChainError, match="no channel contract is set"):
             await chain.settle(world.terms(5).channel_id)
 
 
-async def test_an_account_without_money_can_send_nothing(world, tmp_path):
+async def test_unfunded_account_cannot_send(world, tmp_path):
     terms = await world.open()
     poor = EthKey.generate()
     async with open_chain(config(world.backend.url, tmp_path / "poor"), poor) as chain:
@@ -154,21 +156,21 @@ async def test_an_account_without_money_can_send_nothing(world, tmp_path):
         await world.payer.done(world.close(world.payer, terms, 1, 0))
 
 
-async def test_a_second_process_with_the_same_account_is_refused(world, tmp_path):
+async def test_journal_lock_rejects_second_client(world, tmp_path):
     with pytest.raises(StoreLockedError):
-        await open_and_leave(world.backend.url, tmp_path / "payer")
+        await connect(world.backend.url, tmp_path / "payer")
 
 
 @pytest.mark.parametrize(("confirmations", "warnings"), [(127, 0), (128, 1)])
-async def test_a_depth_that_most_nodes_have_forgotten_is_warned_of(
+async def test_confirmations_above_127_warn_about_archive_node(
     embedded, tmp_path, caplog, confirmations, warnings
 ):
-    await open_and_leave(embedded.url, tmp_path, confirmations=confirmations)
+    await connect(embedded.url, tmp_path, confirmations=confirmations)
 
     assert caplog.text.count("chain.confirmations is 128") == warnings
 
 
-async def test_a_deposit_is_trusted_only_when_it_is_deep_enough(world, tmp_path):
+async def test_deposit_is_visible_only_at_requested_depth(world, tmp_path):
     terms = await world.open(deposit=1000, payees=0)
     reader = world.tower.chain
 
@@ -177,7 +179,7 @@ async def test_a_deposit_is_trusted_only_when_it_is_deep_enough(world, tmp_path)
     assert (await reader.channel(terms.channel_id, depth=2)).deposit_payer == 1000
 
 
-async def test_a_chain_that_went_back_is_noticed(tmp_path, port):
+async def test_chain_rollback_is_detected_and_transactions_are_resent(tmp_path, port):
     db, saved = tmp_path / "chain.db", tmp_path / "saved.db"
     with embedded_chain(db, port) as url:
         async with open_chain(config(url, tmp_path / "peer"), KEY) as chain:
@@ -187,22 +189,23 @@ async def test_a_chain_that_went_back_is_noticed(tmp_path, port):
     with embedded_chain(db, port) as url:
         async with open_chain(config(url, tmp_path / "peer"), KEY) as chain:
             await chain.use_contract(await deployed(chain))
-            gone = await chain.transfer(NOBODY, Minor(2))
-            block = (await chain.confirm(gone)).block
+            dropped = await chain.transfer(NOBODY, Minor(2))
+            block = (await chain.confirm(dropped)).block
             assert await chain.vanished() == ()
             assert (await chain.events()).until == block
     shutil.copy(saved, db)
 
     with embedded_chain(db, port) as url:
-        # Otherwise the blocks that come would be the same, to the second.
+        # Mine a block first, or the replayed blocks could be identical to the dropped
+        # ones.
         client = Client(url)
         client.ask("evm_mine")
         client.close()
         async with open_chain(config(url, tmp_path / "peer"), KEY) as chain:
             vanished = await chain.vanished()
             assert first not in vanished
-            assert vanished[-1] == gone
-            assert (await chain.confirm(gone)).succeeded
+            assert vanished[-1] == dropped
+            assert (await chain.confirm(dropped)).succeeded
             await chain.use_contract((await chain.confirm(vanished[0])).contract)
             with pytest.raises(ReorganisedError, match="was replaced"):
                 await chain.events(block)
@@ -215,7 +218,7 @@ async def deployed(chain):
     return receipt.contract
 
 
-def test_web3_is_loaded_only_when_a_chain_is_opened():
+def test_importing_payment_does_not_import_web3():
     check = (
         "import sys, zerostate.payment, zerostate.payment.chain.account; "
         "assert not {'web3', 'eth', 'eth_abi', 'requests'} & set(sys.modules)"

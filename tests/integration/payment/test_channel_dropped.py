@@ -1,4 +1,4 @@
-"""What each way to a chain does when the chain drops what it sent, and forgets it."""
+"""`Chain` conformance tests for transactions that a reorg drops and evicts."""
 
 import pytest
 import trio
@@ -11,7 +11,7 @@ from zerostate.payment.contract import CosignedState
 
 @pytest.fixture
 async def world(tmp_path):
-    """Two parties on an anvil of their own: what is dropped is nobody else's."""
+    """Two parties on a dedicated anvil instance, so reorgs do not affect other tests."""
     with running_backend("anvil", tmp_path) as backend:
         async with open_world(backend, tmp_path) as opened:
             yield opened
@@ -19,7 +19,7 @@ async def world(tmp_path):
 
 @pytest.fixture
 def drop(world):
-    """Put as many empty blocks in the place of the newest."""
+    """Return a function that replaces the latest blocks with empty ones."""
 
     async def drop(blocks):
         await trio.to_thread.run_sync(world.backend.rpc, "anvil_reorg", blocks, [])
@@ -28,7 +28,7 @@ def drop(world):
 
 
 async def closing(world):
-    """Open a channel, and begin to close it; return its id and the close."""
+    """Open a channel and start closing it; return its id and the transaction hash."""
     terms = await world.open(payees=0)
     chain = world.payer.chain
     tx_hash = await chain.start_close(terms.channel_id, CosignedState.known(0))
@@ -40,7 +40,7 @@ async def status(world, channel_id):
     return (await world.payee.chain.channel(channel_id, depth=1)).status
 
 
-async def test_what_was_dropped_and_is_told_again_is_the_same_one(world, drop):
+async def test_repeated_call_after_reorg_returns_same_transaction(world, drop):
     channel_id, tx_hash = await closing(world)
     chain = world.payer.chain
     await drop(1)
@@ -55,7 +55,7 @@ async def test_what_was_dropped_and_is_told_again_is_the_same_one(world, drop):
     assert await status(world, channel_id) is ChannelStatus.CLOSING
 
 
-async def test_what_nobody_waits_for_is_missed_as_often_as_it_is_dropped(world, drop):
+async def test_vanished_reports_each_drop_of_unwaited_transaction(world, drop):
     channel_id, tx_hash = await closing(world)
     chain = world.payer.chain
     for _ in range(2):
@@ -66,7 +66,7 @@ async def test_what_nobody_waits_for_is_missed_as_often_as_it_is_dropped(world, 
         assert await chain.vanished() == ()
 
 
-async def test_of_several_that_were_dropped_telling_one_again_sends_all(world, drop):
+async def test_repeated_call_resends_all_dropped_transactions(world, drop):
     channel_id, tx_hash = await closing(world)
     chain = world.payer.chain
     await drop(2)

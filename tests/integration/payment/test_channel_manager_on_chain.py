@@ -1,4 +1,4 @@
-"""Two managers, real stores, a real chain: what each has at the end, to the wei."""
+"""Final balances of two channel managers with real stores on a real chain."""
 
 import pytest
 import trio
@@ -25,7 +25,7 @@ async def balance(pair, name):
 
 
 async def fees(accounts, pair, name):
-    """Return what a party's transactions have cost, as the node tells it."""
+    """Return a party's total transaction fees according to the node."""
     cost = 0
     for span in pair.spans.spans:
         if span.name.startswith("payment.chain."):
@@ -40,7 +40,7 @@ async def fees(accounts, pair, name):
     return cost
 
 
-async def test_a_channel_from_opening_to_claim_is_exact_to_the_wei(accounts):
+async def test_channel_lifecycle_balances_are_exact(accounts):
     async with accounts.started() as pair:
         before = {name: await balance(pair, name) for name in pair.chains}
         channel_id = await pair.open(ETHER // 10)
@@ -55,7 +55,7 @@ async def test_a_channel_from_opening_to_claim_is_exact_to_the_wei(accounts):
             assert change + await fees(accounts, pair, name) == earned
 
 
-async def test_a_stale_close_is_challenged_while_the_window_is_open(accounts):
+async def test_stale_close_is_challenged_within_window(accounts):
     async with accounts.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 250)
@@ -71,11 +71,11 @@ async def test_a_stale_close_is_challenged_while_the_window_is_open(accounts):
         assert not settlement.cooperative
 
 
-async def test_a_payer_whose_payee_is_gone_gets_the_rest_after_the_window(accounts):
+async def test_payer_recovers_balance_after_window_when_payee_is_offline(accounts):
     async with accounts.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 250)
-    # The payee never comes back; the payer is started again in the middle.
+    # The payee stays offline, and the payer restarts during the window.
     async with accounts.started() as pair:
         pair.be_lost()
         assert await pair.payer.close(channel_id) is None
@@ -84,11 +84,11 @@ async def test_a_payer_whose_payee_is_gone_gets_the_rest_after_the_window(accoun
         await pair.until("payer", channel_id, "settled")
         settlement = (await pair.view("payer", channel_id)).settlement
         assert (settlement.net, settlement.claimed) == (250, 750)
-        found = await pair.chains["payer"].channel(channel_id)
-        assert found.status is ChannelStatus.SETTLED
+        on_chain = await pair.chains["payer"].channel(channel_id)
+        assert on_chain.status is ChannelStatus.SETTLED
 
 
-async def test_after_a_withdrawal_older_states_are_worth_nothing(accounts):
+async def test_withdrawal_invalidates_older_states(accounts):
     async with accounts.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 250)

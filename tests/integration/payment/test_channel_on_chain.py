@@ -1,4 +1,4 @@
-"""What the channel contract does, on the embedded chain and on anvil."""
+"""Channel contract behaviour on the development chain and on anvil."""
 
 from kit.payment.chain_world import WINDOW_S, refused
 from zerostate.payment.chain import (
@@ -15,7 +15,7 @@ from zerostate.payment.contract import CosignedState
 from zerostate.units import Minor
 
 
-async def test_an_opened_channel_is_on_chain_as_both_agreed(world):
+async def test_open_records_agreed_terms(world):
     terms = await world.open(deposit=1000, payees=100)
 
     channel = await world.payee.chain.channel(terms.channel_id)
@@ -27,13 +27,13 @@ async def test_an_opened_channel_is_on_chain_as_both_agreed(world):
     assert channel.window_s == WINDOW_S
 
 
-async def test_what_nobody_opened_is_unknown(world):
+async def test_unopened_channel_has_unknown_status(world):
     channel = await world.payee.chain.channel(world.terms(5).channel_id)
 
     assert channel.status is ChannelStatus.UNKNOWN
 
 
-async def test_both_close_at_once_and_each_claims_its_share(world):
+async def test_cooperative_close_makes_both_shares_claimable(world):
     terms = await world.open(deposit=1000, payees=100)
 
     await world.tower.done(world.close(world.tower, terms, 1, 300))
@@ -46,7 +46,7 @@ async def test_both_close_at_once_and_each_claims_its_share(world):
     assert await world.shares() == (700, 0)
 
 
-async def test_a_negative_net_pays_the_payer(world):
+async def test_negative_net_pays_payer(world):
     terms = await world.open(deposit=1000, payees=100)
 
     await world.payer.done(world.close(world.payer, terms, 1, -100))
@@ -54,7 +54,7 @@ async def test_a_negative_net_pays_the_payer(world):
     assert await world.shares() == (1100, 0)
 
 
-async def test_anybody_answers_a_stale_close_with_a_newer_state(world):
+async def test_third_party_can_challenge_stale_close(world):
     terms = await world.open(deposit=1000, payees=100)
     cid = terms.channel_id
 
@@ -71,7 +71,7 @@ async def test_anybody_answers_a_stale_close_with_a_newer_state(world):
     assert (await world.payee.chain.channel(cid)).status is ChannelStatus.SETTLED
 
 
-async def test_deposits_after_a_signed_state_go_back_to_who_made_them(world):
+async def test_deposits_after_signed_state_are_refunded(world):
     terms = await world.open(deposit=1000, payees=0)
     cid = terms.channel_id
     state = world.state(terms, 1, 250)
@@ -85,7 +85,7 @@ async def test_deposits_after_a_signed_state_go_back_to_who_made_them(world):
     assert await world.shares() == (1040 - 250, 77 + 250)
 
 
-async def test_a_withdrawal_pays_a_part_and_ends_older_states(world):
+async def test_withdrawal_pays_out_and_invalidates_older_states(world):
     terms = await world.open(deposit=1000, payees=100)
     cid = terms.channel_id
 
@@ -102,7 +102,7 @@ async def test_a_withdrawal_pays_a_part_and_ends_older_states(world):
     assert await world.shares() == (1000 - 210, 100 + 210)
 
 
-async def test_after_a_withdrawal_its_state_closes_without_signatures(world):
+async def test_close_at_withdrawal_nonce_needs_no_signatures(world):
     terms = await world.open(deposit=1000, payees=100)
     await world.payer.done(world.withdraw(world.payer, terms, (5, 200), 300, 50))
 
@@ -111,7 +111,7 @@ async def test_after_a_withdrawal_its_state_closes_without_signatures(world):
     assert await world.shares() == (800, 300)
 
 
-async def test_a_channel_that_nobody_paid_on_closes_without_signatures(world):
+async def test_unused_channel_closes_without_signatures(world):
     terms = await world.open(deposit=10, payees=20)
 
     await world.close_and_settle(terms)
@@ -119,7 +119,7 @@ async def test_a_channel_that_nobody_paid_on_closes_without_signatures(world):
     assert await world.shares() == (10, 20)
 
 
-async def test_both_may_still_close_together_during_a_dispute(world):
+async def test_cooperative_close_is_allowed_during_dispute(world):
     terms = await world.open(deposit=1000, payees=100)
     cid = terms.channel_id
 
@@ -129,7 +129,7 @@ async def test_both_may_still_close_together_during_a_dispute(world):
     assert await world.shares() == (900, 200)
 
 
-async def test_every_step_leaves_an_event_in_order(world):
+async def test_each_operation_emits_event_in_order(world):
     start = await world.payer.chain.head()
     terms = await world.open(deposit=1000, payees=100)
     cid = terms.channel_id
@@ -159,7 +159,7 @@ async def test_every_step_leaves_an_event_in_order(world):
     assert (await world.tower.chain.events(page.until)).events == ()
 
 
-async def test_opening_and_depositing_again_is_refused(world):
+async def test_repeated_open_and_deposit_revert(world):
     terms = await world.open(deposit=1000, payees=100)
 
     await refused(world.opening(terms), "exists")

@@ -1,4 +1,4 @@
-"""The embedded chain is killed with kill -9, again and again."""
+"""Durability of the development chain under repeated SIGKILL."""
 
 import random
 import signal
@@ -18,12 +18,12 @@ RECEIVER = EthAddress("0x" + "12" * 20)
 CHECKED_BLOCKS = 20
 
 
-def send_until_killed(client, nonce, heads, chance, process):
-    """Send transfers; kill the chain during one of the later. Returns the next nonce."""
+def send_until_killed(client, nonce, heads, rng, process):
+    """Send transfers until the chain is killed at a random time; return the next nonce."""
     killer = threading.Timer(
-        chance.uniform(0, 0.1), lambda: process.send_signal(signal.SIGKILL)
+        rng.uniform(0, 0.1), lambda: process.send_signal(signal.SIGKILL)
     )
-    safe = nonce + chance.randrange(2, 8)
+    safe = nonce + rng.randrange(2, 8)
     try:
         while True:
             if nonce == safe:
@@ -40,21 +40,21 @@ def send_until_killed(client, nonce, heads, chance, process):
 
 
 def check_all(client, nonce, heads, contract):
-    """Assert that all that was acknowledged is there, and return the next nonce."""
-    # One more may have become durable while its answer was lost.
-    found = client.number("eth_getTransactionCount", KEY.address, "latest")
-    assert found in {nonce, nonce + 1}
-    assert client.number("eth_getBalance", RECEIVER, "latest") == found - 1
+    """Assert that every acknowledged transfer survived, and return the next nonce."""
+    # One more transfer may have been committed without a response.
+    actual_nonce = client.number("eth_getTransactionCount", KEY.address, "latest")
+    assert actual_nonce in {nonce, nonce + 1}
+    assert client.number("eth_getBalance", RECEIVER, "latest") == actual_nonce - 1
     for number in sorted(heads)[-CHECKED_BLOCKS:]:
         block = client.ask("eth_getBlockByNumber", hex(number), False)
         assert block["hash"] == heads[number]
     code = client.ask("eth_getCode", contract, "latest")
     assert code == "0x" + channel_contract().runtime_bytecode.hex()
-    return found
+    return actual_nonce
 
 
 def survive(tmp_path, kills, seed):
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     genesis = write_genesis(tmp_path / "genesis.json", {KEY.address: 10**20})
     db = tmp_path / "chain.db"
     with devchain(db, genesis) as (_, client):
@@ -67,26 +67,26 @@ def survive(tmp_path, kills, seed):
     for _ in range(kills):
         with devchain(db, genesis) as (process, client):
             nonce = check_all(client, nonce, heads, contract)
-            nonce = send_until_killed(client, nonce, heads, chance, process)
+            nonce = send_until_killed(client, nonce, heads, rng, process)
     with devchain(db, genesis) as (_, client):
         check_all(client, nonce, heads, contract)
     return len(heads)
 
 
-def test_nothing_acknowledged_is_lost_by_kill_9(tmp_path):
+def test_acknowledged_blocks_survive_sigkill(tmp_path):
     assert survive(tmp_path, kills=4, seed=5) > 0
 
 
 @pytest.mark.slow
-def test_nothing_acknowledged_is_lost_by_many_kills(tmp_path, seed):
+def test_acknowledged_blocks_survive_many_sigkills(tmp_path, seed):
     assert survive(tmp_path, kills=40, seed=seed) > 40
 
 
-def test_the_process_ends_when_asked_to_and_refuses_a_second_one(tmp_path):
+def test_process_rejects_second_instance_and_exits_on_sigterm(tmp_path):
     genesis = write_genesis(tmp_path / "genesis.json", {KEY.address: 10**18})
     with devchain(tmp_path / "chain.db", genesis) as (process, client):
         assert client.number("eth_chainId") == 31337
-        with pytest.raises(ValueError, match="Expecting value"):  # it says nothing
+        with pytest.raises(ValueError, match="Expecting value"):  # no ready line
             with devchain(tmp_path / "chain.db", genesis) as _:
                 pass
         client.close()

@@ -1,4 +1,4 @@
-"""What a chain does that the embedded one cannot: wait with blocks, and drop them."""
+"""Stuck transactions and reorgs, which need anvil rather than the development chain."""
 
 import pytest
 import trio
@@ -20,7 +20,7 @@ PATIENCE_S = 30
 
 @pytest.fixture
 def anvil(tmp_path):
-    """An anvil of its own: what is dropped from it is nobody else's."""
+    """A dedicated anvil instance, so reorgs do not affect other tests."""
     with running_backend("anvil", tmp_path) as backend:
         yield backend
 
@@ -32,45 +32,45 @@ async def accounts(anvil, tmp_path):
     return accounts
 
 
-async def rpc(anvil, *words):
-    return await trio.to_thread.run_sync(anvil.rpc, *words)
+async def rpc(anvil, *args):
+    return await trio.to_thread.run_sync(anvil.rpc, *args)
 
 
 async def drop(anvil, blocks):
-    """Put as many empty blocks in the place of the newest `blocks`, for good."""
+    """Replace the latest `blocks` with empty ones, evicting their transactions."""
     await rpc(anvil, "anvil_reorg", blocks, [])
 
 
-async def until(found, wanted):
-    """Wait until what `found` returns is `wanted`; return it."""
+async def until(fetch, predicate):
+    """Poll `fetch` until its result satisfies `predicate`, and return that result."""
     with trio.fail_after(PATIENCE_S):
-        while not wanted(now := await found()):  # noqa: ASYNC110  # a chain has no event
+        while not predicate(now := await fetch()):  # noqa: ASYNC110  # a chain has no event
             await trio.sleep(0.02)
     return now
 
 
 def on_chain(pair, channel_id):
-    async def found():
+    async def fetch():
         return await pair.chains["payer"].channel(channel_id)
 
-    return found
+    return fetch
 
 
-async def waiting(anvil):
-    """Return the one transaction that waits for a block."""
+async def pending_transaction(anvil):
+    """Return the only pending transaction."""
     pool = await rpc(anvil, "txpool_content")
     (of_sender,) = pool["pending"].values()
     (tx,) = of_sender.values()
     return tx
 
 
-async def test_a_stuck_transaction_is_replaced_by_a_dearer_one(anvil, tmp_path):
+async def test_stuck_transaction_is_replaced_with_higher_fee(anvil, tmp_path):
     key = await trio.to_thread.run_sync(next, anvil.keys)
     settings = config(anvil.url, tmp_path / "sender", stuck_after_s=0.3)
     async with open_chain(settings, key) as chain:
         await rpc(anvil, "evm_setAutomine", False)
         first = await chain.transfer(NOBODY, Minor(7))
-        offered = int((await waiting(anvil))["maxFeePerGas"], 16)
+        offered = int((await pending_transaction(anvil))["maxFeePerGas"], 16)
         confirmed = []
 
         async def confirm():
@@ -78,7 +78,9 @@ async def test_a_stuck_transaction_is_replaced_by_a_dearer_one(anvil, tmp_path):
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(confirm)
-            second = await until(lambda: waiting(anvil), lambda tx: tx["hash"] != first)
+            second = await until(
+                lambda: pending_transaction(anvil), lambda tx: tx["hash"] != first
+            )
             await rpc(anvil, "evm_mine")
         (receipt,) = confirmed
         assert receipt.tx_hash != first
@@ -86,7 +88,7 @@ async def test_a_stuck_transaction_is_replaced_by_a_dearer_one(anvil, tmp_path):
         assert await chain.balance(NOBODY) == 7
 
 
-async def test_a_dropped_transfer_is_told_of_and_sent_again(anvil, tmp_path):
+async def test_dropped_transfer_is_reported_and_resent(anvil, tmp_path):
     key = await trio.to_thread.run_sync(next, anvil.keys)
     async with open_chain(config(anvil.url, tmp_path / "sender"), key) as chain:
         first = await chain.transfer(NOBODY, Minor(7))
@@ -103,35 +105,35 @@ async def test_a_dropped_transfer_is_told_of_and_sent_again(anvil, tmp_path):
         assert await chain.balance(NOBODY) == 7
 
 
-async def test_a_dropped_challenge_is_sent_again_as_often_as_it_is_dropped(accounts):
+async def test_dropped_challenge_is_resent_after_each_reorg(accounts):
     async with accounts.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 250)
-        payer, found = pair.chains["payer"], on_chain(pair, channel_id)
+        payer, fetch = pair.chains["payer"], on_chain(pair, channel_id)
         await payer.confirm(await payer.start_close(channel_id, CosignedState.known(0)))
         for blocks in (1, 2):
             async with pair.watching("payee"):
-                await until(found, lambda channel: channel.nonce == 1)
+                await until(fetch, lambda channel: channel.nonce == 1)
             await drop(accounts.backend, blocks)
-            dropped = await found()
+            dropped = await fetch()
             assert (dropped.status, dropped.nonce) == (ChannelStatus.CLOSING, 0)
         async with pair.watching("payee"):
-            await until(found, lambda channel: channel.nonce == 1)
+            await until(fetch, lambda channel: channel.nonce == 1)
             await accounts.travel(WINDOW_S + 1)
             await pair.until("payee", channel_id, "settled")
         settlement = (await pair.view("payee", channel_id)).settlement
         assert (settlement.net, settlement.claimed) == (250, 250)
 
 
-async def test_a_dropped_deposit_is_sent_again_and_the_channel_goes_on(accounts):
+async def test_dropped_deposit_is_resent_and_channel_stays_usable(accounts):
     async with accounts.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 250)
-        found = on_chain(pair, channel_id)
+        fetch = on_chain(pair, channel_id)
         await drop(accounts.backend, 1)
-        assert (await found()).status is ChannelStatus.UNKNOWN
+        assert (await fetch()).status is ChannelStatus.UNKNOWN
         async with pair.watching():
-            await until(found, lambda channel: channel.deposit_payer == 1000)
+            await until(fetch, lambda channel: channel.deposit_payer == 1000)
             await pair.pay(channel_id, 10)
             settlement = await pair.payer.close(channel_id)
             await pair.until("payee", channel_id, "settled")
@@ -140,21 +142,21 @@ async def test_a_dropped_deposit_is_sent_again_and_the_channel_goes_on(accounts)
         assert (theirs.net, theirs.claimed) == (260, 260)
 
 
-async def test_a_dropped_settlement_is_sent_again_though_no_channel_is_live(accounts):
+async def test_dropped_settlement_is_resent_without_live_channels(accounts):
     async with accounts.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 250)
-        found = on_chain(pair, channel_id)
+        fetch = on_chain(pair, channel_id)
         async with pair.watching():
             await pair.payer.close(channel_id)
             await pair.until("payee", channel_id, "settled")
-        # The settlement and what both claimed after it.
+        # Drop the settlement and both claims.
         await drop(accounts.backend, 3)
-        assert (await found()).status is ChannelStatus.OPEN
+        assert (await fetch()).status is ChannelStatus.OPEN
         contract = accounts.backend.contract
         assert await pair.chains["payer"].balance(contract) == 1000
         async with pair.watching():
-            await until(found, lambda channel: channel.status is ChannelStatus.SETTLED)
+            await until(fetch, lambda channel: channel.status is ChannelStatus.SETTLED)
 
             async def locked():
                 return await pair.chains["payer"].balance(contract)

@@ -1,4 +1,4 @@
-"""What a counterparty or a stranger may try, on the embedded chain and on anvil."""
+"""Contract checks against malicious parties, on the development chain and on anvil."""
 
 from dataclasses import replace
 
@@ -18,10 +18,10 @@ from zerostate.payment.contract import (
 from zerostate.units import Minor
 
 ORDER = 0xFFFFFFFFFFFFFFFFFFFFFFFFFFFFFFFEBAAEDCE6AF48A03BBFD25E8CD0364141
-"""Of secp256k1."""
+"""The order of the secp256k1 group."""
 
 
-async def test_a_state_of_another_channel_contract_or_chain_is_refused(world):
+async def test_state_for_other_channel_contract_or_chain_reverts(world):
     terms = await world.open()
     start = world.payer.chain.start_close
     others = (
@@ -30,7 +30,7 @@ async def test_a_state_of_another_channel_contract_or_chain_is_refused(world):
         replace(terms, chain_id=terms.chain_id + 1),
     )
     for other in others:
-        # Signed by both, for this channel's id where the id is not the difference.
+        # Validly signed by both parties, but for different terms.
         update = ChannelUpdate(1, Minor(5))
         digest = state_digest(other, update)
         foreign = CosignedState(
@@ -39,7 +39,7 @@ async def test_a_state_of_another_channel_contract_or_chain_is_refused(world):
         await refused(start(terms.channel_id, foreign), "payer signature")
 
 
-async def test_the_domain_alone_tells_contracts_and_chains_apart(world):
+async def test_signing_domain_separates_contracts_and_chains(world):
     terms = await world.open()
     final = FinalState(1, Minor(5))
     for chain_id, contract in (
@@ -53,7 +53,7 @@ async def test_the_domain_alone_tells_contracts_and_chains_apart(world):
         await refused(closing, "payer signature")
 
 
-async def test_only_both_parties_signatures_count(world):
+async def test_state_requires_valid_signatures_of_both_parties(world):
     terms = await world.open()
     state = world.state(terms, 1, 5)
     start = world.payer.chain.start_close
@@ -71,12 +71,12 @@ async def test_only_both_parties_signatures_count(world):
     ):
         forged = replace(state, **changes)
         await refused(start(terms.channel_id, forged), reason)
-    # Longer than any signature: refused before the contract's first line.
+    # An overlong signature fails ABI decoding, so there is no revert reason.
     long = replace(state, payee_signature=state.payee_signature + b"\0")
     await refused(start(terms.channel_id, long), "")
 
 
-async def test_the_other_form_of_a_signature_is_refused(world):
+async def test_malleable_signature_reverts(world):
     terms = await world.open()
     state = world.state(terms, 1, 5)
     signature = state.payer_signature
@@ -92,7 +92,7 @@ async def test_the_other_form_of_a_signature_is_refused(world):
 
 
 @pytest.mark.parametrize("net", [1001, -101, 2**200, -(2**255)])
-async def test_nobody_gets_more_than_is_locked(world, net):
+async def test_net_above_deposits_reverts(world, net):
     terms = await world.open(deposit=1000, payees=100)
 
     await refused(
@@ -102,7 +102,7 @@ async def test_nobody_gets_more_than_is_locked(world, net):
     await refused(world.close(world.payer, terms, 1, net), "overspend")
 
 
-async def test_withdrawals_take_no_more_than_is_locked_and_never_back(world):
+async def test_withdrawal_totals_must_be_covered_and_monotonic(world):
     terms = await world.open(deposit=1000, payees=100)
 
     await refused(world.withdraw(world.payer, terms, (1, 0), 1001, 0), "overspend")
@@ -111,14 +111,14 @@ async def test_withdrawals_take_no_more_than_is_locked_and_never_back(world):
     await world.payer.done(world.withdraw(world.payer, terms, (1, 0), 500, 0))
     await refused(world.withdraw(world.payer, terms, (2, 0), 400, 0), "total")
     await refused(world.withdraw(world.payer, terms, (1, 0), 500, 0), "stale")
-    # 500 are gone: a state that needs them is worth nothing.
+    # A state that depends on the 500 already withdrawn is invalid.
     await refused(
         world.payer.chain.start_close(terms.channel_id, world.state(terms, 2, 501)),
         "overspend",
     )
 
 
-async def test_a_running_state_is_no_final_one_and_the_reverse(world):
+async def test_payment_and_final_state_signatures_are_not_interchangeable(world):
     terms = await world.open()
     state = world.state(terms, 1, 300)
     final = FinalState(1, Minor(300))
@@ -137,7 +137,7 @@ async def test_a_running_state_is_no_final_one_and_the_reverse(world):
     )
 
 
-async def test_a_stale_state_never_replaces_a_newer_one(world):
+async def test_stale_state_cannot_replace_newer_one(world):
     terms = await world.open()
     cid = terms.channel_id
     await world.payer.done(
@@ -150,7 +150,7 @@ async def test_a_stale_state_never_replaces_a_newer_one(world):
     await refused(world.close(world.payer, terms, 6, 0), "stale")
 
 
-async def test_the_window_is_kept_on_both_sides(world):
+async def test_challenge_window_is_enforced_for_challenge_and_settle(world):
     terms = await world.open()
     cid = terms.channel_id
     tower = world.tower.chain
@@ -174,7 +174,7 @@ async def test_the_window_is_kept_on_both_sides(world):
     assert await world.shares() == (990, 110)
 
 
-async def test_a_stranger_can_neither_close_nor_deposit(world):
+async def test_third_party_cannot_close_or_deposit(world):
     terms = await world.open()
     stranger = world.tower.chain
 
@@ -187,7 +187,7 @@ async def test_a_stranger_can_neither_close_nor_deposit(world):
     await refused(stranger.deposit(terms.channel_id, Minor(1), total=Minor(1)), "party")
 
 
-async def test_nobody_claims_twice_or_what_is_not_theirs(world):
+async def test_claim_without_balance_reverts(world):
     terms = await world.open(deposit=1000, payees=100)
     await world.payer.done(world.close(world.payer, terms, 1, 300))
 
@@ -197,7 +197,7 @@ async def test_nobody_claims_twice_or_what_is_not_theirs(world):
     assert await world.shares() == (0, 400)
 
 
-async def test_a_channel_is_opened_only_as_its_id_says(world):
+async def test_open_validates_channel_id_payee_and_window(world):
     terms = world.terms(1000)
     chain = world.payer.chain
     good = {
@@ -218,13 +218,13 @@ async def test_a_channel_is_opened_only_as_its_id_says(world):
         ({"window_s": 30 * 86_400 + 1}, "window"),
     ):
         await refused(chain.open_channel(terms.channel_id, **good | changes), reason)
-    # Nobody else can take the id first: the sender is in it.
+    # The id commits to the sender, which prevents front-running.
     await refused(
         world.tower.chain.open_channel(terms.channel_id, **good), "channel id"
     )
 
 
-async def test_a_party_that_rejects_ether_locks_nobody_elses(world):
+async def test_party_rejecting_ether_does_not_block_other_claims(world):
     rejecter = await deploy(world.payer)
     terms = await open_as(world, rejecter, deposit=5)
     cid = terms.channel_id
@@ -239,7 +239,7 @@ async def test_a_party_that_rejects_ether_locks_nobody_elses(world):
     assert await world.payee.chain.claimable(rejecter) == 5
 
 
-async def test_a_claim_to_a_rejecting_contract_keeps_the_credit(world):
+async def test_claim_to_rejecting_contract_preserves_balance(world):
     rejecter = await deploy(world.payer)
     terms = await world.open(deposit=1000, payees=100)
     await world.payer.done(world.close(world.payer, terms, 1, 300))
@@ -249,10 +249,10 @@ async def test_a_claim_to_a_rejecting_contract_keeps_the_credit(world):
     assert await world.shares() == (700, 400)
 
 
-async def test_a_receiver_that_calls_back_is_paid_once(world):
+async def test_reentrant_claim_is_paid_once(world):
     greedy = await deploy(world.payer)
     terms = await open_as(world, greedy, deposit=5)
-    await world.open(deposit=1000, payees=100)  # what it would like to have too
+    await world.open(deposit=1000, payees=100)  # funds that reentrancy could drain
     await world.close_and_settle(terms)
 
     await send(world.payer, greedy, call("claim"))

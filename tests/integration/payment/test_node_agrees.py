@@ -1,4 +1,4 @@
-"""The node that unit tests stand on answers as a real one where nonces have a gap."""
+"""`FakeNode` handles nonce gaps in the same way as anvil."""
 
 import secrets
 from dataclasses import dataclass
@@ -19,7 +19,7 @@ GWEI = 10**9
 
 
 class Fake:
-    """What the tests do to the fake node."""
+    """Block control for the fake node."""
 
     def __init__(self, node):
         self._node = node
@@ -32,7 +32,7 @@ class Fake:
 
 
 class Real:
-    """What the tests do to anvil."""
+    """Block control for anvil."""
 
     def __init__(self, backend):
         self._backend = backend
@@ -46,14 +46,14 @@ class Real:
 
 @dataclass
 class Account:
-    """An account at a node, and blocks that come when the test says."""
+    """An account on a node that mines only on demand."""
 
     node: Node
     blocks: Fake | Real
     key: EthKey
 
     async def send(self, nonce):
-        """Hand in a transaction; return its hash."""
+        """Submit a transaction and return its hash."""
         raw, tx_hash = sign_transaction(
             self.key,
             TxRequest(NOBODY, 1),
@@ -66,11 +66,11 @@ class Account:
         return tx_hash
 
     async def nonces(self):
-        """Return the next nonce without and with what is in no block."""
-        ask = self.node.nonce
+        """Return the next nonce, excluding and including pending transactions."""
+        get_nonce = self.node.nonce
         return (
-            await ask(self.key.address, pending=False),
-            await ask(self.key.address, pending=True),
+            await get_nonce(self.key.address, pending=False),
+            await get_nonce(self.key.address, pending=True),
         )
 
 
@@ -88,7 +88,7 @@ async def account(request, tmp_path):
         node.close()
 
 
-async def test_what_is_behind_a_gap_is_neither_counted_nor_mined(account):
+async def test_transaction_after_nonce_gap_is_not_counted_or_mined(account):
     behind = await account.send(1)
     assert await account.nonces() == (0, 0)
     await account.blocks.mine()
@@ -99,10 +99,12 @@ async def test_what_is_behind_a_gap_is_neither_counted_nor_mined(account):
     assert await account.nonces() == (0, 2)
     await account.blocks.mine()
     assert await account.nonces() == (2, 2)
-    assert None not in {await account.node.receipt(each) for each in (first, behind)}
+    assert None not in {
+        await account.node.receipt(tx_hash) for tx_hash in (first, behind)
+    }
 
 
-async def test_what_is_behind_one_that_was_dropped_waits_for_it(account):
+async def test_transaction_after_dropped_one_stays_pending(account):
     dropped = await account.send(0)
     await account.blocks.mine()
     behind = await account.send(1)
@@ -116,8 +118,10 @@ async def test_what_is_behind_one_that_was_dropped_waits_for_it(account):
     assert await account.node.receipt(behind) is None
     assert await account.send(0) == dropped
     await account.blocks.mine()
-    # Anvil may have thrown it out meanwhile; to send it again is never wrong.
+    # Anvil may have evicted it in the meantime; resending is always safe.
     if await account.node.receipt(behind) is None:
         assert await account.send(1) == behind
         await account.blocks.mine()
-    assert None not in {await account.node.receipt(each) for each in (dropped, behind)}
+    assert None not in {
+        await account.node.receipt(tx_hash) for tx_hash in (dropped, behind)
+    }

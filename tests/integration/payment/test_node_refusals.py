@@ -1,4 +1,4 @@
-"""What nodes and providers say when they refuse, and what that means."""
+"""Classification of RPC errors from nodes and providers."""
 
 import pytest
 
@@ -28,7 +28,7 @@ async def contract_on(backend, folder):
 
 @pytest.fixture
 def provider(embedded):
-    """One that refuses only what a test has it refuse."""
+    """A provider that returns only the errors that a test queues."""
     with running_provider(embedded.url, refuses_every=0) as provider:
         yield provider
 
@@ -41,7 +41,7 @@ def node(provider, tmp_path):
 
 
 @pytest.mark.parametrize(
-    "refusal",
+    "rpc_error",
     [
         error(-32005, "limit exceeded", data=None),
         error(-32005, "project ID request rate exceeded", data={"see": "https://…"}),
@@ -55,8 +55,8 @@ def node(provider, tmp_path):
     ],
     ids=str,
 )
-async def test_what_is_refused_for_now_is_asked_again(provider, node, refusal):
-    provider.says.append(refusal)
+async def test_transient_error_is_retried(provider, node, rpc_error):
+    provider.says.append(rpc_error)
 
     assert await node.call(SOMEBODY, b"", None) == b""
 
@@ -64,12 +64,12 @@ async def test_what_is_refused_for_now_is_asked_again(provider, node, refusal):
 
 
 @pytest.mark.parametrize(
-    "refusal",
+    "rpc_error",
     [error(3, "execution reverted: stale"), error(-32603, "execution reverted: stale")],
     ids=str,
 )
-async def test_a_word_of_the_contract_is_no_refusal_for_now(provider, node, refusal):
-    provider.says.append(refusal)
+async def test_revert_is_not_retried(provider, node, rpc_error):
+    provider.says.append(rpc_error)
 
     with pytest.raises(TransactionRevertedError):
         await node.call(SOMEBODY, b"", None)
@@ -77,9 +77,9 @@ async def test_a_word_of_the_contract_is_no_refusal_for_now(provider, node, refu
     assert provider.asked["eth_call"] == 1
 
 
-@pytest.mark.parametrize("refusal", TOO_LONG, ids=str)
-async def test_too_many_blocks_are_not_asked_for_again(provider, node, refusal):
-    provider.says.append(refusal)
+@pytest.mark.parametrize("rpc_error", TOO_LONG, ids=str)
+async def test_oversized_log_query_is_not_retried(provider, node, rpc_error):
+    provider.says.append(rpc_error)
 
     with pytest.raises(ChainError) as caught:
         await node.logs(SOMEBODY, 0, 1)
@@ -89,7 +89,7 @@ async def test_too_many_blocks_are_not_asked_for_again(provider, node, refusal):
 
 
 @pytest.mark.parametrize(
-    ("refusal", "outcome"),
+    ("rpc_error", "outcome"),
     [
         (error(-32000, "already known"), SendOutcome.ACCEPTED),
         (error(-32603, "nonce too low"), SendOutcome.NONCE_USED),
@@ -102,20 +102,20 @@ async def test_too_many_blocks_are_not_asked_for_again(provider, node, refusal):
     ],
     ids=str,
 )
-async def test_what_becomes_of_a_transaction_is_read(provider, node, refusal, outcome):
-    provider.says.append(refusal)
+async def test_send_errors_map_to_outcomes(provider, node, rpc_error, outcome):
+    provider.says.append(rpc_error)
 
     assert await node.send(b"\x02") is outcome
 
 
-async def test_blocks_may_have_much_extra_data(node):
+async def test_blocks_with_long_extra_data_are_accepted(node):
     assert len(EXTRA_DATA) > 2 + 2 * 32
     head = await node.head()
 
     assert await node.block_hash(head.block.number) == head.block.hash
 
 
-async def test_an_error_is_not_taken_for_the_word_of_the_contract(provider, node):
+async def test_node_error_is_not_mistaken_for_revert(provider, node):
     provider.says.append(error(-32000, "missing trie node", data=None))
 
     with pytest.raises(ChainError, match="missing trie node") as caught:
@@ -124,9 +124,7 @@ async def test_an_error_is_not_taken_for_the_word_of_the_contract(provider, node
     assert not isinstance(caught.value, TransactionRevertedError)
 
 
-async def test_a_node_that_is_behind_makes_no_reorganisation(
-    embedded, provider, tmp_path
-):
+async def test_lagging_node_is_not_mistaken_for_reorg(embedded, provider, tmp_path):
     async with open_chain(
         config(provider.url, tmp_path / "a"), EthKey.generate()
     ) as chain:
@@ -137,7 +135,9 @@ async def test_a_node_that_is_behind_makes_no_reorganisation(
         assert (await chain.events(newest, depth=1)).events == ()
 
 
-async def test_a_transaction_that_nobody_sent_is_unknown(provider, node):
+async def test_has_returns_false_for_unknown_transaction_and_raises_on_error(
+    provider, node
+):
     assert not await node.has(UNKNOWN)
     provider.says.append(error(-32601, "the method does not exist"))
 

@@ -1,4 +1,4 @@
-"""What `Account` tells of each transaction, on the embedded chain."""
+"""Spans that `Account` records for transactions on the development chain."""
 
 import pytest
 import trio
@@ -44,7 +44,7 @@ def opening(world, terms):
     }
 
 
-def told(span):
+def receipt_attributes(span):
     return (
         span.attributes[attr.PAYMENT_TX_HASH],
         span.attributes[attr.PAYMENT_BLOCK_NUMBER],
@@ -52,33 +52,35 @@ def told(span):
     )
 
 
-async def test_each_operation_is_a_client_span_of_what_it_took(chain, recorder):
+async def test_each_operation_records_client_span_with_receipt(chain, recorder):
     payer, payee = (on_chain(p, recorder) for p in (chain.payer, chain.payee))
-    terms, lonely = chain.terms(1000), chain.terms(500)
-    where = terms.chain_id, terms.contract
+    terms, disputed = chain.terms(1000), chain.terms(500)
+    domain = terms.chain_id, terms.contract
     with trio.fail_after(60):
         receipts = [
             await payer.open_channel(terms.channel_id, **opening(chain, terms)),
             await payee.deposit(terms.channel_id, Minor(50), total=Minor(50)),
         ]
-        part = Withdrawal(1, Minor(100), Minor(0), Minor(100))
-        digest = withdrawal_digest(*where, terms.channel_id, part)
+        withdrawal = Withdrawal(1, Minor(100), Minor(0), Minor(100))
+        digest = withdrawal_digest(*domain, terms.channel_id, withdrawal)
         receipts.append(
-            await payer.withdraw(terms.channel_id, part, **chain.signatures(digest))
+            await payer.withdraw(
+                terms.channel_id, withdrawal, **chain.signatures(digest)
+            )
         )
         final = FinalState(2, Minor(300))
-        digest = close_digest(*where, terms.channel_id, final)
+        digest = close_digest(*domain, terms.channel_id, final)
         receipts += [
             await payee.close(terms.channel_id, final, **chain.signatures(digest)),
             await payee.claim(),
-            await payer.open_channel(lonely.channel_id, **opening(chain, lonely)),
+            await payer.open_channel(disputed.channel_id, **opening(chain, disputed)),
             await payer.start_close(
-                lonely.channel_id, CosignedState.known(0, Minor(0))
+                disputed.channel_id, CosignedState.known(0, Minor(0))
             ),
-            await payee.challenge(lonely.channel_id, chain.state(lonely, 3, 200)),
+            await payee.challenge(disputed.channel_id, chain.state(disputed, 3, 200)),
         ]
         await chain.travel(WINDOW_S + 1)
-        receipts.append(await payer.settle(lonely.channel_id))
+        receipts.append(await payer.settle(disputed.channel_id))
 
     spans = recorder.spans
     assert [span.name for span in spans] == [
@@ -90,20 +92,18 @@ async def test_each_operation_is_a_client_span_of_what_it_took(chain, recorder):
         *("open_channel", "start_close", "challenge", "settle"),
     ]
     assert {span.kind.name for span in spans} == {"CLIENT"}
-    assert list(map(told, spans)) == [
+    assert list(map(receipt_attributes, spans)) == [
         (r.tx_hash, r.block.number, r.gas_used) for r in receipts
     ]
     assert {span.attributes[attr.PAYMENT_CHAIN_ID] for span in spans} == {31337}
     assert [span.attributes.get(attr.CHANNEL_ID) for span in spans] == [
         *[terms.channel_id] * 4,
         None,
-        *[lonely.channel_id] * 4,
+        *[disputed.channel_id] * 4,
     ]
 
 
-async def test_what_the_contract_refuses_fails_and_names_no_transaction(
-    chain, recorder
-):
+async def test_reverted_call_records_error_without_tx_hash(chain, recorder):
     with pytest.raises(TransactionRevertedError):
         await on_chain(chain.payer, recorder).settle(chain.terms(1).channel_id)
 

@@ -1,4 +1,4 @@
-"""Payments for a task while it goes on, and what a real chain makes of them."""
+"""Settlement of streaming payments on a real chain."""
 
 import pytest
 
@@ -21,17 +21,17 @@ async def accounts(backend, tmp_path):
     return accounts
 
 
-def begin(pair, channel_id):
+def start_stream(pair, channel_id):
     task_id = new_task_id()
     pair.streams[task_id] = ExpectedStream(MANIFEST, Minor(500))
     return pair.payer.stream(channel_id, task_id=task_id, manifest_sha256=MANIFEST)
 
 
-async def test_a_streamed_task_settles_to_the_wei(accounts):
+async def test_streamed_task_settles_exactly(accounts):
     async with accounts.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 7)
-        stream = begin(pair, channel_id)
+        stream = start_stream(pair, channel_id)
         for total in (100, 250):
             await stream.pay(Minor(total))
         receipt = sealed_receipt(stream.task_id, 300)
@@ -47,12 +47,12 @@ async def test_a_streamed_task_settles_to_the_wei(accounts):
         assert (settlement.net, settlement.claimed, theirs.claimed) == (307, 693, 307)
 
 
-async def test_what_was_streamed_counts_though_the_payer_closes_by_an_earlier_unit(
+async def test_close_with_earlier_stream_state_is_challenged(
     accounts,
 ):
     async with accounts.started() as pair:
         channel_id = await pair.open(1000)
-        stream = begin(pair, channel_id)
+        stream = start_stream(pair, channel_id)
         await stream.pay(Minor(100))
         earlier = newest_state(await pair.payer.get(channel_id), 0)
         await stream.pay(Minor(250))

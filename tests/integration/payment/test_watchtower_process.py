@@ -1,4 +1,4 @@
-"""A watchtower in a process of its own, on the embedded chain in another."""
+"""A watchtower process against a development chain process."""
 
 import json
 from contextlib import asynccontextmanager, contextmanager
@@ -28,7 +28,7 @@ TIMEOUT_S = 60
 
 
 class World:
-    """A chain with a channel between two parties; one of them means ill."""
+    """A chain with one channel whose payer is dishonest."""
 
     def __init__(self, client, payer, payee, signers, folder):
         self.client = client
@@ -50,8 +50,8 @@ class World:
             )
         )
 
-    async def close_by(self, state):
-        """Let the payer close by an old state."""
+    async def close_with(self, state):
+        """Close as the payer with a stale state."""
         cosigned = CosignedState.of(decode_state(state))
         await self.payer.confirm(
             await self.payer.start_close(self.terms.channel_id, cosigned)
@@ -66,7 +66,7 @@ class World:
         return self.payer.channel(self.terms.channel_id)
 
     async def settle(self):
-        """Let the window pass, settle; return what the payee can claim."""
+        """Settle after the challenge window, and return the payee's claimable amount."""
         self.client.ask("evm_increaseTime", WINDOW_S + 1)
         self.client.ask("evm_mine")
         await self.payer.confirm(await self.payer.settle(self.terms.channel_id))
@@ -127,40 +127,40 @@ async def opened_world(folder):
 
 @contextmanager
 def killed_owner(url, terms, *states):
-    """Run a peer that hands its states on, and kill it before the block begins."""
-    words = [url, terms.channel_id, *(state.hex() for state in states)]
-    with running(*words, main=hand_on) as owner:
-        assert owner.stdout.readline() == "handed on\n"
+    """Run a peer that submits its states, and kill it before yielding."""
+    args = [url, terms.channel_id, *(state.hex() for state in states)]
+    with running(*args, main=hand_on) as owner:
+        assert owner.stdout.readline() == "submitted\n"
         owner.kill()
         assert owner.wait(TIMEOUT_S) < 0
         yield
 
 
 def status(ready):
-    """Return what the tower tells of itself."""
+    """Fetch the watchtower's status."""
     return httpx.get(ready["url"] + "/v1/status", trust_env=False).json()
 
 
 @pytest.mark.timeout(180)
-async def test_while_its_owner_is_dead_a_stale_close_pays_by_the_newest_state(tmp_path):
+async def test_watchtower_challenges_stale_close_after_owner_is_killed(tmp_path):
     async with opened_world(tmp_path) as world:
         old, newest = (world.signers.state(world.terms, n, 100 * n) for n in (1, 7))
         with (
             world.running_tower() as (_, ready),
             killed_owner(ready["url"], world.terms, old, newest),
         ):
-            await world.close_by(old)
+            await world.close_with(old)
             await world.nonce_becomes(7)
-            told = status(ready)
+            counters = status(ready)
             claimable = await world.settle()
 
         assert claimable == 700
         assert world.challenges_sent() == 1
-        assert told["kept"] == 1
+        assert counters["kept"] == 1
 
 
 @pytest.mark.timeout(180)
-async def test_a_tower_killed_in_the_window_answers_once_after_its_restart(tmp_path):
+async def test_watchtower_killed_during_window_challenges_once_after_restart(tmp_path):
     async with opened_world(tmp_path) as world:
         old, newest = (world.signers.state(world.terms, n, 100 * n) for n in (1, 7))
         with (
@@ -169,13 +169,13 @@ async def test_a_tower_killed_in_the_window_answers_once_after_its_restart(tmp_p
         ):
             process.kill()
             process.wait(TIMEOUT_S)
-        await world.close_by(old)
+        await world.close_with(old)
         with world.running_tower() as (process, ready):
             assert ready["channels"] == 1
             await world.nonce_becomes(7)
             process.kill()
             process.wait(TIMEOUT_S)
-        # With its answer in a block, and perhaps nothing of that noted.
+        # The challenge is mined, but the watchtower may not have recorded that.
         with world.running_tower() as (_, ready):
             world.client.ask("evm_mine")
             newest_block = world.client.number("eth_blockNumber")
@@ -189,34 +189,34 @@ async def test_a_tower_killed_in_the_window_answers_once_after_its_restart(tmp_p
 
 
 @pytest.mark.timeout(180)
-async def test_garbage_in_numbers_neither_fills_nor_stops_the_tower(tmp_path):
+async def test_invalid_submissions_do_not_fill_or_stop_watchtower(tmp_path):
     async with opened_world(tmp_path) as world:
         newest = world.signers.state(world.terms, 7, 700)
-        strange = world.signers.state(world.signers.terms(), 3)
+        unknown = world.signers.state(world.signers.terms(), 3)
         with (
             world.running_tower(max_channels=1) as (_, ready),
             httpx.Client(base_url=ready["url"], trust_env=False) as client,
         ):
             headers = {"Content-Type": "application/octet-stream"}
 
-            def hand_in(body):
+            def submit(body):
                 reply = client.post("/v1/states", content=body, headers=headers)
                 return reply.status_code
 
             garbled = [bytes((n % 256,)) * n for n in range(1, 200)]
-            assert {hand_in(body) for body in garbled} == {422}
-            assert hand_in(bytes(1 << 20)) == 413
-            assert {hand_in(strange) for _ in range(20)} == {404}
-            assert hand_in(newest) == 200
+            assert {submit(body) for body in garbled} == {422}
+            assert submit(bytes(1 << 20)) == 413
+            assert {submit(unknown) for _ in range(20)} == {404}
+            assert submit(newest) == 200
             assert status(ready)["refused"] == {
                 "not_proven": 199,
                 "unknown_channel": 20,
             }
-            await world.close_by(world.signers.state(world.terms, 1, 100))
+            await world.close_with(world.signers.state(world.terms, 1, 100))
             await world.nonce_becomes(7)
 
 
-def test_a_second_tower_on_the_same_data_is_refused(tmp_path):
+def test_second_watchtower_on_same_data_dir_fails(tmp_path):
     async def run():
         async with opened_world(tmp_path) as world:
             with world.running_tower() as (first, _):

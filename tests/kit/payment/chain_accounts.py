@@ -16,12 +16,11 @@ from zerostate.testing import FakeClock
 
 
 class Accounts:
-    """Both parties' money on a running chain, gas apart.
+    """Funded payer and payee accounts on a running chain.
 
     Args:
-        backend: The chain.
-        directory: Where each party's disk is.
-        urls: How a party reaches the chain, if not directly.
+        directory: Parent of each party's data directory.
+        urls: Per-party RPC URL overrides.
     """
 
     def __init__(self, backend: Backend, directory: Path, **urls: str) -> None:
@@ -33,7 +32,7 @@ class Accounts:
         self.clock.advance(seconds)
 
     async def prepare(self) -> None:
-        """Give both parties funded keys, and the chain its contract."""
+        """Create funded keys for both parties, and deploy the contract if necessary."""
         for name in ("payer", "payee"):
             folder = self.directory / name
             folder.mkdir(mode=0o700)
@@ -49,7 +48,7 @@ class Accounts:
 
     @asynccontextmanager
     async def started(self, **changes: object) -> AsyncIterator[ChainPair]:
-        """Start both parties on what their disks hold."""
+        """Start both parties from their data directories."""
         async with AsyncExitStack() as stack:
             chains = {}
             for name, key in keys_in(self.directory).items():

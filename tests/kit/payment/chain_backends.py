@@ -1,4 +1,4 @@
-"""The chains that the tests run on: the embedded one, and anvil."""
+"""Chain backends for tests: the development chain and anvil."""
 
 import json
 import secrets
@@ -16,7 +16,7 @@ from zerostate.payment.devchain import Genesis, serve_devchain
 
 BACKENDS = ("embedded", "anvil")
 FUNDS = 10**18
-"""Wei of each fresh account."""
+"""Initial balance of each account, in wei."""
 
 EMBEDDED_KEYS = 600
 
@@ -28,7 +28,7 @@ class Backend:
     name: str
     url: str
     keys: Iterator[EthKey]
-    """Keys with `FUNDS`, each once."""
+    """Fresh keys funded with `FUNDS`."""
 
     contract: EthAddress | None = None
     """The channel contract, once a test has deployed it."""
@@ -36,7 +36,7 @@ class Backend:
     calls: int = field(default=0)
 
     def rpc(self, method: str, *params: object) -> object:
-        """Ask the node, past everything of ours."""
+        """Call the node directly, bypassing our client."""
         self.calls += 1
         body = {"jsonrpc": "2.0", "id": self.calls, "method": method, "params": params}
         request = urllib.request.Request(
@@ -50,7 +50,7 @@ class Backend:
         return reply["result"]
 
     def travel(self, seconds: int) -> None:
-        """Let the chain's time pass."""
+        """Advance the chain's clock and mine a block."""
         self.rpc("evm_increaseTime", seconds)
         self.rpc("evm_mine")
 

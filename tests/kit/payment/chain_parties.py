@@ -1,4 +1,4 @@
-"""Two channel managers on one chain, joined in memory, each with a store on disk."""
+"""Two channel managers with real stores, a shared chain and an in-memory transport."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -50,7 +50,7 @@ class ChainPair:
     clock: FakeClock
     spans: SpanRecorder
     travel: Callable[[int], Awaitable[None]]
-    """Lets the chain's time pass."""
+    """Advances the chain's clock."""
 
     issued: dict[TaskId, ExpectedPayment] = field(default_factory=dict)
     streams: dict[TaskId, ExpectedStream] = field(default_factory=dict)
@@ -69,7 +69,7 @@ class ChainPair:
 
     @asynccontextmanager
     async def watching(self, *names: str) -> AsyncIterator[None]:
-        """Let the named parties (both, if none is named) look after their channels."""
+        """Run `watch` for the named parties, by default both."""
         async with trio.open_nursery() as nursery:
             for name in names or PARTIES:
                 nursery.start_soon(getattr(self, name).watch)
@@ -79,20 +79,20 @@ class ChainPair:
     async def until(self, name: str, channel_id: ChannelId, phase: str) -> None:
         """Wait until a party has its channel in `phase`."""
         with trio.fail_after(20):
-            while (await self.view(name, channel_id)).phase != phase:  # noqa: ASYNC110  # what others write has no event
+            while (await self.view(name, channel_id)).phase != phase:  # noqa: ASYNC110  # no event to wait on
                 await trio.sleep(0.01)
 
     async def eventually(self, condition: Callable[[], bool]) -> None:
-        """Wait until something in memory is so."""
+        """Poll until `condition` is true."""
         with trio.fail_after(20):
-            while not condition():  # noqa: ASYNC110  # what others write has no event
+            while not condition():  # noqa: ASYNC110  # no event to wait on
                 await trio.sleep(0.01)
 
     async def view(self, name: str, channel_id: ChannelId):
         return await getattr(self, name).view(channel_id)
 
     def be_lost(self, *, replies: bool = False) -> None:
-        """Lose all requests of the payer, or the replies to them."""
+        """Drop all of the payer's requests, or the responses to them."""
 
         async def lose() -> None:
             raise PeerUnreachableError("gone")
@@ -104,7 +104,7 @@ class ChainPair:
 
 
 def keys_in(directory: Path) -> dict[str, EthKey]:
-    """Return each party's key, made where it will look for it."""
+    """Create or load each party's key in its data directory."""
     keys = {}
     for name in PARTIES:
         folder = directory / name
@@ -122,7 +122,7 @@ async def open_chain_pair(
     clock: FakeClock | None = None,
     **config: object,
 ) -> AsyncIterator[ChainPair]:
-    """Open both parties below `directory`, as a start of both would."""
+    """Start both parties under `directory`."""
     spans, clock = SpanRecorder(), clock or FakeClock()
     there, back = Network(PAYER.peer_id), Network(PAYEE.peer_id)
     async with AsyncExitStack() as stack:
@@ -169,7 +169,7 @@ async def open_chain_pair(
 
 @dataclass
 class MemoryWorld:
-    """A chain in memory and the disks of two parties, who may start and crash."""
+    """An in-memory chain and the data directories of two restartable parties."""
 
     directory: Path
     blocks: Blocks = field(default_factory=Blocks)
@@ -178,7 +178,7 @@ class MemoryWorld:
     confirmations: int = 1
 
     def chains(self) -> dict[str, MemoryChain]:
-        found = {}
+        chains = {}
         for name, key in keys_in(self.directory).items():
             if name not in self.journals:
                 self.blocks.fund(key.address, FUNDS)
@@ -189,8 +189,8 @@ class MemoryWorld:
                 journal=self.journals.setdefault(name, []),
             )
             chain.recover()
-            found[name] = chain
-        return found
+            chains[name] = chain
+        return chains
 
     def address(self, name: str) -> EthAddress:
         return keys_in(self.directory)[name].address
@@ -202,7 +202,7 @@ class MemoryWorld:
         return self.blocks.state.claimable.get(self.address(name), 0)
 
     def wallet(self, name: str) -> int:
-        """Return what a party has in all, less what it began with."""
+        """Return a party's net gain, including claimable funds."""
         address = self.address(name)
         state = self.blocks.state
         return state.wallets[address] + state.claimable.get(address, 0) - FUNDS
@@ -213,7 +213,7 @@ class MemoryWorld:
 
     @asynccontextmanager
     async def started(self, **config: object) -> AsyncIterator[ChainPair]:
-        """Start both parties on what their disks hold."""
+        """Start both parties from their data directories."""
         async with open_chain_pair(
             self.directory, self.chains(), self.travel, clock=self.clock, **config
         ) as pair:

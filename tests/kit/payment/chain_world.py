@@ -37,7 +37,7 @@ PAYEE_PEER = PeerId("12D3KooWPayee")
 
 
 def config(url: str, folder: Path, **changes: object) -> ChainConfig:
-    """Return a configuration for a chain that confirms at once."""
+    """Return a chain config that requires a single confirmation."""
     folder.mkdir(exist_ok=True)
     plain = ChainConfig(
         data_dir=folder,
@@ -57,7 +57,7 @@ class Party:
     chain: Chain
 
     async def done(self, sending: Awaitable[TxHash]) -> TxReceipt:
-        """Send, and wait until it is in a block."""
+        """Send a transaction and wait for its confirmation."""
         return await self.chain.confirm(await sending)
 
     @property
@@ -67,13 +67,13 @@ class Party:
 
 @dataclass
 class World:
-    """What the tests of one contract need."""
+    """Accounts and helpers for contract tests."""
 
     backend: Backend
     payer: Party
     payee: Party
     tower: Party
-    """Belongs to no channel."""
+    """A third party to every channel."""
 
     def terms(self, deposit: int) -> ChannelTerms:
         return ChannelTerms(
@@ -114,7 +114,7 @@ class World:
         )
 
     def state(self, terms: ChannelTerms, nonce: int, net: int) -> CosignedState:
-        """Return a running state that both signed, as `evidence` signs it."""
+        """Return a co-signed payment state."""
         update = ChannelUpdate(
             nonce, Minor(net), new_task_id(), secrets.token_hex(32), Minor(1)
         )
@@ -127,21 +127,23 @@ class World:
             self.payee.key.sign(digest).signature,
         )
 
-    def close(self, who: Party, terms: ChannelTerms, nonce: int, net: int):
-        """Close by a final state that both signed."""
+    def close(self, sender: Party, terms: ChannelTerms, nonce: int, net: int):
+        """Close with a co-signed final state."""
         final = FinalState(nonce, Minor(net))
         digest = close_digest(terms.chain_id, terms.contract, terms.channel_id, final)
-        return who.chain.close(terms.channel_id, final, **self.signatures(digest))
+        return sender.chain.close(terms.channel_id, final, **self.signatures(digest))
 
     def withdraw(
-        self, who: Party, terms: ChannelTerms, state: tuple[int, int], *totals: int
+        self, sender: Party, terms: ChannelTerms, state: tuple[int, int], *totals: int
     ):
-        """Withdraw the payer's and the payee's `totals`, which both signed."""
-        part = Withdrawal(*state, *totals)
+        """Submit a co-signed withdrawal of the payer's and payee's `totals`."""
+        withdrawal = Withdrawal(*state, *totals)
         digest = withdrawal_digest(
-            terms.chain_id, terms.contract, terms.channel_id, part
+            terms.chain_id, terms.contract, terms.channel_id, withdrawal
         )
-        return who.chain.withdraw(terms.channel_id, part, **self.signatures(digest))
+        return sender.chain.withdraw(
+            terms.channel_id, withdrawal, **self.signatures(digest)
+        )
 
     def signatures(self, digest: bytes) -> dict[str, bytes]:
         return {
@@ -158,7 +160,7 @@ class World:
         await trio.to_thread.run_sync(self.backend.travel, seconds)
 
     async def close_and_settle(self, terms: ChannelTerms, nonce: int = 0) -> None:
-        """End a channel by what the contract knows."""
+        """Close and settle a channel with the state recorded on chain."""
         await self.payee.done(
             self.payee.chain.start_close(
                 terms.channel_id, CosignedState.known(nonce, Minor(0))
@@ -169,7 +171,7 @@ class World:
 
 
 async def refused(sending: Awaitable[TxHash], reason: str) -> None:
-    """Assert that the contract refuses something, before it costs anything."""
+    """Assert that a call reverts with `reason` before it is sent."""
     with pytest.raises(TransactionRevertedError) as caught:
         await sending
     assert caught.value.reason == reason
@@ -177,7 +179,7 @@ async def refused(sending: Awaitable[TxHash], reason: str) -> None:
 
 @asynccontextmanager
 async def open_world(backend: Backend, folder: Path) -> AsyncIterator[World]:
-    """Give three fresh accounts on `backend`, and its contract."""
+    """Yield three fresh accounts on `backend`, with the contract deployed."""
     async with AsyncExitStack() as stack:
         parties = []
         for name in ("payer", "payee", "tower"):
@@ -198,7 +200,7 @@ async def open_world(backend: Backend, folder: Path) -> AsyncIterator[World]:
 def _digest_of(terms: ChannelTerms, update: ChannelUpdate) -> bytes:
     if update.net >= 0:
         return state_digest(terms, update)
-    # The peers sign no state that pays the payer; the contract would take one.
+    # Peers never sign a negative net, but the contract accepts one.
     struct = (
         _STATE_TYPE
         + bytes.fromhex(terms.channel_id[2:])

@@ -1,4 +1,4 @@
-"""Keystores that cost little to open."""
+"""Keystores with a low scrypt cost."""
 
 from pathlib import Path
 
@@ -7,5 +7,5 @@ from zerostate.payment.keys.keystore import Passphrase, seal_key
 
 
 def seal_cheaply(keystore: Path, key: EthKey, passphrase: Passphrase) -> None:
-    """Encrypt `key` in its file anew: as users have it, each look takes a core 0.3 s."""
+    """Re-encrypt `key` cheaply; the default cost takes 0.3 s of CPU per decryption."""
     keystore.write_bytes(seal_key(key, passphrase, scrypt_n=1 << 10))

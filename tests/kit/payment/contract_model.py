@@ -1,4 +1,4 @@
-"""The channel contract as plain Python: what `Channel.vy` does, and why it refuses."""
+"""Python reference model of `Channel.vy`, including its revert reasons."""
 
 from dataclasses import dataclass, field, replace
 
@@ -40,7 +40,7 @@ _STATE_TYPE = keccak256(
 
 
 class RefusedError(Exception):
-    """The contract reverts; the text is its reason."""
+    """A contract revert; the message is the reason."""
 
 
 def require(condition: object, reason: str) -> None:
@@ -50,7 +50,7 @@ def require(condition: object, reason: str) -> None:
 
 @dataclass(frozen=True)
 class Call:
-    """Who tells the contract what, with how much ether, at what time."""
+    """A contract call: sender, function, arguments and value."""
 
     sender: EthAddress
     name: str
@@ -60,7 +60,7 @@ class Call:
 
 @dataclass
 class ContractModel:
-    """One contract's storage, and the ether of all accounts beside it."""
+    """The contract's storage and all account balances."""
 
     chain_id: int
     address: EthAddress
@@ -79,39 +79,39 @@ class ContractModel:
     def after(
         self, call: Call, now_s: int
     ) -> tuple["ContractModel", tuple[ChainFact, ...]]:
-        """Return the storage after `call`, and its events; raise what it is refused with."""
+        """Return the state and events after `call`, or raise `RefusedError`."""
         model = self.copy()
-        held = model.wallets.get(call.sender, 0)
-        require(held >= call.value, "balance")
-        model.wallets[call.sender] = held - call.value
+        balance = model.wallets.get(call.sender, 0)
+        require(balance >= call.value, "balance")
+        model.wallets[call.sender] = balance - call.value
         operation = getattr(model, f"_{call.name}")
         return model, (operation(call, now_s, *call.arguments),)
 
     def channel(self, channel_id: ChannelId) -> OnChainChannel:
-        none = Minor(0)
-        blank = OnChainChannel(
+        zero = Minor(0)
+        empty = OnChainChannel(
             channel_id,
             ChannelStatus.UNKNOWN,
             ZERO,
             ZERO,
-            *(none,) * 4,
+            *(zero,) * 4,
             nonce=0,
-            net=none,
+            net=zero,
             window_s=0,
             deadline_s=0,
         )
-        return self.channels.get(channel_id, blank)
+        return self.channels.get(channel_id, empty)
 
     @property
     def held(self) -> int:
-        """Ether that the contract has: locked in channels, or to be claimed."""
+        """The contract's balance: locked plus claimable funds."""
         locked = sum(
-            one.deposit_payer
-            + one.deposit_payee
-            - one.withdrawn_payer
-            - one.withdrawn_payee
-            for one in self.channels.values()
-            if one.status is not ChannelStatus.SETTLED
+            channel.deposit_payer
+            + channel.deposit_payee
+            - channel.withdrawn_payer
+            - channel.withdrawn_payee
+            for channel in self.channels.values()
+            if channel.status is not ChannelStatus.SETTLED
         )
         return locked + sum(self.claimable.values())
 
@@ -141,91 +141,95 @@ class ContractModel:
         return Opened(channel_id, call.sender, payee, Minor(call.value), window_s)
 
     def _deposit(self, call, _now_s, channel_id, total):
-        found = self.channel(channel_id)
-        require(found.status is ChannelStatus.OPEN, "status")
+        channel = self.channel(channel_id)
+        require(channel.status is ChannelStatus.OPEN, "status")
         require(call.value > 0, "deposit")
-        if call.sender == found.payer:
-            require(found.deposit_payer + call.value == total, "total")
-            found = replace(found, deposit_payer=total)
+        if call.sender == channel.payer:
+            require(channel.deposit_payer + call.value == total, "total")
+            channel = replace(channel, deposit_payer=total)
         else:
-            require(call.sender == found.payee, "party")
-            require(found.deposit_payee + call.value == total, "total")
-            found = replace(found, deposit_payee=total)
-        self.channels[channel_id] = found
+            require(call.sender == channel.payee, "party")
+            require(channel.deposit_payee + call.value == total, "total")
+            channel = replace(channel, deposit_payee=total)
+        self.channels[channel_id] = channel
         return Deposited(channel_id, call.sender, total)
 
     def _close(self, _call, _now_s, channel_id, final: FinalState, *signatures):
-        found = self.channel(channel_id)
+        channel = self.channel(channel_id)
         closable = {ChannelStatus.OPEN, ChannelStatus.CLOSING}
-        require(found.status in closable, "status")
-        require(final.nonce > found.nonce, "stale")
+        require(channel.status in closable, "status")
+        require(final.nonce > channel.nonce, "stale")
         digest = close_digest(self.chain_id, self.address, channel_id, final)
-        _check_both(found, digest, *signatures)
+        _check_both(channel, digest, *signatures)
         return self._settled(
-            replace(found, nonce=final.nonce, net=final.net), cooperative=True
+            replace(channel, nonce=final.nonce, net=final.net), cooperative=True
         )
 
-    def _withdraw(self, _call, _now_s, channel_id, part: Withdrawal, *signatures):
-        found = self.channel(channel_id)
-        require(found.status is ChannelStatus.OPEN, "status")
-        require(part.nonce > found.nonce, "stale")
+    def _withdraw(self, _call, _now_s, channel_id, withdrawal: Withdrawal, *signatures):
+        channel = self.channel(channel_id)
+        require(channel.status is ChannelStatus.OPEN, "status")
+        require(withdrawal.nonce > channel.nonce, "stale")
         require(
-            part.total_payer >= found.withdrawn_payer
-            and part.total_payee >= found.withdrawn_payee,
+            withdrawal.total_payer >= channel.withdrawn_payer
+            and withdrawal.total_payee >= channel.withdrawn_payee,
             "total",
         )
-        digest = withdrawal_digest(self.chain_id, self.address, channel_id, part)
-        _check_both(found, digest, *signatures)
-        to_payer = part.total_payer - found.withdrawn_payer
-        to_payee = part.total_payee - found.withdrawn_payee
-        found = replace(
-            found,
-            nonce=part.nonce,
-            net=part.net,
-            withdrawn_payer=part.total_payer,
-            withdrawn_payee=part.total_payee,
+        digest = withdrawal_digest(self.chain_id, self.address, channel_id, withdrawal)
+        _check_both(channel, digest, *signatures)
+        to_payer = withdrawal.total_payer - channel.withdrawn_payer
+        to_payee = withdrawal.total_payee - channel.withdrawn_payee
+        channel = replace(
+            channel,
+            nonce=withdrawal.nonce,
+            net=withdrawal.net,
+            withdrawn_payer=withdrawal.total_payer,
+            withdrawn_payee=withdrawal.total_payee,
         )
-        _shares(found)
-        self.channels[channel_id] = found
-        self._credit(found.payer, to_payer)
-        self._credit(found.payee, to_payee)
+        _shares(channel)
+        self.channels[channel_id] = channel
+        self._credit(channel.payer, to_payer)
+        self._credit(channel.payee, to_payee)
         return Withdrawn(
-            channel_id, part.nonce, part.net, part.total_payer, part.total_payee
+            channel_id,
+            withdrawal.nonce,
+            withdrawal.net,
+            withdrawal.total_payer,
+            withdrawal.total_payee,
         )
 
     def _start_close(self, call, now_s, channel_id, state: CosignedState):
-        found = self.channel(channel_id)
-        require(found.status is ChannelStatus.OPEN, "status")
-        require(call.sender in {found.payer, found.payee}, "party")
-        if state.nonce != found.nonce:
-            require(state.nonce > found.nonce, "stale")
-            found = self._with_state(found, state)
-        _shares(found)
-        found = replace(
-            found, status=ChannelStatus.CLOSING, deadline_s=now_s + found.window_s
+        channel = self.channel(channel_id)
+        require(channel.status is ChannelStatus.OPEN, "status")
+        require(call.sender in {channel.payer, channel.payee}, "party")
+        if state.nonce != channel.nonce:
+            require(state.nonce > channel.nonce, "stale")
+            channel = self._with_state(channel, state)
+        _shares(channel)
+        channel = replace(
+            channel, status=ChannelStatus.CLOSING, deadline_s=now_s + channel.window_s
         )
-        self.channels[channel_id] = found
+        self.channels[channel_id] = channel
         return Closing(
-            channel_id, call.sender, found.nonce, found.net, found.deadline_s
+            channel_id, call.sender, channel.nonce, channel.net, channel.deadline_s
         )
 
     def _challenge(self, call, now_s, channel_id, state: CosignedState):
-        found = self.channel(channel_id)
-        require(found.status is ChannelStatus.CLOSING, "status")
-        require(now_s < found.deadline_s, "window over")
-        require(state.nonce > found.nonce, "stale")
-        found = self._with_state(found, state)
-        _shares(found)
-        self.channels[channel_id] = found
+        channel = self.channel(channel_id)
+        require(channel.status is ChannelStatus.CLOSING, "status")
+        require(now_s < channel.deadline_s, "window over")
+        require(state.nonce > channel.nonce, "stale")
+        channel = self._with_state(channel, state)
+        _shares(channel)
+        self.channels[channel_id] = channel
         return Challenged(
-            channel_id, call.sender, found.nonce, found.net, found.deadline_s
+            channel_id, call.sender, channel.nonce, channel.net, channel.deadline_s
         )
 
     def _settle(self, _call, now_s, channel_id):
-        found = self.channel(channel_id)
-        require(found.status is ChannelStatus.CLOSING, "status")
-        require(now_s >= found.deadline_s, "window open")
-        return self._settled(found, cooperative=False)
+        channel = self.channel(channel_id)
+        require(channel.status is ChannelStatus.CLOSING, "status")
+        require(now_s >= channel.deadline_s, "window open")
+        return self._settled(channel, cooperative=False)
 
     def _claim(self, call, _now_s, receiver):
         amount = self.claimable.pop(call.sender, 0)
@@ -233,47 +237,52 @@ class ContractModel:
         self.wallets[receiver] = self.wallets.get(receiver, 0) + amount
         return Claimed(call.sender, receiver, Minor(amount))
 
-    def _settled(self, found: OnChainChannel, *, cooperative: bool) -> Settled:
-        to_payer, to_payee = _shares(found)
-        found = replace(found, status=ChannelStatus.SETTLED)
-        self.channels[found.channel_id] = found
-        self._credit(found.payer, to_payer)
-        self._credit(found.payee, to_payee)
+    def _settled(self, channel: OnChainChannel, *, cooperative: bool) -> Settled:
+        to_payer, to_payee = _shares(channel)
+        channel = replace(channel, status=ChannelStatus.SETTLED)
+        self.channels[channel.channel_id] = channel
+        self._credit(channel.payer, to_payer)
+        self._credit(channel.payee, to_payee)
         return Settled(
-            found.channel_id, found.nonce, found.net, to_payer, to_payee, cooperative
+            channel.channel_id,
+            channel.nonce,
+            channel.net,
+            to_payer,
+            to_payee,
+            cooperative,
         )
 
     def _with_state(
-        self, found: OnChainChannel, state: CosignedState
+        self, channel: OnChainChannel, state: CosignedState
     ) -> OnChainChannel:
         struct = (
             _STATE_TYPE
-            + bytes.fromhex(found.channel_id[2:])
+            + bytes.fromhex(channel.channel_id[2:])
             + signing._word(state.nonce)
             + signing._word(state.net)
             + state.payment_hash
         )
         digest = signing._digest(self.chain_id, self.address, struct)
-        _check_both(found, digest, state.payer_signature, state.payee_signature)
-        return replace(found, nonce=state.nonce, net=state.net)
+        _check_both(channel, digest, state.payer_signature, state.payee_signature)
+        return replace(channel, nonce=state.nonce, net=state.net)
 
     def _credit(self, owner: EthAddress, amount: int) -> None:
         if amount:
             self.claimable[owner] = self.claimable.get(owner, 0) + amount
 
 
-def _shares(found: OnChainChannel) -> tuple[Minor, Minor]:
-    payer = found.deposit_payer - found.withdrawn_payer - found.net
-    payee = found.deposit_payee - found.withdrawn_payee + found.net
+def _shares(channel: OnChainChannel) -> tuple[Minor, Minor]:
+    payer = channel.deposit_payer - channel.withdrawn_payer - channel.net
+    payee = channel.deposit_payee - channel.withdrawn_payee + channel.net
     require(min(payer, payee) >= 0, "overspend")
     return Minor(payer), Minor(payee)
 
 
 def _check_both(
-    found: OnChainChannel, digest: bytes, payer: bytes, payee: bytes
+    channel: OnChainChannel, digest: bytes, payer: bytes, payee: bytes
 ) -> None:
-    require(_signer(digest, payer) == found.payer, "payer signature")
-    require(_signer(digest, payee) == found.payee, "payee signature")
+    require(_signer(digest, payer) == channel.payer, "payer signature")
+    require(_signer(digest, payee) == channel.payee, "payee signature")
 
 
 def _signer(digest: bytes, signature: bytes) -> EthAddress:

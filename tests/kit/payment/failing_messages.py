@@ -1,4 +1,4 @@
-"""What becomes of a message on its way, when the network fails."""
+"""Fault injection for the in-memory transport."""
 
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
@@ -12,21 +12,21 @@ if TYPE_CHECKING:
 
 @dataclass
 class Fault:
-    """What becomes of the next message."""
+    """The fault to inject into the next message."""
 
     loses_request: bool = False
     loses_reply: bool = False
     comes_twice: bool = False
     comes_later: bool = False
-    """Also after everything else: it was held up."""
+    """Delay the request until after the sender has timed out."""
 
     answers_error: bool = False
-    """The handler acted, and what it says is lost to an error after that."""
+    """Run the handler, but replace its response with an error."""
 
 
 @dataclass
 class Messages:
-    """Carries requests from one side to the other, as badly as `faults` says."""
+    """Transport that injects the faults queued in `World.faults`."""
 
     world: "World"
     sender: "Side"
@@ -46,6 +46,6 @@ class Messages:
         if fault.loses_reply:
             raise RequestTimeoutError("the reply was lost")
         if fault.answers_error:
-            raise RemoteError("overloaded", "the reply was lost to an error")
+            raise RemoteError("overloaded", "the reply was replaced by an error")
         sender.point("reply")
         return reply

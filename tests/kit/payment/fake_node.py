@@ -1,4 +1,4 @@
-"""A node with a pool of transactions that a test controls: nothing is mined unasked."""
+"""A fake RPC node whose transaction pool is mined only on demand."""
 
 import secrets
 from dataclasses import dataclass, field
@@ -18,7 +18,7 @@ GAS = 40_000
 
 @dataclass(frozen=True)
 class Pooled:
-    """A transaction that waits for a block."""
+    """A pending transaction."""
 
     tx_hash: TxHash
     nonce: int
@@ -37,38 +37,38 @@ class Block:
 class FakeNode:
     """One account's view of a chain.
 
-    As much of `zerostate.payment.chain.node.Node` as sending transactions takes: no
-    code, calls or logs of contracts.
+    Implements the part of `zerostate.payment.chain.node.Node` needed to send
+    transactions; it has no contract code, calls or logs.
     """
 
     wei: int = 10**18
     reachable: bool = True
     keeps: bool = True
-    """Whether what is sent stays in the pool."""
+    """Whether sent transactions stay in the pool."""
 
     least_fee_wei: int = 0
-    """Transactions that offer less are not mined."""
+    """Transactions with a lower fee are not mined."""
 
     least_tip_wei: int = 0
-    """Those with a lower tip are not taken."""
+    """Transactions with a lower tip are rejected."""
 
     fails: frozenset[TxHash] = frozenset()
-    """Transactions that the contract refuses."""
+    """Transactions that revert."""
 
     refuses: Exception | None = None
-    """What estimating says."""
+    """Error to raise from `estimate_gas`."""
 
     pool: dict[int, Pooled] = field(default_factory=dict)
     blocks: list[Block] = field(default_factory=lambda: [_block()])
     sent: list[Pooled] = field(default_factory=list)
     shown: int = 0
-    """Receipts that were handed out."""
+    """Number of receipts returned."""
 
     asked: int = 0
-    """Questions that were put to it."""
+    """Number of requests received."""
 
     def mine(self, blocks: int = 1) -> None:
-        """Add blocks; the first takes what is in the pool, in order."""
+        """Mine blocks, including pooled transactions in nonce order."""
         for _ in range(blocks):
             block = _block()
             nonce = self._mined()
@@ -78,53 +78,53 @@ class FakeNode:
             self.blocks.append(block)
 
     def drop(self, blocks: int = 1) -> None:
-        """Reorganise: the newest blocks never were."""
+        """Simulate a reorg by deleting the latest blocks."""
         del self.blocks[-blocks:]
 
     def _mined(self) -> int:
         return sum(len(block.transactions) for block in self.blocks)
 
-    def _answering(self) -> None:
+    def _count_request(self) -> None:
         self.asked += 1
         if not self.reachable:
-            raise ChainUnreachableError("the test took the node away")
+            raise ChainUnreachableError("simulated node outage")
 
     async def chain_id(self) -> int:
-        self._answering()
+        self._count_request()
         return 31337
 
     async def head(self) -> Head:
-        self._answering()
+        self._count_request()
         number = len(self.blocks) - 1
         return Head(BlockRef(number, self.blocks[-1].hash), number, BASE_FEE_WEI)
 
     async def block_hash(self, number: int) -> BlockHash | None:
-        self._answering()
+        self._count_request()
         return self.blocks[number].hash if number < len(self.blocks) else None
 
     async def balance(self, address: EthAddress) -> int:
-        self._answering()
+        self._count_request()
         return self.wei
 
     async def nonce(self, address: EthAddress, *, pending: bool) -> int:
-        self._answering()
+        self._count_request()
         nonce = self._mined()
         while pending and nonce in self.pool:
             nonce += 1
         return nonce
 
     async def estimate_gas(self, sender: EthAddress, request: TxRequest) -> int:
-        self._answering()
+        self._count_request()
         if self.refuses is not None:
             raise self.refuses
         return GAS
 
     async def tip_wei(self) -> int:
-        self._answering()
+        self._count_request()
         return TIP_WEI
 
     async def send(self, raw: bytes) -> SendOutcome:
-        self._answering()
+        self._count_request()
         tx = decoded(raw)
         self.sent.append(tx)
         if tx.max_wei * GAS > self.wei:
@@ -133,17 +133,17 @@ class FakeNode:
             return SendOutcome.NONCE_USED
         if tx.tip_wei < self.least_tip_wei:
             return SendOutcome.TOO_CHEAP
-        there = self.pool.get(tx.nonce)
-        if there is not None and there.tx_hash != tx.tx_hash:
-            enough = 10 * tx.max_wei >= 11 * there.max_wei
-            if not enough or 10 * tx.tip_wei < 11 * there.tip_wei:
+        pooled = self.pool.get(tx.nonce)
+        if pooled is not None and pooled.tx_hash != tx.tx_hash:
+            enough = 10 * tx.max_wei >= 11 * pooled.max_wei
+            if not enough or 10 * tx.tip_wei < 11 * pooled.tip_wei:
                 return SendOutcome.UNDERPRICED
         if self.keeps:
             self.pool[tx.nonce] = tx
         return SendOutcome.ACCEPTED
 
     async def has(self, tx_hash: TxHash) -> bool:
-        self._answering()
+        self._count_request()
         known = [
             *self.pool.values(),
             *(tx for b in self.blocks for tx in b.transactions),
@@ -151,14 +151,14 @@ class FakeNode:
         return any(tx.tx_hash == tx_hash for tx in known)
 
     async def receipt(self, tx_hash: TxHash) -> TxReceipt | None:
-        self._answering()
+        self._count_request()
         for number, block in enumerate(self.blocks):
             for tx in block.transactions:
                 if tx.tx_hash == tx_hash:
                     self.shown += 1
-                    place = BlockRef(number, block.hash)
+                    block_ref = BlockRef(number, block.hash)
                     return TxReceipt(
-                        tx_hash, place, GAS, GAS, tx_hash not in self.fails
+                        tx_hash, block_ref, GAS, GAS, tx_hash not in self.fails
                     )
         return None
 

@@ -1,4 +1,4 @@
-"""A contract that opens a channel as its payer and takes ether badly."""
+"""A payer contract that rejects ether or re-enters `claim`."""
 
 from functools import lru_cache
 
@@ -52,7 +52,7 @@ def code() -> bytes:
 
 
 async def send(party: Party, to: EthAddress | None, data: bytes, value: int = 0):
-    """Send any transaction, past what `Chain` offers."""
+    """Send an arbitrary transaction, bypassing the `Chain` API."""
     submit = party.chain._sender.submit
     request = TxRequest(to, value, data)
     return await party.done(submit(request, may_use_reserve=False))

@@ -1,4 +1,4 @@
-"""A chain in memory: real blocks, reorganisations and lost transactions, no processes."""
+"""An in-memory chain with blocks, reorgs and dropped transactions."""
 
 import hashlib
 from collections.abc import Callable
@@ -31,7 +31,7 @@ from zerostate.units import Minor
 CHAIN_ID = 31337
 CONTRACT = EthAddress("0x" + "c0" * 20)
 PAGE_BLOCKS = 1000
-"""As the real one has; a test may take fewer."""
+"""The production page size; tests may lower it."""
 
 GAS = 50_000
 
@@ -47,10 +47,10 @@ class Block:
 
 @dataclass
 class Blocks:
-    """The chain itself. Its time is `time_s`; each transaction gets a block at once.
+    """Shared chain state. The clock is `time_s`, and each transaction is mined immediately.
 
     Attributes:
-        is_mining: False leaves what is sent in the pool.
+        is_mining: If False, sent transactions stay in the pool.
     """
 
     time_s: int = 1_800_000_000
@@ -59,10 +59,10 @@ class Blocks:
     is_mining: bool = True
     forks: int = 0
     calls: dict[TxHash, Call] = field(default_factory=dict)
-    """All that ever was in a block."""
+    """Every call that was ever mined."""
 
     refusals: dict[TxHash, str] = field(default_factory=dict)
-    """Why the contract refused some of it."""
+    """Revert reasons by transaction."""
 
     def __post_init__(self) -> None:
         if not self.chain:
@@ -77,19 +77,19 @@ class Blocks:
         return self.newest.after
 
     def fund(self, address: EthAddress, amount: int) -> None:
-        """Give an account ether, out of nothing."""
+        """Credit an account in every block."""
         for block in self.chain:
             block.after.wallets[address] = block.after.wallets.get(address, 0) + amount
 
     def send(self, tx_hash: TxHash, call: Call) -> None:
-        """Take a transaction into the pool, unless it is known."""
+        """Add a transaction to the pool, unless it is already mined."""
         if self.receipt(tx_hash) is None:
             self.pool.setdefault(tx_hash, call)
             if self.is_mining:
                 self.mine()
 
     def mine(self) -> None:
-        """Make a block of all that is in the pool."""
+        """Mine all pooled transactions in one block."""
         taken, self.pool = self.pool, {}
         self._append(taken, self.state)
 
@@ -105,16 +105,16 @@ class Blocks:
         return dropped
 
     def reorganise(self, depth: int, *, forget: bool = False) -> None:
-        """Drop the newest `depth` blocks, and make one more than that in their place.
+        """Replace the latest `depth` blocks with `depth` + 1 new ones.
 
-        Their transactions go back to the pool, or are lost if the chain is to `forget`.
+        Their transactions return to the pool, or are evicted if `forget` is set.
         """
         depth = min(depth, len(self.chain) - 1)
         if not depth:
             return
         dropped = self.fork(len(self.chain) - depth)
         if not forget:
-            lost = {tx: self.calls[tx] for one in dropped for tx in one.receipts}
+            lost = {tx: self.calls[tx] for block in dropped for tx in block.receipts}
             self.pool = lost | self.pool
         for _ in range(depth):
             self._append({}, self.state)
@@ -156,7 +156,7 @@ class Blocks:
 
 @dataclass
 class Noted:
-    """A transaction in an account's journal, which outlives the process."""
+    """A journal entry, which survives restarts."""
 
     tx_hash: TxHash
     call: Call
@@ -165,14 +165,14 @@ class Noted:
 
 @dataclass
 class MemoryChain:
-    """One account's way to `Blocks`; implements `zerostate.payment.chain.Chain`.
+    """`zerostate.payment.chain.Chain` implementation for one account on `Blocks`.
 
     Attributes:
-        journal: What was sent; hand it to the next one after a restart.
-        has_events: False leaves all events out, as a node that is behind does.
-        behind_blocks: How far the node is behind that tells of channels.
-        before: Called with each method's name before it does anything; may raise.
-        after: The same when it has done it.
+        journal: Sent transactions; pass it to the next instance to simulate a restart.
+        has_events: If False, omit all events, like a lagging node.
+        behind_blocks: Number of blocks by which channel reads lag.
+        before: Hook called with each method's name before it runs; may raise.
+        after: Hook called with the name after the method has taken effect.
     """
 
     blocks: Blocks
@@ -188,52 +188,52 @@ class MemoryChain:
     behind_blocks: int = 0
     page_blocks: int = PAGE_BLOCKS
     dropped: dict[TxHash, None] = field(default_factory=dict)
-    """What counted as confirmed and was found gone since the last look."""
+    """Confirmed transactions found to be dropped since the last `vanished` call."""
 
     def recover(self) -> None:
-        """Send again what an earlier process left, as a start does."""
-        for noted in self.journal:
-            if noted.confirmed is None:
-                self.blocks.send(noted.tx_hash, noted.call)
+        """Resend pending journal entries, as the real client does at startup."""
+        for entry in self.journal:
+            if entry.confirmed is None:
+                self.blocks.send(entry.tx_hash, entry.call)
 
     async def use_contract(self, address: EthAddress) -> None:
-        self._reach("use_contract")
+        self._enter("use_contract")
         if address != CONTRACT:
             raise ChainError(f"{address} is not the channel contract")
 
     async def head(self) -> Head:
-        self._reach("head")
+        self._enter("head")
         newest = self.blocks.newest
         return Head(newest.ref, newest.timestamp_s, 1)
 
     async def block(self, number: int) -> BlockRef | None:
-        self._reach("block")
+        self._enter("block")
         block = self.blocks.at(number)
         return block and block.ref
 
     async def balance(self, address: EthAddress) -> Minor:
-        self._reach("balance")
+        self._enter("balance")
         return Minor(self.blocks.state.wallets.get(address, 0))
 
     async def channel(
         self, channel_id: ChannelId, *, depth: int | None = None
     ) -> OnChainChannel:
-        self._reach("channel")
-        wanted = self.confirmations if depth is None else depth
-        return self._block(wanted + self.behind_blocks).after.channel(channel_id)
+        self._enter("channel")
+        confirmations = self.confirmations if depth is None else depth
+        return self._block(confirmations + self.behind_blocks).after.channel(channel_id)
 
     async def claimable(self, owner: EthAddress) -> Minor:
-        self._reach("claimable")
+        self._enter("claimable")
         return Minor(self.blocks.state.claimable.get(owner, 0))
 
     async def events(
         self, since: BlockRef | None = None, *, depth: int | None = None
     ) -> EventPage:
-        self._reach("events")
+        self._enter("events")
         if since is not None:
             known = self.blocks.at(since.number)
             if known is None or known.ref != since:
-                raise ReorganisedError(f"block {since.number} is not what it was")
+                raise ReorganisedError(f"block {since.number} was replaced")
         first = 0 if since is None else since.number + 1
         last = min(self._block(depth).ref.number, first + self.page_blocks - 1)
         if since is not None and last < first:
@@ -298,7 +298,7 @@ class MemoryChain:
         return self._submit("claim", receiver or self.address)
 
     async def receipt(self, tx_hash: TxHash) -> TxReceipt | None:
-        self._reach("receipt")
+        self._enter("receipt")
         return self.blocks.receipt(tx_hash)
 
     async def confirm(
@@ -308,75 +308,80 @@ class MemoryChain:
         timeout_s: float | None = None,
         depth: int | None = None,
     ) -> TxReceipt:
-        """Wait by making the blocks that are waited for; or not, if none are made."""
-        self._reach("confirm")
-        noted = next((one for one in self.journal if one.tx_hash == tx_hash), None)
-        if noted is None:
-            raise ChainError(f"{tx_hash} was not sent from here")
-        if self._is_dropped(noted):
-            self._restore(noted)
-            self.blocks.send(tx_hash, noted.call)
-            raise ReorganisedError(f"{tx_hash} was confirmed, and is in no block")
-        wanted = self.confirmations if depth is None else depth
-        self.blocks.send(tx_hash, noted.call)
+        """Mine blocks until the transaction is confirmed; fail if mining is off."""
+        self._enter("confirm")
+        entry = next(
+            (entry for entry in self.journal if entry.tx_hash == tx_hash), None
+        )
+        if entry is None:
+            raise ChainError(f"{tx_hash} is not in this account's transaction journal")
+        if self._is_dropped(entry):
+            self._restore(entry)
+            self.blocks.send(tx_hash, entry.call)
+            raise ReorganisedError(f"{tx_hash} was confirmed, then dropped by a reorg")
+        confirmations = self.confirmations if depth is None else depth
+        self.blocks.send(tx_hash, entry.call)
         while True:
             receipt = self.blocks.receipt(tx_hash)
             height = self.blocks.newest.ref.number
-            if receipt is not None and height - receipt.block.number + 1 >= wanted:
+            if (
+                receipt is not None
+                and height - receipt.block.number + 1 >= confirmations
+            ):
                 break
             if not self.blocks.is_mining:
-                raise NotConfirmedError(f"{tx_hash} is not deep enough")
+                raise NotConfirmedError(f"{tx_hash} has too few confirmations")
             self.blocks.mine()
-        noted.confirmed = receipt.block
+        entry.confirmed = receipt.block
         self.after("confirm")
         if not receipt.succeeded:
             raise TransactionRevertedError(self.blocks.refusals[tx_hash])
         return receipt
 
     async def vanished(self) -> tuple[TxHash, ...]:
-        self._reach("vanished")
+        self._enter("vanished")
         height = self.blocks.newest.ref.number
-        for noted in self.journal:
-            receipt = self.blocks.receipt(noted.tx_hash)
-            if self._is_dropped(noted):
-                self._restore(noted)
+        for entry in self.journal:
+            receipt = self.blocks.receipt(entry.tx_hash)
+            if self._is_dropped(entry):
+                self._restore(entry)
             if receipt is None:
-                self.blocks.send(noted.tx_hash, noted.call)
+                self.blocks.send(entry.tx_hash, entry.call)
             elif (
-                noted.confirmed is not None
+                entry.confirmed is not None
                 or height - receipt.block.number + 1 >= self.confirmations
             ):
-                noted.confirmed = receipt.block
-        gone = tuple(self.dropped)
+                entry.confirmed = receipt.block
+        dropped = tuple(self.dropped)
         self.dropped.clear()
-        return gone
+        return dropped
 
     async def deploy(self) -> TxHash:
-        raise NotImplementedError("the contract is there from the beginning")
+        raise NotImplementedError("the contract is predeployed")
 
     async def transfer(self, receiver: EthAddress, amount: Minor) -> TxHash:
-        raise NotImplementedError("accounts have their ether from the beginning")
+        raise NotImplementedError("accounts are prefunded")
 
     def _submit(self, name: str, *arguments: object, value: int = 0) -> TxHash:
-        self._reach(name)
+        self._enter(name)
         call = Call(self.address, name, arguments, value)
-        unused = [
-            noted
-            for noted in self.journal
-            if self.blocks.receipt(noted.tx_hash) is None
+        unmined = [
+            entry
+            for entry in self.journal
+            if self.blocks.receipt(entry.tx_hash) is None
         ]
-        # On their way, be it from an earlier process.
-        for noted in unused:
-            if self._is_dropped(noted):
-                self._restore(noted)
-        for same in unused:
+        # Pending, possibly from a previous process.
+        for entry in unmined:
+            if self._is_dropped(entry):
+                self._restore(entry)
+        for same in unmined:
             if same.call == call:
-                for noted in unused:
-                    self.blocks.send(noted.tx_hash, noted.call)
+                for entry in unmined:
+                    self.blocks.send(entry.tx_hash, entry.call)
                 return same.tx_hash
         state = self.blocks.state
         if state.wallets.get(self.address, 0) < value:
-            raise InsufficientGasError(f"{self.address} has not {value}")
+            raise InsufficientGasError(f"{self.address} has less than {value} wei")
         try:
             state.after(call, max(self.blocks.time_s, self._next_s()))
         except RefusedError as exc:
@@ -389,22 +394,22 @@ class MemoryChain:
         self.after(name)
         return tx_hash
 
-    def _is_dropped(self, noted: Noted) -> bool:
-        is_gone = self.blocks.receipt(noted.tx_hash) is None
-        return noted.confirmed is not None and is_gone
+    def _is_dropped(self, entry: Noted) -> bool:
+        is_gone = self.blocks.receipt(entry.tx_hash) is None
+        return entry.confirmed is not None and is_gone
 
-    def _restore(self, noted: Noted) -> None:
-        noted.confirmed = None
-        self.dropped[noted.tx_hash] = None
+    def _restore(self, entry: Noted) -> None:
+        entry.confirmed = None
+        self.dropped[entry.tx_hash] = None
 
     def _next_s(self) -> int:
         return self.blocks.newest.timestamp_s + 1
 
     def _block(self, depth: int | None) -> Block:
-        wanted = self.confirmations if depth is None else depth
-        return self.blocks.chain[max(0, len(self.blocks.chain) - wanted)]
+        confirmations = self.confirmations if depth is None else depth
+        return self.blocks.chain[max(0, len(self.blocks.chain) - confirmations)]
 
-    def _reach(self, name: str) -> None:
+    def _enter(self, name: str) -> None:
         self.before(name)
         if not self.is_reachable:
-            raise ChainUnreachableError("the node does not answer")
+            raise ChainUnreachableError("the node does not respond")

@@ -1,4 +1,4 @@
-"""A payment layer with one channel, as far as the control socket asks it."""
+"""A stub channel manager for control socket tests."""
 
 from dataclasses import dataclass, field, replace
 
@@ -48,16 +48,16 @@ SETTLEMENT = Settlement(
 
 @dataclass
 class OneChannel:
-    """A payment layer with one channel, whose end takes some time."""
+    """A stub channel manager with one channel, which closes in timed steps."""
 
     now: ChannelView = VIEW
     calls: list[tuple[object, ...]] = field(default_factory=list)
     fails: Exception | None = None
     is_slow: bool = False
-    """Whether it is not settled when the close has returned."""
+    """If True, `close` returns before the channel is settled."""
 
     step_s: float = 3 * LOOK_S
-    """Between two steps of a close."""
+    """Delay between the steps of a close."""
 
     receipt: TxReceipt | None = RECEIPT
 

@@ -1,4 +1,4 @@
-"""Two peers with real channel stores, joined by a counterparty in memory."""
+"""Two peers with real channel stores and an in-memory transport."""
 
 import shutil
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -27,19 +27,19 @@ STRANGER = Identity(b"\x03" * 32)
 
 @dataclass
 class Network:
-    """Hands each request to the other peer, as the message layer would."""
+    """In-memory transport that dispatches requests to the other peer's handlers."""
 
     author: PeerId
     peers: dict[PeerId, ChannelManager] = field(default_factory=dict)
     sent: list[tuple[str, bytes]] = field(default_factory=list)
     before: Callable[[], Awaitable[None]] | None = None
-    """Called when a request is about to arrive; may raise: then it is lost."""
+    """Hook called before a request is delivered; raise to drop the request."""
 
     after: Callable[[], Awaitable[None]] | None = None
-    """Called when the reply is about to leave; may raise: then it is lost."""
+    """Hook called before a response is returned; raise to drop the response."""
 
     rewrite: Callable[[bytes], bytes] | None = None
-    """What becomes of a reply on its way."""
+    """Hook that rewrites each response."""
 
     async def request(self, peer_id: PeerId, message_type: str, body: bytes) -> bytes:
         self.sent.append((message_type, body))
@@ -75,10 +75,10 @@ class Pair:
 
     spans: SpanRecorder
     issued: dict[TaskId, ExpectedPayment] = field(default_factory=dict)
-    """What the payee has issued receipts for."""
+    """Expected payments for the receipts that the payee has issued."""
 
     def issue(self, price: int, task_id: TaskId | None = None) -> tuple[TaskId, bytes]:
-        """Let the payee issue a receipt; returns the task and the sealed receipt."""
+        """Issue a receipt as the payee, and return the task id and the sealed receipt."""
         task_id = task_id or new_task_id()
         sealed = sealed_receipt(task_id, price)
         self.issued[task_id] = ExpectedPayment(receipt_sha256(sealed), Minor(price))
@@ -115,7 +115,7 @@ def sealed_receipt(
 
 @asynccontextmanager
 async def open_pair(directory: Path, **config: float) -> AsyncIterator[Pair]:
-    """Open both peers' channels below `directory`, as a start of both would."""
+    """Start both peers under `directory`."""
     spans = SpanRecorder()
     network = Network(PAYER.peer_id)
     pair_issued: dict[TaskId, ExpectedPayment] = {}
@@ -137,5 +137,5 @@ async def open_pair(directory: Path, **config: float) -> AsyncIterator[Pair]:
 
 
 def copy_disk(source: Path, target: Path) -> None:
-    """Copy what a crash at this moment would leave on the disk."""
+    """Snapshot a data directory as a crash would leave it."""
     shutil.copytree(source, target)

@@ -1,4 +1,4 @@
-"""A provider of access to a chain: it limits, it refuses, and its blocks are unusual."""
+"""An RPC proxy that simulates a flaky, rate-limited provider."""
 
 import json
 import threading
@@ -11,7 +11,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from itertools import cycle
 
 EXTRA_DATA = "0x" + "ab" * 280
-"""As long as it is on chains where validators sign in it."""
+"""Long `extraData`, as on proof-of-authority chains."""
 
 REFUSALS = (
     (200, {"code": -32005, "message": "limit exceeded", "data": {"rate": 5}}),
@@ -20,7 +20,7 @@ REFUSALS = (
     (503, None),
     (200, {"code": -32000, "message": "header not found"}),
 )
-"""What it says when it refuses for the moment: status and error, or no body."""
+"""Transient errors, as (HTTP status, JSON-RPC error or None)."""
 
 TOO_LONG = (
     (400, {"code": -32600, "message": "up to a 5 block range"}),
@@ -29,20 +29,20 @@ TOO_LONG = (
     (200, {"code": -32005, "message": "query returned more than 10000 results"}),
     (200, {"code": -32000, "message": "exceed maximum block range: 5"}),
 )
-"""What it says to a question about too many blocks."""
+"""Errors for a log query with too large a block range."""
 
 
 @dataclass
 class Provider:
-    """What stands between a peer and the chain at `upstream`.
+    """Fault-injecting proxy in front of the chain at `upstream`.
 
     Attributes:
-        log_blocks: Most blocks of whose logs it tells at once.
-        refuses_every: Refuses each so-manieth request of a method; 0 refuses none.
-        lacks_blocks: How often it will say of a block that there is none.
-        says: Refusals for the next requests, as `REFUSALS` has them.
-        asked: Requests by method.
-        refused: Those of them that it refused, by method.
+        log_blocks: Maximum block range of a log query.
+        refuses_every: Reject every nth request of each method; 0 disables this.
+        lacks_blocks: Number of upcoming block lookups that return null.
+        says: Errors for the next requests, in the format of `REFUSALS`.
+        asked: Request counts by method.
+        refused: Rejection counts by method.
     """
 
     upstream: str
@@ -58,18 +58,18 @@ class Provider:
         self._lock = threading.Lock()
         self._refusals, self._too_long = cycle(REFUSALS), cycle(TOO_LONG)
 
-    def answer(self, body: bytes) -> tuple[int, bytes]:
-        """Return the status and the body of the answer."""
+    def respond(self, body: bytes) -> tuple[int, bytes]:
+        """Return the response status and body."""
         request = json.loads(body)
         method = request["method"]
         refusal = self._refusal(method, request.get("params", []))
-        # Who refuses a transaction may have passed it on all the same.
+        # A provider may forward a transaction and still return an error.
         if refusal is None or method == "eth_sendRawTransaction":
             reply = self._forward(body)
         if refusal is not None:
             status, error = refusal
-            told = {"jsonrpc": "2.0", "id": request["id"], "error": error}
-            return status, json.dumps(told).encode() if error else b"refused"
+            response = {"jsonrpc": "2.0", "id": request["id"], "error": error}
+            return status, json.dumps(response).encode() if error else b"refused"
         if method == "eth_getBlockByNumber" and reply.get("result"):
             reply["result"]["extraData"] = EXTRA_DATA
             if self.lacks_blocks and request["params"][0] != "latest":
@@ -101,7 +101,7 @@ class Provider:
 
 @contextmanager
 def running_provider(upstream: str, **limits: int) -> Iterator[Provider]:
-    """Run a provider in front of the chain at `upstream` inside the block."""
+    """Run a provider in front of the chain at `upstream`."""
     provider = Provider(upstream, **limits)
 
     class Handler(BaseHTTPRequestHandler):
@@ -109,7 +109,7 @@ def running_provider(upstream: str, **limits: int) -> Iterator[Provider]:
         disable_nagle_algorithm = True
 
         def do_POST(self) -> None:
-            status, body = provider.answer(
+            status, body = provider.respond(
                 self.rfile.read(int(self.headers["Content-Length"]))
             )
             self.send_response(status)

@@ -1,4 +1,4 @@
-"""Rows of the payment store that only look like what is stored."""
+"""Payment store rows with fake encoded states."""
 
 from kit.payment.parties import PAYEE
 from zerostate.evidence.channel import SignedState, encode_state
@@ -14,9 +14,9 @@ PROPOSED = TaskId("task-" + "0c" * 16)
 TERMS = b"terms"
 
 
-def state_of(says: bytes) -> bytes:
-    """Return what only looks like an encoded state: its terms, then what it says."""
-    return bytes((0x0A, len(TERMS))) + TERMS + says
+def state_of(payload: bytes) -> bytes:
+    """Return a fake encoded state: the terms followed by `payload`."""
+    return bytes((0x0A, len(TERMS))) + TERMS + payload
 
 
 def proposal(task_id: TaskId = PROPOSED, terms: bytes = TERMS) -> bytes:

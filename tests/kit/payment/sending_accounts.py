@@ -1,4 +1,4 @@
-"""One account that sends, on a node that the test controls."""
+"""A transaction sender and confirmer on a `FakeNode`."""
 
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
@@ -44,7 +44,7 @@ class Account:
         return await self.sender.submit(request, **{"may_use_reserve": False} | options)
 
     async def submit_confirmed(self, request=REQUEST):
-        """Submit one that counts as confirmed."""
+        """Submit, mine and confirm a transaction."""
         tx_hash = await self.submit(request)
         self.node.mine()
         await self.confirm(tx_hash)
@@ -54,7 +54,7 @@ class Account:
         return await self.confirmer.confirm(tx_hash, timeout_s, depth)
 
     async def confirm_while(self, tx_hash, act, depth=1):
-        """Confirm; meanwhile do `act`."""
+        """Wait for confirmation while `act` runs."""
         receipts = []
 
         async def confirm():
@@ -82,6 +82,6 @@ async def account(node, folder, **changes):
 
 
 async def until(condition):
-    """Wait until `condition` holds; the caller bounds the wait."""
-    while not condition():  # noqa: ASYNC110  # the fake node tells nobody
+    """Poll until `condition` is true; the caller sets the timeout."""
+    while not condition():  # noqa: ASYNC110  # no event to wait on
         await trio.sleep(0.005)

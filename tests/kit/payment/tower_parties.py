@@ -1,4 +1,4 @@
-"""Two parties of channels, as a watchtower knows them, and a chain in memory."""
+"""Channel parties and an in-memory chain for watchtower tests."""
 
 import secrets
 from dataclasses import dataclass, field
@@ -29,7 +29,7 @@ PAYEE = Identity(b"\x12" * 32)
 
 @dataclass
 class Signers:
-    """The two ends of channels."""
+    """The signing keys of a payer and a payee."""
 
     chain_id: int
     contract: EthAddress
@@ -58,7 +58,7 @@ class Signers:
         return with_payee(terms, payees)
 
     def state(self, terms: ChannelTerms, nonce: int, net: int | None = None) -> bytes:
-        """Return a state that both signed; each time another payment."""
+        """Return a co-signed state with a fresh task id."""
         update = ChannelUpdate(
             nonce,
             Minor(nonce if net is None else net),
@@ -84,11 +84,11 @@ TOWER = EthAddress("0x" + "70" * 20)
 
 @dataclass
 class Ground:
-    """A chain in memory with channels of `SIGNERS`, and the account of a tower."""
+    """An in-memory chain with channels of `SIGNERS` and a watchtower account."""
 
     blocks: Blocks = field(default_factory=Blocks)
     calls: int = 0
-    """How often the tower has asked the chain for something."""
+    """Number of chain calls that the watchtower has made."""
 
     def __post_init__(self) -> None:
         payer = SIGNERS.payer.address
@@ -106,7 +106,7 @@ class Ground:
         terms: ChannelTerms | None = None,
         window_s: int = WINDOW_S,
     ) -> ChannelTerms:
-        """Open a channel to the payee of `SIGNERS`, whoever signs for it."""
+        """Open a channel to the payee of `SIGNERS`, regardless of `signers`."""
         terms = terms or signers.terms()
         await self.payer.open_channel(
             terms.channel_id,
@@ -119,12 +119,12 @@ class Ground:
         return terms
 
     async def close(self, terms: ChannelTerms, nonce: int) -> None:
-        """Close, as the payer, by a state that both signed."""
+        """Close as the payer with a co-signed state."""
         state = CosignedState.of(decode_state(SIGNERS.state(terms, nonce)))
         await self.payer.start_close(terms.channel_id, state)
 
     async def settle(self, terms: ChannelTerms) -> None:
-        """Let the window pass, and settle."""
+        """Settle after the challenge window."""
         self.blocks.pass_time(WINDOW_S + 1)
         await self.payer.settle(terms.channel_id)
 
@@ -133,5 +133,5 @@ class Ground:
 
     @property
     def answers(self) -> list[int]:
-        """The nonces that the tower has answered with, one a transaction."""
-        return [noted.call.arguments[1].nonce for noted in self.tower.journal]
+        """The nonce of each challenge that the watchtower sent."""
+        return [entry.call.arguments[1].nonce for entry in self.tower.journal]

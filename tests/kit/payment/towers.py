@@ -1,4 +1,4 @@
-"""A watchtower on a chain in memory, without its HTTP server."""
+"""A watchtower on an in-memory chain, without its HTTP server."""
 
 from contextlib import asynccontextmanager
 
@@ -15,9 +15,7 @@ from zerostate.testing import SpanRecorder
 
 
 class Tower:
-    """A tower on `chain`, without its HTTP server."""
-
-    def __init__(self, chain, store, **bounds):
+    def __init__(self, chain, store, **limits):
         self.recorder = SpanRecorder()
         self.watcher = Watcher(
             chain, store, PaymentTracer(self.recorder.provider), poll_s=0.001
@@ -25,25 +23,25 @@ class Tower:
         config = WatchtowerConfig(
             data_dir="/nowhere",
             chain={"url": f"http://{NOBODY}", "contract": CONTRACT},
-            **bounds,
+            **limits,
         )
         self.intake = Intake(chain, store, config, self.watcher.look_at)
 
     async def take(self, data):
-        """Hand in a state that is to be taken."""
-        answer = await self.intake.accept(data)
-        assert answer.refusal is None, answer
+        """Submit a state and assert that it is accepted."""
+        result = await self.intake.accept(data)
+        assert result.refusal is None, result
 
     async def refused(self, data):
-        """Hand in a state that is to be refused; return why."""
+        """Submit a state and return its rejection reason."""
         return (await self.intake.accept(data)).refusal
 
 
 @asynccontextmanager
-async def tower(ground, folder, **bounds):
+async def tower(ground, folder, **limits):
     store = await TowerStore.open(folder / "watchtower.db")
     try:
-        opened = Tower(ground.tower, store, **bounds)
+        opened = Tower(ground.tower, store, **limits)
         opened.store = store
         async with trio.open_nursery() as nursery:
             nursery.start_soon(opened.watcher.run)
@@ -53,7 +51,7 @@ async def tower(ground, folder, **bounds):
         await store.close()
 
 
-async def until(happened):
+async def until(condition):
     with trio.fail_after(10):
-        while not happened():  # noqa: ASYNC110  # the fake chain tells nobody
+        while not condition():  # noqa: ASYNC110  # no event to wait on
             await trio.sleep(0.002)

@@ -1,9 +1,8 @@
-"""Payer and payee with real stores, a chain in memory, and a network that fails.
+"""Payer and payee with real stores, an in-memory chain and a faulty network.
 
-A crash is an exception that nothing of ours catches, raised at one of the points where a
-process may die: before and after each message, each call of the chain, and each reading
-of the clock, which precedes every write to the disk. What is on the disk and in the
-chain stays; everything else goes.
+A crash is a BaseException raised at a crash point: before and after each message, each
+chain call, and each clock read (which precedes every disk write). Only the disk and the
+chain survive it.
 """
 
 from collections import deque
@@ -50,21 +49,21 @@ TTL_S = 20_000
 FUNDS = 10**9
 MANIFEST = "77" * 32
 TURNS = 4
-"""Looks at the chain after which the watching loop has done what was due."""
+"""Watcher ticks after which all due work has been done."""
 
 LOOK_S = 0.2
-"""Longest such look, in seconds."""
+"""Time limit for those ticks."""
 
 T = TypeVar("T")
 
 
-class Crash(BaseException):  # no error: the process is gone
-    """This process is dead."""
+class Crash(BaseException):  # not an Exception, so that no handler catches it
+    """A simulated process crash."""
 
 
 @dataclass
 class ChainClock:
-    """Tells both ends the chain's time, and where a process may die."""
+    """A clock that follows chain time and acts as a crash point."""
 
     blocks: Blocks
     point: Callable[[str], None]
@@ -79,7 +78,7 @@ class ChainClock:
 
 @dataclass
 class Side:
-    """One end: what outlives its process, and the process while there is one."""
+    """One party: its persistent state and, while it runs, its process."""
 
     name: str
     identity: Identity
@@ -89,14 +88,14 @@ class Side:
     chain: MemoryChain | None = None
     stack: AsyncExitStack | None = None
     steps_to_live: int | None = None
-    """Points until the process dies; None: it lives."""
+    """Crash points until the process crashes; None disables crashing."""
 
     points: int = 0
-    patience: dict[int, trio.CancelScope] = field(default_factory=dict)
-    """What is given up, by the number of points at which it is."""
+    cancel_at: dict[int, trio.CancelScope] = field(default_factory=dict)
+    """Scopes to cancel, keyed by crash point count."""
 
     nonces: dict[ChannelId, int] = field(default_factory=dict)
-    """The newest it has told of each channel."""
+    """The latest nonce observed for each channel."""
 
     @property
     def peer_id(self) -> PeerId:
@@ -107,10 +106,10 @@ class Side:
         return load_or_create_key(self.folder / KEY_FILE).address
 
     def point(self, _name: str) -> None:
-        """Die here, if it is time."""
+        """Pass a crash point, triggering any scheduled cancellation or crash."""
         self.points += 1
-        if self.points in self.patience:
-            self.patience.pop(self.points).cancel()
+        if self.points in self.cancel_at:
+            self.cancel_at.pop(self.points).cancel()
         if self.steps_to_live is None:
             return
         self.steps_to_live -= 1
@@ -120,7 +119,7 @@ class Side:
 
 @dataclass
 class World:
-    """Both ends, the chain between them, and what really happened."""
+    """Both parties, their chain, and the ground truth for checks."""
 
     folder: Path
     confirmations: int = 1
@@ -128,20 +127,20 @@ class World:
     faults: deque[Fault] = field(default_factory=deque)
     held_up: list[tuple[Side, Side, str, bytes]] = field(default_factory=list)
     agreed: dict[ChannelId, list[ChannelStateEvidence]] = field(default_factory=dict)
-    """Every state that both have signed, whether or not anybody got it back."""
+    """Every co-signed state, whether or not the response was delivered."""
 
     states: dict[ChannelId, list[bytes]] = field(default_factory=dict)
     earned: dict[TaskId, ExpectedPayment] = field(default_factory=dict)
     working: dict[TaskId, ExpectedStream] = field(default_factory=dict)
     receipts: dict[TaskId, bytes] = field(default_factory=dict)
     prices: dict[TaskId, ExpectedPayment] = field(default_factory=dict)
-    """What each receipt asks for, also of those that the payee has forgotten."""
+    """The price of every receipt, including those that the payee has forgotten."""
 
     told: list[Payment] = field(default_factory=list)
-    """What the payer was told to be paid."""
+    """Payments that `pay` returned to the payer."""
 
     refusals: list[str] = field(default_factory=list)
-    """Why what either end was to do was not done; the last one is the newest."""
+    """Errors of rejected operations, oldest first."""
 
     def __post_init__(self) -> None:
         self.payer = Side("payer", PAYER, self.folder / "payer")
@@ -159,7 +158,7 @@ class World:
         return self.payee if side is self.payer else self.payer
 
     async def start(self, side: Side) -> None:
-        """Start the process; does nothing if it runs."""
+        """Start the process unless it is already running."""
         if side.manager is not None:
             return
         side.steps_to_live = None
@@ -207,7 +206,7 @@ class World:
         )
 
     async def stop(self, side: Side) -> None:
-        """The process is gone, however it went."""
+        """Stop the process after a clean exit or a crash."""
         stack, side.stack, side.manager = side.stack, None, None
         side.steps_to_live = None
         if stack is not None:
@@ -216,7 +215,7 @@ class World:
     async def do(
         self, side: Side, work: Callable[[ChannelManager], Awaitable[T]]
     ) -> T | None:
-        """Let a side do something; None if it could not, or died of it."""
+        """Run `work` on a side; return None if it is rejected or the side crashes."""
         if side.manager is None:
             return None
         try:
@@ -237,15 +236,16 @@ class World:
         impatient: int,
         points: int,
     ) -> None:
-        """Let a side do several things at once; if it dies of one, it dies of all.
+        """Run several operations concurrently on a side; a crash aborts all of them.
 
-        The one with number `impatient`, if there is one, is given up `points` on.
+        The operation at index `impatient`, if any, is cancelled after `points` crash
+        points.
         """
 
-        async def one(number: int, work: Callable[[ChannelManager], Any]) -> None:
+        async def run(number: int, work: Callable[[ChannelManager], Any]) -> None:
             with trio.CancelScope() as scope:
                 if number == impatient:
-                    side.patience[side.points + points] = scope
+                    side.cancel_at[side.points + points] = scope
                 try:
                     await work(manager)
                 except ZeroStateError as exc:
@@ -257,18 +257,18 @@ class World:
         try:
             async with trio.open_nursery() as nursery:
                 for number, work in enumerate(works):
-                    nursery.start_soon(one, number, work)
+                    nursery.start_soon(run, number, work)
         except BaseException as exc:
             if not _is_crash(exc):
                 raise
             await self.stop(side)
         finally:
-            side.patience.clear()
+            side.cancel_at.clear()
 
     async def pay(
         self, manager: ChannelManager, channel_id: ChannelId, task_id: TaskId
     ) -> None:
-        """Pay for a receipt, and remember what is said of that."""
+        """Pay for a receipt and record the returned payment."""
         payment = await manager.pay(
             channel_id,
             self.prices[task_id].price,
@@ -280,7 +280,7 @@ class World:
     async def do_watched(
         self, side: Side, work: Callable[[ChannelManager], Awaitable[T]]
     ) -> None:
-        """The same, while the other end looks after its channels."""
+        """Like `do`, while the other side runs `watch`."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(
                 self.do, self.other(side), lambda manager: manager.watch()
@@ -289,7 +289,7 @@ class World:
             nursery.cancel_scope.cancel()
 
     async def watch(self, side: Side, turns: int = TURNS) -> None:
-        """Let a side look after its channels for a while."""
+        """Run a side's `watch` for a few ticks."""
 
         async def look(manager: ChannelManager) -> None:
             looked = trio.Semaphore(0)
@@ -301,7 +301,7 @@ class World:
 
             side.chain.after = count
             try:
-                # Without a live channel it has nothing to look for.
+                # Without a live channel, the watcher never polls the chain.
                 with trio.move_on_after(LOOK_S):
                     async with trio.open_nursery() as nursery:
                         nursery.start_soon(manager.watch)
@@ -317,17 +317,17 @@ class World:
     async def handle(
         self, sender: Side, receiver: Side, message_type: str, body: bytes
     ) -> bytes:
-        """Hand a request to the other end's handler, which may die of it."""
+        """Deliver a request to the receiver's handler, which may crash."""
         manager = receiver.manager
         if manager is None:
-            raise PeerUnreachableError(f"{receiver.name} is away")
+            raise PeerUnreachableError(f"{receiver.name} is offline")
         handler = getattr(manager, f"on_{message_type}")
         try:
             receiver.point("receive")
-            # The sender's patience is no matter of the receiver's.
+            # Cancelling the sender must not cancel the receiver.
             with trio.CancelScope(shield=True):
                 reply = await handler(sender.peer_id, body)
-            self._note(message_type, reply)
+            self._record_state(message_type, reply)
             receiver.point("answer")
         except ZeroStateError as exc:
             self._check_is_refusal(exc)
@@ -340,7 +340,7 @@ class World:
         return reply
 
     async def deliver_late(self, index: int) -> None:
-        """Let a message that was held up arrive now; nobody waits for its reply."""
+        """Deliver a delayed request and discard its response."""
         if self.held_up:
             sender, receiver, message_type, body = self.held_up.pop(
                 index % len(self.held_up)
@@ -350,8 +350,8 @@ class World:
             except (RemoteError, PeerUnreachableError):
                 return
 
-    def _note(self, message_type: str, reply: bytes) -> None:
-        """Remember a state that both have signed."""
+    def _record_state(self, message_type: str, reply: bytes) -> None:
+        """Record the co-signed state in a response."""
         if message_type != wire.PAYMENT_UPDATE:
             return
         state = wire.decode_payment_accepted(reply)
@@ -362,7 +362,7 @@ class World:
             self.states.setdefault(evidence.channel_id, []).append(state)
 
     def issue(self, price: int, task_id: TaskId | None = None) -> TaskId:
-        """Let the payee issue a receipt."""
+        """Issue a receipt as the payee."""
         task_id = task_id or new_task_id()
         sealed = sealed_receipt(task_id, price)
         self.receipts[task_id] = sealed
@@ -372,29 +372,29 @@ class World:
         return task_id
 
     def forget(self, task_id: TaskId) -> None:
-        """Let the payee know nothing of a receipt that it has issued."""
+        """Make the payee forget a receipt that it issued."""
         self.earned.pop(task_id, None)
 
     def remember(self) -> None:
-        """Let the payee know of all receipts that it has issued."""
+        """Restore the payee's knowledge of all receipts."""
         self.earned.update(self.prices)
 
     def work(self, most: int) -> TaskId:
-        """Let the payee begin to work on a task that is paid meanwhile."""
+        """Start a task with streaming payments on the payee."""
         task_id = new_task_id()
         self.working[task_id] = ExpectedStream(MANIFEST, Minor(most))
         return task_id
 
     def newest(self, channel_id: ChannelId) -> ChannelStateEvidence | None:
-        """Return the newest state that both have signed."""
+        """Return the latest co-signed state."""
         known = self.agreed.get(channel_id, [])
-        return max(known, key=lambda one: one.update.nonce, default=None)
+        return max(known, key=lambda state: state.update.nonce, default=None)
 
     def on_chain(self) -> Iterator[OnChainChannel]:
         yield from self.blocks.state.channels.values()
 
     def closer(self, channel_id: ChannelId) -> Side:
-        """Return who closes a channel alone."""
+        """Return the side that started a unilateral close."""
         (party,) = {
             event.fact.party
             for block in self.blocks.chain
@@ -404,21 +404,27 @@ class World:
         return next(side for side in self.sides if side.address == party)
 
     def _check_is_refusal(self, exc: ZeroStateError) -> None:
-        """Check that an operation was refused, and did not break something."""
+        """Assert that an error is a rejection rather than an internal failure."""
         if exc.code in {"internal", "store_corrupt"}:
             raise AssertionError(repr(exc)) from exc
         self.refusals.append(repr(exc))
 
     @property
     def all_settled(self) -> bool:
-        return all(one.status is ChannelStatus.SETTLED for one in self.on_chain())
+        return all(
+            channel.status is ChannelStatus.SETTLED for channel in self.on_chain()
+        )
 
     def closing(self) -> list[OnChainChannel]:
-        return [one for one in self.on_chain() if one.status is ChannelStatus.CLOSING]
+        return [
+            channel
+            for channel in self.on_chain()
+            if channel.status is ChannelStatus.CLOSING
+        ]
 
 
 def _is_crash(exc: BaseException) -> bool:
-    """Whether it is a crash, alone or with whatever its tasks died of."""
+    """Return whether `exc` is, or is a group containing, a `Crash`."""
     if isinstance(exc, BaseExceptionGroup):
-        return any(_is_crash(one) for one in exc.exceptions)
+        return any(_is_crash(inner) for inner in exc.exceptions)
     return isinstance(exc, Crash)

@@ -1,4 +1,4 @@
-"""What every story of two ends must keep to, and how they are told what to do."""
+"""Invariants and helpers of the two-party state machines."""
 
 import shutil
 import tempfile
@@ -22,19 +22,18 @@ from zerostate.payment.model import ChannelView
 from zerostate.units import Minor
 
 SETTLING_ROUNDS = 40
-"""Rounds in which two ends that are well must have settled everything."""
+"""Maximum rounds for two healthy parties to settle every channel."""
 
 MEMORY = Path("/dev/shm")
-"""Where a durable write costs nothing; a crash is not the machine's here."""
+"""A tmpfs, where fsync is free; the simulated crashes do not need real durability."""
 
 
 class Parties(RuleBasedStateMachine):
-    """Both ends at the beginning and in the end, and what holds meanwhile.
+    """Base state machine: setup, invariants and final settlement.
 
     Attributes:
-        steps_run: By all machines of this process.
-        states_shared: How often one of them has looked at a state that pays for several
-            tasks.
+        steps_run: Steps run by all machines in this process.
+        states_shared: Number of times that an invariant saw a batched state.
     """
 
     steps_run = 0
@@ -48,13 +47,13 @@ class Parties(RuleBasedStateMachine):
     def begin(
         self, confirmations: int, channels: int, *, ends_alone: bool | None
     ) -> None:
-        """Start both ends.
+        """Start both parties.
 
         Args:
-            confirmations: Blocks that both wait for.
-            channels: How many there are from the start.
-            ends_alone: How all ends in the end: together (None), or by the payer or
-                the payee alone.
+            confirmations: Confirmation depth of both parties.
+            channels: Number of initial channels.
+            ends_alone: How teardown closes channels: cooperatively (None), or
+                unilaterally by the payer (True) or the payee (False).
         """
         self.ends_alone = ends_alone
         root = MEMORY if MEMORY.is_dir() else None
@@ -74,13 +73,13 @@ class Parties(RuleBasedStateMachine):
             self.pay_for_all([(self.picked(0), self.world.issue(n)) for n in (5, 6, 7)])
 
     @invariant()
-    def not_a_unit_is_made_or_lost(self) -> None:
+    def funds_are_conserved(self) -> None:
         state = self.world.blocks.state
         assert sum(state.wallets.values()) + state.held == 2 * FUNDS
         assert min(state.wallets.values()) >= 0
 
     @invariant()
-    def what_each_end_knows_only_grows(self) -> None:
+    def nonces_are_monotonic_and_balances_valid(self) -> None:
         self.__class__.steps_run += 1
         for side in self.world.sides:
             for view in self.views(side):
@@ -92,24 +91,24 @@ class Parties(RuleBasedStateMachine):
                 assert view.withdrawn_payee <= view.paid + view.deposit_payee
 
     @invariant()
-    def a_task_is_paid_once(self) -> None:
+    def each_task_is_paid_once(self) -> None:
         for channel_id, states in self.world.agreed.items():
             newest = self.world.newest(channel_id)
-            by_nonce = {one.update.nonce: one.update for one in states}
-            assert len(by_nonce) == len({one.update for one in states})
+            by_nonce = {item.update.nonce: item.update for item in states}
+            assert len(by_nonce) == len({item.update for item in states})
             paid = {}
             for nonce in sorted(by_nonce):
                 payments = by_nonce[nonce].payments
                 if len(payments) > 1:
                     self.__class__.states_shared += 1
-                    assert not paid.keys() & {one.task_id for one in payments}
-                paid.update({one.task_id: one.amount for one in payments})
+                    assert not paid.keys() & {item.task_id for item in payments}
+                paid.update({item.task_id: item.amount for item in payments})
             assert newest.update.net == sum(paid.values())
         tasks = [
-            (one.task_id, channel_id)
+            (item.task_id, channel_id)
             for channel_id, states in self.world.agreed.items()
             for state in states
-            for one in state.update.payments
+            for item in state.update.payments
         ]
         assert len({task for task, _ in tasks}) == len(set(tasks))
 
@@ -117,21 +116,21 @@ class Parties(RuleBasedStateMachine):
     def each_receipt_is_paid_at_its_price(self) -> None:
         world = self.world
         states = {
-            (channel_id, one.update.nonce): one.update
+            (channel_id, state.update.nonce): state.update
             for channel_id, known in world.agreed.items()
-            for one in known
+            for state in known
         }
         for update in states.values():
-            for one in update.payments:
-                expected = world.prices.get(one.task_id)
-                if expected and one.receipt_sha256 == expected.receipt_sha256:
-                    assert one.amount == expected.price
+            for paid in update.payments:
+                expected = world.prices.get(paid.task_id)
+                if expected and paid.receipt_sha256 == expected.receipt_sha256:
+                    assert paid.amount == expected.price
                 else:
-                    assert one.receipt_sha256 == MANIFEST
+                    assert paid.receipt_sha256 == MANIFEST
         for payment in world.told:
-            one = states[payment.channel_id, payment.nonce].payment_of(payment.task_id)
-            assert one is not None
-            assert one.amount == payment.amount == world.prices[one.task_id].price
+            paid = states[payment.channel_id, payment.nonce].payment_of(payment.task_id)
+            assert paid is not None
+            assert paid.amount == payment.amount == world.prices[paid.task_id].price
 
     def teardown(self) -> None:
         if not hasattr(self, "portal"):
@@ -145,7 +144,7 @@ class Parties(RuleBasedStateMachine):
             shutil.rmtree(self.folder)
 
     def settle_everything(self) -> None:
-        """Let both ends be well again, and end what there is."""
+        """Restart both parties without faults, and settle every channel."""
         world = self.world
         world.held_up.clear()
         world.blocks.is_mining = True
@@ -156,16 +155,16 @@ class Parties(RuleBasedStateMachine):
         for _ in range(SETTLING_ROUNDS):
             if self.all_is_settled():
                 break
-            self.end_what_is_open()
+            self.close_open_channels()
             for side in world.sides:
                 self.portal.call(world.watch, side)
             self.pass_time(WINDOW_S // 3)
         assert self.all_is_settled(), world.refusals[-3:]
-        self.check_the_end()
+        self.check_final_balances()
 
     def all_is_settled(self) -> bool:
-        """Whether everything is settled on the chain, and both ends know."""
-        on_chain = {one.channel_id for one in self.world.on_chain()}
+        """Return whether every channel is settled on chain and in both stores."""
+        on_chain = {channel.channel_id for channel in self.world.on_chain()}
         return (
             self.world.blocks.state.held == 0
             and self.world.all_settled
@@ -177,7 +176,7 @@ class Parties(RuleBasedStateMachine):
             )
         )
 
-    def end_what_is_open(self) -> None:
+    def close_open_channels(self) -> None:
         is_alone = self.ends_alone is not None
         side = self.side(is_payer=self.ends_alone is not False)
         for view in self.views(side):
@@ -185,35 +184,37 @@ class Parties(RuleBasedStateMachine):
                 self.act(
                     side,
                     [],
-                    lambda end, view=view: end.close(view.channel_id, force=is_alone),
+                    lambda manager, view=view: manager.close(
+                        view.channel_id, force=is_alone
+                    ),
                 )
 
-    def check_the_end(self) -> None:
+    def check_final_balances(self) -> None:
         state, moved = self.world.blocks.state, 0
         for channel in self.world.on_chain():
             assert channel.status is ChannelStatus.SETTLED
             newest = self.world.newest(channel.channel_id)
             assert channel.net == (newest.update.net if newest else 0), channel
             moved += channel.net
-        assert state.held == 0, "what is theirs was not taken"
+        assert state.held == 0, "funds were left unclaimed"
         payer, payee = (state.wallets[side.chain.address] for side in self.world.sides)
         assert (payer, payee) == (FUNDS - moved, FUNDS + moved)
-        self.pay_what_is_left()
+        self.pay_remaining()
 
-    def pay_what_is_left(self) -> None:
-        """Pay all receipts again: each is paid once, whatever became of its channel.
+    def pay_remaining(self) -> None:
+        """Pay every receipt again, and check that each ends up paid exactly once.
 
-        What was paid in parts is finished on its own channel or not at all.
+        Streamed tasks are excluded, because they can only finish on their original channel.
         """
         world = self.world
-        in_parts = {
-            one.task_id
+        streamed = {
+            payment.task_id
             for states in world.agreed.values()
             for state in states
-            for one in state.update.payments
-            if one.receipt_sha256 == MANIFEST
+            for payment in state.update.payments
+            if payment.receipt_sha256 == MANIFEST
         }
-        tasks = [one for one in world.receipts if one not in in_parts]
+        tasks = [task_id for task_id in world.receipts if task_id not in streamed]
         world.remember()
         before = world.told
         world.told = []
@@ -222,27 +223,27 @@ class Parties(RuleBasedStateMachine):
             [],
             lambda payer: payer.open_channel(PAYEE.peer_id, Minor(9999)),
         )
-        (channel,) = [one for one in self.views(world.payer) if one.phase == "open"]
+        (channel,) = [view for view in self.views(world.payer) if view.phase == "open"]
         for task_id in tasks:
             self.pay_for(channel, task_id, [])
-        assert [one.task_id for one in world.told] == tasks, world.refusals[-3:]
-        paid = {one.task_id: one for one in before}
-        for one in world.told:
-            assert paid.get(one.task_id, one) == one
+        assert [payment.task_id for payment in world.told] == tasks, world.refusals[-3:]
+        paid = {payment.task_id: payment for payment in before}
+        for payment in world.told:
+            assert paid.get(payment.task_id, payment) == payment
 
-    # How.
+    # Helpers.
 
     def pass_time(self, seconds: int) -> None:
-        """Let time pass; whoever is closed upon is there once within each window."""
+        """Advance time, running the counterparty of each close once within its window."""
         world = self.world
         for channel in world.closing():
             left_s = channel.deadline_s - world.blocks.newest.timestamp_s
             if 0 < left_s <= seconds + WINDOW_S // 3:
-                self.answer(world.other(world.closer(channel.channel_id)))
+                self.restart_and_watch(world.other(world.closer(channel.channel_id)))
         world.blocks.pass_time(seconds)
 
-    def answer(self, side: Side) -> None:
-        """Give a side that is well the time of a few looks, and no help."""
+    def restart_and_watch(self, side: Side) -> None:
+        """Restart a side and run its watcher for a few ticks."""
         self.portal.call(self.world.stop, side)
         self.portal.call(self.world.start, side)
         for _ in range(3):
@@ -257,11 +258,11 @@ class Parties(RuleBasedStateMachine):
 
     def pay_for_all(
         self,
-        wanted: Sequence[tuple[ChannelView, str]],
+        payments: Sequence[tuple[ChannelView, str]],
         impatient: int | None = None,
         points: int = 0,
     ) -> None:
-        """Pay for tasks at once; number `impatient` is given up after so many points."""
+        """Pay concurrently; cancel payment `impatient` after `points` crash points."""
         self.portal.call(
             self.world.do_together,
             self.world.payer,
@@ -269,7 +270,7 @@ class Parties(RuleBasedStateMachine):
                 lambda payer, channel=channel, task_id=task_id: self.world.pay(
                     payer, channel.channel_id, task_id
                 )
-                for channel, task_id in wanted
+                for channel, task_id in payments
             ],
             -1 if impatient is None else impatient,
             points,
@@ -283,7 +284,7 @@ class Parties(RuleBasedStateMachine):
         *,
         watched: bool = False,
     ) -> None:
-        """Let a side do something, with the other one looking after its channels."""
+        """Run `work` on a side with `faults`, optionally while the other side watches."""
         self.world.faults.extend(faults)
         if watched:
             self.portal.call(self.world.do_watched, side, work)
@@ -300,7 +301,7 @@ class Parties(RuleBasedStateMachine):
         return list(self.portal.call(side.manager.views))
 
     def picked(self, pick: int) -> ChannelView | None:
-        """Return a channel of the payer's, rather one that is not over."""
+        """Return one of the payer's channels, preferring unsettled ones."""
         views = self.views(self.world.payer)
-        views = [one for one in views if one.phase != "settled"] or views
+        views = [view for view in views if view.phase != "settled"] or views
         return views[pick % len(views)] if views else None

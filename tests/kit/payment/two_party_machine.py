@@ -1,8 +1,8 @@
-"""Two ends of channels, a chain and a network, all of which fail: nobody loses money.
+"""State machine that checks that neither party loses funds under any failure.
 
-Hypothesis orders operations, faults, crashes, restarts, reorganisations and frauds as it
-likes. Whatever the order: not a unit is made or lost, numbers only rise, and once
-everything is settled each end has what the newest state that both signed says.
+Hypothesis interleaves operations, network faults, crashes, restarts, reorgs and stale
+closes. In every order, funds are conserved, nonces only increase, and the final
+balances match the latest co-signed state.
 """
 
 import hypothesis.strategies as st
@@ -23,9 +23,9 @@ amounts = st.integers(1, 400)
 
 
 class TwoParties(PayingParties):
-    """See the module."""
+    """Payments plus streams, withdrawals, closes, disputes and chain faults."""
 
-    # What the two ends want.
+    # Operations.
 
     @rule(
         pick=which,
@@ -76,7 +76,7 @@ class TwoParties(PayingParties):
         to_payee: float,
         faults: list[Fault],
     ) -> None:
-        """Withdraw a part, or more, of what each end could; then pay again."""
+        """Withdraw a fraction (possibly above 1) of each share, then pay again."""
         channel = self.picked(pick)
         if channel is not None and channel.phase != "settled":
             left = channel.deposit - channel.paid - channel.withdrawn_payer
@@ -84,7 +84,7 @@ class TwoParties(PayingParties):
             self.act(
                 self.side(is_payer=is_payer),
                 faults,
-                lambda end: end.withdraw(
+                lambda manager: manager.withdraw(
                     channel.channel_id,
                     to_payer=Minor(round(left * to_payer)),
                     to_payee=Minor(round(earned * to_payee)),
@@ -95,7 +95,7 @@ class TwoParties(PayingParties):
 
     @rule(pick=which)
     def withdraw_at_once(self, pick: int) -> None:
-        """Take out half of what was earned, with nothing in the way."""
+        """Withdraw half of the payee's earnings, without faults."""
         self.withdraw(pick, is_payer=True, to_payer=0.0, to_payee=0.5, faults=[])
 
     @rule(pick=which, is_payer=sides, force=st.booleans(), faults=faults)
@@ -107,7 +107,7 @@ class TwoParties(PayingParties):
             self.act(
                 self.side(is_payer=is_payer),
                 faults,
-                lambda end: end.close(channel.channel_id, force=force),
+                lambda manager: manager.close(channel.channel_id, force=force),
                 watched=not is_payer,
             )
 
@@ -116,14 +116,14 @@ class TwoParties(PayingParties):
         channel = self.picked(pick)
         if channel is not None:
             side = self.side(is_payer=is_payer)
-            self.act(side, [], lambda end: end.settle(channel.channel_id))
+            self.act(side, [], lambda manager: manager.settle(channel.channel_id))
 
     @rule(pick=which, is_payer=sides)
     def dispute(self, pick: int, *, is_payer: bool) -> None:
         channel = self.picked(pick)
         if channel is not None:
             side = self.side(is_payer=is_payer)
-            self.act(side, [], lambda end: end.dispute(channel.channel_id))
+            self.act(side, [], lambda manager: manager.dispute(channel.channel_id))
 
     @rule(is_payer=sides, faults=faults)
     def watch(self, *, is_payer: bool, faults: list[Fault]) -> None:
@@ -132,7 +132,7 @@ class TwoParties(PayingParties):
         self.world.faults.clear()
 
     @rule(pick=which, amount=amounts, is_payer=sides)
-    def at_once(self, pick: int, amount: int, *, is_payer: bool) -> None:
+    def pay_while_closing(self, pick: int, amount: int, *, is_payer: bool) -> None:
         """Pay while either end closes the channel."""
         channel = self.picked(pick)
         if channel is None:
@@ -154,16 +154,16 @@ class TwoParties(PayingParties):
                 nursery.start_soon(
                     self.world.do,
                     self.side(is_payer=is_payer),
-                    lambda end: end.close(channel.channel_id),
+                    lambda manager: manager.close(channel.channel_id),
                 )
 
         self.portal.call(both)
 
-    # What goes wrong.
+    # Faults.
 
     @rule(is_payer=sides)
-    def the_node_is_away(self, *, is_payer: bool) -> None:
-        """Let the chain's node not answer one end during its next look."""
+    def node_outage(self, *, is_payer: bool) -> None:
+        """Make the RPC node unreachable for one side's next ticks."""
         side = self.side(is_payer=is_payer)
         if side.chain is not None:
             side.chain.is_reachable = False
@@ -173,34 +173,36 @@ class TwoParties(PayingParties):
 
     @rule(depth=st.integers(1, 2), forget=st.booleans())
     def reorganise(self, depth: int, *, forget: bool) -> None:
-        """Drop blocks that nobody counts on yet."""
+        """Drop blocks that are not confirmed yet."""
         depth = min(depth, self.world.confirmations - 1)
         if depth:
             self.world.blocks.reorganise(depth, forget=forget)
 
     @rule(pick=which, is_payer=sides, old=which, is_patient=st.booleans())
     def cheat(self, pick: int, *, is_payer: bool, old: int, is_patient: bool) -> None:
-        """Close by an old state, past one's own manager; and wait for the money."""
+        """Close with a stale state, bypassing the manager, and optionally settle."""
         channels = [
-            one for one in self.world.on_chain() if one.status is ChannelStatus.OPEN
+            channel
+            for channel in self.world.on_chain()
+            if channel.status is ChannelStatus.OPEN
         ]
         side = self.side(is_payer=is_payer)
         if not channels or side.chain is None:
             return
-        found = channels[pick % len(channels)]
+        on_chain = channels[pick % len(channels)]
         states = [
             CosignedState.of(decode_state(state))
-            for state in self.world.states.get(found.channel_id, [])
+            for state in self.world.states.get(on_chain.channel_id, [])
         ]
-        newer = [one for one in states if one.nonce > found.nonce]
-        newer.insert(0, CosignedState.known(found.nonce))
+        newer = [state for state in states if state.nonce > on_chain.nonce]
+        newer.insert(0, CosignedState.known(on_chain.nonce))
         state = newer[old % len(newer)]
-        self.act(side, [], lambda _: side.chain.start_close(found.channel_id, state))
+        self.act(side, [], lambda _: side.chain.start_close(on_chain.channel_id, state))
         if is_patient:
             for _ in range(4):
                 self.pass_time(WINDOW_S // 3)
             if side.chain is not None:
-                self.act(side, [], lambda _: side.chain.settle(found.channel_id))
+                self.act(side, [], lambda _: side.chain.settle(on_chain.channel_id))
 
     @rule(seconds=st.integers(1, WINDOW_S // 3))
     def time_passes(self, seconds: int) -> None:

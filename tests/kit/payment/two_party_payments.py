@@ -1,4 +1,4 @@
-"""What two ends do about payments, and what may become of it; see `two_party_machine`."""
+"""Payment and fault rules of the two-party state machine; see `two_party_machine`."""
 
 import hypothesis.strategies as st
 from hypothesis.stateful import rule
@@ -23,11 +23,11 @@ fault = st.sampled_from(
     ]
 )
 faults = st.just([]) | st.just([]) | st.lists(fault, min_size=1, max_size=3)
-"""What becomes of the next messages: mostly nothing, or there would be no story."""
+"""Faults for the next messages; usually none, so that runs make progress."""
 
 
 class PayingParties(Parties):
-    """Pays, over a network and by processes that fail; nothing else."""
+    """Payments only, with network faults and crashes."""
 
     @rule(deposit=st.integers(100, 1000), own=st.integers(0, 100), faults=faults)
     def open(self, deposit: int, own: int, faults: list[Fault]) -> None:
@@ -74,46 +74,45 @@ class PayingParties(Parties):
         dies: tuple[bool, int] | None,
         faults: list[Fault],
     ) -> None:
-        """Pay for several tasks at once: those of a channel share states.
+        """Pay for several tasks concurrently, so that each channel's payments are batched.
 
         Args:
-            payments: By channel and price; mostly two channels.
-            again: A task that was to be paid before, in the midst of them.
-            forgotten: Of which task the payee knows nothing, so that it refuses it.
-            impatient: Which one is given up on the way.
-            points: How far.
-            dies: Which end's process dies meanwhile, and after how many points; it starts
-                again.
-            faults: What becomes of the messages.
+            payments: Channel selector and price of each; usually two channels.
+            again: Selects an earlier task to retry among them.
+            forgotten: Index of a task that the payee forgets and therefore rejects.
+            impatient: Index of the payment to cancel.
+            points: Crash points until that cancellation.
+            dies: The side to crash and restart, and the crash points until then.
+            faults: Faults for the next messages.
         """
-        wanted = []
+        batch = []
         for pick, price in payments:
             channel = self.picked(pick // 6)
             if channel is not None:
-                wanted.append((channel, self.world.issue(price)))
-        if not wanted:
+                batch.append((channel, self.world.issue(price)))
+        if not batch:
             return
-        if forgotten is not None and forgotten < len(wanted):
-            self.world.forget(wanted[forgotten][1])
+        if forgotten is not None and forgotten < len(batch):
+            self.world.forget(batch[forgotten][1])
         tasks = list(self.world.receipts)
         if again is not None:
-            wanted.insert(1, (wanted[-1][0], tasks[again % len(tasks)]))
+            batch.insert(1, (batch[-1][0], tasks[again % len(tasks)]))
         if dies is not None:
             self.crash_soon(is_payer=dies[0], points=dies[1])
         self.world.faults.extend(faults)
-        self.pay_for_all(wanted, impatient, points)
+        self.pay_for_all(batch, impatient, points)
         self.world.faults.clear()
         if dies is not None:
             self.restart(is_payer=dies[0])
 
     @rule()
     def remember(self) -> None:
-        """Let the payee know again what it has forgotten to have issued."""
+        """Restore the payee's knowledge of forgotten receipts."""
         self.world.remember()
 
     @rule(pick=which, task=which, faults=faults)
     def pay_again(self, pick: int, task: int, faults: list[Fault]) -> None:
-        """Try a payment once more, be it on another channel: it counts once."""
+        """Retry a payment, possibly on another channel; it must count once."""
         channel, tasks = self.picked(pick), list(self.world.receipts)
         if channel is not None and tasks:
             self.pay_for(channel, tasks[task % len(tasks)], faults)
@@ -126,7 +125,7 @@ class PayingParties(Parties):
 
     @rule(is_payer=sides, points=st.integers(1, 25))
     def crash_soon(self, *, is_payer: bool, points: int) -> None:
-        """Let a process die some points from now, whatever it is doing then."""
+        """Schedule a crash after `points` crash points."""
         side = self.side(is_payer=is_payer)
         if side.manager is not None:
             side.steps_to_live = points
@@ -138,5 +137,5 @@ class PayingParties(Parties):
         self.portal.call(self.world.start, side)
 
     @rule(index=which)
-    def a_late_message(self, index: int) -> None:
+    def deliver_late_message(self, index: int) -> None:
         self.portal.call(self.world.deliver_late, index)

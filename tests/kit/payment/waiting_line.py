@@ -1,4 +1,4 @@
-"""Payments that wait for one channel, begun in a known order, each in its own trace."""
+"""Payments queued on one channel in a known order, each in its own trace."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
@@ -15,12 +15,12 @@ from zerostate.payment import Payment
 from zerostate.units import Minor
 
 PATIENCE_S = 30
-"""Longest that any of a line may wait, in seconds."""
+"""Timeout for the whole queue."""
 
 
 @dataclass
 class Line:
-    """Who waits for a channel while a payment of 1 is on its way there."""
+    """Payments queued behind an in-flight payment of 1."""
 
     pair: Pair
     channel_id: ChannelId
@@ -30,24 +30,23 @@ class Line:
     receipts: dict[TaskId, bytes] = field(default_factory=dict)
     scopes: dict[TaskId, trio.CancelScope] = field(default_factory=dict)
     payments: dict[TaskId, Payment] = field(default_factory=dict)
-    """What was paid, in the order in which it was told."""
+    """Completed payments, in order of completion."""
 
     errors: dict[TaskId, ZeroStateError] = field(default_factory=dict)
     next_request: Callable[[], Awaitable[None]] | None = None
-    """Called when the first request of those in the line is about to arrive."""
+    """Hook called before the first queued request is delivered."""
 
     next_reply: Callable[[], Awaitable[None]] | None = None
-    """Called when the reply to it is about to leave."""
+    """Hook called before the response to that request is returned."""
 
     replies: int = 0
     watched: Any = None
-    """Is told the trio task that begins to pay next, as its attribute `task`."""
+    """Object whose `task` attribute receives the trio task of the next payment."""
 
     async def join(
         self, price: int, *, channel_id: ChannelId | None = None, issued: bool = True
     ) -> TaskId:
-        """Begin to pay for a new task, and wait until that waits; not `issued`: the
-        payee knows nothing of its receipt."""
+        """Queue a payment for a new task; unless `issued`, the payee lacks its receipt."""
         task_id, receipt = self.pair.issue(price)
         if not issued:
             del self.pair.issued[task_id]
@@ -58,7 +57,7 @@ class Line:
     async def begin(
         self, task_id: TaskId, price: int, *, channel_id: ChannelId | None = None
     ) -> None:
-        """Begin to pay for a task, perhaps once more."""
+        """Start or retry a task's payment, and wait until it blocks."""
         self.scopes[task_id] = trio.CancelScope()
         self.nursery.start_soon(self._pay, task_id, price, channel_id)
         await trio.testing.wait_all_tasks_blocked()
@@ -85,7 +84,7 @@ class Line:
             self.errors[task_id] = exc
 
     async def on_request(self) -> None:
-        """Let the first request wait before it arrives, until the gate is open."""
+        """Block the first request until the gate opens."""
         if not self.arrived.is_set():
             self.arrived.set()
             await self.gate.wait()
@@ -100,7 +99,7 @@ class Line:
             await hook()
 
     def trace(self, task_id: TaskId):
-        """Return the spans of the trace in which a task was to be paid."""
+        """Return the spans in the trace of a task's payment."""
         spans = self.pair.spans.spans
         (trace_id,) = {
             span.context.trace_id
@@ -113,7 +112,7 @@ class Line:
 
 @asynccontextmanager
 async def waiting_line(pair: Pair, channel_id: ChannelId) -> AsyncIterator[Line]:
-    """Let those that are begun in the block wait; at its end they go, and have gone."""
+    """Queue the payments started in the block; on exit, release and await them."""
     with trio.fail_after(PATIENCE_S):
         async with trio.open_nursery() as nursery:
             line = Line(pair, channel_id, nursery)

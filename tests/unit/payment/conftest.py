@@ -1,4 +1,4 @@
-"""What the tests of channels share: two managers, wired."""
+"""Shared fixtures: two connected channel managers."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The journal of sent transactions, what is offered for gas, and the configuration."""
+"""The transaction journal, fee calculation and `ChainConfig`."""
 
 import pytest
 
@@ -22,7 +22,7 @@ def config(folder, **changes):
     return ChainConfig(data_dir=folder, url=f"http://{NOBODY}", **changes)
 
 
-def test_only_one_process_sends_from_a_journal(tmp_path):
+def test_journal_is_locked_exclusively(tmp_path):
     path = tmp_path / JOURNAL_FILE
     journal = Journal.open(path, chain="1:a", sender=KEY.address)
 
@@ -32,7 +32,7 @@ def test_only_one_process_sends_from_a_journal(tmp_path):
     journal.close()
 
 
-def test_a_journal_that_is_not_ours_is_refused(tmp_path):
+def test_journal_rejects_non_database_file(tmp_path):
     path = tmp_path / JOURNAL_FILE
     path.write_bytes(b"no database" * 1000)
 
@@ -40,12 +40,12 @@ def test_a_journal_that_is_not_ours_is_refused(tmp_path):
         Journal.open(path, chain="1:a", sender=KEY.address)
 
 
-def test_fees_have_a_limit(tmp_path):
+def test_fees_are_capped_by_config(tmp_path):
     settings = config(tmp_path, max_fee_wei=100, max_tip_wei=10)
 
     assert first_fees(20, 50, settings) == Fees(50, 10)
     assert first_fees(90, 50, settings) == Fees(100, 10)
-    with pytest.raises(ChainError, match="max_fee_wei is 100"):
+    with pytest.raises(ChainError, match="max_fee_wei .100"):
         first_fees(101, 5, settings)
     assert raised_fees(Fees(20, 1), 20, settings) == Fees(50, 10)
     assert raised_fees(Fees(50, 10), 20, settings) == Fees(63, 13)
@@ -53,7 +53,7 @@ def test_fees_have_a_limit(tmp_path):
     assert raised_fees(Fees(90, 10), 20, settings) is None
 
 
-def test_every_wrong_field_of_the_configuration_is_told(tmp_path):
+def test_config_reports_every_invalid_field(tmp_path):
     with pytest.raises(ConfigError) as caught:
         ChainConfig(
             data_dir=tmp_path,
@@ -71,7 +71,7 @@ def test_every_wrong_field_of_the_configuration_is_told(tmp_path):
     ]
 
 
-def test_the_address_of_the_node_is_not_shown(tmp_path):
+def test_config_repr_hides_url(tmp_path):
     assert "secret" not in repr(
         ChainConfig(data_dir=tmp_path, url="https://node.example/secret")
     )

@@ -1,4 +1,4 @@
-"""What a payee signs beside payments, and the handshake after a reconnection."""
+"""Validation of final states and withdrawals, and state sync after a reconnection."""
 
 import shutil
 import sqlite3
@@ -39,18 +39,20 @@ def world(tmp_path):
 
 
 def final(world, terms, nonce, net, key=None) -> bytes:
-    end = FinalState(nonce, Minor(net))
+    final_state = FinalState(nonce, Minor(net))
     key = key or keys_in(world.directory)["payer"]
-    digest = close_digest(terms.chain_id, terms.contract, terms.channel_id, end)
-    signed = SignedFinal(end, key.sign(digest).signature)
+    digest = close_digest(terms.chain_id, terms.contract, terms.channel_id, final_state)
+    signed = SignedFinal(final_state, key.sign(digest).signature)
     return wire.encode_channel_close(terms.channel_id, signed)
 
 
-def part(world, terms, nonce, net, totals) -> bytes:
-    wanted = Withdrawal(nonce, Minor(net), *map(Minor, totals))
-    digest = withdrawal_digest(terms.chain_id, terms.contract, terms.channel_id, wanted)
+def withdrawal_body(world, terms, nonce, net, totals) -> bytes:
+    withdrawal = Withdrawal(nonce, Minor(net), *map(Minor, totals))
+    digest = withdrawal_digest(
+        terms.chain_id, terms.contract, terms.channel_id, withdrawal
+    )
     key = keys_in(world.directory)["payer"]
-    signed = SignedWithdrawal(wanted, key.sign(digest).signature)
+    signed = SignedWithdrawal(withdrawal, key.sign(digest).signature)
     return wire.encode_channel_withdraw(terms.channel_id, signed)
 
 
@@ -63,9 +65,7 @@ def part(world, terms, nonce, net, totals) -> bytes:
         (2, 251, StaleStateError),
     ],
 )
-async def test_a_payee_signs_no_end_that_is_not_by_the_newest_state(
-    world, nonce, net, error
-):
+async def test_payee_rejects_stale_final_state(world, nonce, net, error):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 250)
@@ -77,21 +77,21 @@ async def test_a_payee_signs_no_end_that_is_not_by_the_newest_state(
         assert (await pair.view("payee", channel_id)).phase == "open"
 
 
-async def test_a_payee_signs_one_end_and_only_the_payers(world):
+async def test_payee_countersigns_only_one_final_state_from_payer(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 250)
         terms = (await pair.payee.get(channel_id)).terms
-        ask = pair.payee.on_channel_close
+        handle = pair.payee.on_channel_close
         stranger = keys_in(world.directory / "stranger")["payer"]
         with pytest.raises(SignatureError):
-            await ask(PAYER.peer_id, final(world, terms, 2, 250, stranger))
+            await handle(PAYER.peer_id, final(world, terms, 2, 250, stranger))
         with pytest.raises(ChannelNotFoundError):
-            await ask(STRANGER.peer_id, final(world, terms, 2, 250))
-        first = await ask(PAYER.peer_id, final(world, terms, 2, 250))
-        assert await ask(PAYER.peer_id, final(world, terms, 2, 250)) == first
+            await handle(STRANGER.peer_id, final(world, terms, 2, 250))
+        first = await handle(PAYER.peer_id, final(world, terms, 2, 250))
+        assert await handle(PAYER.peer_id, final(world, terms, 2, 250)) == first
         with pytest.raises(ChannelFrozenError):
-            await ask(PAYER.peer_id, final(world, terms, 3, 250))
+            await handle(PAYER.peer_id, final(world, terms, 3, 250))
         with pytest.raises(RemoteError, match=ChannelFrozenError.code):
             await pair.pay(channel_id, 1)
 
@@ -105,7 +105,7 @@ async def test_a_payee_signs_one_end_and_only_the_payers(world):
         (2, 250, (751, 0), InsufficientBalanceError),
     ],
 )
-async def test_a_payee_signs_no_withdrawal_of_what_is_not_there(
+async def test_payee_rejects_stale_or_excessive_withdrawal(
     world, nonce, net, totals, error
 ):
     async with world.started() as pair:
@@ -114,13 +114,13 @@ async def test_a_payee_signs_no_withdrawal_of_what_is_not_there(
         terms = (await pair.payee.get(channel_id)).terms
         with pytest.raises(error):
             await pair.payee.on_channel_withdraw(
-                PAYER.peer_id, part(world, terms, nonce, net, totals)
+                PAYER.peer_id, withdrawal_body(world, terms, nonce, net, totals)
             )
         view = await pair.view("payee", channel_id)
         assert (view.withdrawn_payer, view.withdrawn_payee, view.nonce) == (0, 0, 1)
 
 
-async def test_bodies_that_are_no_bodies_are_refused(world):
+async def test_handlers_reject_malformed_bodies(world):
     async with world.started() as pair:
         for manager in (pair.payer, pair.payee):
             for name in ("funded", "close", "withdraw", "request", "sync"):
@@ -130,12 +130,12 @@ async def test_bodies_that_are_no_bodies_are_refused(world):
                         await handler(PAYER.peer_id, body)
 
 
-async def test_a_promise_is_closed_by_nobody(world, tmp_path):
+async def test_unknown_channel_close_and_request_without_watcher_fail(world, tmp_path):
     async with world.started() as pair:
         with pytest.raises(ChannelNotFoundError):
             await pair.payer.close("0x" + "00" * 32)
         channel_id = await pair.open(1000)
-        with pytest.raises(PaymentError, match="does not maintain"):
+        with pytest.raises(PaymentError, match="maintenance is not running"):
             await pair.payer.on_channel_request(
                 PAYEE.peer_id,
                 wire.encode_channel_request(
@@ -149,13 +149,13 @@ async def test_a_promise_is_closed_by_nobody(world, tmp_path):
     [
         ({"window_s": WINDOW_S - 1}, "challenge window"),
         ({"window_s": 8 * 86_400}, "challenge window"),
-        ({"deposit_payee": Minor(1)}, "deposit of 1 from us"),
-        ({"expires_unix_s": 1_800_000_010}, "expires in 10 s"),
-        ({"expires_unix_s": 1_900_000_000}, "expires in"),
+        ({"deposit_payee": Minor(1)}, "payee deposit must be at most 0, got 1"),
+        ({"expires_unix_s": 1_800_000_010}, "lifetime must be .* got 10 s"),
+        ({"expires_unix_s": 1_900_000_000}, "lifetime must be"),
         ({"window_s": 0}, "challenge window"),
     ],
 )
-async def test_a_payee_takes_part_only_on_its_own_terms(world, change, problem):
+async def test_payee_rejects_unacceptable_terms(world, change, problem):
     async with world.started() as pair:
         await pair.open(1000)
         body = next(body for kind, body in pair.there.sent if kind == "channel_open")
@@ -169,14 +169,14 @@ async def test_a_payee_takes_part_only_on_its_own_terms(world, change, problem):
 
 
 def write(world, name, statement):
-    """Change what a party's disk holds, while it is not running."""
+    """Run a statement on a stopped party's store."""
     path = world.directory / name / "payments.db"
     with closing(sqlite3.connect(path)) as connection, connection:
         connection.execute("PRAGMA foreign_keys = ON")
         connection.execute(statement)
 
 
-async def test_a_lost_answer_is_made_good_by_the_handshake(world):
+async def test_sync_recovers_lost_response(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         pair.be_lost(replies=True)
@@ -190,7 +190,7 @@ async def test_a_lost_answer_is_made_good_by_the_handshake(world):
         assert [kind for kind, _ in pair.there.sent].count("payment_update") == 1
 
 
-async def test_a_restored_payer_signs_nothing_before_it_has_caught_up(world):
+async def test_restored_payer_signs_nothing_until_synced(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 100)
@@ -209,7 +209,7 @@ async def test_a_restored_payer_signs_nothing_before_it_has_caught_up(world):
         assert (await pair.payee.get(channel_id)).balance_payee == 160
 
 
-async def test_a_restored_payee_takes_up_what_it_had_signed(world):
+async def test_restored_payee_adopts_newer_state(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
     shutil.copytree(world.directory / "payee", world.directory / "backup")
@@ -231,7 +231,7 @@ def restore_backup(world, name):
     write(world, name, "UPDATE channels SET unsynced = 1")
 
 
-async def test_nobody_takes_up_a_state_that_it_did_not_sign(world):
+async def test_sync_rejects_state_of_another_channel(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         other = await pair.payer.open_channel(PAYEE.peer_id, Minor(2000))

@@ -1,4 +1,4 @@
-"""The committed contract is what the compiler makes of its source."""
+"""The checked-in contract artifact and its EIP-712 digests."""
 
 import hashlib
 from importlib import resources
@@ -40,7 +40,7 @@ TOTALS = st.integers(0, 2**128).map(Minor)
 
 
 def wallet_message(primary, fields, message, **more_types):
-    """Return what a wallet would sign, by eth_account."""
+    """Encode an EIP-712 message with eth_account, as a wallet would."""
     types = {"EIP712Domain": DOMAIN, primary: fields, **more_types}
     full = {
         "types": {
@@ -64,7 +64,7 @@ def wallet_digest(primary, fields, message, **more_types):
     return keccak256(b"\x19\x01" + signable.header + signable.body)
 
 
-def test_the_committed_contract_is_what_its_source_compiles_to():
+def test_artifact_matches_compiled_source():
     from vyper.compiler import compile_code
 
     artifact = channel_contract()
@@ -79,12 +79,12 @@ def test_the_committed_contract_is_what_its_source_compiles_to():
     assert artifact.runtime_bytecode == bytes.fromhex(output["bytecode_runtime"][2:])
 
 
-def test_the_contract_fits_on_any_chain():
+def test_runtime_code_is_within_size_limit():
     assert len(channel_contract().runtime_bytecode) < 24_576  # EIP-170
 
 
 @given(NONCES, NETS)
-def test_a_final_state_is_signed_as_a_wallet_would(nonce, net):
+def test_close_digest_matches_eth_account(nonce, net):
     digest = close_digest(31337, CONTRACT, CHANNEL, FinalState(nonce, net))
 
     assert digest == wallet_digest(
@@ -95,7 +95,7 @@ def test_a_final_state_is_signed_as_a_wallet_would(nonce, net):
 
 
 @given(NONCES, NETS, TOTALS, TOTALS)
-def test_a_withdrawal_is_signed_as_a_wallet_would(nonce, net, payer, payee):
+def test_withdrawal_digest_matches_eth_account(nonce, net, payer, payee):
     withdrawal = Withdrawal(nonce, net, payer, payee)
 
     assert withdrawal_digest(31337, CONTRACT, CHANNEL, withdrawal) == wallet_digest(
@@ -145,9 +145,7 @@ def test_a_withdrawal_is_signed_as_a_wallet_would(nonce, net, payer, payee):
     ],
     ids=["opening", "payment", "several"],
 )
-def test_the_payment_hash_is_the_one_inside_a_signed_state(
-    update, task, receipt, amount
-):
+def test_payment_hash_and_state_digest_match_eth_account(update, task, receipt, amount):
     terms = ChannelTerms(
         chain_id=31337,
         contract=CONTRACT,
@@ -185,11 +183,14 @@ def test_the_payment_hash_is_the_one_inside_a_signed_state(
     )
 
 
-def test_the_contract_takes_a_states_numbers_and_signatures_unchanged():
+def test_cosigned_state_preserves_fields_and_signatures():
     update = ChannelUpdate(3, Minor(5), TaskId("task-" + "0" * 32), "cd" * 32, Minor(5))
 
-    taken = CosignedState.of(SignedState(b"terms", update, b"payer's", b"payee's"))
+    cosigned = CosignedState.of(SignedState(b"terms", update, b"payer's", b"payee's"))
 
-    assert (taken.nonce, taken.net) == (3, 5)
-    assert (taken.payer_signature, taken.payee_signature) == (b"payer's", b"payee's")
-    assert taken.payment_hash == payment_hash(update)
+    assert (cosigned.nonce, cosigned.net) == (3, 5)
+    assert (cosigned.payer_signature, cosigned.payee_signature) == (
+        b"payer's",
+        b"payee's",
+    )
+    assert cosigned.payment_hash == payment_hash(update)

@@ -1,4 +1,4 @@
-"""Two managers, real stores: what is paid, what is refused, and how it is traced."""
+"""Payments, retries and spans of two channel managers with real stores."""
 
 import pytest
 import trio
@@ -21,7 +21,7 @@ from zerostate.testing import assert_trace
 from zerostate.units import Minor
 
 
-async def test_one_payment_is_one_tree_of_spans_and_both_ends_agree(pair):
+async def test_payment_produces_expected_trace_and_equal_states(pair):
     with pair.spans.provider.get_tracer("test").start_as_current_span("payment.flow"):
         channel_id = await pair.payer.open_channel(PAYEE.peer_id, Minor(1000))
         task_id, receipt = pair.issue(250)
@@ -63,9 +63,7 @@ async def test_one_payment_is_one_tree_of_spans_and_both_ends_agree(pair):
     assert evidence.terms.payee_address == pair.payee.address
 
 
-async def test_spans_carry_the_payment_and_the_signed_state_but_no_balance(
-    pair, channel_id
-):
+async def test_spans_record_amount_and_state_but_no_balance(pair, channel_id):
     task_id, receipt = pair.issue(250)
     payment = await pair.payer.pay(
         channel_id, Minor(250), task_id=task_id, receipt=receipt
@@ -88,7 +86,7 @@ async def test_spans_carry_the_payment_and_the_signed_state_but_no_balance(
     assert pair.spans.named("payment.verify").attributes["payment.verified"] is True
 
 
-async def test_an_open_channel_with_enough_left_is_used_again(pair, channel_id):
+async def test_open_channel_reuses_channel_with_sufficient_balance(pair, channel_id):
     task_id, receipt = pair.issue(400)
     await pair.payer.pay(channel_id, Minor(400), task_id=task_id, receipt=receipt)
     pair.spans.clear()
@@ -98,7 +96,7 @@ async def test_an_open_channel_with_enough_left_is_used_again(pair, channel_id):
     assert len(await pair.payer.list()) == len(await pair.payee.list()) == 2
 
 
-async def test_only_what_is_needed_must_be_left_on_a_channel(pair, channel_id):
+async def test_open_channel_requires_only_needed_balance(pair, channel_id):
     opened = await pair.payer.open_channel(
         PAYEE.peer_id, Minor(5000), needed=Minor(1000)
     )
@@ -106,7 +104,7 @@ async def test_only_what_is_needed_must_be_left_on_a_channel(pair, channel_id):
     assert opened == channel_id
 
 
-async def test_concurrent_openings_make_one_channel(pair):
+async def test_concurrent_opens_create_one_channel(pair):
     opened = []
 
     async def open_one():
@@ -118,7 +116,7 @@ async def test_concurrent_openings_make_one_channel(pair):
     assert len(set(opened)) == 1
 
 
-async def test_concurrent_payments_share_a_state_and_each_is_paid(pair, channel_id):
+async def test_concurrent_payments_are_batched_into_one_state(pair, channel_id):
     payments = {}
 
     async def pay(price):
@@ -138,7 +136,7 @@ async def test_concurrent_payments_share_a_state_and_each_is_paid(pair, channel_
     assert (await pair.payee.get(channel_id)).balance_payee == sum(range(1, 11))
 
 
-async def test_a_task_is_paid_once_however_often_one_asks(pair, channel_id):
+async def test_pay_is_idempotent_per_task(pair, channel_id):
     task_id, receipt = pair.issue(10)
     first = await pair.payer.pay(
         channel_id, Minor(10), task_id=task_id, receipt=receipt
@@ -152,11 +150,11 @@ async def test_a_task_is_paid_once_however_often_one_asks(pair, channel_id):
         assert again == first
     assert [kind for kind, _ in pair.network.sent].count("payment_update") == 1
     assert (await pair.payer.get(channel_id)).balance_payee == 10
-    with pytest.raises(PriceError, match="is being paid already"):
+    with pytest.raises(PriceError, match="already has a payment"):
         await pair.payer.pay(channel_id, Minor(11), task_id=task_id, receipt=receipt)
 
 
-async def test_the_same_task_asked_for_concurrently_on_two_channels_is_paid_once(
+async def test_concurrent_payments_for_one_task_on_two_channels_pay_once(
     pair, channel_id
 ):
     other = await pair.payer.open_channel(PAYEE.peer_id, Minor(5000))
@@ -177,7 +175,7 @@ async def test_the_same_task_asked_for_concurrently_on_two_channels_is_paid_once
 
 
 @pytest.mark.parametrize("lost", ["request", "reply"])
-async def test_a_lost_message_is_made_good_by_the_same_bytes(pair, channel_id, lost):
+async def test_retry_after_lost_message_resends_same_bytes(pair, channel_id, lost):
     task_id, receipt = pair.issue(10)
 
     async def lose():
@@ -202,7 +200,7 @@ async def test_a_lost_message_is_made_good_by_the_same_bytes(pair, channel_id, l
     assert signed is (lost == "request"), "only the payee signs, and only once"
 
 
-async def test_a_new_payment_first_finishes_the_one_in_flight(pair, channel_id):
+async def test_new_payment_completes_in_flight_payment_first(pair, channel_id):
     lost_task, lost_receipt = pair.issue(10)
 
     async def lose():
@@ -226,10 +224,8 @@ async def test_a_new_payment_first_finishes_the_one_in_flight(pair, channel_id):
     assert (await pair.payer.get(channel_id)).balance_payee == 15
 
 
-async def test_a_silent_payee_is_waited_for_no_longer_than_configured(
-    pair, channel_id, mock_clock
-):
-    # Not autojump_clock: it would jump while the store's thread is at work.
+async def test_pay_times_out_when_payee_does_not_respond(pair, channel_id, mock_clock):
+    # autojump_clock would jump while the store's worker thread is busy.
     async def be_silent():
         mock_clock.jump(10.1)
         await trio.sleep_forever()
@@ -242,7 +238,7 @@ async def test_a_silent_payee_is_waited_for_no_longer_than_configured(
     assert transaction.attributes["error.type"] == "request_timeout"
 
 
-async def test_a_lost_answer_to_an_opening_leaves_one_channel(pair):
+async def test_open_retry_after_lost_response_creates_one_channel(pair):
     async def lose():
         raise PeerUnreachableError("gone")
 
@@ -255,7 +251,7 @@ async def test_a_lost_answer_to_an_opening_leaves_one_channel(pair):
     assert await pair.payer.list() == await pair.payee.list()
 
 
-async def test_the_paid_end_knows_which_receipt_was_paid(pair, channel_id):
+async def test_is_paid_matches_receipt_hash(pair, channel_id):
     task_id, receipt = pair.issue(250)
     digest = receipt_sha256(receipt)
     assert not await pair.payee.is_paid(task_id, digest)
@@ -265,7 +261,7 @@ async def test_the_paid_end_knows_which_receipt_was_paid(pair, channel_id):
     assert not await pair.payee.is_paid(task_id, "0" * 64)
 
 
-async def test_what_is_proposed_or_paid_on_the_way_is_not_paid(pair, channel_id):
+async def test_is_paid_is_false_for_rejected_payment(pair, channel_id):
     task_id, receipt = pair.issue(250)
     del pair.issued[task_id]
     with pytest.raises(RemoteError):

@@ -1,4 +1,4 @@
-"""payment.channels: what is refused, on both ends, and what is left after it."""
+"""Rejection of invalid payments and channels by the payer and the payee."""
 
 import pytest
 from opentelemetry.trace import StatusCode
@@ -60,26 +60,26 @@ def proposal(pair, state: SignedState, key: EthKey, **changes: object) -> bytes:
     return wire.encode_payment_update(encode_state(signed))
 
 
-async def test_overspending_is_refused_before_anything_is_signed(pair, channel_id):
+async def test_overspend_is_rejected_before_signing(pair, channel_id):
     task_id, receipt = pair.issue(1001)
     pair.network.sent.clear()
-    with pytest.raises(InsufficientBalanceError, match="1001 is more than the 1000"):
+    with pytest.raises(InsufficientBalanceError, match="1001 exceeds the 1000"):
         await pair.payer.pay(channel_id, Minor(1001), task_id=task_id, receipt=receipt)
     assert_trace(pair.spans.spans, "payment.transaction ERROR=insufficient_balance")
     assert pair.network.sent == []
 
 
 @pytest.mark.parametrize("amount", [0, -1])
-async def test_nothing_and_less_than_nothing_cannot_be_paid(pair, channel_id, amount):
-    with pytest.raises(PriceError, match="only positive amounts"):
+async def test_non_positive_amount_is_rejected(pair, channel_id, amount):
+    with pytest.raises(PriceError, match="amount must be positive"):
         await pair.payer.pay(
             channel_id, Minor(amount), task_id=new_task_id(), receipt=b"receipt"
         )
 
 
-async def test_another_amount_than_the_receipts_price_is_refused(pair, channel_id):
+async def test_amount_different_from_price_is_rejected(pair, channel_id):
     task_id, receipt = pair.issue(10)
-    with pytest.raises(RemoteError, match="9 for a price of 10") as caught:
+    with pytest.raises(RemoteError, match="9 does not match the price of 10") as caught:
         await pair.payer.pay(channel_id, Minor(9), task_id=task_id, receipt=receipt)
     assert caught.value.remote_code == "price"
     assert_trace(
@@ -95,9 +95,7 @@ async def test_another_amount_than_the_receipts_price_is_refused(pair, channel_i
     assert (await pair.payee.get(channel_id)).balance_payee == 0
 
 
-async def test_a_channel_with_a_refused_payment_is_not_used_for_others(
-    pair, channel_id
-):
+async def test_rejected_payment_blocks_its_channel(pair, channel_id):
     refused_task, refused_receipt = pair.issue(10)
     with pytest.raises(RemoteError):
         await pair.payer.pay(
@@ -111,9 +109,9 @@ async def test_a_channel_with_a_refused_payment_is_not_used_for_others(
     await pair.payer.pay(other, Minor(5), task_id=task_id, receipt=receipt)
 
 
-async def test_a_payment_for_no_receipt_of_ours_is_refused(pair, channel_id):
+async def test_payment_for_unknown_task_is_rejected(pair, channel_id):
     task_id = new_task_id()
-    with pytest.raises(RemoteError, match="no receipt of ours"):
+    with pytest.raises(RemoteError, match="no payment is expected"):
         await pair.payer.pay(
             channel_id,
             Minor(10),
@@ -122,9 +120,9 @@ async def test_a_payment_for_no_receipt_of_ours_is_refused(pair, channel_id):
         )
 
 
-async def test_a_payment_for_another_receipt_of_that_task_is_refused(pair, channel_id):
+async def test_payment_for_wrong_receipt_is_rejected(pair, channel_id):
     task_id, _receipt = pair.issue(10)
-    with pytest.raises(RemoteError, match="another receipt"):
+    with pytest.raises(RemoteError, match="wrong receipt"):
         await pair.payer.pay(
             channel_id,
             Minor(10),
@@ -133,22 +131,20 @@ async def test_a_payment_for_another_receipt_of_that_task_is_refused(pair, chann
         )
 
 
-async def test_a_replayed_payment_gets_the_same_answer_and_pays_nothing(
-    pair, channel_id
-):
+async def test_replayed_payment_returns_same_response_without_paying(pair, channel_id):
     for price in (10, 20):
         task_id, receipt = pair.issue(price)
         await pair.payer.pay(channel_id, Minor(price), task_id=task_id, receipt=receipt)
     replayed = pair.network.sent[-2][1]
     before = await pair.payee.get(channel_id)
     pair.spans.clear()
-    answer = await pair.payee.on_payment_update(PAYER.peer_id, replayed)
-    assert verify_cosigned(wire.decode_payment_accepted(answer)).update.nonce == 1
+    response = await pair.payee.on_payment_update(PAYER.peer_id, replayed)
+    assert verify_cosigned(wire.decode_payment_accepted(response)).update.nonce == 1
     assert await pair.payee.get(channel_id) == before
     assert_trace(pair.spans.spans, "payment.verify")
 
 
-async def test_stale_skipped_and_miscounted_states_are_refused(
+async def test_stale_skipped_and_inconsistent_states_are_rejected(
     pair, channel_id, tmp_path
 ):
     task_id, receipt = pair.issue(10)
@@ -180,7 +176,7 @@ async def test_stale_skipped_and_miscounted_states_are_refused(
     assert (await pair.payee.get(channel_id)).balance_payee == 20
 
 
-async def test_the_payee_refuses_more_than_the_deposit(pair, channel_id, tmp_path):
+async def test_payee_rejects_payment_above_deposit(pair, channel_id, tmp_path):
     opened = (await pair.payee.get(channel_id)).agreed
     assert opened is not None
     task_id, receipt = pair.issue(1001)
@@ -203,7 +199,7 @@ async def test_the_payee_refuses_more_than_the_deposit(pair, channel_id, tmp_pat
         await pair.payee.on_payment_update(PAYER.peer_id, body)
 
 
-async def test_a_state_that_another_key_signed_is_refused(pair, channel_id, tmp_path):
+async def test_state_signed_by_wrong_key_is_rejected(pair, channel_id, tmp_path):
     task_id, receipt = pair.issue(10)
     await pair.payer.pay(channel_id, Minor(10), task_id=task_id, receipt=receipt)
     state = decode_state(wire.decode_payment_update(pair.network.sent[-1][1]))
@@ -229,9 +225,9 @@ async def test_a_state_that_another_key_signed_is_refused(pair, channel_id, tmp_
     )
 
 
-async def test_a_channel_is_its_payers_alone(pair, channel_id):
+async def test_messages_from_non_payer_are_rejected(pair, channel_id):
     opening = next(body for kind, body in pair.network.sent if kind == "channel_open")
-    with pytest.raises(SignatureError, match="proposes a channel of"):
+    with pytest.raises(SignatureError, match="names a different payer"):
         await pair.payee.on_channel_open(STRANGER.peer_id, opening)
     task_id, receipt = pair.issue(10)
     await pair.payer.pay(channel_id, Minor(10), task_id=task_id, receipt=receipt)
@@ -239,18 +235,18 @@ async def test_a_channel_is_its_payers_alone(pair, channel_id):
         await pair.payee.on_payment_update(STRANGER.peer_id, pair.network.sent[-1][1])
 
 
-async def test_a_replayed_opening_never_resets_a_channel(pair, channel_id):
+async def test_replayed_open_does_not_reset_channel(pair, channel_id):
     opening = next(body for kind, body in pair.network.sent if kind == "channel_open")
     same = await pair.payee.on_channel_open(PAYER.peer_id, opening)
     assert verify_cosigned(wire.decode_channel_opened(same)).channel_id == channel_id
     task_id, receipt = pair.issue(10)
     await pair.payer.pay(channel_id, Minor(10), task_id=task_id, receipt=receipt)
-    with pytest.raises(StaleStateError, match="at nonce 1 already"):
+    with pytest.raises(StaleStateError, match="already at nonce 1"):
         await pair.payee.on_channel_open(PAYER.peer_id, opening)
     assert (await pair.payee.get(channel_id)).balance_payee == 10
 
 
-async def test_a_tampered_answer_is_not_taken(pair, channel_id):
+async def test_response_with_forged_signature_is_rejected(pair, channel_id):
     task_id, receipt = pair.issue(10)
 
     def flip(reply: bytes) -> bytes:
@@ -276,19 +272,19 @@ async def test_a_tampered_answer_is_not_taken(pair, channel_id):
     assert payment.nonce == 1
 
 
-async def test_an_answer_about_another_state_is_not_taken(pair, channel_id):
+async def test_response_with_different_state_is_rejected(pair, channel_id):
     first_task, first_receipt = pair.issue(10)
     first = await pair.payer.pay(
         channel_id, Minor(10), task_id=first_task, receipt=first_receipt
     )
     pair.network.rewrite = lambda _reply: wire.encode_payment_accepted(first.state)
     task_id, receipt = pair.issue(10)
-    with pytest.raises(SignatureError, match="answered with another state"):
+    with pytest.raises(SignatureError, match="responded with a different state"):
         await pair.payer.pay(channel_id, Minor(10), task_id=task_id, receipt=receipt)
     assert (await pair.payer.get(channel_id)).nonce == 1
 
 
-async def test_bodies_that_are_no_bodies_are_refused(pair):
+async def test_handlers_reject_malformed_bodies(pair):
     for handler in (pair.payee.on_channel_open, pair.payee.on_payment_update):
         for body in (b"\xff\xff\xff", b"x" * 6000):
             with pytest.raises(WireError):
@@ -298,7 +294,7 @@ async def test_bodies_that_are_no_bodies_are_refused(pair):
                 await handler(PAYER.peer_id, body)
 
 
-async def test_verification_names_everything_that_is_wrong(pair, channel_id):
+async def test_verify_payment_lists_every_problem(pair, channel_id):
     task_id, receipt = pair.issue(10)
     payment = await pair.payer.pay(
         channel_id, Minor(10), task_id=task_id, receipt=receipt
@@ -329,9 +325,7 @@ async def test_verification_names_everything_that_is_wrong(pair, channel_id):
     assert failed.status.status_code is StatusCode.ERROR
 
 
-async def test_a_receipt_at_another_price_than_the_terms_make_it_is_not_verified(
-    pair, channel_id
-):
+async def test_verify_payment_rejects_unexpected_price(pair, channel_id):
     task_id, receipt = pair.issue(10)
     payment = await pair.payer.pay(
         channel_id, Minor(10), task_id=task_id, receipt=receipt
@@ -343,10 +337,10 @@ async def test_a_receipt_at_another_price_than_the_terms_make_it_is_not_verified
         for price in (Minor(10), Minor(9))
     ]
     assert [verdict.receipt_verified for verdict in verdicts] == [True, False]
-    assert verdicts[1].problems == ("receipt.price: 10; the terms make it 9",)
+    assert verdicts[1].problems == ("receipt.price: 10; expected 9",)
 
 
-async def test_verification_survives_bytes_that_are_no_evidence(pair):
+async def test_verify_payment_reports_malformed_evidence(pair):
     payment = Payment(new_channel_id(), Minor(1), 1, new_task_id(), b"\xff")
     verdict = await pair.payer.verify_payment(
         payment, receipt=b"\xff", max_total=Minor(1)
@@ -355,7 +349,7 @@ async def test_verification_survives_bytes_that_are_no_evidence(pair):
     assert len(verdict.problems) == 2
 
 
-async def test_a_channel_for_another_chain_is_refused_and_forgotten(tmp_path):
+async def test_channel_for_another_chain_is_rejected_and_deleted(tmp_path):
     async with open_pair(tmp_path) as pair:
         network = Network(STRANGER.peer_id, {PAYEE.peer_id: pair.payee})
         config = PaymentConfig(data_dir=tmp_path / "stranger", chain_id=1)
@@ -366,12 +360,12 @@ async def test_a_channel_for_another_chain_is_refused_and_forgotten(tmp_path):
             clock=FakeClock(),
             counterparty=network,
         ) as stranger:
-            with pytest.raises(RemoteError, match="a channel on chain 1"):
+            with pytest.raises(RemoteError, match="proposal is for chain 1,"):
                 await stranger.open_channel(PAYEE.peer_id, Minor(10))
             assert await stranger.list() == ()
 
 
-async def test_the_number_of_channels_is_bounded_on_both_ends(tmp_path):
+async def test_channels_per_peer_are_limited(tmp_path):
     async with open_pair(tmp_path, max_channels_per_peer=2) as pair:
         for deposit in (1, 2):
             await pair.payer.open_channel(PAYEE.peer_id, Minor(deposit))
@@ -379,15 +373,15 @@ async def test_the_number_of_channels_is_bounded_on_both_ends(tmp_path):
             await pair.payer.open_channel(PAYEE.peer_id, Minor(3))
 
 
-async def test_deposits_out_of_bounds_and_channels_with_oneself_are_refused(pair):
+async def test_out_of_range_deposit_and_self_channel_are_rejected(pair):
     for deposit in (0, -1, 1 << 63):
-        with pytest.raises(PaymentError, match="allowed are 1 to"):
+        with pytest.raises(PaymentError, match="must be between 1 and"):
             await pair.payer.open_channel(PAYEE.peer_id, Minor(deposit))
     with pytest.raises(PaymentError, match="with itself"):
         await pair.payer.open_channel(PAYER.peer_id, Minor(1))
 
 
-async def test_unknown_channels_are_named_in_the_error(pair):
+async def test_unknown_channel_error_includes_id(pair):
     unknown = new_channel_id()
     with pytest.raises(ChannelNotFoundError, match=unknown):
         await pair.payer.get(unknown)
@@ -397,12 +391,12 @@ async def test_unknown_channels_are_named_in_the_error(pair):
         )
 
 
-async def test_nothing_is_accepted_before_the_node_says_what_is_expected(pair):
+async def test_payments_are_rejected_until_expects_hook_is_set(pair):
     channel_id = await pair.payer.open_channel(PAYEE.peer_id, Minor(10))
     assert pair.payer.expects(new_task_id()) is None
     pair.payee.expects = lambda _task: None
     task_id, receipt = pair.issue(1)
-    with pytest.raises(RemoteError, match="no receipt of ours"):
+    with pytest.raises(RemoteError, match="no payment is expected"):
         await pair.payer.pay(channel_id, Minor(1), task_id=task_id, receipt=receipt)
     pair.payee.expects = lambda task: (
         ExpectedPayment(receipt_sha256(receipt), Minor(1)) if task == task_id else None

@@ -1,4 +1,4 @@
-"""A crash of one party between any two steps: what both signed is what is paid."""
+"""Crash recovery at every step of opening, withdrawing and closing."""
 
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -14,42 +14,43 @@ POINTS = range(1, 60, 2)
 
 
 class CrashError(Exception):
-    """The process is gone at this very moment."""
+    """A simulated process crash."""
 
 
 @dataclass
-class Fuse:
-    """Burns at the `left`-th step, and then nothing happens in its scope any more."""
+class CrashTrigger:
+    """Crash trigger that fires after `left` steps and cancels its scope."""
 
     left: int
-    burnt: bool = False
+    fired: bool = False
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
 
     def step(self, _name: str = "") -> None:
         self.left -= 1
         if self.left <= 0:
-            self.burnt = True
+            self.fired = True
             self.scope.cancel()
             raise CrashError
 
 
-def lay(pair, name: str, fuse: Fuse) -> None:
-    """Put the fuse at each call of a party to the chain, before and after it."""
+def install(pair, name: str, trigger: CrashTrigger) -> None:
+    """Step the trigger before and after each of a party's chain calls and messages."""
     chain = pair.chains[name]
-    chain.before = chain.after = fuse.step
+    chain.before = chain.after = trigger.step
 
     async def step() -> None:
-        fuse.step()
+        trigger.step()
 
-    # What the payer sends, it sends; what the payee sees and answers, it does.
+    # One network hook covers both parties: the payer's request and the payee's
+    # response.
     pair.there.before = pair.there.after = step
 
 
-async def let_recover(world: MemoryWorld, channel_id) -> None:
-    """Start both again, and let them look after the channel until it is settled."""
+async def recover(world: MemoryWorld, channel_id) -> None:
+    """Restart both parties and run their watchers until the channel is settled."""
     async with world.started() as pair, pair.watching():
         if (await pair.view("payer", channel_id)).phase == "open":
-            # The crash came before the payer had begun; who wanted that asks again.
+            # The crash preceded the close, so the caller retries it.
             await pair.payer.close(channel_id)
         with trio.fail_after(20):
             while True:
@@ -62,57 +63,57 @@ async def let_recover(world: MemoryWorld, channel_id) -> None:
 
 
 @pytest.mark.parametrize("name", ["payer", "payee"])
-async def test_a_crash_at_any_step_of_closing_together_loses_nothing(tmp_path, name):
+async def test_crash_during_cooperative_close_loses_no_funds(tmp_path, name):
     survived = 0
     for point in POINTS:
         world = MemoryWorld(tmp_path / f"{name}-{point}")
-        fuse = Fuse(point)
-        with suppress(CrashError, ExceptionGroup), fuse.scope:
+        trigger = CrashTrigger(point)
+        with suppress(CrashError, ExceptionGroup), trigger.scope:
             async with world.started() as pair:
                 channel_id = await pair.open(1000)
                 await pair.pay(channel_id, 250)
-                lay(pair, name, fuse)
+                install(pair, name, trigger)
                 async with pair.watching("payee"):
                     await pair.payer.close(channel_id)
                     await pair.until("payee", channel_id, "settled")
-        await let_recover(world, channel_id)
+        await recover(world, channel_id)
         assert (world.wallet("payer"), world.wallet("payee")) == (-250, 250), point
-        survived += fuse.burnt
-        if not fuse.burnt:
+        survived += trigger.fired
+        if not trigger.fired:
             break
     assert survived > 3
 
 
-async def test_a_crash_at_any_step_of_opening_is_gone_on_with(tmp_path):
+async def test_open_resumes_after_crash_at_any_step(tmp_path):
     survived = 0
     for point in POINTS:
         world = MemoryWorld(tmp_path / str(point))
-        fuse = Fuse(point)
-        with suppress(CrashError, ExceptionGroup), fuse.scope:
+        trigger = CrashTrigger(point)
+        with suppress(CrashError, ExceptionGroup), trigger.scope:
             async with world.started() as pair:
-                lay(pair, "payer", fuse)
+                install(pair, "payer", trigger)
                 await pair.open(1000)
         async with world.started() as pair:
             channel_id = await pair.open(1000)
             await pair.pay(channel_id, 250)
             assert len(await pair.payer.views()) == 1
         assert world.blocks.state.wallets[world.address("payer")] == 10**18 - 1000
-        survived += fuse.burnt
-        if not fuse.burnt:
+        survived += trigger.fired
+        if not trigger.fired:
             break
     assert survived > 3
 
 
-async def test_a_crash_at_any_step_of_a_withdrawal_pays_it_out_once(tmp_path):
+async def test_withdrawal_pays_out_once_after_crash_at_any_step(tmp_path):
     survived = 0
     for point in POINTS:
         world = MemoryWorld(tmp_path / str(point))
-        fuse = Fuse(point)
-        with suppress(CrashError, ExceptionGroup), fuse.scope:
+        trigger = CrashTrigger(point)
+        with suppress(CrashError, ExceptionGroup), trigger.scope:
             async with world.started() as pair:
                 channel_id = await pair.open(1000)
                 await pair.pay(channel_id, 300)
-                lay(pair, "payer", fuse)
+                install(pair, "payer", trigger)
                 await pair.payer.withdraw(channel_id, to_payee=Minor(300))
         async with world.started() as pair, pair.watching():
             with trio.fail_after(20):
@@ -124,19 +125,19 @@ async def test_a_crash_at_any_step_of_a_withdrawal_pays_it_out_once(tmp_path):
             await pair.payer.close(channel_id)
             await pair.until("payee", channel_id, "settled")
         assert (world.wallet("payer"), world.wallet("payee")) == (-400, 400), point
-        survived += fuse.burnt
-        if not fuse.burnt:
+        survived += trigger.fired
+        if not trigger.fired:
             break
     assert survived > 3
 
 
-async def test_a_payee_that_signed_the_end_settles_without_the_payer(tmp_path):
+async def test_payee_submits_final_state_when_payer_crashes(tmp_path):
     world = MemoryWorld(tmp_path)
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 250)
-        # The payer's process ends when it is about to send the transaction.
-        pair.chains["payer"].before = Fuse(1).step
+        # The payer crashes just before sending the transaction.
+        pair.chains["payer"].before = CrashTrigger(1).step
         with suppress(CrashError, ExceptionGroup):
             await pair.payer.close(channel_id)
         async with pair.watching("payee"):
@@ -145,7 +146,7 @@ async def test_a_payee_that_signed_the_end_settles_without_the_payer(tmp_path):
     assert world.wallet("payee") == 250
 
 
-async def test_a_lost_answer_to_the_end_is_asked_for_again(tmp_path):
+async def test_lost_close_response_still_settles_with_final_state(tmp_path):
     world = MemoryWorld(tmp_path)
     async with world.started() as pair:
         channel_id = await pair.open(1000)
@@ -156,7 +157,8 @@ async def test_a_lost_answer_to_the_end_is_asked_for_again(tmp_path):
             raise PeerUnreachableError("gone")
 
         pair.there.after = lose
-        # It closes alone then; what the payee has signed is as good.
+        # The payer closes unilaterally; the final state that the payee signed stays
+        # valid.
         assert await pair.payer.close(channel_id) is None
         async with pair.watching("payee"):
             await world.travel(120)

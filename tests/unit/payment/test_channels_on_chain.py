@@ -1,4 +1,4 @@
-"""Two managers on a chain in memory: opening to settling, together and alone."""
+"""Channel lifecycle on an in-memory chain, with cooperative and unilateral closes."""
 
 import pytest
 import trio
@@ -23,18 +23,18 @@ def world(tmp_path):
     return MemoryWorld(tmp_path)
 
 
-async def test_a_channel_is_funded_before_it_takes_payments(world):
+async def test_open_channel_funds_it_on_chain(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         for name in ("payer", "payee"):
             view = await pair.view(name, channel_id)
             assert (view.phase, view.funded, view.deposit) == ("open", True, 1000)
-        found = await pair.chains["payer"].channel(channel_id)
-        assert (found.status, found.deposit_payer) == (ChannelStatus.OPEN, 1000)
-        assert found.window_s == WINDOW_S
+        on_chain = await pair.chains["payer"].channel(channel_id)
+        assert (on_chain.status, on_chain.deposit_payer) == (ChannelStatus.OPEN, 1000)
+        assert on_chain.window_s == WINDOW_S
 
 
-async def test_a_channel_closed_together_pays_both_to_the_unit(world):
+async def test_cooperative_close_pays_both_parties_exactly(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 250)
@@ -51,7 +51,7 @@ async def test_a_channel_closed_together_pays_both_to_the_unit(world):
         assert await pair.payer.close(channel_id) == settlement
 
 
-async def test_a_payee_that_is_gone_for_ever_is_closed_without(world):
+async def test_close_falls_back_to_unilateral_when_payee_is_offline(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 250)
@@ -66,7 +66,7 @@ async def test_a_payee_that_is_gone_for_ever_is_closed_without(world):
         assert (await pair.view("payer", channel_id)).phase == "settled"
 
 
-async def test_nothing_is_signed_once_a_channel_is_being_closed(world):
+async def test_closing_channel_rejects_payments(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         pair.be_lost()
@@ -78,11 +78,11 @@ async def test_nothing_is_signed_once_a_channel_is_being_closed(world):
         assert (await pair.view("payee", channel_id)).phase == "disputed"
 
 
-async def test_a_stale_close_is_answered_with_the_newest_state(world):
+async def test_stale_close_is_challenged_with_latest_state(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 250)
-        # A payer that cheats: it closes by what it knew before it paid.
+        # The payer cheats by closing with the state from before the payment.
         await pair.chains["payer"].start_close(channel_id, CosignedState.known(0))
         async with pair.watching("payee"):
             await pair.until("payee", channel_id, "disputed")
@@ -95,7 +95,7 @@ async def test_a_stale_close_is_answered_with_the_newest_state(world):
         assert dispute.parent is None
 
 
-async def test_a_payee_that_closes_has_the_payer_propose_the_end(world):
+async def test_payee_close_requests_final_state_from_payer(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 250)
@@ -106,7 +106,7 @@ async def test_a_payee_that_closes_has_the_payer_propose_the_end(world):
         assert (world.wallet("payer"), world.wallet("payee")) == (-250, 250)
 
 
-async def test_a_part_is_withdrawn_and_the_channel_goes_on(world):
+async def test_channel_stays_usable_after_withdrawal(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 300)
@@ -123,7 +123,7 @@ async def test_a_part_is_withdrawn_and_the_channel_goes_on(world):
         assert (world.wallet("payer"), world.wallet("payee")) == (-900, 900)
 
 
-async def test_a_payee_withdraws_what_it_has_earned(world):
+async def test_payee_withdraws_earnings(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 300)
@@ -133,7 +133,7 @@ async def test_a_payee_withdraws_what_it_has_earned(world):
             await pair.pay(channel_id, 10)
 
 
-async def test_a_channel_whose_time_is_over_takes_no_payment_and_is_closed(world):
+async def test_expired_channel_rejects_payments_and_is_closed(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000, Minor(0), 600)
         await pair.pay(channel_id, 250)
@@ -147,7 +147,7 @@ async def test_a_channel_whose_time_is_over_takes_no_payment_and_is_closed(world
         assert world.wallet("payee") == 250
 
 
-async def test_a_payment_is_refused_while_the_payee_has_not_seen_the_deposit(world):
+async def test_payee_rejects_funding_notice_until_deposit_is_mined(world):
     async with world.started() as pair:
         blocks = world.blocks
         blocks.is_mining = False
@@ -166,7 +166,7 @@ async def test_a_payment_is_refused_while_the_payee_has_not_seen_the_deposit(wor
         assert PAYEE.peer_id == (await pair.view("payer", view.channel_id)).peer_id
 
 
-async def test_a_payee_forgets_what_was_proposed_and_never_funded(world):
+async def test_payee_abandons_unfunded_proposal(world):
     async with world.started() as pair:
         world.blocks.is_mining = False
         with pytest.raises(NotConfirmedError):
@@ -175,11 +175,11 @@ async def test_a_payee_forgets_what_was_proposed_and_never_funded(world):
         async with pair.watching("payee"):
             pair.clock.advance(3601)
             await pair.until("payee", view.channel_id, "settled")
-        with pytest.raises(ChannelNotFundedError, match="nothing to close"):
+        with pytest.raises(ChannelNotFundedError, match="cannot close"):
             await pair.payer.close(view.channel_id)
 
 
-async def test_the_payee_makes_its_own_deposit_and_gets_it_back(world):
+async def test_payee_deposit_is_made_and_refunded(world):
     async with world.started(max_own_deposit=Minor(500)) as pair:
         channel_id = await pair.open(1000, Minor(500))
         await pair.pay(channel_id, 250)
@@ -193,7 +193,7 @@ async def test_the_payee_makes_its_own_deposit_and_gets_it_back(world):
         assert world.wallet("payee") == 250
 
 
-async def test_a_settlement_is_a_trace_of_its_own_linked_to_each_payment(world):
+async def test_settlement_is_root_span_linked_to_each_payment(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         payments = [await pair.pay(channel_id, 10) for _ in range(3)]
@@ -219,7 +219,7 @@ async def test_a_settlement_is_a_trace_of_its_own_linked_to_each_payment(world):
         assert settle.attributes["payment.tx_hash"] == settlement.tx_hash
 
 
-async def test_both_ends_may_open_a_channel_to_each_other_at_once(world):
+async def test_peers_can_open_channels_to_each_other_concurrently(world):
     async with world.started() as pair, trio.open_nursery() as nursery:
         nursery.start_soon(pair.open)
         nursery.start_soon(pair.payee.open_channel, PAYER.peer_id, Minor(500))
@@ -232,7 +232,7 @@ async def test_both_ends_may_open_a_channel_to_each_other_at_once(world):
             }
 
 
-async def test_a_close_that_began_while_we_were_away_is_answered_at_the_start(world):
+async def test_stale_close_while_offline_is_challenged_at_startup(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 250)
@@ -245,7 +245,7 @@ async def test_a_close_that_began_while_we_were_away_is_answered_at_the_start(wo
     assert world.wallet("payee") == 250
 
 
-async def test_a_reorganisation_that_undoes_the_answer_is_answered_again(world):
+async def test_challenge_dropped_by_reorg_is_resent(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 250)

@@ -1,4 +1,4 @@
-"""What a payee does not do while it sees nothing, and what strangers cannot make it do."""
+"""Payee safeguards against a stale view of the chain and against abusive payers."""
 
 from dataclasses import replace
 
@@ -34,7 +34,7 @@ def world(tmp_path):
     return MemoryWorld(tmp_path)
 
 
-async def test_a_payee_that_sees_no_chain_takes_no_payment(world):
+async def test_payee_rejects_payments_after_prolonged_chain_outage(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         async with pair.watching("payee"):
@@ -42,7 +42,7 @@ async def test_a_payee_that_sees_no_chain_takes_no_payment(world):
             await pair.eventually(lambda: follower.looked_ns is not None)
         pair.chains["payee"].is_reachable = False
         await pair.pay(channel_id, 10)
-        # Long enough for a close by an old state that nobody here has seen.
+        # Long enough for a stale close to have gone undetected.
         pair.clock.advance(WINDOW_S)
         with pytest.raises(RemoteError, match=ChainUnreachableError.code):
             await pair.pay(channel_id, 10)
@@ -50,7 +50,7 @@ async def test_a_payee_that_sees_no_chain_takes_no_payment(world):
         await pair.pay(channel_id, 10)
 
 
-async def test_a_payee_that_looked_at_nothing_takes_no_payment_on_a_closed_channel(
+async def test_payee_without_watcher_rejects_payment_on_closing_channel(
     world,
 ):
     async with world.started() as pair:
@@ -62,17 +62,19 @@ async def test_a_payee_that_looked_at_nothing_takes_no_payment_on_a_closed_chann
             await pair.pay(channel_id, 10)
 
 
-async def test_a_stranger_cannot_leave_channels_that_were_never_funded(world):
+async def test_unfunded_channel_cannot_be_closed_and_is_abandoned(world):
     async with world.started() as pair:
         world.blocks.is_mining = False
         with pytest.raises(NotConfirmedError):
             await pair.open(1000)
         (view,) = await pair.payee.views()
         terms = (await pair.payee.get(view.channel_id)).terms
-        end = FinalState(1, Minor(0))
-        digest = close_digest(terms.chain_id, terms.contract, terms.channel_id, end)
+        final_state = FinalState(1, Minor(0))
+        digest = close_digest(
+            terms.chain_id, terms.contract, terms.channel_id, final_state
+        )
         key = keys_in(world.directory)["payer"]
-        signed = SignedFinal(end, key.sign(digest).signature)
+        signed = SignedFinal(final_state, key.sign(digest).signature)
         with pytest.raises(ChannelNotFundedError):
             await pair.payee.on_channel_close(
                 PAYER.peer_id, wire.encode_channel_close(terms.channel_id, signed)
@@ -82,18 +84,18 @@ async def test_a_stranger_cannot_leave_channels_that_were_never_funded(world):
             await pair.until("payee", view.channel_id, "settled")
 
 
-async def test_channels_with_which_nothing_can_be_done_hold_up_no_other(world):
+async def test_stuck_channels_do_not_starve_maintenance(world):
     async with world.started(max_channels_per_peer=2 * MAX_DUE) as pair:
-        stuck = [await pair.open(1000 + each) for each in range(MAX_DUE)]
+        stuck = [await pair.open(1000 + index) for index in range(MAX_DUE)]
         pair.clock.advance(1)
         late = await pair.open(2000)
         for channel_id in (*stuck, late):
             await pair.chains["payer"].start_close(channel_id, CosignedState.known(0))
-        # The window of one is over, those of the others are not.
+        # Extend every challenge window except that of `late`.
         for channel_id in stuck:
-            found = world.blocks.state.channels[channel_id]
+            on_chain = world.blocks.state.channels[channel_id]
             world.blocks.state.channels[channel_id] = replace(
-                found, deadline_s=found.deadline_s + 10 * WINDOW_S
+                on_chain, deadline_s=on_chain.deadline_s + 10 * WINDOW_S
             )
         async with pair.watching("payee"):
             await pair.until("payee", stuck[0], "disputed")
@@ -102,46 +104,48 @@ async def test_channels_with_which_nothing_can_be_done_hold_up_no_other(world):
             await pair.until("payee", late, "settled")
 
 
-async def test_a_number_that_fits_nowhere_is_refused(world):
+async def test_nonce_above_63_bits_is_rejected(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 250)
         terms = (await pair.payee.get(channel_id)).terms
         key = keys_in(world.directory)["payer"]
-        part = Withdrawal(2**64 - 1, Minor(250), Minor(0), Minor(250))
+        withdrawal = Withdrawal(2**64 - 1, Minor(250), Minor(0), Minor(250))
         digest = withdrawal_digest(
-            terms.chain_id, terms.contract, terms.channel_id, part
+            terms.chain_id, terms.contract, terms.channel_id, withdrawal
         )
-        signed = SignedWithdrawal(part, key.sign(digest).signature)
+        signed = SignedWithdrawal(withdrawal, key.sign(digest).signature)
         with pytest.raises(WireError, match="18446744073709551615"):
             await pair.payee.on_channel_withdraw(
                 PAYER.peer_id, wire.encode_channel_withdraw(channel_id, signed)
             )
-        end = FinalState(2**64 - 1, Minor(250))
-        digest = close_digest(terms.chain_id, terms.contract, terms.channel_id, end)
-        final = SignedFinal(end, key.sign(digest).signature)
+        final_state = FinalState(2**64 - 1, Minor(250))
+        digest = close_digest(
+            terms.chain_id, terms.contract, terms.channel_id, final_state
+        )
+        final = SignedFinal(final_state, key.sign(digest).signature)
         with pytest.raises(WireError, match="18446744073709551615"):
             await pair.payee.on_channel_close(
                 PAYER.peer_id, wire.encode_channel_close(channel_id, final)
             )
 
 
-async def test_what_a_channel_owes_is_withdrawn_once_at_a_time(world):
+async def test_exposure_withdrawals_are_deduplicated(world):
     async with world.started(max_exposure=Minor(1000)) as pair:
         channel_id = await pair.open(2000)
         await pair.pay(channel_id, 600)
-        asked = pair.back.sent
-        # The payer takes the wish, and does not come to it.
+        requests = pair.back.sent
+        # The payer queues the request but cannot execute it.
         pair.chains["payer"].is_reachable = False
         async with pair.watching():
-            await pair.eventually(lambda: len(asked) == 1)
+            await pair.eventually(lambda: len(requests) == 1)
             for _ in range(3):
                 await pair.pay(channel_id, 10)
                 await trio.sleep(0.05)
-        assert len(asked) == 1
+        assert len(requests) == 1
 
 
-async def test_the_shortest_life_of_a_channel_leaves_time_to_propose_it(world):
+async def test_minimum_ttl_allows_for_proposal_latency(world):
     async with world.started(ttl_s=MIN_TTL_S) as pair:
 
         async def take_a_second() -> None:

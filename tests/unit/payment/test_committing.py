@@ -1,4 +1,4 @@
-"""Group commit: what waits together goes to the disk together, and fails apart."""
+"""Group commit: concurrent writes share a transaction but fail independently."""
 
 import sqlite3
 import threading
@@ -19,46 +19,46 @@ NUMBERS = Schema(
 
 
 class Disk:
-    """A store whose first commit waits until it is let go."""
+    """A store that counts commits and can be blocked through its lock."""
 
     def __init__(self, connection):
         self.connection = connection
         self.lock = threading.Lock()
         self.committer = Committer(connection, self.lock, "numbers")
         self.commits = 0
-        connection.set_trace_callback(self._note)
+        connection.set_trace_callback(self._count_commit)
 
-    def _note(self, statement):
+    def _count_commit(self, statement):
         self.commits += statement == "COMMIT"
 
     def numbers(self):
         return [n for (n,) in self.connection.execute("SELECT n FROM numbers")]
 
-    async def put(self, number, answers=None):
+    async def put(self, number, results=None):
         def insert(connection):
             connection.execute("INSERT INTO numbers VALUES (?)", (number,))
             return number * 10
 
         try:
-            answer = await self.committer.write(insert)
+            result = await self.committer.write(insert)
         except ZeroStateError as exc:
-            answer = exc
-        if answers is not None:
-            answers[number] = answer
-        return answer
+            result = exc
+        if results is not None:
+            results[number] = result
+        return result
 
     async def put_together(self, numbers):
-        """Put all in one batch: they are gathered while the disk is held busy."""
-        answers = {}
+        """Write all numbers in one batch by queueing them while the lock is held."""
+        results = {}
         async with trio.open_nursery() as nursery:
             with self.lock:
                 nursery.start_soon(self.put, 999)
                 await trio.testing.wait_all_tasks_blocked()
                 for number in numbers:
-                    nursery.start_soon(self.put, number, answers)
+                    nursery.start_soon(self.put, number, results)
                     await trio.testing.wait_all_tasks_blocked()
                 self.commits = 0
-        return answers
+        return results
 
 
 @pytest.fixture
@@ -67,29 +67,29 @@ def disk(tmp_path):
         yield Disk(connection)
 
 
-async def test_one_write_is_made_at_once(disk):
+async def test_single_write_commits_immediately(disk):
     assert await disk.put(7) == 70
     assert (disk.numbers(), disk.commits) == ([7], 1)
     assert not disk.connection.in_transaction
 
 
-async def test_what_waits_while_the_disk_is_busy_shares_one_commit(disk):
-    answers = await disk.put_together(range(20))
-    assert answers == {n: n * 10 for n in range(20)}
-    assert disk.commits == 2, "the one that kept the disk busy, and the twenty"
+async def test_queued_writes_share_one_commit(disk):
+    results = await disk.put_together(range(20))
+    assert results == {n: n * 10 for n in range(20)}
+    assert disk.commits == 2, "one for the blocking write, one for the batch"
     assert disk.numbers() == [*range(20), 999]
 
 
-async def test_a_write_that_fails_fails_alone(disk):
-    answers = await disk.put_together([1, -5, 2, 999, 3])
-    assert [answers[n] for n in (1, 2, 3)] == [10, 20, 30]
+async def test_failed_write_does_not_affect_its_batch(disk):
+    results = await disk.put_together([1, -5, 2, 999, 3])
+    assert [results[n] for n in (1, 2, 3)] == [10, 20, 30]
     for number in (-5, 999):
-        assert isinstance(answers[number], InternalError)
-        assert isinstance(answers[number].__cause__, sqlite3.IntegrityError)
+        assert isinstance(results[number], InternalError)
+        assert isinstance(results[number].__cause__, sqlite3.IntegrityError)
     assert disk.numbers() == [1, 2, 3, 999]
 
 
-async def test_an_error_of_the_change_itself_is_raised_as_it_is(disk):
+async def test_exception_from_change_propagates_unchanged(disk):
     def broken(connection):
         connection.execute("INSERT INTO numbers VALUES (1)")
         raise ValueError("ours")
@@ -100,7 +100,7 @@ async def test_an_error_of_the_change_itself_is_raised_as_it_is(disk):
     assert await disk.put(1) == 10
 
 
-async def test_when_the_disk_refuses_all_of_the_batch_fail(disk):
+async def test_full_disk_fails_batch_consistently(disk):
     ((pages,),) = disk.connection.execute("PRAGMA page_count")
     disk.connection.execute("CREATE TABLE blobs (b BLOB)")
     disk.connection.execute(f"PRAGMA max_page_count = {pages + 3}")
@@ -116,22 +116,22 @@ async def test_when_the_disk_refuses_all_of_the_batch_fail(disk):
             return
         failed.append("full")
 
-    answers = {}
+    results = {}
     async with trio.open_nursery() as nursery:
         with disk.lock:
             nursery.start_soon(disk.put, 999)
             await trio.testing.wait_all_tasks_blocked()
-            nursery.start_soon(disk.put, 1, answers)
+            nursery.start_soon(disk.put, 1, results)
             await trio.testing.wait_all_tasks_blocked()
             nursery.start_soon(write_too_much)
             await trio.testing.wait_all_tasks_blocked()
     assert failed == ["full"]
-    assert isinstance(answers[1], StoreUnavailableError) == (1 not in disk.numbers())
+    assert isinstance(results[1], StoreUnavailableError) == (1 not in disk.numbers())
     assert not disk.connection.in_transaction
     assert await disk.put(2) == 20
 
 
-async def test_a_write_that_waits_already_is_finished_though_it_is_cancelled(disk):
+async def test_queued_write_completes_despite_cancellation(disk):
     finished = []
 
     async def put(number):
@@ -147,7 +147,7 @@ async def test_a_write_that_waits_already_is_finished_though_it_is_cancelled(dis
     assert sorted(finished) == [10, 20, 30]
 
 
-async def test_a_write_of_a_cancelled_task_is_not_begun(disk):
+async def test_write_from_cancelled_task_does_not_start(disk):
     with trio.CancelScope() as scope:
         scope.cancel()
         await disk.committer.write(lambda conn: conn.execute("DELETE FROM numbers"))
@@ -155,17 +155,17 @@ async def test_a_write_of_a_cancelled_task_is_not_begun(disk):
     assert disk.commits == 0
 
 
-async def test_the_writes_that_wait_are_bounded(disk):
+async def test_write_queue_is_limited(disk):
     def nothing(_connection):
         return None
 
-    refused = []
+    rejected = []
 
     async def write():
         try:
             await disk.committer.write(nothing)
         except StoreUnavailableError as exc:
-            refused.append(str(exc))
+            rejected.append(str(exc))
 
     async with trio.open_nursery() as nursery:
         with disk.lock:
@@ -174,18 +174,18 @@ async def test_the_writes_that_wait_are_bounded(disk):
             for _ in range(MAX_GATHERED + 2):
                 nursery.start_soon(write)
             await trio.testing.wait_all_tasks_blocked()
-    assert refused == [f"{MAX_GATHERED} writes wait for the disk already"] * 2
+    assert rejected == [f"{MAX_GATHERED} writes wait for the disk already"] * 2
 
 
-async def test_a_closed_store_refuses_writes(disk):
+async def test_closed_store_rejects_writes(disk):
     disk.connection.close()
     assert isinstance(await disk.put(1), StoreUnavailableError)
 
 
-def test_what_was_added_is_never_forgotten_and_little_else_is_known():
+def test_bloom_filter_has_no_false_negatives_and_few_false_positives():
     seen = BloomFilter()
     for number in range(1000):
         seen.add(f"task-{number}")
     assert all(seen.maybe(f"task-{number}") for number in range(1000))
-    false = sum(seen.maybe(f"other-{number}") for number in range(10_000))
-    assert false < 10
+    false_positives = sum(seen.maybe(f"other-{number}") for number in range(10_000))
+    assert false_positives < 10

@@ -21,7 +21,7 @@ METHODS = [
 
 
 class Recorded:
-    """A chain that says what it was asked."""
+    """A fake chain whose methods return their name and arguments."""
 
     contract = "0x" + "cd" * 20
     address = KEY.address
@@ -38,26 +38,26 @@ class Recorded:
 
 
 class Node:
-    """Reaches recorded chains, and counts."""
+    """A fake `open_chain` that counts connections."""
 
     def __init__(self):
         self.chain_id = 31337
-        self.reached = 0
-        self.held = 0
-        self.away = False
+        self.connects = 0
+        self.open_connections = 0
+        self.is_down = False
 
     @asynccontextmanager
     async def open(self, config, key):
         assert (config.contract, key) == (CONTRACT, KEY)
         await trio.sleep(1)
-        if self.away:
-            raise ChainUnreachableError("nobody is there")
-        self.reached += 1
-        self.held += 1
+        if self.is_down:
+            raise ChainUnreachableError("node is down")
+        self.connects += 1
+        self.open_connections += 1
         try:
             yield Recorded(self.chain_id)
         finally:
-            self.held -= 1
+            self.open_connections -= 1
 
 
 @pytest.fixture
@@ -71,64 +71,68 @@ def deferred(node, tmp_path):
     return defer_chain(config, KEY, chain_id=31337, opens=node.open)
 
 
-async def test_it_is_not_reached_before_it_is_needed(autojump_clock, node, deferred):
+async def test_connects_lazily(autojump_clock, node, deferred):
     async with deferred as chain:
         assert (chain.chain_id, chain.address) == (31337, KEY.address)
         assert chain.contract == CONTRACT
-        assert node.reached == 0
+        assert node.connects == 0
 
 
-async def test_it_is_reached_once_and_left_at_the_end(autojump_clock, node, deferred):
+async def test_connects_once_and_disconnects_on_exit(autojump_clock, node, deferred):
     async with deferred as chain:
         async with trio.open_nursery() as nursery:
             for _ in range(5):
                 nursery.start_soon(chain.head)
         assert chain.contract == Recorded.contract
-        assert (node.reached, node.held) == (1, 1)
+        assert (node.connects, node.open_connections) == (1, 1)
 
-    assert node.held == 0
+    assert node.open_connections == 0
 
 
 @pytest.mark.parametrize("name", METHODS)
-async def test_each_question_is_passed_on_as_it_is(autojump_clock, deferred, name):
+async def test_forwards_each_method_unchanged(autojump_clock, deferred, name):
     parameters = list(inspect.signature(getattr(Chain, name)).parameters.values())[1:]
-    by_place = [p.name for p in parameters if p.kind is not p.KEYWORD_ONLY]
-    by_name = {p.name: p.name for p in parameters if p.kind is p.KEYWORD_ONLY}
+    positional = [p.name for p in parameters if p.kind is not p.KEYWORD_ONLY]
+    keywords = {p.name: p.name for p in parameters if p.kind is p.KEYWORD_ONLY}
 
     async with deferred as chain:
-        answer = await getattr(chain, name)(*by_place, **by_name)
+        result = await getattr(chain, name)(*positional, **keywords)
 
-    assert answer == (name, tuple(by_place), by_name)
+    assert result == (name, tuple(positional), keywords)
 
 
-async def test_what_cannot_be_reached_is_tried_again(autojump_clock, node, deferred):
-    node.away = True
+async def test_failed_connection_is_retried(autojump_clock, node, deferred):
+    node.is_down = True
     async with deferred as chain:
-        with pytest.raises(ChainUnreachableError, match="nobody"):
+        with pytest.raises(ChainUnreachableError, match="node is down"):
             await chain.head()
-        node.away = False
+        node.is_down = False
         await chain.head()
-        assert node.reached == 1
+        assert node.connects == 1
 
 
-async def test_another_chain_is_refused_and_let_go(autojump_clock, node, deferred):
+async def test_wrong_chain_id_is_rejected_and_disconnected(
+    autojump_clock, node, deferred
+):
     node.chain_id = 1
     async with deferred as chain:
-        with pytest.raises(ChainError, match=r"of chain 1, and payment .* chain 31337"):
+        with pytest.raises(
+            ChainError, match=r"on chain 1, but payments .* chain 31337"
+        ):
             await chain.head()
-        assert (node.reached, node.held) == (1, 0)
+        assert (node.connects, node.open_connections) == (1, 0)
         node.chain_id = 31337
         await chain.head()
-        assert (node.reached, node.held) == (2, 1)
+        assert (node.connects, node.open_connections) == (2, 1)
 
 
-async def test_who_gives_up_waiting_leaves_the_others_alone(
+async def test_cancelled_connect_does_not_affect_other_callers(
     autojump_clock, node, deferred
 ):
     async with deferred as chain:
         async with trio.open_nursery() as nursery:
-            with trio.move_on_after(0.5) as impatient:
+            with trio.move_on_after(0.5) as scope:
                 await chain.head()
             nursery.start_soon(chain.head)
-        assert impatient.cancelled_caught
-        assert (node.reached, node.held) == (1, 1)
+        assert scope.cancelled_caught
+        assert (node.connects, node.open_connections) == (1, 1)

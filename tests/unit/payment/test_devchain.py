@@ -1,4 +1,4 @@
-"""The embedded chain, in this process, with a clock of its own."""
+"""The development chain, in process, with a fake clock."""
 
 import pytest
 
@@ -11,7 +11,7 @@ from zerostate.payment.contract import channel_contract
 from zerostate.payment.devchain import DevChain, Genesis
 from zerostate.payment.devchain.chain import CLOSING_TOPIC, SETTLED_TOPIC
 from zerostate.payment.devchain.keyvalue import KeyValueFile
-from zerostate.payment.devchain.methods import answer
+from zerostate.payment.devchain.methods import dispatch
 from zerostate.payment.devchain.wire import RpcError
 from zerostate.testing import FakeClock
 from zerostate.units import NS_PER_S
@@ -36,19 +36,21 @@ def chain(tmp_path, clock):
     opened.close()
 
 
-def ask(chain, method, *params):
-    return answer(chain, method, params)
+def rpc(chain, method, *params):
+    return dispatch(chain, method, params)
 
 
-def refusal(chain, method, *params):
+def rpc_error(chain, method, *params):
     with pytest.raises(RpcError) as caught:
-        answer(chain, method, params)
+        dispatch(chain, method, params)
     return caught.value
 
 
-def send(chain, nonce, to, wei=0, **of):
-    tx_hash = ask(chain, "eth_sendRawTransaction", signed(KEY, nonce, to, wei, **of))
-    return ask(chain, "eth_getTransactionReceipt", tx_hash)
+def send(chain, nonce, to, wei=0, **options):
+    tx_hash = rpc(
+        chain, "eth_sendRawTransaction", signed(KEY, nonce, to, wei, **options)
+    )
+    return rpc(chain, "eth_getTransactionReceipt", tx_hash)
 
 
 def deploy(chain):
@@ -84,18 +86,18 @@ def time_of(chain):
     return chain.head().timestamp - START_S
 
 
-def test_each_transaction_has_a_block_of_its_own(chain):
+def test_each_transaction_is_mined_in_separate_block(chain):
     for nonce in range(3):
         receipt = send(chain, nonce, NOBODY, 5)
         assert receipt["blockNumber"] == hex(nonce + 1)
         assert (receipt["gasUsed"], receipt["status"]) == (hex(21_000), "0x1")
 
-    assert ask(chain, "eth_getBalance", NOBODY) == hex(15)
-    assert ask(chain, "eth_getBalance", NOBODY, "0x1") == hex(5)
-    assert ask(chain, "eth_getBalance", NOBODY, "earliest") == hex(0)
+    assert rpc(chain, "eth_getBalance", NOBODY) == hex(15)
+    assert rpc(chain, "eth_getBalance", NOBODY, "0x1") == hex(5)
+    assert rpc(chain, "eth_getBalance", NOBODY, "earliest") == hex(0)
 
 
-def test_a_block_is_later_than_its_parent_and_no_earlier_than_the_clock(chain, clock):
+def test_block_timestamps_increase_and_follow_clock(chain, clock):
     times = []
     for step_s in (0, 0, 0, 10, -20, 0):
         clock.advance(step_s)
@@ -105,7 +107,7 @@ def test_a_block_is_later_than_its_parent_and_no_earlier_than_the_clock(chain, c
     assert times == [0, 1, 2, 10, 11, 12]
 
 
-def test_the_chain_is_the_same_after_it_was_opened_again(tmp_path, chain, clock):
+def test_chain_persists_across_reopen(tmp_path, chain, clock):
     contract = deploy(chain)
     send(chain, 1, NOBODY, 5)
     head = chain.head()
@@ -115,23 +117,23 @@ def test_the_chain_is_the_same_after_it_was_opened_again(tmp_path, chain, clock)
 
     assert again.head().hash == head.hash
     code = channel_contract().runtime_bytecode
-    assert ask(again, "eth_getCode", contract) == "0x" + code.hex()
-    assert ask(again, "eth_getTransactionCount", KEY.address) == "0x2"
+    assert rpc(again, "eth_getCode", contract) == "0x" + code.hex()
+    assert rpc(again, "eth_getTransactionCount", KEY.address) == "0x2"
     assert send(again, 2, NOBODY, 5)["blockNumber"] == "0x3"
     again.close()
 
 
-def test_a_failed_block_leaves_nothing_behind(chain):
+def test_failed_block_is_rolled_back(chain):
     head = chain.head()
 
-    too_dear = signed(KEY, 0, NOBODY, 1, fees=Fees(1, 0))
-    assert "fee" in str(refusal(chain, "eth_sendRawTransaction", too_dear))
+    underpriced = signed(KEY, 0, NOBODY, 1, fees=Fees(1, 0))
+    assert "fee" in str(rpc_error(chain, "eth_sendRawTransaction", underpriced))
 
     assert chain.head() == head
     assert send(chain, 0, NOBODY, 1)["blockNumber"] == "0x1"
 
 
-def test_a_window_keeps_the_chain_awake_until_it_is_over(tmp_path, chain, clock):
+def test_empty_blocks_are_mined_until_window_ends(tmp_path, chain, clock):
     start_close(chain, deploy(chain))
     deadline_s = time_of(chain) + WINDOW_S
     chain.close()
@@ -147,24 +149,24 @@ def test_a_window_keeps_the_chain_awake_until_it_is_over(tmp_path, chain, clock)
     chain.close()
 
 
-def test_a_settled_channel_lets_the_chain_sleep(chain):
+def test_no_empty_blocks_after_settlement(chain):
     contract = deploy(chain)
     cid = start_close(chain, contract)
-    ask(chain, "evm_increaseTime", WINDOW_S)
+    rpc(chain, "evm_increaseTime", WINDOW_S)
     settling = ABI.call("settle", cid)
     assert send(chain, 3, contract, data=settling, gas=300_000)["status"] == "0x1"
 
     assert chain.keep_awake() is None
 
 
-def test_without_a_window_no_block_is_added(chain):
+def test_no_empty_blocks_without_window(chain):
     send(chain, 0, NOBODY, 1)
 
     assert chain.keep_awake() is None
     assert chain.head().block_number == 1
 
 
-def test_the_events_that_are_watched_are_the_contracts(chain):
+def test_watched_topics_match_contract_events(chain):
     topics = {
         entry["name"]: keccak256(
             f"{entry['name']}({','.join(i['type'] for i in entry['inputs'])})".encode()
@@ -177,18 +179,18 @@ def test_the_events_that_are_watched_are_the_contracts(chain):
     assert topics["Settled"] == SETTLED_TOPIC
 
 
-def test_turning_the_clock_counts_from_the_newest_block(chain):
+def test_increase_time_counts_from_latest_block(chain):
     for _ in range(20):
         chain.mine()  # now 19 s ahead of the clock
 
-    ask(chain, "evm_increaseTime", 60)
-    ask(chain, "evm_mine")
+    rpc(chain, "evm_increaseTime", 60)
+    rpc(chain, "evm_mine")
 
     assert time_of(chain) == 19 + 60
 
 
 @pytest.mark.parametrize(
-    ("nonce", "of", "words"),
+    ("nonce", "options", "message"),
     [
         (1, {}, "nonce too high"),
         (0, {"chain_id": 1}, "invalid chain id"),
@@ -197,30 +199,34 @@ def test_turning_the_clock_counts_from_the_newest_block(chain):
     ],
     ids=["nonce", "chain", "funds", "gas"],
 )
-def test_a_transaction_is_refused_in_the_words_of_geth(chain, nonce, of, words):
-    exc = refusal(chain, "eth_sendRawTransaction", signed(KEY, nonce, NOBODY, 1, **of))
+def test_invalid_transaction_is_rejected_with_geth_message(
+    chain, nonce, options, message
+):
+    exc = rpc_error(
+        chain, "eth_sendRawTransaction", signed(KEY, nonce, NOBODY, 1, **options)
+    )
 
-    assert words in str(exc)
+    assert message in str(exc)
     assert chain.head().block_number == 0
 
 
-def test_a_transaction_that_was_sent_is_known(chain):
+def test_duplicate_transaction_is_already_known(chain):
     raw = signed(KEY, 0, NOBODY, 1)
-    ask(chain, "eth_sendRawTransaction", raw)
+    rpc(chain, "eth_sendRawTransaction", raw)
 
-    assert str(refusal(chain, "eth_sendRawTransaction", raw)) == "already known"
+    assert str(rpc_error(chain, "eth_sendRawTransaction", raw)) == "already known"
     other = signed(KEY, 0, NOBODY, 2)
-    assert "nonce too low" in str(refusal(chain, "eth_sendRawTransaction", other))
+    assert "nonce too low" in str(rpc_error(chain, "eth_sendRawTransaction", other))
 
 
 @pytest.mark.parametrize("raw", ["0x", "0x02", "0x02c0", "0xff" * 1, "0x" + "c0" * 99])
-def test_bytes_that_are_no_transaction_are_refused(chain, raw):
+def test_malformed_transaction_is_rejected(chain, raw):
     assert "not a signed transaction" in str(
-        refusal(chain, "eth_sendRawTransaction", raw)
+        rpc_error(chain, "eth_sendRawTransaction", raw)
     )
 
 
-def test_a_revert_tells_its_reason_and_what_it_returned(chain):
+def test_revert_error_includes_reason_and_data(chain):
     contract = deploy(chain)
     call = {
         "from": KEY.address,
@@ -229,28 +235,28 @@ def test_a_revert_tells_its_reason_and_what_it_returned(chain):
     }
 
     for method in ("eth_call", "eth_estimateGas"):
-        exc = refusal(chain, method, call)
+        exc = rpc_error(chain, method, call)
         assert (exc.code, str(exc)) == (3, "execution reverted: status")
         assert exc.data is not None
         assert exc.data.startswith("0x08c379a0")
 
 
-def test_logs_are_found_by_contract_topic_and_block(chain):
+def test_get_logs_filters_by_address_topic_and_block(chain):
     contract = deploy(chain)
     cid = "0x" + start_close(chain, contract).hex()
     everything = {"fromBlock": "0x0"}
 
-    assert len(ask(chain, "eth_getLogs", everything)) == 2
-    (closing,) = ask(
+    assert len(rpc(chain, "eth_getLogs", everything)) == 2
+    (closing,) = rpc(
         chain,
         "eth_getLogs",
         everything | {"address": contract, "topics": ["0x" + CLOSING_TOPIC.hex(), cid]},
     )
     assert closing["blockNumber"] == "0x3"
-    assert ask(chain, "eth_getLogs", everything | {"address": NOBODY}) == []
-    assert ask(chain, "eth_getLogs", everything | {"topics": [None, [cid]]}) != []
-    assert ask(chain, "eth_getLogs", everything | {"toBlock": "0x1"}) == []
-    assert ask(chain, "eth_getLogs", {"fromBlock": "0x9", "toBlock": "0xa"}) == []
+    assert rpc(chain, "eth_getLogs", everything | {"address": NOBODY}) == []
+    assert rpc(chain, "eth_getLogs", everything | {"topics": [None, [cid]]}) != []
+    assert rpc(chain, "eth_getLogs", everything | {"toBlock": "0x1"}) == []
+    assert rpc(chain, "eth_getLogs", {"fromBlock": "0x9", "toBlock": "0xa"}) == []
 
 
 @pytest.mark.parametrize(
@@ -273,42 +279,42 @@ def test_logs_are_found_by_contract_topic_and_block(chain):
         ("eth_sendRawTransaction", ["0x" + "00" * 300_000]),
     ],
 )
-def test_wrong_parameters_are_refused(chain, method, params):
-    assert refusal(chain, method, *params).code == -32602
+def test_invalid_params_are_rejected(chain, method, params):
+    assert rpc_error(chain, method, *params).code == -32602
 
 
-def test_what_is_not_there_is_null(chain):
+def test_missing_objects_are_null(chain):
     nothing = "0x" + "00" * 32
 
-    assert ask(chain, "eth_getBlockByNumber", "0x99", False) is None
-    assert ask(chain, "eth_getBlockByHash", nothing, False) is None
-    assert ask(chain, "eth_getTransactionReceipt", nothing) is None
-    assert ask(chain, "eth_getCode", NOBODY) == "0x"
+    assert rpc(chain, "eth_getBlockByNumber", "0x99", False) is None
+    assert rpc(chain, "eth_getBlockByHash", nothing, False) is None
+    assert rpc(chain, "eth_getTransactionReceipt", nothing) is None
+    assert rpc(chain, "eth_getCode", NOBODY) == "0x"
 
 
-def test_fees_are_paid_as_offered(chain):
+def test_effective_gas_price_is_base_fee_plus_tip(chain):
     receipt = send(chain, 0, NOBODY, 1)
-    block = ask(chain, "eth_getBlockByHash", receipt["blockHash"], False)
+    block = rpc(chain, "eth_getBlockByHash", receipt["blockHash"], False)
     price = int(block["baseFeePerGas"], 16) + FEES.tip_wei
 
     assert int(receipt["effectiveGasPrice"], 16) == price
-    left = int(ask(chain, "eth_getBalance", KEY.address), 16)
+    left = int(rpc(chain, "eth_getBalance", KEY.address), 16)
     assert left == 10**19 - 1 - 21_000 * price
 
 
-def test_a_contract_of_the_genesis_works_as_a_deployed_one(tmp_path, clock):
+def test_genesis_contract_behaves_like_deployed_one(tmp_path, clock):
     code = channel_contract().runtime_bytecode
     genesis = Genesis(balances=GENESIS.balances, code={NOBODY: code})
     chain = DevChain(KeyValueFile.open(tmp_path / "other.db"), genesis, clock)
 
-    assert ask(chain, "eth_getCode", NOBODY, "latest") == "0x" + code.hex()
+    assert rpc(chain, "eth_getCode", NOBODY, "latest") == "0x" + code.hex()
     send(chain, 0, OTHER.address)
     start_close(chain, NOBODY)
     assert chain.keep_awake() is not None
     chain.close()
 
 
-def test_another_genesis_is_refused(tmp_path, chain, clock):
+def test_reopening_with_different_genesis_fails(tmp_path, chain, clock):
     chain.close()
 
     for other in (
@@ -317,17 +323,17 @@ def test_another_genesis_is_refused(tmp_path, chain, clock):
         Genesis(balances=GENESIS.balances, code={NOBODY: b"\x00"}),
     ):
         file = KeyValueFile.open(tmp_path / "chain.db")
-        with pytest.raises(ConfigError, match="another genesis"):
+        with pytest.raises(ConfigError, match="different genesis"):
             DevChain(file, other, clock)
         file.close()
 
 
-def test_only_one_process_opens_the_file(tmp_path, chain):
+def test_database_is_locked_exclusively(tmp_path, chain):
     with pytest.raises(StoreLockedError, match=r"chain\.db: .*another process"):
         KeyValueFile.open(tmp_path / "chain.db")
 
 
-def test_a_file_that_is_no_database_is_left_alone(tmp_path):
+def test_non_database_file_is_left_unchanged(tmp_path):
     path = tmp_path / "chain.db"
     path.write_text("not a database" * 1000)
 

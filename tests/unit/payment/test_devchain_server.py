@@ -1,4 +1,4 @@
-"""The embedded chain's HTTP server: what it takes, and from whom."""
+"""The development chain's HTTP server and genesis files."""
 
 import json
 import subprocess
@@ -24,7 +24,9 @@ from zerostate.payment.devchain.keyvalue import KeyValueFile
 from zerostate.units import NS_PER_S
 
 JSON = {"Content-Type": "application/json"}
-ASK_ID = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "eth_chainId"}).encode()
+CHAIN_ID_REQUEST = json.dumps(
+    {"jsonrpc": "2.0", "id": 1, "method": "eth_chainId"}
+).encode()
 RICH = EthAddress("0x" + "ab" * 20)
 
 
@@ -59,7 +61,7 @@ def client(server):
     opened.close()
 
 
-def test_several_calls_may_come_in_one_request(client):
+def test_batch_request_returns_one_response_per_call(client):
     calls = [
         {"jsonrpc": "2.0", "id": 7, "method": "eth_chainId", "params": []},
         {"jsonrpc": "2.0", "id": 8, "method": "eth_nonsense", "params": []},
@@ -78,13 +80,13 @@ def test_several_calls_may_come_in_one_request(client):
         (b"[" * 100_000, -32700),
         (b"[]", -32600),
         (b"7", -32600),
-        (b"[" + b",".join([ASK_ID] * 101) + b"]", -32600),
+        (b"[" + b",".join([CHAIN_ID_REQUEST] * 101) + b"]", -32600),
         (b'{"id": 1, "method": 5}', -32600),
         (b'{"id": 1, "method": "eth_chainId", "params": {}}', -32600),
         (b'{"id": 1, "method": "eth_chainId", "params": [1]}', -32602),
     ],
 )
-def test_what_is_no_request_is_answered_with_an_error(client, body, code):
+def test_invalid_request_returns_json_rpc_error(client, body, code):
     assert client.post(body)["error"]["code"] == code
 
 
@@ -100,11 +102,11 @@ def test_what_is_no_request_is_answered_with_an_error(client, body, code):
         (JSON | {"Content-Length": "-1"}, 411),
     ],
 )
-def test_requests_that_a_web_page_could_make_are_refused(client, headers, status):
-    assert client.raw(ASK_ID, headers)[0] == status
+def test_cross_site_and_oversized_requests_are_rejected(client, headers, status):
+    assert client.raw(CHAIN_ID_REQUEST, headers)[0] == status
 
 
-def test_other_methods_than_post_do_not_exist(server):
+def test_get_is_not_supported(server):
     client = Client(server.url)
     client._connection.request("GET", "/")
 
@@ -112,26 +114,26 @@ def test_other_methods_than_post_do_not_exist(server):
     client.close()
 
 
-def test_it_listens_on_loopback_only(tmp_path):
+def test_non_loopback_host_is_rejected(tmp_path):
     for host in ("0.0.0.0", "example.org", "10.0.0.1"):
         with pytest.raises(ConfigError, match="not a loopback address"):
             serve(tmp_path / "chain.db", host=host)
 
 
-class Told:
-    """A chain that tells when it was kept awake, and may fail at that."""
+class ObservedChain:
+    """A chain wrapper that signals `keep_awake` calls and can inject failures."""
 
     def __init__(self, path):
         self.file = KeyValueFile.open(path)
         self.chain = DevChain(self.file, Genesis(), SystemClock())
-        self.looked, self.added = threading.Semaphore(0), threading.Semaphore(0)
+        self.polled, self.added = threading.Semaphore(0), threading.Semaphore(0)
         self.failures = []
 
     def __getattr__(self, name):
         return getattr(self.chain, name)
 
     def open_window(self):
-        """Let a close be open to challenges for another hour."""
+        """Open a one-hour challenge window."""
         deadline_s = SystemClock().wall_ns() // NS_PER_S + 3600
         self.file.set_window("c0" * 20, "1d" * 32, deadline_s)
 
@@ -140,12 +142,12 @@ class Told:
             raise self.failures.pop()
         if self.chain.keep_awake() is not None:
             self.added.release()
-        self.looked.release()
+        self.polled.release()
 
 
-def wait_for(happened, times):
+def wait_for(semaphore, times):
     for _ in range(times):
-        assert happened.acquire(timeout=20)
+        assert semaphore.acquire(timeout=20)
 
 
 def head_of(server):
@@ -158,12 +160,12 @@ def head_of(server):
 
 @pytest.fixture
 def chain(tmp_path):
-    return Told(tmp_path / "chain.db")
+    return ObservedChain(tmp_path / "chain.db")
 
 
-def test_empty_blocks_come_by_themselves_while_a_window_is_open(chain):
+def test_empty_blocks_are_mined_during_challenge_window(chain):
     with running(DevChainServer(chain, "127.0.0.1", 0, idle_block_s=0.01)) as server:
-        wait_for(chain.looked, 2)
+        wait_for(chain.polled, 2)
         assert head_of(server) == 0
         chain.open_window()
         wait_for(chain.added, 2)
@@ -174,7 +176,7 @@ def test_empty_blocks_come_by_themselves_while_a_window_is_open(chain):
 @pytest.mark.parametrize(
     "failure", [StoreUnavailableError("the disk is full"), RuntimeError("unforeseen")]
 )
-def test_after_an_empty_block_that_failed_the_next_one_comes(chain, failure):
+def test_idle_mining_continues_after_failure(chain, failure):
     chain.open_window()
     chain.failures.append(failure)
     with running(DevChainServer(chain, "127.0.0.1", 0, idle_block_s=0.01)) as server:
@@ -183,18 +185,18 @@ def test_after_an_empty_block_that_failed_the_next_one_comes(chain, failure):
         assert server.failed_idle_blocks == 1
 
 
-def test_a_taken_port_is_told(server, tmp_path):
+def test_port_in_use_is_reported(server, tmp_path):
     with pytest.raises(PortInUseError, match="in use"):
         serve(tmp_path / "other.db", port=server.server_address[1])
 
 
-def test_a_genesis_file_says_who_has_how_much(tmp_path):
+def test_genesis_file_sets_balances(tmp_path):
     path = write_genesis(tmp_path / "genesis.json", {RICH: 2**100})
 
     assert load_genesis(path) == Genesis(chain_id=31337, balances={RICH: 2**100})
 
 
-def test_a_genesis_file_says_what_code_is_where(tmp_path):
+def test_genesis_file_sets_code(tmp_path):
     path = tmp_path / "genesis.json"
     path.write_text(json.dumps({"code": {RICH.upper().replace("X", "x"): "0x60Ff"}}))
 
@@ -208,23 +210,26 @@ def test_a_genesis_file_says_what_code_is_where(tmp_path):
         ("{", "not JSON"),
         ("[" * 60_000, "not JSON"),
         ('{"money": 1}', "money: unknown"),
-        ('{"chain_id": 0}', "chain_id: 0"),
-        ('{"chain_id": true}', "chain_id: True"),
-        ('{"balances": []}', "balances: not an object"),
+        ('{"chain_id": 0}', "chain_id: must be a positive integer, got 0"),
+        ('{"chain_id": true}', "chain_id: must be a positive integer, got True"),
+        ('{"balances": []}', "balances: must be an object"),
         ('{"balances": {"0x12": "5"}}', "'0x12' is not an address"),
-        ('{"balances": {"0x%s": "1.5"}}' % ("ab" * 20), "'1.5' is not in wei"),
-        ('{"balances": {"0x%s": -5}}' % ("ab" * 20), "-5 is not in wei"),
-        ('{"code": []}', "code: not an object"),
-        ('{"code": {"0x%s": "60ff"}}' % ("ab" * 20), "'60ff' is not code in hex"),
-        ('{"code": {"0x%s": "0x6"}}' % ("ab" * 20), "'0x6' is not code in hex"),
-        ('{"code": {"0x%s": "0x"}}' % ("ab" * 20), "'0x' is not code in hex"),
+        (
+            '{"balances": {"0x%s": "1.5"}}' % ("ab" * 20),
+            "'1.5' is not an amount in wei",
+        ),
+        ('{"balances": {"0x%s": -5}}' % ("ab" * 20), "-5 is not an amount in wei"),
+        ('{"code": []}', "code: must be an object"),
+        ('{"code": {"0x%s": "60ff"}}' % ("ab" * 20), "'60ff' is not hex-encoded code"),
+        ('{"code": {"0x%s": "0x6"}}' % ("ab" * 20), "'0x6' is not hex-encoded code"),
+        ('{"code": {"0x%s": "0x"}}' % ("ab" * 20), "'0x' is not hex-encoded code"),
         (
             json.dumps({"code": {RICH: "0x" + "60" * (MAX_CODE_BYTES + 1)}}),
-            "is not code in hex",
+            "is not hex-encoded code",
         ),
     ],
 )
-def test_a_wrong_genesis_file_is_refused(tmp_path, content, problem):
+def test_invalid_genesis_file_is_rejected(tmp_path, content, problem):
     path = tmp_path / "genesis.json"
     path.write_text(content)
 
@@ -232,7 +237,7 @@ def test_a_wrong_genesis_file_is_refused(tmp_path, content, problem):
         load_genesis(path)
 
 
-def test_all_that_is_wrong_with_a_genesis_file_is_told_at_once(tmp_path):
+def test_genesis_errors_are_reported_together(tmp_path):
     path = tmp_path / "genesis.json"
     path.write_text('{"money": 1, "chain_id": 0, "balances": [], "code": {"a": 1}}')
 
@@ -242,12 +247,12 @@ def test_all_that_is_wrong_with_a_genesis_file_is_told_at_once(tmp_path):
     assert len(caught.value.problems) == 4
 
 
-def test_a_missing_genesis_file_is_told(tmp_path):
+def test_missing_genesis_file_is_reported(tmp_path):
     with pytest.raises(ConfigError, match="cannot be read"):
         load_genesis(tmp_path / "nowhere.json")
 
 
-def test_loading_py_evm_leaves_the_recursion_limit_as_it_was():
+def test_import_preserves_recursion_limit():
     check = (
         "import sys; before = sys.getrecursionlimit(); "
         "import zerostate.payment.devchain; "

@@ -1,4 +1,4 @@
-"""What a reorganisation dropped is sent again, also when no channel is live."""
+"""Recovery of settlements dropped by a reorg, even without live channels."""
 
 import pytest
 
@@ -23,20 +23,20 @@ async def settle(pair):
 
 
 def count(chain):
-    """Return the list of what `chain` is asked from now on."""
-    asked = []
-    chain.before = asked.append
-    return asked
+    """Record the names of the calls to `chain` from now on."""
+    calls = []
+    chain.before = calls.append
+    return calls
 
 
-async def looks(pair, name, number):
-    """Wait until a party has looked after its channels `number` times more."""
+async def wait_ticks(pair, name, number):
+    """Wait until a party's watcher has run `number` more ticks."""
     watching = getattr(pair, name)._watcher
-    wanted = watching._turns + number
-    await pair.eventually(lambda: watching._turns >= wanted)
+    target = watching._ticks + number
+    await pair.eventually(lambda: watching._ticks >= target)
 
 
-async def test_a_settlement_that_was_dropped_is_sent_again(world):
+async def test_dropped_settlement_is_resent(world):
     async with world.started() as pair:
         channel_id = await settle(pair)
         world.blocks.reorganise(3, forget=True)
@@ -50,7 +50,7 @@ async def test_a_settlement_that_was_dropped_is_sent_again(world):
         assert world.wallet("payee") == 250
 
 
-async def test_a_settlement_that_was_dropped_meanwhile_is_sent_after_a_start(world):
+async def test_settlement_dropped_while_offline_is_resent_at_startup(world):
     async with world.started() as pair:
         channel_id = await settle(pair)
     world.blocks.reorganise(3, forget=True)
@@ -60,13 +60,13 @@ async def test_a_settlement_that_was_dropped_meanwhile_is_sent_after_a_start(wor
         )
 
 
-async def test_a_share_is_claimed_though_its_claim_came_back_too_early(world):
+async def test_claim_is_retried_when_resent_before_settlement(world):
     async with world.started() as pair:
         channel_id = await settle(pair)
         world.blocks.reorganise(3, forget=True)
-        # The contract owes the payee nothing yet: its claim is sent in vain.
+        # The settlement is still missing, so the payee's resent claim pays nothing.
         async with pair.watching("payee"):
-            await looks(pair, "payee", 2 * RECHECK_TURNS)
+            await wait_ticks(pair, "payee", 2 * RECHECK_TURNS)
         assert world.on_chain(channel_id).status is ChannelStatus.OPEN
         async with pair.watching():
             await pair.eventually(
@@ -76,29 +76,29 @@ async def test_a_share_is_claimed_though_its_claim_came_back_too_early(world):
         assert world.wallet("payee") == 250
 
 
-async def test_a_peer_that_never_had_a_channel_asks_the_chain_nothing(world):
+async def test_peer_without_channels_makes_no_chain_calls(world):
     async with world.started() as pair:
-        asked = count(pair.chains["payee"])
+        calls = count(pair.chains["payee"])
         async with pair.watching("payee"):
-            await looks(pair, "payee", 2 * RECHECK_TURNS)
-        assert not asked
+            await wait_ticks(pair, "payee", 2 * RECHECK_TURNS)
+        assert not calls
 
 
-async def test_what_is_deep_enough_is_looked_for_no_more(world):
+async def test_rechecking_stops_once_settlement_is_final(world):
     async with world.started() as pair:
         await settle(pair)
-        asked = count(pair.chains["payer"])
+        calls = count(pair.chains["payer"])
         async with pair.watching("payer"):
-            await pair.eventually(lambda: asked.count("vanished") >= 2)
+            await pair.eventually(lambda: calls.count("vanished") >= 2)
             for _ in range(WATCHED_BLOCKS):
                 world.blocks.mine()
-            await looks(pair, "payer", 2 * RECHECK_TURNS)
-            seen = len(asked)
-            await looks(pair, "payer", 2 * RECHECK_TURNS)
-        assert len(asked) == seen
+            await wait_ticks(pair, "payer", 2 * RECHECK_TURNS)
+            seen = len(calls)
+            await wait_ticks(pair, "payer", 2 * RECHECK_TURNS)
+        assert len(calls) == seen
 
 
-async def test_a_chain_that_does_not_answer_is_asked_again(world):
+async def test_recheck_is_retried_after_chain_outage(world):
     async with world.started() as pair:
         channel_id = await settle(pair)
         world.blocks.reorganise(3, forget=True)

@@ -1,4 +1,4 @@
-"""What a reorganisation dropped, and the gaps that it leaves among the nonces."""
+"""Transactions dropped by reorgs, and the nonce gaps that they leave."""
 
 import pytest
 
@@ -7,142 +7,142 @@ from kit.payment.sending_accounts import OTHER, account, until
 from zerostate.errors import ReorganisedError
 
 
-async def test_a_dropped_block_is_noticed_and_the_transaction_sent_again(tmp_path):
-    async with account(FakeNode(), tmp_path) as ours:
-        tx_hash = await ours.submit()
-        ours.node.mine()
+async def test_confirm_resends_transaction_after_reorg(tmp_path):
+    async with account(FakeNode(), tmp_path) as wallet:
+        tx_hash = await wallet.submit()
+        wallet.node.mine()
 
         async def act():
-            await until(lambda: ours.node.shown)
-            ours.node.drop()
-            await until(lambda: ours.node.pool)
-            ours.node.mine(3)
+            await until(lambda: wallet.node.shown)
+            wallet.node.drop()
+            await until(lambda: wallet.node.pool)
+            wallet.node.mine(3)
 
-        receipt = await ours.confirm_while(tx_hash, act, depth=3)
+        receipt = await wallet.confirm_while(tx_hash, act, depth=3)
 
     assert receipt.tx_hash == tx_hash
-    assert ours.confirmer.reorganisations == 1
+    assert wallet.confirmer.reorganisations == 1
 
 
-async def test_a_confirmed_transaction_that_vanishes_is_reported_and_sent(tmp_path):
-    async with account(FakeNode(), tmp_path) as ours:
-        kept, gone = await ours.submit(), await ours.submit()
-        ours.node.mine()
-        await ours.confirm(kept)
-        await ours.confirm(gone)
-        assert await ours.confirmer.vanished() == ()
-        ours.node.drop()
+async def test_vanished_reports_and_resends_dropped_transactions(tmp_path):
+    async with account(FakeNode(), tmp_path) as wallet:
+        first, second = await wallet.submit(), await wallet.submit()
+        wallet.node.mine()
+        await wallet.confirm(first)
+        await wallet.confirm(second)
+        assert await wallet.confirmer.vanished() == ()
+        wallet.node.drop()
 
-        assert await ours.confirmer.vanished() == (kept, gone)
+        assert await wallet.confirmer.vanished() == (first, second)
 
-        assert ours.confirmer.reorganisations == 2
-        assert sorted(ours.node.pool) == [0, 1]
-        ours.node.mine()
-        await ours.confirm(gone)
-
-
-async def test_what_was_confirmed_and_dropped_is_sent_before_a_new_one(tmp_path):
-    async with account(FakeNode(), tmp_path) as ours:
-        first = await ours.submit_confirmed()
-        ours.node.drop()
-
-        second = await ours.submit(OTHER)
-
-        assert sorted(ours.node.pool) == [0, 1]
-        ours.node.mine()
-        assert (await ours.confirm(first)).tx_hash == first
-        assert (await ours.confirm(second)).tx_hash == second
+        assert wallet.confirmer.reorganisations == 2
+        assert sorted(wallet.node.pool) == [0, 1]
+        wallet.node.mine()
+        await wallet.confirm(second)
 
 
-async def test_what_is_told_once_is_sent_once_though_it_was_dropped(tmp_path):
-    async with account(FakeNode(), tmp_path) as ours:
-        first = await ours.submit_confirmed()
-        ours.node.drop()
+async def test_dropped_transaction_is_resent_before_new_one(tmp_path):
+    async with account(FakeNode(), tmp_path) as wallet:
+        first = await wallet.submit_confirmed()
+        wallet.node.drop()
 
-        assert await ours.submit(once=True) == first
+        second = await wallet.submit(OTHER)
 
-        assert list(ours.node.pool) == [0]
+        assert sorted(wallet.node.pool) == [0, 1]
+        wallet.node.mine()
+        assert (await wallet.confirm(first)).tx_hash == first
+        assert (await wallet.confirm(second)).tx_hash == second
+
+
+async def test_submit_once_deduplicates_dropped_transaction(tmp_path):
+    async with account(FakeNode(), tmp_path) as wallet:
+        first = await wallet.submit_confirmed()
+        wallet.node.drop()
+
+        assert await wallet.submit(once=True) == first
+
+        assert list(wallet.node.pool) == [0]
 
         async def act():
-            ours.node.mine()
+            wallet.node.mine()
 
-        # It counts as confirmed no more: to wait for it is no error.
-        assert (await ours.confirm_while(first, act)).tx_hash == first
-        # And whoever looks for what is gone is told all the same, once.
-        assert await ours.confirmer.vanished() == (first,)
-        assert await ours.confirmer.vanished() == ()
-    assert ours.confirmer.reorganisations == 1
-    assert {tx.tx_hash for tx in ours.node.sent} == {first}
+        # It is pending again, so waiting for it does not raise.
+        assert (await wallet.confirm_while(first, act)).tx_hash == first
+        # `vanished` still reports the drop, exactly once.
+        assert await wallet.confirmer.vanished() == (first,)
+        assert await wallet.confirmer.vanished() == ()
+    assert wallet.confirmer.reorganisations == 1
+    assert {tx.tx_hash for tx in wallet.node.sent} == {first}
 
 
 @pytest.mark.parametrize("notes", ["both confirmed", "the second pending", "neither"])
-async def test_of_two_of_the_same_that_were_dropped_the_first_is_waited_for(
+async def test_submit_once_returns_first_of_identical_dropped_transactions(
     tmp_path, notes
 ):
-    async with account(FakeNode(), tmp_path) as ours:
-        first, second = await ours.submit(), await ours.submit()
-        ours.node.mine()
+    async with account(FakeNode(), tmp_path) as wallet:
+        first, second = await wallet.submit(), await wallet.submit()
+        wallet.node.mine()
         if notes != "neither":
-            await ours.confirm(first)
+            await wallet.confirm(first)
         if notes == "both confirmed":
-            await ours.confirm(second)
-        ours.node.drop()
+            await wallet.confirm(second)
+        wallet.node.drop()
 
-        assert await ours.submit(once=True) == first
+        assert await wallet.submit(once=True) == first
 
-        assert sorted(ours.node.pool) == [0, 1]
-        assert [tx.tx_hash for tx in ours.journal.pending()] == [first, second]
+        assert sorted(wallet.node.pool) == [0, 1]
+        assert [tx.tx_hash for tx in wallet.journal.pending()] == [first, second]
 
 
-async def test_what_is_in_a_block_that_just_came_was_not_dropped(tmp_path):
+async def test_newly_mined_transaction_is_not_treated_as_dropped(tmp_path):
     class Node(FakeNode):
-        """One whose count of nonces is a block behind."""
+        """A node whose nonce count lags by one block."""
 
         async def nonce(self, address, *, pending):
             return max(0, await super().nonce(address, pending=pending) - 1)
 
-    async with account(Node(), tmp_path) as ours:
-        await ours.submit_confirmed()
+    async with account(Node(), tmp_path) as wallet:
+        await wallet.submit_confirmed()
 
-        await ours.submit(OTHER)
+        await wallet.submit(OTHER)
 
-        assert len(ours.journal.pending()) == 1
-    assert ours.confirmer.reorganisations == 0
+        assert len(wallet.journal.pending()) == 1
+    assert wallet.confirmer.reorganisations == 0
 
 
-async def test_a_node_that_counts_what_is_behind_a_gap_gets_what_is_missing(tmp_path):
+async def test_gap_is_filled_when_node_counts_transactions_beyond_it(tmp_path):
     class Node(FakeNode):
-        """Counts as anvil does."""
+        """A node that counts pending nonces as anvil does."""
 
         async def nonce(self, address, *, pending):
             used = await super().nonce(address, pending=False)
             return max(used, *(n + 1 for n in self.pool), 0) if pending else used
 
-    async with account(Node(), tmp_path) as ours:
-        await ours.submit_confirmed()
-        await ours.submit(OTHER)
-        ours.node.drop()
-        assert sorted(ours.node.pool) == [1]
+    async with account(Node(), tmp_path) as wallet:
+        await wallet.submit_confirmed()
+        await wallet.submit(OTHER)
+        wallet.node.drop()
+        assert sorted(wallet.node.pool) == [1]
 
-        second, sent = ours.node.pool[1].tx_hash, len(ours.node.sent)
+        second, sent = wallet.node.pool[1].tx_hash, len(wallet.node.sent)
 
-        await ours.submit(OTHER)
+        await wallet.submit(OTHER)
 
-        assert sorted(ours.node.pool) == [0, 1, 2]
-        # It may throw out what is behind the gap: that is sent again too.
-        assert second in {tx.tx_hash for tx in ours.node.sent[sent:]}
+        assert sorted(wallet.node.pool) == [0, 1, 2]
+        # The node may evict transactions beyond the gap, so they are resent too.
+        assert second in {tx.tx_hash for tx in wallet.node.sent[sent:]}
 
 
 @pytest.mark.parametrize("confirmed", [True, False])
-async def test_a_gap_is_filled_before_a_fee_is_raised(tmp_path, confirmed):
+async def test_gap_is_filled_before_fee_bump(tmp_path, confirmed):
     node = FakeNode()
-    async with account(node, tmp_path, stuck_after_s=0.02) as ours:
+    async with account(node, tmp_path, stuck_after_s=0.02) as wallet:
         if confirmed:
-            first = await ours.submit_confirmed()
-            second = await ours.submit(OTHER)
+            first = await wallet.submit_confirmed()
+            second = await wallet.submit(OTHER)
             node.drop()
         else:
-            first, second = await ours.submit(), await ours.submit(OTHER)
+            first, second = await wallet.submit(), await wallet.submit(OTHER)
             del node.pool[0]
         assert sorted(node.pool) == [1]
 
@@ -150,117 +150,117 @@ async def test_a_gap_is_filled_before_a_fee_is_raised(tmp_path, confirmed):
             await until(lambda: len(node.pool) > 1)
             node.mine()
 
-        assert (await ours.confirm_while(second, act)).tx_hash == second
+        assert (await wallet.confirm_while(second, act)).tx_hash == second
 
     assert {tx.tx_hash for tx in node.sent} == {first, second}
 
 
-async def test_a_dropped_block_is_sent_again_from_its_first_transaction(tmp_path):
-    async with account(FakeNode(), tmp_path) as ours:
-        await ours.submit_confirmed()
-        second = await ours.submit(OTHER)
-        ours.node.mine()
+async def test_dropped_blocks_are_resent_from_lowest_nonce(tmp_path):
+    async with account(FakeNode(), tmp_path) as wallet:
+        await wallet.submit_confirmed()
+        second = await wallet.submit(OTHER)
+        wallet.node.mine()
 
         async def act():
-            await until(lambda: ours.node.shown > 1)
-            ours.node.drop(2)
-            await until(lambda: ours.node.pool)
-            await until(lambda: 1 in ours.node.pool)
-            ours.node.mine(3)
+            await until(lambda: wallet.node.shown > 1)
+            wallet.node.drop(2)
+            await until(lambda: wallet.node.pool)
+            await until(lambda: 1 in wallet.node.pool)
+            wallet.node.mine(3)
 
-        assert (await ours.confirm_while(second, act, depth=3)).tx_hash == second
+        assert (await wallet.confirm_while(second, act, depth=3)).tx_hash == second
 
 
-async def test_what_nobody_waits_for_is_sent_as_often_as_it_is_dropped(tmp_path):
-    async with account(FakeNode(), tmp_path) as ours:
-        gone = await ours.submit_confirmed()
+async def test_unwaited_transaction_is_resent_after_each_drop(tmp_path):
+    async with account(FakeNode(), tmp_path) as wallet:
+        tx_hash = await wallet.submit_confirmed()
         for _ in range(3):
-            ours.node.drop()
-            assert await ours.confirmer.vanished() == (gone,)
-            assert list(ours.node.pool) == [0]
-            ours.node.mine()
-            assert await ours.confirmer.vanished() == ()
+            wallet.node.drop()
+            assert await wallet.confirmer.vanished() == (tx_hash,)
+            assert list(wallet.node.pool) == [0]
+            wallet.node.mine()
+            assert await wallet.confirmer.vanished() == ()
 
 
-async def test_what_nobody_waits_for_is_handed_in_when_the_node_lost_it(tmp_path):
-    async with account(FakeNode(), tmp_path) as ours:
-        await ours.submit()
-        await ours.submit(OTHER)
-        del ours.node.pool[0]
+async def test_unwaited_transaction_is_resent_after_eviction(tmp_path):
+    async with account(FakeNode(), tmp_path) as wallet:
+        await wallet.submit()
+        await wallet.submit(OTHER)
+        del wallet.node.pool[0]
 
-        assert await ours.confirmer.vanished() == ()
+        assert await wallet.confirmer.vanished() == ()
 
-        assert sorted(ours.node.pool) == [0, 1]
-
-
-async def test_what_nobody_waits_for_is_confirmed_when_it_is_deep_enough(tmp_path):
-    async with account(FakeNode(), tmp_path, confirmations=2) as ours:
-        await ours.submit()
-        ours.node.mine()
-        await ours.confirmer.vanished()
-        assert len(ours.journal.pending()) == 1
-        ours.node.mine()
-
-        await ours.confirmer.vanished()
-
-        assert ours.journal.pending() == ()
-        assert [tx.block.number for tx in ours.journal.confirmed_since(0)] == [1]
+        assert sorted(wallet.node.pool) == [0, 1]
 
 
-async def test_what_somebody_waits_for_is_that_ones_to_confirm(tmp_path):
-    async with account(FakeNode(), tmp_path, confirmations=1) as ours:
-        tx_hash = await ours.submit()
-        ours.node.mine()
+async def test_unwaited_transaction_is_confirmed_at_required_depth(tmp_path):
+    async with account(FakeNode(), tmp_path, confirmations=2) as wallet:
+        await wallet.submit()
+        wallet.node.mine()
+        await wallet.confirmer.vanished()
+        assert len(wallet.journal.pending()) == 1
+        wallet.node.mine()
+
+        await wallet.confirmer.vanished()
+
+        assert wallet.journal.pending() == ()
+        assert [tx.block.number for tx in wallet.journal.confirmed_since(0)] == [1]
+
+
+async def test_vanished_leaves_confirmation_to_waiter(tmp_path):
+    async with account(FakeNode(), tmp_path, confirmations=1) as wallet:
+        tx_hash = await wallet.submit()
+        wallet.node.mine()
 
         async def act():
-            await until(lambda: ours.node.shown)
-            assert await ours.confirmer.vanished() == ()
-            # Noted as confirmed, this would be an error to the one who waits.
-            ours.node.drop()
-            await until(lambda: ours.node.pool)
-            ours.node.mine(3)
+            await until(lambda: wallet.node.shown)
+            assert await wallet.confirmer.vanished() == ()
+            # Had `vanished` marked it as confirmed, this drop would fail the waiter.
+            wallet.node.drop()
+            await until(lambda: wallet.node.pool)
+            wallet.node.mine(3)
 
-        receipt = await ours.confirm_while(tx_hash, act, depth=3)
+        receipt = await wallet.confirm_while(tx_hash, act, depth=3)
 
         assert receipt.tx_hash == tx_hash
-        assert ours.journal.pending() == ()
+        assert wallet.journal.pending() == ()
 
 
-async def test_a_look_asks_for_nothing_more_when_nothing_is_pending(tmp_path):
-    async with account(FakeNode(), tmp_path) as ours:
-        await ours.submit_confirmed()
-        before = ours.node.asked
+async def test_vanished_makes_minimal_requests_when_nothing_is_pending(tmp_path):
+    async with account(FakeNode(), tmp_path) as wallet:
+        await wallet.submit_confirmed()
+        before = wallet.node.asked
 
-        await ours.confirmer.vanished()
+        await wallet.confirmer.vanished()
 
-        # The head, and where the one that is confirmed is.
-        assert ours.node.asked - before == 2
-
-
-async def test_asking_for_a_confirmation_that_is_gone_is_an_error_once(tmp_path):
-    async with account(FakeNode(), tmp_path) as ours:
-        tx_hash = await ours.submit()
-        ours.node.mine()
-        await ours.confirm(tx_hash)
-        ours.node.drop()
-
-        with pytest.raises(ReorganisedError, match="not in a block any more"):
-            await ours.confirm(tx_hash)
-
-        ours.node.mine()
-        assert (await ours.confirm(tx_hash)).tx_hash == tx_hash
+        # One request for the head, and one for the confirmed receipt.
+        assert wallet.node.asked - before == 2
 
 
-async def test_moving_to_another_block_is_no_loss(tmp_path):
-    async with account(FakeNode(), tmp_path) as ours:
-        tx_hash = await ours.submit()
-        ours.node.mine()
-        first = await ours.confirm(tx_hash)
-        ours.node.drop()
-        await ours.node.send(ours.node.sent[0].raw)
-        ours.node.mine(2)
+async def test_confirm_raises_once_for_dropped_transaction(tmp_path):
+    async with account(FakeNode(), tmp_path) as wallet:
+        tx_hash = await wallet.submit()
+        wallet.node.mine()
+        await wallet.confirm(tx_hash)
+        wallet.node.drop()
 
-        assert await ours.confirmer.vanished() == ()
+        with pytest.raises(ReorganisedError, match="dropped by a reorg"):
+            await wallet.confirm(tx_hash)
 
-        again = await ours.confirm(tx_hash)
+        wallet.node.mine()
+        assert (await wallet.confirm(tx_hash)).tx_hash == tx_hash
+
+
+async def test_transaction_moved_to_another_block_is_not_dropped(tmp_path):
+    async with account(FakeNode(), tmp_path) as wallet:
+        tx_hash = await wallet.submit()
+        wallet.node.mine()
+        first = await wallet.confirm(tx_hash)
+        wallet.node.drop()
+        await wallet.node.send(wallet.node.sent[0].raw)
+        wallet.node.mine(2)
+
+        assert await wallet.confirmer.vanished() == ()
+
+        again = await wallet.confirm(tx_hash)
     assert again.block.hash != first.block.hash

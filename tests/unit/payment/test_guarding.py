@@ -1,4 +1,4 @@
-"""Peers that hand their states to a watchtower, all on a chain in memory."""
+"""Peers that submit their states to a watchtower, on an in-memory chain."""
 
 from contextlib import asynccontextmanager
 
@@ -52,8 +52,8 @@ def towers(port):
     return {"watchtowers": (f"http://127.0.0.1:{port}",)}
 
 
-async def settles_by(world, pair, channel_id, nonce):
-    """Let the payer close by state 0 while the payee is away; the tower answers."""
+async def close_stale_and_settle(world, pair, channel_id, nonce):
+    """Close with state 0 while the payee is offline, await the challenge, and settle."""
     chain = pair.chains["payer"]
     await chain.start_close(channel_id, CosignedState.known(0, Minor(0)))
     await pair.eventually(lambda: world.on_chain(channel_id).nonce == nonce)
@@ -61,7 +61,7 @@ async def settles_by(world, pair, channel_id, nonce):
     await chain.settle(channel_id)
 
 
-async def test_a_payee_that_is_away_is_paid_by_what_its_tower_holds(world, port):
+async def test_watchtower_protects_offline_payee(world, port):
     async with tower(world, port), world.started(**towers(port)) as pair:
         channel_id = await pair.open(1000)
         for _ in range(3):
@@ -71,13 +71,15 @@ async def test_a_payee_that_is_away_is_paid_by_what_its_tower_holds(world, port)
             await pair.eventually(lambda: counts.submitted == 1)
             await pair.pay(channel_id, 100)
             await pair.eventually(lambda: counts.submitted == 2)
-        await settles_by(world, pair, channel_id, 4)
+        await close_stale_and_settle(world, pair, channel_id, 4)
 
     assert world.claimable("payee") == 400
     assert counts.refused == {}
 
 
-async def test_payments_go_on_without_the_tower_which_gets_all_of_it_later(world, port):
+async def test_payments_continue_while_watchtower_is_down_and_are_submitted_later(
+    world, port
+):
     async with world.started(**towers(port)) as pair:
         channel_id = await pair.open(1000)
         async with pair.watching("payee"):
@@ -89,12 +91,12 @@ async def test_payments_go_on_without_the_tower_which_gets_all_of_it_later(world
         async with pair.watching("payee"):
             (counts,) = pair.payee.handed_in
             await pair.eventually(lambda: counts.submitted)
-        await settles_by(world, pair, channel_id, 2)
+        await close_stale_and_settle(world, pair, channel_id, 2)
 
     assert world.claimable("payee") == 200
 
 
-async def test_what_protects_nobody_is_not_handed_on(world, port):
+async def test_unpaid_and_settled_channels_are_not_submitted(world, port):
     async with tower(world, port), world.started(**towers(port)) as pair:
         (counts,) = pair.payee.handed_in
         unpaid, settled = await pair.open(1000), None
@@ -117,16 +119,16 @@ async def test_what_protects_nobody_is_not_handed_on(world, port):
     ("urls", "problem"),
     [
         (["http://tower.example"], "use https"),
-        ([f"http://{NOBODY}"] * 2, "named twice"),
+        ([f"http://{NOBODY}"] * 2, "duplicate URL"),
         ([f"http://127.0.0.1:{port}" for port in range(1, 10)], "at most 8"),
     ],
 )
-def test_towers_that_cannot_be_used_are_named(tmp_path, urls, problem):
+def test_invalid_watchtower_urls_are_rejected(tmp_path, urls, problem):
     with pytest.raises(ConfigError, match=f"payment.watchtowers: .*{problem}"):
         PaymentConfig(data_dir=tmp_path, watchtowers=tuple(urls))
 
 
-async def test_without_a_tower_nothing_is_handed_on(world):
+async def test_nothing_is_submitted_without_watchtowers(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         async with pair.watching():

@@ -1,4 +1,4 @@
-"""The guide's example of the payment layer, as it stands there: each span once."""
+"""The guide's payment example, which must produce each span exactly once."""
 
 import pytest
 
@@ -17,7 +17,7 @@ payment.channel.open
   payment.signature.sign
   payment.chain.open_channel CLIENT
 """
-"""Both ends' signatures, in one process, and the payer's deposit."""
+"""Both parties' signatures (they share a process) and the payer's deposit."""
 
 
 @pytest.fixture
@@ -26,7 +26,7 @@ async def pair(tmp_path):
         yield pair
 
 
-async def guides_example(pair, deposit_a, deposit_b, ttl_s):
+async def guide_example(pair, deposit_a, deposit_b, ttl_s):
     tracer = PaymentTracer(pair.spans.provider)
     with tracer.trace_open_channel(PAYEE.peer_id) as span:
         try:
@@ -42,12 +42,12 @@ async def guides_example(pair, deposit_a, deposit_b, ttl_s):
 
 
 def named(pair, name):
-    (found,) = (span for span in pair.spans.spans if span.name == name)
-    return found
+    (match,) = (span for span in pair.spans.spans if span.name == name)
+    return match
 
 
-async def test_the_guides_example_yields_each_span_once(pair):
-    channel_id = await guides_example(pair, 10, 5, 24 * 3600)
+async def test_guide_example_records_each_span_once(pair):
+    channel_id = await guide_example(pair, 10, 5, 24 * 3600)
 
     assert_trace(pair.spans.spans, OPENED)
     attributes = named(pair, "payment.channel.open").attributes
@@ -55,23 +55,23 @@ async def test_the_guides_example_yields_each_span_once(pair):
     assert attributes[attr.PEER_ID] == PAYEE.peer_id
 
 
-async def test_the_guides_example_tells_of_a_refusal(pair):
-    assert await guides_example(pair, 10, 6, 24 * 3600) is None
+async def test_guide_example_records_rejection(pair):
+    assert await guide_example(pair, 10, 6, 24 * 3600) is None
 
     span = named(pair, "payment.channel.open")
     assert span.attributes["error.type"] == "payment"
 
 
-async def test_a_close_has_one_span_whoever_opens_it(pair):
+async def test_close_has_one_span_whether_or_not_caller_starts_it(pair):
     first = await pair.open(10)
     pair.spans.clear()
     tracer = PaymentTracer(pair.spans.provider)
     with tracer.trace_close_channel(first):
         await pair.payer.close(first)
-    by_hand = named(pair, "payment.channel.close").attributes
+    explicit = named(pair, "payment.channel.close").attributes
     second = await pair.open(10)
     pair.spans.clear()
     await pair.payer.close(second)
 
-    by_itself = named(pair, "payment.channel.close").attributes
-    assert {**by_hand, attr.CHANNEL_ID: second} == by_itself
+    implicit = named(pair, "payment.channel.close").attributes
+    assert {**explicit, attr.CHANNEL_ID: second} == implicit

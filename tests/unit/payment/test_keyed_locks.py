@@ -1,4 +1,4 @@
-"""Who holds a key, and who waits for it."""
+"""Ordering, cancellation and limits of `KeyedLocks`."""
 
 import pytest
 import trio
@@ -8,15 +8,15 @@ from zerostate.errors import PaymentError
 from zerostate.payment.queues import MAX_WAITING, KeyedLocks
 
 
-async def test_a_key_has_one_holder_at_a_time_in_the_order_of_asking():
+async def test_lock_is_exclusive_and_fifo():
     locks = KeyedLocks()
-    told = []
+    events = []
 
     async def hold(number):
         async with locks.hold("a"):
-            told.append(("in", number))
+            events.append(("in", number))
             await trio.testing.wait_all_tasks_blocked()
-            told.append(("out", number))
+            events.append(("out", number))
 
     async with trio.open_nursery() as nursery:
         async with locks.hold("a"):
@@ -24,15 +24,15 @@ async def test_a_key_has_one_holder_at_a_time_in_the_order_of_asking():
                 nursery.start_soon(hold, number)
                 await trio.testing.wait_all_tasks_blocked()
             async with locks.hold("b"):
-                told.append("another key is free")
-    assert told == [
+                events.append("another key is free")
+    assert events == [
         "another key is free",
-        *((way, number) for number in range(5) for way in ("in", "out")),
+        *((direction, number) for number in range(5) for direction in ("in", "out")),
     ]
-    assert locks._held == {}, "nothing is kept of what nobody holds"
+    assert locks._held == {}, "released keys must be removed"
 
 
-async def test_who_asks_while_it_is_handed_on_comes_after_those_who_wait():
+async def test_new_caller_cannot_overtake_waiter_during_handoff():
     locks = KeyedLocks()
     order = []
 
@@ -44,19 +44,19 @@ async def test_who_asks_while_it_is_handed_on_comes_after_those_who_wait():
         async with locks.hold("a"):
             nursery.start_soon(hold, 1)
             await trio.testing.wait_all_tasks_blocked()
-        # It is the first one's already, which has not run yet.
+        # The lock already belongs to the first waiter, which has not run yet.
         await hold(2)
     assert order == [1, 2]
 
 
-async def test_who_gives_up_leaves_the_line_and_the_next_gets_the_key():
+async def test_cancelled_waiter_is_skipped():
     locks = KeyedLocks()
-    got = []
+    acquired = []
 
     async def hold(number, scope):
         with scope:
             async with locks.hold("a"):
-                got.append(number)
+                acquired.append(number)
 
     scopes = [trio.CancelScope() for _ in range(3)]
     async with trio.open_nursery() as nursery:
@@ -66,13 +66,13 @@ async def test_who_gives_up_leaves_the_line_and_the_next_gets_the_key():
                 await trio.testing.wait_all_tasks_blocked()
             scopes[0].cancel()
             await trio.testing.wait_all_tasks_blocked()
-        # Handed to the second already: too late to take it away.
+        # The second waiter already owns the lock, so this cancellation is too late.
         scopes[1].cancel()
-    assert got == [1, 2]
+    assert acquired == [1, 2]
     assert locks._held == {}
 
 
-async def test_a_key_is_free_again_after_a_failure():
+async def test_lock_is_released_after_exception():
     locks = KeyedLocks()
     with pytest.raises(ValueError, match="inside"):
         async with locks.hold("a"):
@@ -81,7 +81,7 @@ async def test_a_key_is_free_again_after_a_failure():
         assert set(locks._held) == {"a"}
 
 
-async def test_no_more_than_so_many_wait_but_for_what_is_urgent():
+async def test_waiters_are_limited_unless_urgent():
     locks = KeyedLocks()
     urgent = []
 
@@ -94,7 +94,9 @@ async def test_no_more_than_so_many_wait_but_for_what_is_urgent():
             for _ in range(MAX_WAITING):
                 nursery.start_soon(lambda: wait(is_urgent=False))
             await trio.testing.wait_all_tasks_blocked()
-            with pytest.raises(PaymentError, match=f"{MAX_WAITING} operations wait"):
+            with pytest.raises(
+                PaymentError, match=f"too many operations .{MAX_WAITING}"
+            ):
                 await wait(is_urgent=False)
             nursery.start_soon(lambda: wait(is_urgent=True))
             await trio.testing.wait_all_tasks_blocked()

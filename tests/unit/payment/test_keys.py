@@ -1,4 +1,4 @@
-"""payment.keys.key_file: where the key lies, and what may become of it."""
+"""Creation, encryption, backup and restore of payment key files."""
 
 import os
 import stat
@@ -38,7 +38,7 @@ def put_sealed(data_dir, key, passphrase=PASSPHRASE, name=KEYSTORE_FILE):
 
 
 def content_of(folder):
-    """Return what lies in a folder, by name."""
+    """Return the contents of a folder's files, by name."""
     return {path.name: path.read_bytes() for path in folder.iterdir()}
 
 
@@ -46,14 +46,14 @@ def mode_of(path):
     return stat.S_IMODE(path.stat().st_mode)
 
 
-def test_without_a_passphrase_a_plain_key_is_made_once(data_dir):
+def test_plain_key_is_created_once_without_passphrase(data_dir):
     key = key_of(data_dir, None)
     assert key_of(data_dir, None).address == key.address
     assert list(content_of(data_dir)) == [KEY_FILE]
     assert mode_of(data_dir / KEY_FILE) == 0o600
 
 
-def test_with_a_passphrase_an_encrypted_key_is_made_once(data_dir):
+def test_encrypted_key_is_created_once_with_passphrase(data_dir):
     key = key_of(data_dir, PASSPHRASE)
     assert key_of(data_dir, PASSPHRASE).address == key.address
     assert list(content_of(data_dir)) == [KEYSTORE_FILE]
@@ -61,17 +61,17 @@ def test_with_a_passphrase_an_encrypted_key_is_made_once(data_dir):
     assert key.secret.hex() not in (data_dir / KEYSTORE_FILE).read_text()
 
 
-def test_an_encrypted_key_is_not_opened_without_a_passphrase(data_dir):
+def test_encrypted_key_requires_correct_passphrase(data_dir):
     put_sealed(data_dir, EthKey.generate())
     before = content_of(data_dir)
     with pytest.raises(ConfigError, match="payment_passphrase_file"):
         key_of(data_dir, None)
-    with pytest.raises(ConfigError, match="the passphrase of the other is wrong"):
+    with pytest.raises(ConfigError, match="wrong passphrase .from the other"):
         key_of(data_dir, OTHER)
     assert content_of(data_dir) == before
 
 
-def test_a_plain_key_is_not_taken_for_an_encrypted_one(data_dir):
+def test_plain_key_is_rejected_when_passphrase_is_set(data_dir):
     key_of(data_dir, None)
     before = content_of(data_dir)
     with pytest.raises(ConfigError, match="run: zerostate key encrypt"):
@@ -79,7 +79,7 @@ def test_a_plain_key_is_not_taken_for_an_encrypted_one(data_dir):
     assert content_of(data_dir) == before
 
 
-def test_two_keys_are_one_too_many(data_dir):
+def test_both_key_files_present_is_an_error(data_dir):
     key_of(data_dir, None)
     put_sealed(data_dir, EthKey.generate())
     before = content_of(data_dir)
@@ -90,10 +90,10 @@ def test_two_keys_are_one_too_many(data_dir):
 
 
 @pytest.mark.parametrize("name", [KEY_FILE, KEYSTORE_FILE])
-def test_a_key_file_is_not_a_link(data_dir, tmp_path, name):
-    away = tmp_path / "away"
-    load_or_create_key(away)
-    (data_dir / name).symlink_to(away)
+def test_symlinked_key_file_is_rejected(data_dir, tmp_path, name):
+    target = tmp_path / "away"
+    load_or_create_key(target)
+    (data_dir / name).symlink_to(target)
     passphrase = PASSPHRASE if name == KEYSTORE_FILE else None
     with pytest.raises(ConfigError, match="is a link"):
         key_of(data_dir, passphrase)
@@ -101,86 +101,86 @@ def test_a_key_file_is_not_a_link(data_dir, tmp_path, name):
         look_at_key(data_dir)
 
 
-def test_a_link_to_nothing_is_not_filled(data_dir, tmp_path):
+def test_dangling_symlink_is_not_written_through(data_dir, tmp_path):
     (data_dir / KEY_FILE).symlink_to(tmp_path / "nothing")
     with pytest.raises(ConfigError, match="is a link"):
         key_of(data_dir, None)
     assert not (tmp_path / "nothing").exists()
 
 
-def test_an_encrypted_key_that_others_can_reach_is_refused(data_dir):
+def test_world_readable_keystore_is_rejected(data_dir):
     put_sealed(data_dir, EthKey.generate()).chmod(0o644)
     with pytest.raises(ConfigError, match="mode 0644"):
         key_of(data_dir, PASSPHRASE)
 
 
-def test_a_pipe_is_no_key_file(data_dir):
+def test_fifo_key_file_is_rejected(data_dir):
     os.mkfifo(data_dir / KEY_FILE, 0o600)
     with pytest.raises(ConfigError, match="not a regular file"):
         key_of(data_dir, None)
 
 
-def test_a_look_needs_no_passphrase(data_dir):
+def test_key_info_needs_no_passphrase(data_dir):
     with pytest.raises(ConfigError, match="has neither"):
         look_at_key(data_dir)
     key = key_of(data_dir, None)
-    facts = look_at_key(data_dir)
-    assert (facts.address, facts.is_encrypted) == (key.address, False)
+    info = look_at_key(data_dir)
+    assert (info.address, info.is_encrypted) == (key.address, False)
     (data_dir / KEY_FILE).unlink()
     put_sealed(data_dir, key)
-    facts = look_at_key(data_dir)
-    assert (facts.address, facts.is_encrypted) == (key.address, True)
+    info = look_at_key(data_dir)
+    assert (info.address, info.is_encrypted) == (key.address, True)
 
 
-def test_encrypting_leaves_the_encrypted_key_only(data_dir):
+def test_encrypt_key_removes_plain_key(data_dir):
     key = key_of(data_dir, None)
-    facts = encrypt_key(data_dir, PASSPHRASE)
-    assert (facts.address, facts.path.name) == (key.address, KEYSTORE_FILE)
+    info = encrypt_key(data_dir, PASSPHRASE)
+    assert (info.address, info.path.name) == (key.address, KEYSTORE_FILE)
     assert list(content_of(data_dir)) == [KEYSTORE_FILE]
     assert key_of(data_dir, PASSPHRASE).secret == key.secret
 
 
-def test_encrypting_again_ends_what_a_crash_left_half_done(data_dir):
+def test_encrypt_key_resumes_after_crash(data_dir):
     key = key_of(data_dir, None)
     put_sealed(data_dir, key)
     encrypt_key(data_dir, PASSPHRASE)
     assert list(content_of(data_dir)) == [KEYSTORE_FILE]
-    with pytest.raises(ConfigError, match="is encrypted already"):
+    with pytest.raises(ConfigError, match="is already encrypted"):
         encrypt_key(data_dir, PASSPHRASE)
 
 
 @pytest.mark.parametrize(
-    ("sealed_with", "says"),
-    [(PASSPHRASE, "holds the key of 0x"), (OTHER, "is wrong")],
+    ("sealed_with", "message"),
+    [(PASSPHRASE, "holds the key of 0x"), (OTHER, "wrong passphrase")],
 )
-def test_a_plain_key_stays_until_the_same_one_is_known_to_open(
-    data_dir, sealed_with, says
+def test_encrypt_key_preserves_plain_key_on_keystore_mismatch(
+    data_dir, sealed_with, message
 ):
     key_of(data_dir, None)
     put_sealed(data_dir, EthKey.generate(), sealed_with)
     before = content_of(data_dir)
-    with pytest.raises(ConfigError, match=says):
+    with pytest.raises(ConfigError, match=message):
         encrypt_key(data_dir, PASSPHRASE)
     assert content_of(data_dir) == before
 
 
-def test_a_weak_passphrase_encrypts_nothing(data_dir, tmp_path):
+def test_short_passphrase_is_rejected_without_changes(data_dir, tmp_path):
     key_of(data_dir, None)
     before = content_of(data_dir)
     weak = Passphrase(b"1234567", "the test")
-    with pytest.raises(ConfigError, match="easy to guess"):
+    with pytest.raises(ConfigError, match="at least 8 characters"):
         encrypt_key(data_dir, weak)
-    with pytest.raises(ConfigError, match="easy to guess"):
+    with pytest.raises(ConfigError, match="at least 8 characters"):
         back_up_key(data_dir, tmp_path / "backup", weak)
     assert content_of(data_dir) == before
     assert not (tmp_path / "backup").exists()
 
 
-def test_a_backup_of_a_plain_key_is_encrypted_and_can_be_put_back(data_dir, tmp_path):
+def test_backup_of_plain_key_is_encrypted_and_restorable(data_dir, tmp_path):
     key = key_of(data_dir, None)
     backup = tmp_path / "backup.json"
-    facts = back_up_key(data_dir, backup, PASSPHRASE)
-    assert (facts.address, facts.is_encrypted) == (key.address, True)
+    info = back_up_key(data_dir, backup, PASSPHRASE)
+    assert (info.address, info.is_encrypted) == (key.address, True)
     assert mode_of(backup) == 0o600
     assert key.secret.hex() not in backup.read_text()
 
@@ -192,10 +192,10 @@ def test_a_backup_of_a_plain_key_is_encrypted_and_can_be_put_back(data_dir, tmp_
     assert backup.exists()
 
 
-def test_a_backup_of_an_encrypted_key_needs_its_passphrase(data_dir, tmp_path):
+def test_backup_of_encrypted_key_requires_passphrase(data_dir, tmp_path):
     put_sealed(data_dir, EthKey.generate())
     backup = tmp_path / "backup.json"
-    with pytest.raises(ConfigError, match="is wrong"):
+    with pytest.raises(ConfigError, match="wrong passphrase"):
         back_up_key(data_dir, backup, OTHER)
     assert not backup.exists()
     back_up_key(data_dir, backup, PASSPHRASE)
@@ -203,7 +203,7 @@ def test_a_backup_of_an_encrypted_key_needs_its_passphrase(data_dir, tmp_path):
 
 
 @pytest.mark.parametrize("kind", ["file", "link", "link to nothing"])
-def test_a_backup_overwrites_nothing(data_dir, tmp_path, kind):
+def test_backup_does_not_overwrite_target(data_dir, tmp_path, kind):
     put_sealed(data_dir, EthKey.generate())
     backup, other = tmp_path / "backup.json", tmp_path / "other"
     if kind == "file":
@@ -212,33 +212,33 @@ def test_a_backup_overwrites_nothing(data_dir, tmp_path, kind):
         backup.symlink_to(other)
     if kind == "link":
         other.write_text("precious")
-    with pytest.raises(ConfigError, match="is not overwritten"):
+    with pytest.raises(ConfigError, match="will not be overwritten"):
         back_up_key(data_dir, backup, PASSPHRASE)
     assert kind == "link to nothing" or backup.read_text() == "precious"
     assert kind != "link to nothing" or not other.exists()
     assert not list(tmp_path.glob(".*"))
 
 
-def test_a_backup_that_cannot_be_written_is_named(data_dir, tmp_path):
+def test_unwritable_backup_target_is_reported(data_dir, tmp_path):
     put_sealed(data_dir, EthKey.generate())
     with pytest.raises(ConfigError, match="cannot be written: No such file"):
         back_up_key(data_dir, tmp_path / "none" / "backup", PASSPHRASE)
 
 
 @pytest.mark.parametrize("is_encrypted", [True, False])
-def test_a_peer_keeps_the_key_that_it_has(data_dir, tmp_path, is_encrypted):
+def test_restore_does_not_replace_existing_key(data_dir, tmp_path, is_encrypted):
     backup = put_sealed(tmp_path, EthKey.generate(), name="backup.json")
     if is_encrypted:
         put_sealed(data_dir, EthKey.generate())
     else:
         key_of(data_dir, None)
     before = content_of(data_dir)
-    with pytest.raises(ConfigError, match="this peer has a key already"):
+    with pytest.raises(ConfigError, match="this peer already has a key"):
         restore_key(backup, data_dir, PASSPHRASE)
     assert content_of(data_dir) == before
 
 
-def test_the_same_key_is_restored_once(data_dir, tmp_path):
+def test_restore_is_idempotent(data_dir, tmp_path):
     key = EthKey.generate()
     backup = put_sealed(tmp_path, key, name="backup.json")
     restore_key(backup, data_dir, PASSPHRASE)
@@ -248,7 +248,7 @@ def test_the_same_key_is_restored_once(data_dir, tmp_path):
 
 
 @pytest.mark.parametrize("content", [None, b"", b"junk", b'{"version": 3}'])
-def test_what_is_no_backup_changes_nothing(data_dir, tmp_path, content):
+def test_restore_from_invalid_backup_changes_nothing(data_dir, tmp_path, content):
     backup = tmp_path / "backup.json"
     if content is not None:
         backup.write_bytes(content)
@@ -257,8 +257,8 @@ def test_what_is_no_backup_changes_nothing(data_dir, tmp_path, content):
     assert content_of(data_dir) == {}
 
 
-def test_a_wrong_passphrase_restores_nothing(data_dir, tmp_path):
+def test_restore_with_wrong_passphrase_changes_nothing(data_dir, tmp_path):
     backup = put_sealed(tmp_path, EthKey.generate(), name="backup.json")
-    with pytest.raises(ConfigError, match="is wrong"):
+    with pytest.raises(ConfigError, match="wrong passphrase"):
         restore_key(backup, data_dir, OTHER)
     assert content_of(data_dir) == {}

@@ -1,4 +1,4 @@
-"""payment.keys.keystore: what others write is read here, and the other way round."""
+"""Keystore encryption, validation and interoperability."""
 
 import json
 
@@ -83,18 +83,18 @@ def opened(content, passphrase=PASSPHRASE):
     return open_key(content, passphrase, name="key.json")
 
 
-def test_what_was_sealed_opens_again():
+def test_seal_and_open_round_trip():
     assert opened(SEALED).secret == KEY.secret
     assert claimed_address(SEALED, name="key.json") == KEY.address
 
 
-def test_the_key_is_nowhere_in_its_keystore():
+def test_keystore_does_not_contain_secret():
     assert KEY.secret.hex() not in SEALED.decode()
     assert KEY.secret not in SEALED
 
 
-def test_two_keystores_of_one_key_have_nothing_in_common():
-    first, second = (json.loads(one)["crypto"] for one in (SEALED, _again()))
+def test_each_keystore_uses_fresh_salt_and_iv():
+    first, second = (json.loads(content)["crypto"] for content in (SEALED, _again()))
     for field in ("ciphertext", "mac", "cipherparams"):
         assert first[field] != second[field]
     assert first["kdfparams"]["salt"] != second["kdfparams"]["salt"]
@@ -106,19 +106,19 @@ def _again():
 
 @pytest.fixture
 def eth_keyfile():
-    """Load it for the tests that ask it, and for no others: that takes a second."""
+    """Import eth_keyfile lazily, because that takes a second."""
     import eth_keyfile
 
     return eth_keyfile
 
 
-def test_eth_keyfile_opens_what_we_seal(eth_keyfile):
+def test_eth_keyfile_decrypts_our_keystore(eth_keyfile):
     secret = eth_keyfile.decode_keyfile_json(json.loads(SEALED), PASSPHRASE.secret)
     assert secret == KEY.secret
 
 
 @pytest.mark.parametrize(("kdf", "cost"), [("scrypt", 1024), ("pbkdf2", 1000)])
-def test_we_open_what_eth_keyfile_seals(eth_keyfile, kdf, cost):
+def test_open_key_decrypts_eth_keyfile_keystore(eth_keyfile, kdf, cost):
     document = eth_keyfile.create_keyfile_json(
         KEY.secret, PASSPHRASE.secret, kdf=kdf, iterations=cost
     )
@@ -126,32 +126,32 @@ def test_we_open_what_eth_keyfile_seals(eth_keyfile, kdf, cost):
 
 
 @pytest.mark.parametrize("kdf", sorted(VECTORS))
-def test_the_vectors_of_the_definition_open(kdf):
+def test_specification_vectors_decrypt(kdf):
     passphrase = Passphrase(b"testpassword", "the definition")
     key = opened(json.dumps(VECTORS[kdf]).encode(), passphrase)
     assert key.secret.hex() == VECTOR_SECRET
 
 
-def test_names_in_capitals_are_the_same():
+def test_field_names_are_case_insensitive():
     document = json.loads(SEALED)
     document["Crypto"] = document.pop("crypto")
     assert opened(json.dumps(document).encode()).address == KEY.address
 
 
-def test_another_passphrase_does_not_open_and_is_not_told():
+def test_wrong_passphrase_error_does_not_leak_it():
     other = Passphrase(b"Correct horse", "secret.txt")
     with pytest.raises(ConfigError) as caught:
         opened(SEALED, other)
-    assert str(caught.value) == "key.json: the passphrase of secret.txt is wrong"
+    assert str(caught.value) == "key.json: wrong passphrase (from secret.txt)"
 
 
-def test_nothing_is_sealed_with_a_passphrase_that_is_soon_guessed():
-    with pytest.raises(ConfigError, match="fewer than 8 characters"):
+def test_seal_key_rejects_short_passphrase():
+    with pytest.raises(ConfigError, match="at least 8 characters"):
         seal_key(KEY, Passphrase("ümläuts".encode(), "the test"), scrypt_n=CHEAP_N)
 
 
 @pytest.mark.parametrize(
-    ("content", "says"),
+    ("content", "message"),
     [
         (b"", "not JSON"),
         (b"[" * 5000, "not JSON"),
@@ -160,48 +160,48 @@ def test_nothing_is_sealed_with_a_passphrase_that_is_soon_guessed():
         (b'{"version": 4}', "version 3"),
         (b'{"version": 3}', "no crypto"),
         (b" " * (MAX_KEYSTORE_BYTES + 1), "longer than"),
-        (changed(kdf="argon2"), "neither scrypt nor pbkdf2"),
+        (changed(kdf="argon2"), "must be scrypt or pbkdf2"),
         (changed(cipher="aes-256-gcm"), "cipher"),
         (changed(kdfparams={}), "salt"),
         (changed(salt=""), "salt"),
         (changed(salt="00" * 257), "salt"),
         (changed(salt=7), "salt"),
         (changed(dklen=64), "dklen"),
-        (changed(n="1024"), "n: not a number"),
-        (changed(n=True), "n: not a number"),
-        (changed(n=0), "n: 0 is not within"),
-        (changed(n=1000), "not scrypt's"),
-        (changed(n=MAX_SCRYPT_BYTES), "take more than"),
-        (changed(n=1 << 20), "take more than"),
-        (changed(n=1 << 18, p=5), "take more than"),
-        (changed(p=10**9), "p: 1000000000 is not within"),
-        (changed(ciphertext="00" * 31), "ciphertext: not 32 bytes"),
-        (changed(ciphertext="zz" * 32), "ciphertext: not 32 bytes"),
-        (changed(ciphertext="00" * 32), "the passphrase of the test is wrong"),
-        (changed(mac="00" * 32), "the passphrase of the test is wrong"),
-        (changed(mac=None), "mac: not 32 bytes"),
-        (changed(iv="00" * 15), "iv: not 16 bytes"),
+        (changed(n="1024"), "n: must be an integer"),
+        (changed(n=True), "n: must be an integer"),
+        (changed(n=0), "n: must be between .* got 0"),
+        (changed(n=1000), "invalid scrypt parameters"),
+        (changed(n=MAX_SCRYPT_BYTES), "exceed the limit"),
+        (changed(n=1 << 20), "exceed the limit"),
+        (changed(n=1 << 18, p=5), "exceed the limit"),
+        (changed(p=10**9), "p: must be between .* got 1000000000"),
+        (changed(ciphertext="00" * 31), "ciphertext: must be 32 hex"),
+        (changed(ciphertext="zz" * 32), "ciphertext: must be 32 hex"),
+        (changed(ciphertext="00" * 32), "wrong passphrase .from the test"),
+        (changed(mac="00" * 32), "wrong passphrase .from the test"),
+        (changed(mac=None), "mac: must be 32 hex"),
+        (changed(iv="00" * 15), "iv: must be 16 hex"),
     ],
 )
-def test_what_cannot_be_used_is_refused_with_the_reason(content, says):
-    with pytest.raises(ConfigError, match=says):
+def test_invalid_keystore_is_rejected_with_reason(content, message):
+    with pytest.raises(ConfigError, match=message):
         opened(content)
 
 
-def test_pbkdf2_is_bounded_too():
+def test_pbkdf2_rounds_are_limited():
     document = json.loads(json.dumps(VECTORS["pbkdf2"]))
     document["crypto"]["kdfparams"]["c"] = 10**12
-    with pytest.raises(ConfigError, match="c: 1000000000000 is not within"):
+    with pytest.raises(ConfigError, match="c: must be between .* got 1000000000000"):
         opened(json.dumps(document).encode())
 
 
-def test_a_changed_iv_does_not_give_another_key_in_silence():
-    with pytest.raises(ConfigError, match="names another"):
+def test_tampered_iv_is_detected_by_address_mismatch():
+    with pytest.raises(ConfigError, match="address field differs"):
         opened(changed(iv="00" * 16))
 
 
 @pytest.mark.parametrize("address", [None, 7, "", "zz" * 20])
-def test_a_keystore_need_not_name_its_address(address):
+def test_claimed_address_rejects_invalid_address_field(address):
     content = json.dumps(json.loads(SEALED) | {"address": address}).encode()
-    with pytest.raises(ConfigError, match="does not name its address"):
+    with pytest.raises(ConfigError, match="address field is missing or invalid"):
         claimed_address(content, name="key.json")

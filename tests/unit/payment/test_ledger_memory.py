@@ -1,4 +1,4 @@
-"""Channels in memory: never ahead of the disk, never behind it, never too many."""
+"""Consistency and size of the ledger's channel cache."""
 
 import pytest
 import trio
@@ -34,7 +34,7 @@ async def freeze(manager, channel_id):
     await manager._ledger.store.write(settle)
 
 
-async def test_a_payment_reads_neither_channel_nor_payment_from_the_disk(tmp_path):
+async def test_payment_needs_no_disk_reads(tmp_path):
     async with open_pair(tmp_path) as pair:
         channel_id = await pair.payer.open_channel(PAYEE.peer_id, Minor(1000))
         statements = []
@@ -47,56 +47,56 @@ async def test_a_payment_reads_neither_channel_nor_payment_from_the_disk(tmp_pat
     assert sum(line == "COMMIT" for line in statements) == 3
 
 
-async def test_what_is_in_memory_is_what_is_on_the_disk(tmp_path):
+async def test_cached_state_equals_stored_state(tmp_path):
     async with open_pair(tmp_path) as pair:
         channel_id = await pair.payer.open_channel(PAYEE.peer_id, Minor(1000))
         for _ in range(3):
             await pay(pair, channel_id)
         for manager, role in ((pair.payer, Role.PAYER), (pair.payee, Role.PAYEE)):
-            kept = await manager._ledger.load(channel_id, role)
-            assert kept == await on_disk(manager, channel_id)
-            assert kept.nonce == 3
+            cached = await manager._ledger.load(channel_id, role)
+            assert cached == await on_disk(manager, channel_id)
+            assert cached.nonce == 3
 
 
-async def test_a_state_that_could_not_be_saved_is_not_in_memory(tmp_path):
+async def test_failed_write_is_not_cached(tmp_path):
     async with open_pair(tmp_path) as pair:
         channel_id = await pair.payer.open_channel(PAYEE.peer_id, Minor(1000))
         await pay(pair, channel_id)
         await freeze(pair.payer, channel_id)
         with pytest.raises(ChannelFrozenError):
             await pay(pair, channel_id)
-        kept = await pair.payer._ledger.load(channel_id, Role.PAYER)
-        assert kept == await on_disk(pair.payer, channel_id)
-        assert (kept.nonce, kept.proposed) == (1, None)
+        cached = await pair.payer._ledger.load(channel_id, Role.PAYER)
+        assert cached == await on_disk(pair.payer, channel_id)
+        assert (cached.nonce, cached.proposed) == (1, None)
         assert pair.network.sent[-1][0] == "payment_update"
         assert len(pair.network.sent) == 2, "the opening and the first payment"
 
 
-async def test_who_looks_on_while_a_state_is_saved_leaves_no_old_one(tmp_path):
+async def test_concurrent_read_does_not_cache_stale_state(tmp_path):
     async with open_pair(tmp_path) as pair:
         channel_id = await pair.payer.open_channel(PAYEE.peer_id, Minor(1000))
         ledger = pair.payer._ledger
-        looked = []
+        nonces = []
 
-        async def look():
-            looked.append((await ledger.load(channel_id, Role.PAYER)).nonce)
+        async def load():
+            nonces.append((await ledger.load(channel_id, Role.PAYER)).nonce)
 
-        async def look_on():
+        async def start_readers():
             ledger.forget(channel_id)
             for _ in range(5):
-                nursery.start_soon(look)
+                nursery.start_soon(load)
 
-        pair.network.before = pair.network.after = look_on
+        pair.network.before = pair.network.after = start_readers
         async with trio.open_nursery() as nursery:
             for _ in range(5):
                 await pay(pair, channel_id)
-        assert len(looked) == 50
-        kept = await ledger.load(channel_id, Role.PAYER)
-        assert kept == await on_disk(pair.payer, channel_id)
-        assert kept.nonce == 5
+        assert len(nonces) == 50
+        cached = await ledger.load(channel_id, Role.PAYER)
+        assert cached == await on_disk(pair.payer, channel_id)
+        assert cached.nonce == 5
 
 
-async def test_channels_in_memory_are_bounded_and_others_are_read(tmp_path):
+async def test_cache_is_limited_and_misses_read_from_disk(tmp_path):
     async with open_pair(tmp_path) as pair:
         opened = [
             await pair.payer.open_channel(
@@ -112,7 +112,7 @@ async def test_channels_in_memory_are_bounded_and_others_are_read(tmp_path):
             assert len(ledger._cache) <= 2
 
 
-async def test_a_channel_of_another_role_or_peer_is_not_found_in_memory_either(
+async def test_cached_load_checks_role_and_peer(
     tmp_path,
 ):
     async with open_pair(tmp_path) as pair:

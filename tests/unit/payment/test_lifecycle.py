@@ -1,4 +1,4 @@
-"""What any order of changes leaves of a channel's life."""
+"""Channel lifecycle transitions."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -41,7 +41,7 @@ changes = st.one_of(
 
 
 @given(st.lists(changes, max_size=12))
-def test_a_life_goes_forwards_only(history):
+def test_advance_is_monotonic_and_idempotent(history):
     life = Life(Phase.OPENING, window_s=60, expires_unix_s=100)
     for change in history:
         after = advance(life, change)
@@ -53,19 +53,21 @@ def test_a_life_goes_forwards_only(history):
         life = after
 
 
-def test_a_withdrawal_counts_when_both_have_signed_it():
-    part = Withdrawal(nonce=3, net=10, total_payer=4, total_payee=5)
+def test_withdrawal_is_deducted_once_cosigned():
+    withdrawal = Withdrawal(nonce=3, net=10, total_payer=4, total_payee=5)
     life = Life(Phase.OPEN, window_s=60, expires_unix_s=100)
 
-    asked = advance(life, SignPending(SignedWithdrawal(part, b"a")))
-    assert (asked.withdrawn_payer, asked.takes_payments) == (0, False)
-    signed = advance(asked, CounterSignPending(SignedWithdrawal(part, b"a", b"b")))
+    proposed = advance(life, SignPending(SignedWithdrawal(withdrawal, b"a")))
+    assert (proposed.withdrawn_payer, proposed.takes_payments) == (0, False)
+    signed = advance(
+        proposed, CounterSignPending(SignedWithdrawal(withdrawal, b"a", b"b"))
+    )
     assert (signed.withdrawn_payer, signed.withdrawn_payee) == (4, 5)
     assert signed.takes_payments
-    assert advance(signed, Withdraw(3, part)).pending is None
+    assert advance(signed, Withdraw(3, withdrawal)).pending is None
 
 
-def test_the_end_of_a_window_is_not_the_time_to_send():
+def test_window_end_is_independent_of_send_time():
     life = Life(Phase.OPEN, window_s=60, expires_unix_s=100)
     final = SignedFinal(FinalState(2, 10), b"a", b"b")
 

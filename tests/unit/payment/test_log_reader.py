@@ -1,4 +1,4 @@
-"""Reading events from nodes that give those of few blocks at once."""
+"""`LogReader` against nodes that limit the block range of log queries."""
 
 import pytest
 
@@ -7,19 +7,19 @@ from zerostate.payment.chain.node import MAX_BLOCKS, PAGE_REQUESTS, LogReader
 
 
 class Node:
-    """Has one event in each block, and tells of `limit` blocks at once."""
+    """A node with one event per block and a maximum range of `limit` blocks."""
 
     def __init__(self, limit, refuses_every=10**9):
         self.limit = limit
         self.refuses_every = refuses_every
-        self.asked = []
+        self.ranges = []
         self.fails = None
 
     async def logs(self, _contract, first, last):
-        self.asked.append(last - first + 1)
+        self.ranges.append(last - first + 1)
         if self.fails is not None:
             raise self.fails
-        if len(self.asked) % self.refuses_every == 0:
+        if len(self.ranges) % self.refuses_every == 0:
             raise ChainError("internal error")
         if last - first + 1 > self.limit:
             raise ChainError("block range is too large")
@@ -31,39 +31,37 @@ async def read(reader, first, last):
 
 
 @pytest.mark.parametrize("limit", [1, 2, 5, 50, 800, 1000])
-async def test_every_block_is_read_once_whatever_the_node_gives_at_once(
-    limit, autojump_clock
-):
+async def test_every_block_is_read_once_under_any_range_limit(limit, autojump_clock):
     node = Node(limit)
     reader = LogReader(node)
 
     assert await read(reader, 7, 5006) == list(range(7, 5007))
-    # What is refused on the way is little beside what has to be asked.
-    assert len(node.asked) <= 1.2 * 5000 / limit + 40
+    # Rejected requests add little overhead to the minimum.
+    assert len(node.ranges) <= 1.2 * 5000 / limit + 40
 
 
 @pytest.mark.parametrize("limit", [1, 5, 50, 1000])
-async def test_refusals_for_the_moment_do_not_count_as_limits(limit, autojump_clock):
+async def test_transient_errors_do_not_shrink_range(limit, autojump_clock):
     node = Node(limit, refuses_every=3)
     reader = LogReader(node)
 
     assert await read(reader, 0, 4999) == list(range(5000))
-    assert len(node.asked) <= 2 * 5000 / limit + 40
+    assert len(node.ranges) <= 2 * 5000 / limit + 40
 
 
-async def test_what_worked_is_remembered(autojump_clock):
+async def test_working_range_is_reused(autojump_clock):
     node = Node(5)
     reader = LogReader(node)
     await read(reader, 0, 99)
-    node.asked.clear()
+    node.ranges.clear()
 
     await read(reader, 100, 199)
 
-    assert set(node.asked) == {5}
+    assert set(node.ranges) == {5}
     assert reader.page_blocks == PAGE_REQUESTS * 5
 
 
-async def test_a_limit_that_was_lifted_is_found_out(autojump_clock):
+async def test_range_grows_after_limit_is_lifted(autojump_clock):
     node = Node(5)
     reader = LogReader(node)
     await read(reader, 0, 99)
@@ -71,18 +69,18 @@ async def test_a_limit_that_was_lifted_is_found_out(autojump_clock):
 
     await read(reader, 0, 100_000)
 
-    assert max(node.asked) > 0.9 * MAX_BLOCKS
+    assert max(node.ranges) > 0.9 * MAX_BLOCKS
 
 
-async def test_a_single_block_that_is_refused_is_an_error(autojump_clock):
+async def test_rejected_single_block_query_raises(autojump_clock):
     node = Node(0)
     with pytest.raises(ChainError, match="too large"):
         await read(LogReader(node), 0, 99)
 
-    assert node.asked[-3:] == [3, 1, 1]
+    assert node.ranges[-3:] == [3, 1, 1]
 
 
-async def test_after_a_question_without_an_answer_a_shorter_one_is_put():
+async def test_range_is_halved_after_timeout():
     node = Node(1000)
     reader = LogReader(node)
     node.fails = ChainUnreachableError("timed out")
@@ -92,5 +90,5 @@ async def test_after_a_question_without_an_answer_a_shorter_one_is_put():
     node.fails = None
 
     assert await read(reader, 0, 999) == list(range(1000))
-    assert node.asked[:4] == [1000, 500, 250, 125]
+    assert node.ranges[:4] == [1000, 500, 250, 125]
     assert reader.page_blocks == MAX_BLOCKS

@@ -1,10 +1,10 @@
-"""The chain in memory does what the contract does on real chains."""
+"""The in-memory chain must pass the same tests as the real chains."""
 
 from dataclasses import dataclass
 
 import pytest
 
-# Their tests are collected here too; the fixtures below give them the one in memory.
+# The imported tests are collected here too, and use the in-memory fixtures below.
 from integration.payment.test_channel_dropped import *  # noqa: F403  # all of them
 from integration.payment.test_channel_on_chain import *  # noqa: F403  # all of them
 from kit.payment.chain_world import Party, World
@@ -14,8 +14,8 @@ from zerostate.evidence.ethereum import EthKey
 
 
 @dataclass
-class Travels:
-    """What a `World` wants of a backend."""
+class MemoryBackend:
+    """The subset of `Backend` that `World` needs."""
 
     blocks: Blocks
 
@@ -31,7 +31,7 @@ def world():
         key = EthKey.generate()
         blocks.fund(key.address, 10**18)
         parties.append(Party(key, MemoryChain(blocks, key.address)))
-    return World(Travels(blocks), *parties)
+    return World(MemoryBackend(blocks), *parties)
 
 
 @pytest.fixture
@@ -42,7 +42,7 @@ def drop(world):
     return drop
 
 
-async def test_a_dropped_block_takes_its_transactions_to_a_later_one(world):
+async def test_reorg_moves_transactions_to_later_block(world):
     terms = await world.open(payees=0)
     chain = world.payer.chain
     seen = (await chain.head()).block
@@ -55,7 +55,7 @@ async def test_a_dropped_block_takes_its_transactions_to_a_later_one(world):
     assert await chain.vanished() == ()
 
 
-async def test_a_forgotten_transaction_is_sent_again(world):
+async def test_evicted_transaction_is_resent(world):
     terms = await world.open(payees=0)
     chain = world.payer.chain
 

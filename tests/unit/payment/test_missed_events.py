@@ -1,4 +1,4 @@
-"""Closes by old states that no event tells of, or tells of in time."""
+"""Stale closes whose events are missing or late."""
 
 import pytest
 
@@ -12,12 +12,12 @@ from zerostate.payment.watchtower.watcher import BEHIND_PAUSES_S, OPEN_PER_TURN
 
 
 def without_events(chain):
-    """A node that is behind, or one of several that is."""
+    """Simulate a lagging node."""
     chain.has_events = False
 
 
 def with_refused_events(chain):
-    """A provider that gives no events at all."""
+    """Simulate a provider that rejects all log queries."""
 
     def refuse(name):
         if name == "events":
@@ -27,7 +27,7 @@ def with_refused_events(chain):
 
 
 def with_events_too_late(chain):
-    """A chain that grows faster than its events can be read."""
+    """Simulate a chain that grows faster than its events can be read."""
     chain.page_blocks = 1
     chain.blocks.pass_time(1)
 
@@ -42,7 +42,7 @@ FAULTS = [without_events, with_refused_events, with_events_too_late]
 
 
 @pytest.mark.parametrize("fault", FAULTS)
-async def test_a_peer_answers_and_is_paid_all_the_same(tmp_path, fault):
+async def test_peer_challenges_stale_close_without_events(tmp_path, fault):
     world = MemoryWorld(tmp_path)
     async with world.started() as pair:
         channel_id = await pair.open(1000)
@@ -60,48 +60,48 @@ async def test_a_peer_answers_and_is_paid_all_the_same(tmp_path, fault):
 
 
 @pytest.mark.parametrize("fault", FAULTS)
-async def test_a_tower_answers_all_the_same(tmp_path, fault):
+async def test_watchtower_challenges_stale_close_without_events(tmp_path, fault):
     ground = Ground()
     terms = await ground.open()
-    async with tower(ground, tmp_path) as ours:
-        await ours.take(SIGNERS.state(terms, 7))
-        await until(lambda: ours.watcher.counts.followed_block)
+    async with tower(ground, tmp_path) as watchtower:
+        await watchtower.take(SIGNERS.state(terms, 7))
+        await until(lambda: watchtower.watcher.counts.followed_block)
     await ground.close(terms, 1)
     fault(ground.tower)
     async with tower(ground, tmp_path):
         await until(lambda: ground.answers == [7])
 
 
-async def test_a_tower_looks_at_each_of_many_channels_once(tmp_path):
+async def test_watchtower_inspects_each_channel_once_at_startup(tmp_path):
     ground = Ground()
     terms = [await ground.open() for _ in range(2 * OPEN_PER_TURN + 1)]
-    async with tower(ground, tmp_path) as ours:
-        for each in terms:
-            await ours.take(SIGNERS.state(each, 7))
-        await until(lambda: ours.watcher.counts.followed_block)
-    asked = []
-    ground.tower.before = asked.append
+    async with tower(ground, tmp_path) as watchtower:
+        for channel_terms in terms:
+            await watchtower.take(SIGNERS.state(channel_terms, 7))
+        await until(lambda: watchtower.watcher.counts.followed_block)
+    requests = []
+    ground.tower.before = requests.append
     async with tower(ground, tmp_path):
-        await until(lambda: asked.count("channel") == len(terms))
-        asked.clear()
-        await until(lambda: asked.count("events") > 9)
+        await until(lambda: requests.count("channel") == len(terms))
+        requests.clear()
+        await until(lambda: requests.count("events") > 9)
 
-    assert "channel" not in asked
+    assert "channel" not in requests
 
 
-async def test_a_tower_believes_an_event_though_the_next_node_is_behind(
+async def test_watchtower_rereads_channel_when_node_lags_behind_event(
     tmp_path, mock_clock
 ):
     mock_clock.rate = 1.0
     ground = Ground()
     terms = await ground.open()
-    async with tower(ground, tmp_path) as ours:
-        await ours.take(SIGNERS.state(terms, 7))
-        await until(lambda: ours.watcher.counts.followed_block)
+    async with tower(ground, tmp_path) as watchtower:
+        await watchtower.take(SIGNERS.state(terms, 7))
+        await until(lambda: watchtower.watcher.counts.followed_block)
         ground.tower.behind_blocks = 1
         await ground.close(terms, 1)
         newest = ground.blocks.newest.ref.number
-        await until(lambda: ours.watcher.counts.followed_block == newest)
+        await until(lambda: watchtower.watcher.counts.followed_block == newest)
         calls = ground.calls
         await until(lambda: ground.calls > calls + 10)
         assert ground.answers == []
@@ -110,17 +110,17 @@ async def test_a_tower_believes_an_event_though_the_next_node_is_behind(
         await until(lambda: ground.answers == [7])
 
 
-async def test_open_channels_are_looked_at_again_and_again(tmp_path, mock_clock):
+async def test_open_channels_are_inspected_periodically(tmp_path, mock_clock):
     mock_clock.rate = 1.0
     world = MemoryWorld(tmp_path)
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 700)
-        payee, looks = pair.chains["payee"], []
+        payee, requests = pair.chains["payee"], []
         without_events(payee)
-        payee.before = looks.append
+        payee.before = requests.append
         async with pair.watching("payee"):
-            await pair.eventually(lambda: "channel" in looks)
+            await pair.eventually(lambda: "channel" in requests)
             await pair.chains["payer"].start_close(channel_id, CosignedState.known(0))
             mock_clock.jump(WINDOW_S / LOOKS_PER_WINDOW)
             await pair.eventually(lambda: world.on_chain(channel_id).nonce == 1)

@@ -1,4 +1,4 @@
-"""payment.keys.keystore.Passphrase: from where it comes, and what it never says."""
+"""Passphrase sources, validation and redaction."""
 
 import pytest
 
@@ -17,62 +17,62 @@ def passphrase_file(folder, content=SECRET + "\n", mode=0o600):
 
 
 @pytest.mark.parametrize("end", ["", "\n", "\r\n"])
-def test_the_end_of_the_line_is_no_part_of_it(tmp_path, end):
-    found = Passphrase.find(passphrase_file(tmp_path, f" {SECRET} {end}"), {})
-    assert found.secret == f" {SECRET} ".encode()
+def test_trailing_newline_is_stripped(tmp_path, end):
+    passphrase = Passphrase.find(passphrase_file(tmp_path, f" {SECRET} {end}"), {})
+    assert passphrase.secret == f" {SECRET} ".encode()
 
 
-def test_the_file_comes_before_the_environment(tmp_path):
+def test_file_takes_precedence_over_environment(tmp_path):
     environ = {PASSPHRASE_VARIABLE: "another one"}
     assert Passphrase.find(passphrase_file(tmp_path), environ).secret == SECRET.encode()
     assert Passphrase.find(None, environ).secret == b"another one"
 
 
 @pytest.mark.parametrize("environ", [{}, {PASSPHRASE_VARIABLE: ""}])
-def test_without_either_there_is_none(environ):
+def test_find_returns_none_without_source(environ):
     assert Passphrase.find(None, environ) is None
 
 
-def test_neither_repr_nor_text_shows_it(tmp_path):
-    found = Passphrase.find(passphrase_file(tmp_path), {})
-    assert SECRET not in repr(found) + str(found) + f"{found}"
+def test_repr_and_str_hide_secret(tmp_path):
+    passphrase = Passphrase.find(passphrase_file(tmp_path), {})
+    assert SECRET not in repr(passphrase) + str(passphrase) + f"{passphrase}"
 
 
 @pytest.mark.parametrize("mode", [0o640, 0o604, 0o620])
-def test_a_file_that_others_can_reach_is_refused(tmp_path, mode):
+def test_file_accessible_to_others_is_rejected(tmp_path, mode):
     path = passphrase_file(tmp_path, mode=mode)
     with pytest.raises(ConfigError, match=f"mode {mode:04o}.*chmod 600"):
         Passphrase.find(path, {})
 
 
-def test_a_link_to_a_private_file_is_followed_as_orchestrators_need_it(tmp_path):
+def test_symlink_to_private_file_is_followed(tmp_path):
     link = tmp_path / "link"
     link.symlink_to(passphrase_file(tmp_path))
     assert Passphrase.find(link, {}).secret == SECRET.encode()
 
 
 @pytest.mark.parametrize(
-    ("content", "says"),
+    ("content", "message"),
     [
         ("", "contains no passphrase"),
         ("\n", "contains no passphrase"),
-        ("two\nlines\n", "one line"),
-        ("a\0b", "one line"),
+        ("two\nlines\n", "single line"),
+        ("a\0b", "single line"),
         ("x" * 1025, "longer than 1024"),
         ("x" * 100_000, "longer than 1024"),
     ],
 )
-def test_what_is_no_passphrase_is_refused_and_not_shown(tmp_path, content, says):
-    with pytest.raises(ConfigError, match=says) as caught:
+def test_invalid_passphrase_is_rejected_without_leaking_it(tmp_path, content, message):
+    with pytest.raises(ConfigError, match=message) as caught:
         Passphrase.find(passphrase_file(tmp_path, content), {})
     assert content.strip() not in str(caught.value) or not content.strip()
 
 
-def test_a_file_that_is_not_there_is_named(tmp_path):
-    with pytest.raises(ConfigError, match="there is no such passphrase file"):
+def test_missing_file_is_reported(tmp_path):
+    with pytest.raises(ConfigError, match="no such passphrase file"):
         Passphrase.find(tmp_path / "none", {})
 
 
-def test_a_directory_is_no_passphrase_file(tmp_path):
+def test_directory_is_rejected(tmp_path):
     with pytest.raises(ConfigError, match="cannot be read: Is a directory"):
         Passphrase.find(tmp_path, {})

@@ -1,4 +1,4 @@
-"""docs/protocol.md, "Channel states": its vectors as our code reads them."""
+"""The "Channel states" section of docs/protocol.md, checked against the code."""
 
 import re
 
@@ -16,46 +16,49 @@ from zerostate.evidence.channel_update import (
 from zerostate.evidence.identity import Identity
 from zerostate.payment import messages_pb2, wire
 
-GIVEN = machine_readable()
-STATES = GIVEN["states"]
+DOCUMENTED = machine_readable()
+STATES = DOCUMENTED["states"]
 
 
-def told(update):
+def as_fields(update):
     return {
         "nonce": str(update.nonce),
         "net": str(update.net),
         "payments": [
             {
-                "task_id": one.task_id,
-                "receipt_sha256": one.receipt_sha256,
-                "amount": str(one.amount),
+                "task_id": payment.task_id,
+                "receipt_sha256": payment.receipt_sha256,
+                "amount": str(payment.amount),
             }
-            for one in update.payments
+            for payment in update.payments
         ],
     }
 
 
 @pytest.mark.parametrize("vector", STATES, ids=lambda vector: vector["name"])
-def test_our_code_verifies_the_state_as_the_document_says(vector):
+def test_documented_state_vectors_verify(vector):
     fields = vector["fields"]
 
-    proven = verify_cosigned(bytes.fromhex(vector["state"]))
+    evidence = verify_cosigned(bytes.fromhex(vector["state"]))
 
-    assert fields.items() >= told(proven.update).items()
-    assert proven.channel_id == vector["channel_id"]
-    assert payment_hash(proven.update).hex() == vector["payment_hash"]
-    for role, peer_id in (("payer", proven.terms.payer), ("payee", proven.terms.payee)):
+    assert fields.items() >= as_fields(evidence.update).items()
+    assert evidence.channel_id == vector["channel_id"]
+    assert payment_hash(evidence.update).hex() == vector["payment_hash"]
+    for role, peer_id in (
+        ("payer", evidence.terms.payer),
+        ("payee", evidence.terms.payee),
+    ):
         assert Identity(bytes.fromhex(vector[role]["seed"])).peer_id == peer_id
     assert {
-        "chain_id": str(proven.terms.chain_id),
-        "contract": proven.terms.contract,
-        "deposit": str(proven.terms.deposit),
-        "salt": proven.terms.salt.hex(),
+        "chain_id": str(evidence.terms.chain_id),
+        "contract": evidence.terms.contract,
+        "deposit": str(evidence.terms.deposit),
+        "salt": evidence.terms.salt.hex(),
     }.items() <= fields.items()
 
 
 @pytest.mark.parametrize("vector", STATES, ids=lambda vector: vector["name"])
-def test_a_proposal_is_the_state_without_the_payees_signature(vector):
+def test_proposal_is_state_without_payee_signature(vector):
     proposal = decode_state(bytes.fromhex(vector["proposal"]))
     agreed = decode_state(bytes.fromhex(vector["state"]))
 
@@ -66,9 +69,9 @@ def test_a_proposal_is_the_state_without_the_payees_signature(vector):
         verify_cosigned(bytes.fromhex(vector["proposal"]))
 
 
-def test_the_message_that_pays_for_three_tasks_carries_that_state():
+def test_batch_message_vector_contains_batch_state():
     (message,) = [
-        vector for vector in GIVEN["vectors"] if "three tasks" in vector["name"]
+        vector for vector in DOCUMENTED["vectors"] if "three tasks" in vector["name"]
     ]
     body = bytes.fromhex(message["fields"]["body"])
     *_, state = STATES
@@ -79,11 +82,11 @@ def test_the_message_that_pays_for_three_tasks_carries_that_state():
     assert message["seed"] == state["payer"]["seed"]
 
 
-def test_every_field_of_a_state_stands_in_the_table():
+def test_documented_fields_match_protobuf_schema():
     text = section("Channel states")
-    shown = re.findall(r"^\| (\d+) \| `(\w+)`", text, flags=re.MULTILINE)
+    documented = re.findall(r"^\| (\d+) \| `(\w+)`", text, flags=re.MULTILINE)
 
-    assert shown == [
+    assert documented == [
         (str(field.number), field.name)
         for field in channel_pb2.SignedState.DESCRIPTOR.fields
     ]
@@ -91,7 +94,7 @@ def test_every_field_of_a_state_stands_in_the_table():
         assert f"`{field.name}` ({field.number})" in text
 
 
-def test_the_bounds_that_the_document_names_are_those_of_the_code():
+def test_documented_limits_match_code():
     text = section("Tasks and payment")
     (traceparents,) = [
         field

@@ -1,4 +1,4 @@
-"""How the payment layer's spans hang together."""
+"""Parent and link relationships of payment spans."""
 
 import pytest
 
@@ -24,7 +24,7 @@ def tracer(recorder):
 
 
 def paid(tracer, count):
-    """Return tasks that were each paid in a trace of its own."""
+    """Return `count` tasks, each paid in a separate trace."""
     tasks = []
     for nonce in range(count):
         task_id = new_task_id()
@@ -40,9 +40,7 @@ def linked(span):
     ]
 
 
-def test_a_settlement_is_a_trace_of_its_own_that_links_to_every_payment(
-    tracer, recorder
-):
+def test_settlement_is_root_span_linked_to_every_payment(tracer, recorder):
     tasks = paid(tracer, MAX_LINKS + 2)
     payments = [
         (s.attributes[attr.TASK_ID], s.context.trace_id, s.context.span_id)
@@ -68,7 +66,7 @@ def test_a_settlement_is_a_trace_of_its_own_that_links_to_every_payment(
     } == {"payment.channel.settle": MAX_LINKS, "payment.batch.settle": 2}
 
 
-def test_a_payment_of_unknown_or_garbled_origin_gets_no_link(tracer, recorder):
+def test_missing_or_malformed_traceparent_is_not_linked(tracer, recorder):
     tasks = [PaidTask(new_task_id(), ""), PaidTask(new_task_id(), "00-zz-11-01")]
 
     with tracer.trace_settlement(CHANNEL, PEER, tasks):
@@ -79,15 +77,15 @@ def test_a_payment_of_unknown_or_garbled_origin_gets_no_link(tracer, recorder):
     assert span.attributes[attr.PAYMENT_SETTLED_PAYMENTS] == len(tasks)
 
 
-def test_a_batch_beyond_a_spans_links_is_refused(tracer, recorder):
+def test_batch_above_link_limit_is_rejected(tracer, recorder):
     tasks = [PaidTask(new_task_id(), "")] * (MAX_LINKS + 1)
 
-    with pytest.raises(ValueError, match="129 payments; a span links to 128"):
+    with pytest.raises(ValueError, match="at most 128 payments, got 129"):
         tracer.trace_settled_batch(CHANNEL, tasks)
     assert recorder.spans == ()
 
 
-def test_a_dispute_is_a_trace_of_its_own_with_its_transaction_inside(tracer, recorder):
+def test_dispute_is_root_span_containing_its_transaction(tracer, recorder):
     with (
         tracer.trace_close_channel(CHANNEL, PEER),
         tracer.trace_dispute(CHANNEL, closing_nonce=2, nonce=5),

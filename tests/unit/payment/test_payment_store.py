@@ -1,4 +1,4 @@
-"""The store and the key file: what opens, what is refused, and with which words."""
+"""`PaymentStore`, the plain key file and `PaymentConfig` validation."""
 
 import sqlite3
 import stat
@@ -45,7 +45,7 @@ async def store(tmp_path):
     await store.close()
 
 
-async def test_what_was_saved_is_there_after_opening_again(tmp_path):
+async def test_saved_rows_persist_across_reopen(tmp_path):
     path = tmp_path / "payments.db"
     row = channel_row(new_channel_id())
     payment = PaymentRow(
@@ -60,22 +60,24 @@ async def test_what_was_saved_is_there_after_opening_again(tmp_path):
     assert await store.channels(peer_id=PAYEE.peer_id, role=Role.PAYER) == (row,)
     assert await store.channels(role=Role.PAYEE) == ()
     assert await store.count_channels(PAYEE.peer_id) == (1, 1)
-    assert await store._rows("SELECT * FROM payments") == [], "its channel tells it"
+    assert await store._rows("SELECT * FROM payments") == [], (
+        "stored in the channel row"
+    )
     await store.close()
     await store.close()
     with pytest.raises(StoreUnavailableError):
         await store.channel(row.channel_id)
 
 
-async def test_terms_are_stored_once_and_states_that_repeat_them_are_read_as_well(
+async def test_terms_are_stored_once_and_inline_terms_are_readable(
     store,
 ):
     row = channel_row(new_channel_id())
     payment = PaymentRow(TASK, row.channel_id, 1, row.agreed, PaymentStatus.AGREED)
     await store.save(row, payment, now_unix_ns=1)
-    ((kept,),) = await store._rows("SELECT agreed FROM channels")
+    ((stored,),) = await store._rows("SELECT agreed FROM channels")
     ((paid,),) = await store._rows("SELECT state FROM payments")
-    assert kept == paid == b"state 0"
+    assert stored == paid == b"state 0"
     await store._rows("UPDATE channels SET agreed = ?", row.agreed)
     await store._rows("UPDATE payments SET state = ?", row.agreed)
     store._recent.clear()
@@ -83,30 +85,32 @@ async def test_terms_are_stored_once_and_states_that_repeat_them_are_read_as_wel
     assert await store.payment(TASK) == payment
 
 
-async def test_every_write_waits_for_the_disk(tmp_path, store):
+async def test_store_uses_wal_with_full_sync(tmp_path, store):
     rows = await store._rows("PRAGMA synchronous")
     assert rows == [(2,)], "FULL"
     assert await store._rows("PRAGMA journal_mode") == [("wal",)]
 
 
-async def test_a_task_or_a_nonce_can_never_get_a_second_payment(store):
-    one, two = channel_row(new_channel_id()), channel_row(new_channel_id())
-    paid = PaymentRow(TASK, one.channel_id, 1, state_of(b"state"), PaymentStatus.AGREED)
-    await store.save(one, paid, now_unix_ns=1)
+async def test_task_and_nonce_cannot_be_paid_twice(store):
+    first, second = channel_row(new_channel_id()), channel_row(new_channel_id())
+    paid = PaymentRow(
+        TASK, first.channel_id, 1, state_of(b"state"), PaymentStatus.AGREED
+    )
+    await store.save(first, paid, now_unix_ns=1)
     elsewhere = PaymentRow(
-        TASK, two.channel_id, 1, state_of(b"other"), PaymentStatus.PROPOSED
+        TASK, second.channel_id, 1, state_of(b"other"), PaymentStatus.PROPOSED
     )
     with pytest.raises(InternalError, match="paid a second time"):
-        await store.save(two, elsewhere, now_unix_ns=2)
-    assert await store.channel(two.channel_id) is None, "all or nothing"
+        await store.save(second, elsewhere, now_unix_ns=2)
+    assert await store.channel(second.channel_id) is None, "all or nothing"
     other_task = TaskId("task-" + "0b" * 16)
-    same_nonce = PaymentRow(other_task, one.channel_id, 1, b"x", PaymentStatus.AGREED)
+    same_nonce = PaymentRow(other_task, first.channel_id, 1, b"x", PaymentStatus.AGREED)
     with pytest.raises(InternalError):
-        await store.save(one, same_nonce, now_unix_ns=2)
+        await store.save(first, same_nonce, now_unix_ns=2)
     assert await store.payment(TASK) == paid
 
 
-async def save_at_once(store, saves):
+async def save_batch(store, saves):
     """Save all in one batch; return the errors."""
     errors = {}
 
@@ -135,20 +139,20 @@ def paid_channel(number):
 
 
 @pytest.mark.parametrize("count", [1, 2, 3, 64, 100, 2 * MAX_ROWS + 1])
-async def test_saves_of_one_batch_are_all_written(store, count):
+async def test_batched_saves_are_all_written(store, count):
     saves = [paid_channel(number) for number in range(count)]
-    assert await save_at_once(store, saves) == {}
+    assert await save_batch(store, saves) == {}
     assert set(await store.channels()) == {channel for channel, _payment in saves}
     for _channel, payment in saves:
         assert await store.payment(payment.task_id) == payment
 
 
-async def test_of_one_batch_only_what_is_wrong_is_not_saved(store):
+async def test_invalid_save_does_not_affect_its_batch(store):
     saves = [paid_channel(number) for number in range(20)]
     elsewhere = channel_row(new_channel_id())
     twice = replace(saves[3][1], channel_id=elsewhere.channel_id)
     saves.insert(10, (elsewhere, twice))
-    errors = await save_at_once(store, saves)
+    errors = await save_batch(store, saves)
     assert list(errors) == [10]
     assert "paid a second time" in str(errors[10])
     del saves[10]
@@ -156,24 +160,24 @@ async def test_of_one_batch_only_what_is_wrong_is_not_saved(store):
     assert await store.payment(twice.task_id) == saves[3][1]
 
 
-async def test_saves_of_one_channel_are_written_in_the_order_of_asking(store):
+async def test_saves_of_one_channel_are_applied_in_order(store):
     channel, payment = paid_channel(1)
     proposed = replace(payment, status=PaymentStatus.PROPOSED)
     next_payment = replace(payment, task_id=TaskId("task-" + "0c" * 16), nonce=2)
     newest = replace(channel, agreed=state_of(b"state 2"))
     saves = [(channel, proposed), (channel, payment), (newest, next_payment)]
-    assert await save_at_once(store, saves) == {}
+    assert await save_batch(store, saves) == {}
     assert await store.channel(channel.channel_id) == newest
     assert await store.payment(payment.task_id) == payment
     assert await store.payment(next_payment.task_id) == next_payment
 
 
-async def test_a_channel_is_frozen_for_what_comes_after_in_the_same_batch(store):
+async def test_freeze_applies_to_later_saves_in_same_batch(store):
     channel, payment = paid_channel(1)
     life = Life(Phase.CLOSING, window_s=60, expires_unix_s=1)
     later = replace(channel, agreed=state_of(b"state 2"))
     saves = [(channel,), (replace(channel, life=life), payment), (later,)]
-    errors = await save_at_once(store, saves)
+    errors = await save_batch(store, saves)
     assert [(number, type(error)) for number, error in errors.items()] == [
         (2, ChannelFrozenError)
     ]
@@ -181,19 +185,19 @@ async def test_a_channel_is_frozen_for_what_comes_after_in_the_same_batch(store)
     assert await store.payment(payment.task_id) == payment
 
 
-async def test_only_an_opening_can_be_forgotten(store):
+async def test_forget_opening_keeps_agreed_channel(store):
     channel = channel_row(new_channel_id())
     await store.save(channel, now_unix_ns=1)
     await store.forget_opening(channel.channel_id)
     assert await store.channel(channel.channel_id) == channel
 
 
-async def test_a_store_that_is_open_already_is_refused(tmp_path, store):
+async def test_store_is_locked_exclusively(tmp_path, store):
     with pytest.raises(StoreLockedError, match="another process"):
         await PaymentStore.open(tmp_path / "payments.db")
 
 
-async def test_a_store_of_version_1_is_migrated_with_all_that_is_in_it(tmp_path):
+async def test_version_1_store_is_migrated_completely(tmp_path):
     path = tmp_path / "payments.db"
     first = Schema("payment store", SCHEMA.migrations[:1])
     with closing(open_database(path, first)) as old:
@@ -227,7 +231,7 @@ async def test_a_store_of_version_1_is_migrated_with_all_that_is_in_it(tmp_path)
     assert path.with_name("payments.db.v1.bak").exists()
     with closing(sqlite3.connect(path)) as connection:
         versions = connection.execute("SELECT version FROM schema_version")
-        assert versions.fetchall() == [(2,)], "programs of version 1 refuse it"
+        assert versions.fetchall() == [(2,)], "version 1 programs must reject it"
 
 
 def set_phase(connection, channel_id, phase):
@@ -248,7 +252,7 @@ def set_phase(connection, channel_id, phase):
         ("settled", True),
     ],
 )
-async def test_only_an_open_channel_takes_new_signed_states(store, phase, frozen):
+async def test_only_opening_or_open_channel_accepts_new_states(store, phase, frozen):
     channel = channel_row(new_channel_id())
     await store.save(channel, now_unix_ns=1)
     await store.write(lambda conn: set_phase(conn, channel.channel_id, phase))
@@ -256,15 +260,15 @@ async def test_only_an_open_channel_takes_new_signed_states(store, phase, frozen
     payment = PaymentRow(TASK, channel.channel_id, 1, b"x", PaymentStatus.AGREED)
     with pytest.raises(ChannelFrozenError) if frozen else nullcontext():
         await store.save(next_row, payment, now_unix_ns=2)
-    kept = (channel, None) if frozen else (next_row, payment)
-    found = await store.channel(channel.channel_id)
-    assert found.life.phase == phase
-    assert (replace(found, life=None), await store.payment(TASK)) == kept
-    # What was signed before may be noted again: a refusal is.
-    await store.save(kept[0], now_unix_ns=3)
+    expected = (channel, None) if frozen else (next_row, payment)
+    stored = await store.channel(channel.channel_id)
+    assert stored.life.phase == phase
+    assert (replace(stored, life=None), await store.payment(TASK)) == expected
+    # Already signed states can be saved again, for example to record a rejection.
+    await store.save(expected[0], now_unix_ns=3)
 
 
-async def test_a_channel_from_a_backup_is_frozen_until_it_is_compared(store):
+async def test_unsynced_channel_is_frozen_until_synced(store):
     channel = channel_row(new_channel_id())
     await store.save(channel, now_unix_ns=1)
     await store.write(lambda conn: conn.execute("UPDATE channels SET unsynced = 1"))
@@ -276,7 +280,7 @@ async def test_a_channel_from_a_backup_is_frozen_until_it_is_compared(store):
     assert await store.channel(channel.channel_id) == newer
 
 
-async def test_a_write_that_raises_leaves_nothing(store):
+async def test_failed_write_is_rolled_back(store):
     def half(connection):
         set_cursor(connection, 7)
         raise InternalError("stop")
@@ -287,13 +291,13 @@ async def test_a_write_that_raises_leaves_nothing(store):
     with pytest.raises(InternalError, match="stop"):
         await store.write(half)
     await store.write(lambda conn: set_cursor(conn, 8))
-    found = await store.read(
+    rows = await store.read(
         lambda conn: conn.execute("SELECT block_number FROM cursors").fetchall()
     )
-    assert found == [(8,)]
+    assert rows == [(8,)]
 
 
-async def test_a_payment_keeps_the_trace_that_it_was_made_in(store):
+async def test_payment_retains_original_trace_context(store):
     channel = channel_row(new_channel_id())
     proposed = PaymentRow(
         TASK, channel.channel_id, 1, b"x", PaymentStatus.PROPOSED, "00-ab-cd-01"
@@ -301,23 +305,23 @@ async def test_a_payment_keeps_the_trace_that_it_was_made_in(store):
     await store.save(channel, proposed, now_unix_ns=1)
     agreed = replace(proposed, status=PaymentStatus.AGREED, trace_context=None)
     await store.save(channel, agreed, now_unix_ns=2)
-    found = await store.payment(TASK)
-    assert found == replace(agreed, trace_context="00-ab-cd-01")
+    stored = await store.payment(TASK)
+    assert stored == replace(agreed, trace_context="00-ab-cd-01")
 
 
-async def test_a_file_that_is_no_database_is_refused(tmp_path):
+async def test_non_database_file_is_rejected(tmp_path):
     path = tmp_path / "payments.db"
     path.write_bytes(b"not a database, but long enough to look at" * 30)
     with pytest.raises(StoreCorruptError, match=r"payments\.db"):
         await PaymentStore.open(path)
 
 
-async def test_a_directory_that_is_missing_is_an_error_of_the_store(tmp_path):
+async def test_missing_directory_raises_store_unavailable(tmp_path):
     with pytest.raises(StoreUnavailableError, match="unable to open"):
         await PaymentStore.open(tmp_path / "none" / "payments.db")
 
 
-async def test_a_stored_state_that_was_changed_is_not_loaded(tmp_path):
+async def test_tampered_state_is_rejected_on_load(tmp_path):
     async with open_pair(tmp_path) as pair:
         channel_id = await pair.payer.open_channel(PAYEE.peer_id, Minor(10))
     with sqlite3.connect(tmp_path / "payer" / "payments.db") as connection:
@@ -330,7 +334,7 @@ async def test_a_stored_state_that_was_changed_is_not_loaded(tmp_path):
             await pair.payer.get(channel_id)
 
 
-def test_a_key_is_made_once_and_for_its_owner_only(tmp_path):
+def test_key_is_created_once_with_mode_0600(tmp_path):
     path = tmp_path / "payment.key"
     key = load_or_create_key(path)
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
@@ -339,7 +343,7 @@ def test_a_key_is_made_once_and_for_its_owner_only(tmp_path):
 
 
 @pytest.mark.parametrize("mode", [0o640, 0o604, 0o660])
-def test_a_key_that_others_can_reach_is_refused(tmp_path, mode):
+def test_key_accessible_to_others_is_rejected(tmp_path, mode):
     path = tmp_path / "payment.key"
     load_or_create_key(path)
     path.chmod(mode)
@@ -348,7 +352,7 @@ def test_a_key_that_others_can_reach_is_refused(tmp_path, mode):
 
 
 @pytest.mark.parametrize("content", ["", "00" * 32, "zz" * 32, "11" * 33, "ff" * 32])
-def test_a_file_without_a_key_is_refused_and_left_as_it_is(tmp_path, content):
+def test_invalid_key_file_is_rejected_and_left_unchanged(tmp_path, content):
     path = tmp_path / "payment.key"
     path.touch(mode=0o600)
     path.write_text(content)
@@ -357,12 +361,12 @@ def test_a_file_without_a_key_is_refused_and_left_as_it_is(tmp_path, content):
     assert path.read_text() == content
 
 
-def test_a_key_file_that_cannot_be_made_is_a_config_error(tmp_path):
+def test_unwritable_key_path_raises_config_error(tmp_path):
     with pytest.raises(ConfigError, match="cannot be written"):
         load_or_create_key(tmp_path / "none" / "payment.key")
 
 
-def test_the_error_about_a_key_never_shows_it(tmp_path):
+def test_key_error_does_not_leak_secret(tmp_path):
     path = tmp_path / "payment.key"
     key = EthKey.generate()
     path.touch(mode=0o600)
@@ -372,7 +376,7 @@ def test_the_error_about_a_key_never_shows_it(tmp_path):
     assert key.secret.hex() not in str(caught.value)
 
 
-def test_every_wrong_setting_is_named_at_once(tmp_path):
+def test_config_reports_every_invalid_field(tmp_path):
     with pytest.raises(ConfigError) as caught:
         PaymentConfig(
             data_dir=tmp_path, chain_id=0, max_deposit=Minor(1 << 63), max_channels=-1
@@ -384,22 +388,22 @@ def test_every_wrong_setting_is_named_at_once(tmp_path):
     ]
 
 
-async def test_what_was_paid_lately_is_known_without_the_disk(store):
+async def test_recent_payment_is_served_from_cache(store):
     channel, payment = paid_channel(1)
     await store.save(channel, replace(payment, trace_context="00-1"), now_unix_ns=1)
-    # A write about a task that was never seen, and about one that was: both exact.
+    # Repeat the write, so that the cache is also updated for a cached task.
     for nonce in (1, 1):
         newer = replace(
             payment, nonce=nonce, state=state_of(b"newer"), trace_context=None
         )
         await store.save(channel, newer, now_unix_ns=2)
     with store._lock, trio.fail_after(1):
-        kept = await store.payment(payment.task_id)
+        stored = await store.payment(payment.task_id)
         assert await store.payment(TaskId("task-" + "0f" * 16)) is None
-    assert kept == replace(payment, state=state_of(b"newer"), trace_context="00-1")
+    assert stored == replace(payment, state=state_of(b"newer"), trace_context="00-1")
 
 
-async def test_a_payment_that_could_not_be_written_is_not_known(store):
+async def test_failed_payment_write_is_not_cached(store):
     channel, payment = paid_channel(1)
     await store.save(channel, payment, now_unix_ns=1)
     elsewhere = replace(payment, channel_id=new_channel_id())

@@ -1,4 +1,4 @@
-"""Payments that only the payer has signed: their channel's row tells all of them."""
+"""In-flight payments, which are stored in their channel's row."""
 
 from dataclasses import replace
 
@@ -28,7 +28,7 @@ async def store(tmp_path):
         {"paid": Minor(2)},
     ],
 )
-async def test_what_a_channel_does_not_tell_of_a_payment_has_a_row(store, changes):
+async def test_payment_gets_row_when_channel_row_cannot_describe_it(store, changes):
     row = channel_row(new_channel_id())
     first = PaymentRow(PROPOSED, row.channel_id, 2, proposal(), PaymentStatus.PROPOSED)
     await store.save(row, first, now_unix_ns=1)
@@ -36,20 +36,20 @@ async def test_what_a_channel_does_not_tell_of_a_payment_has_a_row(store, change
     await store.save(row, after, now_unix_ns=2)
     assert await store.payment(PROPOSED) == after
     assert len(await store._rows("SELECT * FROM payments")) == 1
-    # Sent again it is in flight as before, whatever was said of it in between.
+    # A resend returns it to the proposed status after a rejection.
     if after.status is PaymentStatus.REFUSED:
         await store.save(row, first, now_unix_ns=3)
         assert await store.payment(PROPOSED) == first
 
 
-async def test_what_is_in_flight_no_more_is_not_known_of(store):
+async def test_in_flight_index_tracks_channel_row(store):
     row = channel_row(new_channel_id())
     payment = PaymentRow(
         PROPOSED, row.channel_id, 2, proposal(), PaymentStatus.PROPOSED
     )
     await store.save(row, payment, now_unix_ns=1)
     await store.save(row, now_unix_ns=2)
-    assert await store.payment(PROPOSED) == payment, "saved for something else"
+    assert await store.payment(PROPOSED) == payment, "an unrelated save must keep it"
     await store.save(replace(row, proposed=None), now_unix_ns=3)
     assert await store.payment(PROPOSED) is None
     other = channel_row(new_channel_id())
@@ -59,7 +59,7 @@ async def test_what_is_in_flight_no_more_is_not_known_of(store):
     assert await store.payment(PROPOSED) == elsewhere
 
 
-async def test_a_proposal_that_is_none_is_told_of_when_the_store_is_opened(tmp_path):
+async def test_corrupt_proposal_is_reported_on_open(tmp_path):
     path = tmp_path / "payments.db"
     row = replace(channel_row(new_channel_id()), proposed=state_of(b"no state"))
     store = await PaymentStore.open(path)

@@ -1,4 +1,4 @@
-"""A payment that is in flight when its channel ends is made once, there or elsewhere."""
+"""A payment in flight when its channel closes is made exactly once."""
 
 from dataclasses import dataclass
 
@@ -19,7 +19,7 @@ PRICE = Minor(250)
 
 @dataclass
 class Debt:
-    """A task that is to be paid, however often that is tried."""
+    """A task payment that can be retried."""
 
     pair: ChainPair
     task_id: TaskId
@@ -45,15 +45,15 @@ def world(tmp_path):
     return MemoryWorld(tmp_path)
 
 
-async def end_alone(pair: ChainPair, channel_id: ChannelId) -> int:
-    """Let the window pass, settle, and return what the payee got."""
+async def settle_after_window(pair: ChainPair, channel_id: ChannelId) -> int:
+    """Settle after the challenge window, and return the net amount paid."""
     await pair.travel(WINDOW_S + 1)
     settlement = await pair.payer.settle(channel_id)
     await pair.payee.settle(channel_id)
     return settlement.net
 
 
-async def test_what_the_payee_never_got_is_paid_on_another_channel(world):
+async def test_undelivered_payment_is_retried_on_another_channel(world):
     async with world.started() as pair:
         channel_id, debt = await pair.open(1000), Debt.of(pair)
         pair.be_lost()
@@ -63,7 +63,7 @@ async def test_what_the_payee_never_got_is_paid_on_another_channel(world):
         pair.be_found()
         with pytest.raises(ChannelFrozenError, match="closing with"):
             await debt.pay()
-        assert await end_alone(pair, channel_id) == 0
+        assert await settle_after_window(pair, channel_id) == 0
         payment = await debt.pay()
         assert payment.channel_id != channel_id
         assert await debt.pay() == payment
@@ -71,7 +71,7 @@ async def test_what_the_payee_never_got_is_paid_on_another_channel(world):
         assert (world.wallet("payer"), world.wallet("payee")) == (-PRICE, PRICE)
 
 
-async def test_what_the_payee_signed_counts_although_its_answer_was_lost(world):
+async def test_countersigned_payment_counts_despite_lost_response(world):
     async with world.started() as pair:
         channel_id, debt = await pair.open(1000), Debt.of(pair)
         pair.be_lost(replies=True)
@@ -79,7 +79,7 @@ async def test_what_the_payee_signed_counts_although_its_answer_was_lost(world):
             await debt.pay()
         assert await pair.payer.close(channel_id, force=True) is None
         await pair.payee.dispute(channel_id)
-        assert await end_alone(pair, channel_id) == PRICE
+        assert await settle_after_window(pair, channel_id) == PRICE
         pair.be_found()
         payment = await debt.pay()
         assert (payment.channel_id, payment.nonce) == (channel_id, 1)
@@ -87,29 +87,29 @@ async def test_what_the_payee_signed_counts_although_its_answer_was_lost(world):
 
 
 @pytest.mark.parametrize("closer", ["payer", "payee"])
-async def test_the_payer_brings_what_only_the_payee_knew_to_be_signed(world, closer):
+async def test_payer_syncs_and_challenges_with_state_from_lost_response(world, closer):
     async with world.started() as pair:
         channel_id, debt = await pair.open(1000), Debt.of(pair)
         pair.be_lost(replies=True)
         with pytest.raises(PeerUnreachableError):
             await debt.pay()
         pair.be_found()
-        # Past its manager, as a copy of an old disk would.
+        # Bypass the manager, as a peer restored from an old disk would.
         await pair.chains[closer].start_close(channel_id, CosignedState.known(0))
         async with pair.watching("payer"):
             await pair.eventually(lambda: world.on_chain(channel_id).nonce == 1)
-        assert await end_alone(pair, channel_id) == PRICE
+        assert await settle_after_window(pair, channel_id) == PRICE
 
 
-async def test_what_was_signed_and_not_settled_is_paid_on_another_channel(world):
+async def test_signed_but_unsettled_payment_is_retried_on_another_channel(world):
     async with world.started() as pair:
         channel_id, debt = await pair.open(1000), Debt.of(pair)
         pair.be_lost(replies=True)
         with pytest.raises(PeerUnreachableError):
             await debt.pay()
         await pair.chains["payee"].start_close(channel_id, CosignedState.known(0))
-        # Nobody looks until the window is over.
-        assert await end_alone(pair, channel_id) == 0
+        # Neither party challenges within the window.
+        assert await settle_after_window(pair, channel_id) == 0
         pair.be_found()
     async with world.started() as pair:
         pair.issued[debt.task_id] = ExpectedPayment(receipt_sha256(debt.receipt), PRICE)

@@ -1,4 +1,4 @@
-"""The payment layer's databases are their owner's alone."""
+"""File permissions of the payment databases."""
 
 import os
 import shutil
@@ -18,8 +18,8 @@ ADD = (
 
 
 @pytest.fixture(autouse=True)
-def _open_to_all():
-    """What is made without a mode is everybody's."""
+def _clear_umask():
+    """Clear the umask, so that files created without a mode are world-accessible."""
     before = os.umask(0)
     yield
     os.umask(before)
@@ -29,14 +29,14 @@ def modes(folder):
     return {path.name: stat.S_IMODE(path.stat().st_mode) for path in folder.iterdir()}
 
 
-def test_a_new_database_and_its_log_are_private(tmp_path):
+def test_new_database_and_wal_are_private(tmp_path):
     with closing(open_database(tmp_path / "a.db", SCHEMA)) as opened:
         opened.execute(ADD)
 
         assert modes(tmp_path) == {"a.db": 0o600, "a.db-wal": 0o600}
 
 
-def test_an_old_one_and_what_a_crash_left_become_private(tmp_path):
+def test_existing_database_and_sidecar_files_become_private(tmp_path):
     old = tmp_path / "old"
     old.mkdir()
     with closing(open_database(tmp_path / "a.db", SCHEMA)) as opened:
@@ -51,14 +51,14 @@ def test_an_old_one_and_what_a_crash_left_become_private(tmp_path):
         assert opened.execute("SELECT count(*) FROM transactions").fetchone() == (1,)
 
 
-def test_where_a_link_points_is_private(tmp_path):
+def test_symlink_target_is_private(tmp_path):
     (tmp_path / "link.db").symlink_to(tmp_path / "a.db")
 
     with closing(open_database(tmp_path / "link.db", SCHEMA)):
         assert stat.S_IMODE((tmp_path / "a.db").stat().st_mode) == 0o600
 
 
-def test_to_look_at_its_mode_does_not_unlock_it(tmp_path):
+def test_permission_check_does_not_release_lock(tmp_path):
     with closing(open_database(tmp_path / "a.db", SCHEMA)):
         (tmp_path / "a.db").chmod(0o644)
         for _ in range(2):

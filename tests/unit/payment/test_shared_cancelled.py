@@ -1,4 +1,4 @@
-"""Whoever of a line is cancelled, and wherever: all are paid once, none waits for ever."""
+"""Cancelling any batched payment at any step pays each task once, without hanging."""
 
 import pytest
 import trio
@@ -11,7 +11,7 @@ from zerostate.units import Minor
 
 
 class CancelAtStep(trio.abc.Instrument):
-    """Cancels a scope before some task takes one of its steps."""
+    """Instrument that cancels a scope before the nth step of a task."""
 
     def __init__(self, step: int) -> None:
         self.left = step
@@ -25,10 +25,10 @@ class CancelAtStep(trio.abc.Instrument):
                 self.scope.cancel()
 
 
-async def pay_with_one_cancelled(directory, place, step):
-    """Pay for three at once, and cancel one before a step of who pays for all.
+async def pay_with_one_cancelled(directory, index, step):
+    """Batch three payments, and cancel one before the given step of the batch leader.
 
-    Returns whether that one took as many steps.
+    Returns whether the leader ran that many steps.
     """
     cancel = CancelAtStep(step)
     async with open_pair(directory) as pair:
@@ -40,7 +40,7 @@ async def pay_with_one_cancelled(directory, place, step):
                 if not prices:
                     line.watched = cancel
                 prices[await line.join(price)] = price
-            cancelled = list(prices)[place]
+            cancelled = list(prices)[index]
             cancel.scope = line.scopes[cancelled]
         trio.lowlevel.remove_instrument(cancel)
         assert line.errors == {}
@@ -61,7 +61,9 @@ async def pay_with_one_cancelled(directory, place, step):
             for kind, body in pair.network.sent
             if kind == "payment_update"
         }
-        assert sorted(one.amount for each in updates for one in each.payments) == [
+        assert sorted(
+            paid.amount for update in updates for paid in update.payments
+        ) == [
             1,
             2,
             3,
@@ -70,9 +72,9 @@ async def pay_with_one_cancelled(directory, place, step):
     return cancel.left <= 0
 
 
-@pytest.mark.parametrize("place", range(3))
-async def test_whoever_is_cancelled_wherever_all_are_paid_once(tmp_path, place):
+@pytest.mark.parametrize("index", range(3))
+async def test_cancellation_at_any_step_pays_each_task_once(tmp_path, index):
     step = 1
-    while await pay_with_one_cancelled(tmp_path / f"{step}", place, step):
+    while await pay_with_one_cancelled(tmp_path / f"{step}", index, step):
         step += 1
-    assert step > 5, "there was something to cancel"
+    assert step > 5, "the test must cover several steps"

@@ -1,4 +1,4 @@
-"""A state that pays for several is in flight, and the channel is to go on or to end."""
+"""Closing, syncing and withdrawing while a batched state is in flight."""
 
 import pytest
 
@@ -19,8 +19,8 @@ def world(tmp_path):
     return MemoryWorld(tmp_path)
 
 
-def in_line(pair):
-    """Return what `waiting_line` needs of parties on a chain."""
+def as_pair(pair):
+    """Adapt a `ChainPair` for `waiting_line`."""
     return Pair(pair.payer, pair.payee, pair.there, pair.spans, pair.issued)
 
 
@@ -41,70 +41,73 @@ async def pay_again(pair, line, prices):
 async def require_paid(pair, line, prices):
     for task_id, price in prices.items():
         assert line.payments[task_id].amount == price
-        for end in (pair.payer, pair.payee):
+        for manager in (pair.payer, pair.payee):
             digest = receipt_sha256(line.receipts[task_id])
-            assert await end.is_paid(task_id, digest)
+            assert await manager.is_paid(task_id, digest)
 
 
-async def three_are_lost(pair, channel_id, *, reply):
-    """Leave a state for three tasks in flight: nobody is there any more."""
-    async with waiting_line(in_line(pair), channel_id) as line:
+async def leave_batch_in_flight(pair, channel_id, *, reply):
+    """Leave a batch of three in flight by dropping its request or response."""
+    async with waiting_line(as_pair(pair), channel_id) as line:
         prices = {await line.join(price): price for price in (2, 3, 4)}
         be_lost = pair.be_lost
 
-        async def go():
+        async def drop_message():
             be_lost(replies=reply)
             await lose()
 
         if reply:
-            line.next_reply = go
+            line.next_reply = drop_message
         else:
-            line.next_request = go
+            line.next_request = drop_message
     assert set(line.errors) == set(prices)
     state = await pair.payer.get(channel_id)
-    assert [one.task_id for one in state.proposed.update.payments] == list(prices)
+    assert [payment.task_id for payment in state.proposed.update.payments] == list(
+        prices
+    )
     return line, prices
 
 
 @pytest.mark.parametrize("reply", [False, True])
-async def test_a_close_first_has_what_is_in_flight_signed(world, reply):
+async def test_close_completes_in_flight_batch_first(world, reply):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
-        line, prices = await three_are_lost(pair, channel_id, reply=reply)
+        line, prices = await leave_batch_in_flight(pair, channel_id, reply=reply)
         async with pair.watching("payee"):
             settlement = await pair.payer.close(channel_id)
         assert settlement.cooperative
         assert settlement.net == 1 + sum(prices.values())
-        await pay_again(pair, line, prices)  # it is, and says so
+        await pay_again(pair, line, prices)  # returns the existing payments
         await require_paid(pair, line, prices)
 
 
-async def test_a_shared_state_is_what_the_chain_is_shown_in_a_close_alone(world):
+async def test_unilateral_close_uses_batched_state(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
-        _line, prices = await three_are_lost(pair, channel_id, reply=True)
-        # The payer has not seen that it is signed; the payee closes by it.
+        _line, prices = await leave_batch_in_flight(pair, channel_id, reply=True)
+        # The payer never saw the countersignature, but the payee closes with that
+        # state.
         assert await pair.payee.close(channel_id, force=True) is None
-        found = world.on_chain(channel_id)
-        assert (found.nonce, found.net) == (2, 1 + sum(prices.values()))
+        on_chain = world.on_chain(channel_id)
+        assert (on_chain.nonce, on_chain.net) == (2, 1 + sum(prices.values()))
 
 
-async def test_a_payee_that_forgets_its_answer_is_told_it_by_comparing(world):
+async def test_sync_recovers_batch_with_lost_response(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
-        line, prices = await three_are_lost(pair, channel_id, reply=True)
+        line, prices = await leave_batch_in_flight(pair, channel_id, reply=True)
         await pair.payer.synchronise(PAYEE.peer_id)
         assert (await pair.payer.get(channel_id)).proposed is None
         sent = len(pair.there.sent)
         await pay_again(pair, line, prices)
-        assert len(pair.there.sent) == sent, "each is known as paid already"
+        assert len(pair.there.sent) == sent, "no payment may be resent"
         await require_paid(pair, line, prices)
 
 
-async def test_what_a_withdrawal_overtakes_is_paid_one_by_one(world):
+async def test_batch_superseded_by_withdrawal_is_paid_individually(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
-        async with waiting_line(in_line(pair), channel_id) as line:
+        async with waiting_line(as_pair(pair), channel_id) as line:
             prices = {
                 await line.join(price, issued=price != 3): price for price in (2, 3, 4)
             }
@@ -112,7 +115,7 @@ async def test_what_a_withdrawal_overtakes_is_paid_one_by_one(world):
         async with pair.watching("payee"):
             await pair.payer.withdraw(channel_id, to_payer=Minor(100))
         assert (await pair.payer.get(channel_id)).proposed is None
-        first, refused, last = prices
+        first, rejected, last = prices
         pair.there.sent.clear()
         await pay_again(pair, line, {first: 2, last: 4})
         updates = [
@@ -122,14 +125,14 @@ async def test_what_a_withdrawal_overtakes_is_paid_one_by_one(world):
         assert [update.others for update in updates] == [(), ()]
         assert [update.nonce for update in updates] == [4, 5]
         await require_paid(pair, line, {first: 2, last: 4})
-        receipt = line.receipts[refused]
-        assert not await pair.payer.is_paid(refused, receipt_sha256(receipt))
-        pair.issued[refused] = ExpectedPayment(receipt_sha256(receipt), Minor(3))
-        await pay_again(pair, line, {refused: 3})
+        receipt = line.receipts[rejected]
+        assert not await pair.payer.is_paid(rejected, receipt_sha256(receipt))
+        pair.issued[rejected] = ExpectedPayment(receipt_sha256(receipt), Minor(3))
+        await pay_again(pair, line, {rejected: 3})
         assert (await pair.payee.get(channel_id)).balance_payee == 1 + 2 + 3 + 4
 
 
-async def test_after_a_backup_the_tasks_of_a_state_that_is_taken_up_are_paid(tmp_path):
+async def test_sync_after_restore_marks_batched_tasks_paid(tmp_path):
     data_dir, backup = tmp_path / "payer", tmp_path / "backup.db"
     async with open_pair(tmp_path) as pair:
         channel_id = await pair.payer.open_channel(PAYEE.peer_id, Minor(1000))

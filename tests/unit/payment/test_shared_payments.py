@@ -1,4 +1,4 @@
-"""Payments that wait for one channel are paid by one state, each for itself."""
+"""Batching of queued payments into one channel state."""
 
 from collections import Counter
 from dataclasses import replace
@@ -28,7 +28,7 @@ MANIFEST = "77" * 32
 
 
 def updates(pair):
-    """Return what was proposed, in order; a resent one counts again."""
+    """Return the proposed updates in order, including resends."""
     return [
         decode_state(wire.decode_payment_update(body)).update
         for kind, body in pair.network.sent
@@ -37,11 +37,11 @@ def updates(pair):
 
 
 def paid_by(update):
-    return [(one.task_id, one.amount) for one in update.payments]
+    return [(payment.task_id, payment.amount) for payment in update.payments]
 
 
 async def require_paid(pair, line, prices):
-    """Check that each task was paid at its price, and knows it at both ends."""
+    """Assert that both parties recorded each task as paid at its price."""
     for task_id, price in prices.items():
         receipt, payment = line.receipts[task_id], line.payments[task_id]
         assert (payment.task_id, payment.amount) == (task_id, price)
@@ -50,13 +50,13 @@ async def require_paid(pair, line, prices):
         )
         assert verdict.problems == ()
         assert (verdict.receipt_verified, verdict.payment_verified) == (True, True)
-        for end in (pair.payer, pair.payee):
-            row = await end._ledger.store.payment(task_id)
+        for manager in (pair.payer, pair.payee):
+            row = await manager._ledger.store.payment(task_id)
             assert (row.status, row.nonce) == (PaymentStatus.AGREED, payment.nonce)
             assert row.state == payment.state
             assert (row.interim, row.paid) == (False, 0)
-            assert await end.is_paid(task_id, receipt_sha256(receipt))
-            assert not await end.is_paid(task_id, "00" * 32)
+            assert await manager.is_paid(task_id, receipt_sha256(receipt))
+            assert not await manager.is_paid(task_id, "00" * 32)
 
 
 async def require_balance(pair, channel_id, paid):
@@ -66,24 +66,22 @@ async def require_balance(pair, channel_id, paid):
     assert (ours.balance_payer, ours.balance_payee) == (1000 - paid, paid)
 
 
-async def test_those_who_wait_share_the_next_state_in_the_order_of_asking(
-    pair, channel_id
-):
+async def test_queued_payments_share_next_state_in_order(pair, channel_id):
     async with waiting_line(pair, channel_id) as line:
         prices = {await line.join(price): price for price in range(2, 11)}
     first = next(iter(line.payments.values()))
     assert first.nonce == 1
-    alone, together = updates(pair)
+    alone, batch = updates(pair)
     assert paid_by(alone) == [(first.task_id, 1)]
-    assert paid_by(together) == list(prices.items())
+    assert paid_by(batch) == list(prices.items())
     assert {line.payments[task].nonce for task in prices} == {2}
     await require_paid(pair, line, {first.task_id: 1, **prices})
     await require_balance(pair, channel_id, sum(range(1, 11)))
     assert not pair.payer._payer.queue._waiting
-    assert not pair.payer._payer.queue._taken_on
+    assert not pair.payer._payer.queue._batched_on
 
 
-async def test_a_line_longer_than_a_state_is_paid_by_several(pair, channel_id):
+async def test_long_queue_is_split_into_several_batches(pair, channel_id):
     async with waiting_line(pair, channel_id) as line:
         prices = {await line.join(1): 1 for _ in range(2 * MAX_SHARED + 3)}
     sizes = [len(update.payments) for update in updates(pair)]
@@ -94,10 +92,10 @@ async def test_a_line_longer_than_a_state_is_paid_by_several(pair, channel_id):
     await require_paid(pair, line, prices)
 
 
-async def test_who_is_cancelled_before_being_taken_is_not_paid(pair, channel_id):
+async def test_payment_cancelled_before_batching_is_not_made(pair, channel_id):
     async with waiting_line(pair, channel_id) as line:
         first, second, third = [await line.join(price) for price in (2, 3, 4)]
-        for task_id in (first, third):  # the next of the line, and another
+        for task_id in (first, third):  # the head of the queue and one other
             await line.cancel(task_id)
     assert [paid_by(update) for update in updates(pair)][1:] == [[(second, 3)]]
     for task_id in (first, third):
@@ -105,9 +103,7 @@ async def test_who_is_cancelled_before_being_taken_is_not_paid(pair, channel_id)
     await require_balance(pair, channel_id, 1 + 3)
 
 
-async def test_who_is_cancelled_after_being_taken_is_paid_all_the_same(
-    pair, channel_id
-):
+async def test_payment_cancelled_after_batching_is_still_made(pair, channel_id):
     async with waiting_line(pair, channel_id) as line:
         first, second = await line.join(2), await line.join(3)
 
@@ -124,7 +120,7 @@ async def test_who_is_cancelled_after_being_taken_is_paid_all_the_same(
     await require_balance(pair, channel_id, 6)
 
 
-async def test_who_is_cancelled_while_the_disk_writes_is_not_paid_elsewhere(
+async def test_payment_cancelled_during_write_is_not_repeated_on_another_channel(
     pair, channel_id
 ):
     other = await pair.payer.open_channel(PAYEE.peer_id, Minor(5000))
@@ -136,7 +132,8 @@ async def test_who_is_cancelled_while_the_disk_writes_is_not_paid_elsewhere(
             ledger.store._lock.acquire()
             nursery.start_soon(ledger.store.write, lambda _connection: None)
             await trio.testing.wait_all_tasks_blocked()
-        # The shared state is written after that, and what is read is read before.
+        # The batch's write now queues behind that one, so the retry reads the store
+        # first.
         try:
             await trio.testing.wait_all_tasks_blocked()
             await line.cancel(second)
@@ -150,15 +147,15 @@ async def test_who_is_cancelled_while_the_disk_writes_is_not_paid_elsewhere(
     assert (await pair.payer.get(other)).balance_payee == 0
 
 
-async def test_a_task_that_was_paid_while_it_waited_is_not_taken_along(
-    pair, channel_id
-):
+async def test_task_paid_while_queued_is_excluded_from_batch(pair, channel_id):
     async with waiting_line(pair, channel_id) as line:
         first, second = await line.join(2), await line.join(3)
-        # As after a backup: the other end's newer state is taken up meanwhile.
+        # Simulate adopting the counterparty's newer state after a restore.
         row = await pair.payer._ledger.store.channel(channel_id)
         other = replace(row, channel_id="0x" + "ab" * 32)
-        ((_, body),) = [one for one in pair.network.sent if "update" in one[0]]
+        ((_, body),) = [
+            message for message in pair.network.sent if "update" in message[0]
+        ]
         paid = replace(
             await pair.payer._ledger.store.payment(next(iter(line.receipts))),
             task_id=second,
@@ -169,13 +166,11 @@ async def test_a_task_that_was_paid_while_it_waited_is_not_taken_along(
     assert [paid_by(update) for update in updates(pair)][1:] == [[(first, 2)]]
     assert first in line.payments
     assert isinstance(line.errors[second], PaymentError)
-    assert line.errors[second].code == "price", "not ours to pay a second time"
+    assert line.errors[second].code == "price", "the task must not be paid twice"
 
 
 @pytest.mark.parametrize("lost", ["request", "reply"])
-async def test_what_became_of_a_lost_shared_state_each_finds_out_for_itself(
-    pair, channel_id, lost
-):
+async def test_lost_batch_is_resent_by_remaining_callers(pair, channel_id, lost):
     async def lose():
         raise PeerUnreachableError("gone")
 
@@ -199,9 +194,7 @@ async def test_what_became_of_a_lost_shared_state_each_finds_out_for_itself(
     await require_balance(pair, channel_id, 10)
 
 
-async def test_the_one_with_the_turn_is_cancelled_and_the_others_finish_its_state(
-    pair, channel_id
-):
+async def test_remaining_callers_complete_batch_of_cancelled_leader(pair, channel_id):
     async with waiting_line(pair, channel_id) as line:
         prices = {await line.join(price): price for price in (2, 3, 4)}
         first, *rest = prices
@@ -220,9 +213,7 @@ async def test_the_one_with_the_turn_is_cancelled_and_the_others_finish_its_stat
     await require_balance(pair, channel_id, 10)
 
 
-async def test_what_the_payee_refuses_holds_up_the_whole_state_until_it_takes_it(
-    pair, channel_id
-):
+async def test_one_rejected_payment_blocks_batch_until_accepted(pair, channel_id):
     async with waiting_line(pair, channel_id) as line:
         good = await line.join(2)
         bad = await line.join(3, issued=False)
@@ -242,8 +233,8 @@ async def test_what_the_payee_refuses_holds_up_the_whole_state_until_it_takes_it
     with pytest.raises(PaymentError, match="open another channel"):
         await pair.payer.pay(channel_id, Minor(5), task_id=late, receipt=receipt)
 
-    pair.issue(3, bad)  # another receipt of that task is none of this one
-    with pytest.raises(RemoteError, match="another receipt"):
+    pair.issue(3, bad)  # a different receipt for the same task does not match
+    with pytest.raises(RemoteError, match="wrong receipt"):
         await pair.payer.pay(
             channel_id, Minor(4), task_id=other, receipt=line.receipts[other]
         )
@@ -259,7 +250,7 @@ async def test_what_the_payee_refuses_holds_up_the_whole_state_until_it_takes_it
     await require_balance(pair, channel_id, 10)
 
 
-async def test_what_is_not_covered_is_left_in_the_line(pair, channel_id):
+async def test_payment_above_remaining_balance_is_excluded_from_batch(pair, channel_id):
     async with waiting_line(pair, channel_id) as line:
         first = await line.join(600)
         too_much = await line.join(400)
@@ -272,7 +263,7 @@ async def test_what_is_not_covered_is_left_in_the_line(pair, channel_id):
     await require_balance(pair, channel_id, 901)
 
 
-async def test_one_that_asks_too_much_takes_nobody_with_it(pair, channel_id):
+async def test_overspending_leader_does_not_fail_other_payments(pair, channel_id):
     async with waiting_line(pair, channel_id) as line:
         too_much = await line.join(1000)
         small = await line.join(300)
@@ -280,7 +271,7 @@ async def test_one_that_asks_too_much_takes_nobody_with_it(pair, channel_id):
     await require_paid(pair, line, {small: 300})
 
 
-async def test_a_stream_among_others_is_paid_by_itself(pair, channel_id):
+async def test_stream_payment_is_not_batched(pair, channel_id):
     async with waiting_line(pair, channel_id) as line:
         first = await line.join(2)
         task_id, _receipt = pair.issue(20)
@@ -304,18 +295,18 @@ async def test_a_stream_among_others_is_paid_by_itself(pair, channel_id):
     await require_balance(pair, channel_id, 11)
 
 
-async def test_the_same_proposal_gets_the_same_answer_again(pair, channel_id):
+async def test_replayed_batch_returns_same_response(pair, channel_id):
     async with waiting_line(pair, channel_id) as line:
         prices = {await line.join(price): price for price in (2, 3)}
     sent = pair.network.sent[-1][1]
     before = await pair.payee.get(channel_id)
-    answer = await pair.payee.on_payment_update(PAYER.peer_id, sent)
-    state = wire.decode_payment_accepted(answer)
+    response = await pair.payee.on_payment_update(PAYER.peer_id, sent)
+    state = wire.decode_payment_accepted(response)
     assert {state} == {line.payments[task].state for task in prices}
     assert await pair.payee.get(channel_id) == before
 
 
-async def test_one_task_asked_for_twice_in_a_line_is_paid_once(pair, channel_id):
+async def test_task_queued_twice_is_paid_once(pair, channel_id):
     async with waiting_line(pair, channel_id) as line:
         task_id = await line.join(2)
         await line.begin(task_id, 2)
@@ -325,19 +316,19 @@ async def test_one_task_asked_for_twice_in_a_line_is_paid_once(pair, channel_id)
     await require_balance(pair, channel_id, 6)
 
 
-async def test_a_line_is_bounded(pair, channel_id):
+async def test_queue_is_limited(pair, channel_id):
     queue = pair.payer._payer.queue
     async with waiting_line(pair, channel_id) as line:
         waiting = await line.join(2)
-        (mine,) = queue._waiting[channel_id]
-        queue._waiting[channel_id] += [mine] * (MAX_WAITING - 1)
-        refused = await line.join(3)
-        assert f"{MAX_WAITING} payments wait" in str(line.errors[refused])
+        (entry,) = queue._waiting[channel_id]
+        queue._waiting[channel_id] += [entry] * (MAX_WAITING - 1)
+        rejected = await line.join(3)
+        assert f"too many payments ({MAX_WAITING})" in str(line.errors[rejected])
         del queue._waiting[channel_id][1:]
     await require_paid(pair, line, {waiting: 2})
 
 
-async def test_a_disk_that_refuses_fails_each_and_nothing_is_sent(pair, channel_id):
+async def test_store_failure_fails_whole_batch_without_sending(pair, channel_id):
     pair.network.sent.clear()
     async with trio.open_nursery() as nursery:
         line = Line(pair, channel_id, nursery)
@@ -349,13 +340,13 @@ async def test_a_disk_that_refuses_fails_each_and_nothing_is_sent(pair, channel_
     assert {line.errors[task].code for task in tasks} == {"store_unavailable"}
 
 
-async def test_the_whole_of_a_shared_state_counts_against_what_may_be_owed(tmp_path):
+async def test_whole_batch_counts_towards_exposure(tmp_path):
     async with open_pair(tmp_path, max_exposure=100) as pair:
         channel_id = await pair.payer.open_channel(PAYEE.peer_id, Minor(1000))
-        asked = []
-        pair.payee._payee.exposed = asked.append
+        notified = []
+        pair.payee._payee.on_high_exposure = notified.append
         async with waiting_line(pair, channel_id) as line:
             tasks = [await line.join(50) for _ in range(2)]
         assert {line.errors[task].remote_code for task in tasks} == {"exposure"}
-        assert asked == [channel_id] * 2
+        assert notified == [channel_id] * 2
         assert (await pair.payee.get(channel_id)).balance_payee == 1

@@ -1,4 +1,4 @@
-"""States that pay for several tasks, from a payer that is not ours: what is refused."""
+"""Payee validation of batched states from a misbehaving payer."""
 
 from dataclasses import dataclass, replace
 
@@ -32,10 +32,10 @@ from zerostate.telemetry import TraceCarrier
 from zerostate.units import Minor
 
 MANIFEST = "77" * 32
-REFUSALS = {
-    "amount": "9 for a price of",
-    "receipt_sha256": "another receipt",
-    "task_id": "no receipt of ours",
+ERROR_MESSAGES = {
+    "amount": "9 does not match the price of",
+    "receipt_sha256": "wrong receipt",
+    "task_id": "no payment is expected",
 }
 TRACEPARENT = "00-{:032x}-{:016x}-01"
 OWN = TRACEPARENT.format(0x99, 0x99)
@@ -43,7 +43,7 @@ OWN = TRACEPARENT.format(0x99, 0x99)
 
 @dataclass
 class Rogue:
-    """Whoever has the payer's key, and says with it what it likes."""
+    """A payer that signs arbitrary updates with the real key."""
 
     payee: ChannelManager
     terms: ChannelTerms
@@ -59,11 +59,11 @@ class Rogue:
         return wire.encode_payment_update(encode_state(state), traceparents)
 
     async def propose(self, update, traceparents=(), signature=None):
-        """Send it in a trace that is continued, with what is said of other traces."""
+        """Send `update` in a continued trace, with `traceparents` for the other tasks."""
         body = self.body(update, (OWN, *traceparents), signature)
         with PaymentTracer().told_within(TraceCarrier(OWN)):
-            answer = await self.payee.on_payment_update(PAYER.peer_id, body)
-        return wire.decode_payment_accepted(answer)
+            response = await self.payee.on_payment_update(PAYER.peer_id, body)
+        return wire.decode_payment_accepted(response)
 
 
 @pytest.fixture
@@ -80,7 +80,7 @@ def issued(pair, price):
 
 def update_of(*payments, nonce=1, before=0):
     first, *others = payments
-    net = before + sum(one.amount for one in payments)
+    net = before + sum(payment.amount for payment in payments)
     return ChannelUpdate(
         nonce,
         Minor(net),
@@ -94,20 +94,18 @@ def update_of(*payments, nonce=1, before=0):
 async def require_unpaid(pair, channel_id, *payments, nonce=0):
     state = await pair.payee.get(channel_id)
     assert (state.nonce, state.proposed) == (nonce, None)
-    for one in payments:
-        assert not await pair.payee.is_paid(one.task_id, one.receipt_sha256)
-        assert await pair.payee._ledger.store.payment(one.task_id) is None
+    for payment in payments:
+        assert not await pair.payee.is_paid(payment.task_id, payment.receipt_sha256)
+        assert await pair.payee._ledger.store.payment(payment.task_id) is None
 
 
-async def test_each_of_a_right_state_is_paid_and_none_of_them_again(
-    pair, channel_id, rogue
-):
+async def test_valid_batch_pays_each_task_once(pair, channel_id, rogue):
     three = [issued(pair, price) for price in (1, 2, 3)]
     state = await rogue.propose(update_of(*three))
     assert verify_cosigned(state).update.payments == tuple(three)
-    for one in three:
-        assert await pair.payee.is_paid(one.task_id, one.receipt_sha256)
-        row = await pair.payee._ledger.store.payment(one.task_id)
+    for payment in three:
+        assert await pair.payee.is_paid(payment.task_id, payment.receipt_sha256)
+        row = await pair.payee._ledger.store.payment(payment.task_id)
         assert (row.state, row.nonce) == (state, 1)
     assert await rogue.propose(update_of(*three)) == state
 
@@ -115,13 +113,13 @@ async def test_each_of_a_right_state_is_paid_and_none_of_them_again(
     for again in three:
         for payments in ((again, fresh), (fresh, again), (again,)):
             update = update_of(*payments, nonce=2, before=6)
-            with pytest.raises(PriceError, match="is paid already, by another state"):
+            with pytest.raises(PriceError, match="is already paid by another state"):
                 await rogue.propose(update)
     await require_unpaid(pair, channel_id, fresh, nonce=1)
     assert (await pair.payee.get(channel_id)).balance_payee == 6
 
 
-@pytest.mark.parametrize("place", range(3))
+@pytest.mark.parametrize("index", range(3))
 @pytest.mark.parametrize(
     "changes",
     [
@@ -130,29 +128,29 @@ async def test_each_of_a_right_state_is_paid_and_none_of_them_again(
         {"task_id": "task-" + "0f" * 16},
     ],
 )
-async def test_one_that_is_wrong_is_refused_with_all_of_its_state(
-    pair, channel_id, rogue, place, changes
+async def test_one_invalid_payment_rejects_whole_batch(
+    pair, channel_id, rogue, index, changes
 ):
     payments = [issued(pair, price) for price in (1, 2, 3)]
     wrong = list(payments)
-    wrong[place] = replace(wrong[place], **changes)
+    wrong[index] = replace(wrong[index], **changes)
     pair.spans.clear()
     traceparents = [TRACEPARENT.format(n + 1, n + 1) for n in range(2)]
-    with pytest.raises(PriceError, match=REFUSALS[next(iter(changes))]):
+    with pytest.raises(PriceError, match=ERROR_MESSAGES[next(iter(changes))]):
         await rogue.propose(update_of(*wrong), traceparents)
     verified = [
         span.attributes["payment.verified"]
         for span in pair.spans.spans
         if span.name == "payment.verify" and "payment.verified" in span.attributes
     ]
-    assert verified == [False], "of the first; of no other anything is said"
+    assert verified == [False], "only the first task's span records a verdict"
     await require_unpaid(pair, channel_id, *payments)
 
     await rogue.propose(update_of(*payments))
     assert (await pair.payee.get(channel_id)).balance_payee == 6
 
 
-async def test_the_numbers_of_a_shared_state_must_add_up(pair, channel_id, rogue):
+async def test_inconsistent_batch_is_rejected(pair, channel_id, rogue):
     payments = [issued(pair, price) for price in (1, 2, 3)]
     good = update_of(*payments)
     wrong = (
@@ -166,14 +164,12 @@ async def test_the_numbers_of_a_shared_state_must_add_up(pair, channel_id, rogue
         with pytest.raises(error):
             await rogue.propose(update)
     too_much = [issued(pair, 500) for _ in range(3)]
-    with pytest.raises(InsufficientBalanceError, match="1500 is more than the 1000"):
+    with pytest.raises(InsufficientBalanceError, match="1500 exceeds the 1000"):
         await rogue.propose(update_of(*too_much))
     await require_unpaid(pair, channel_id, *payments, *too_much)
 
 
-async def test_a_signature_over_some_of_the_tasks_is_none_over_all(
-    pair, channel_id, rogue
-):
+async def test_signature_does_not_cover_modified_batch(pair, channel_id, rogue):
     payments = [issued(pair, price) for price in (1, 2, 3)]
     signed = update_of(*payments)
     signature = rogue.sign(signed)
@@ -187,21 +183,21 @@ async def test_a_signature_over_some_of_the_tasks_is_none_over_all(
     await require_unpaid(pair, channel_id, *payments)
 
 
-async def test_a_task_that_goes_on_shares_no_state(pair, channel_id, rogue):
+async def test_running_task_cannot_be_batched(pair, channel_id, rogue):
     task_id, _receipt = pair.issue(5)
     del pair.issued[task_id]
     pair.payee.expects_stream = {task_id: ExpectedStream(MANIFEST, Minor(100))}.get
-    goes_on = TaskPayment(task_id, MANIFEST, Minor(5))
+    running = TaskPayment(task_id, MANIFEST, Minor(5))
     other = issued(pair, 1)
-    for payments in ((goes_on, other), (other, goes_on)):
+    for payments in ((running, other), (other, running)):
         with pytest.raises(PriceError, match="is still running; pay for it separately"):
             await rogue.propose(update_of(*payments))
-    await require_unpaid(pair, channel_id, goes_on, other)
+    await require_unpaid(pair, channel_id, running, other)
 
-    await rogue.propose(update_of(goes_on))
-    final = replace(goes_on, receipt_sha256="ee" * 32, amount=Minor(9))
+    await rogue.propose(update_of(running))
+    final = replace(running, receipt_sha256="ee" * 32, amount=Minor(9))
     pair.issued[task_id] = ExpectedPayment("ee" * 32, Minor(9))
-    with pytest.raises(PriceError, match="is paid already, by another state"):
+    with pytest.raises(PriceError, match="is already paid by another state"):
         update = update_of(other, final, nonce=2, before=5)
         await rogue.propose(update)
     await require_unpaid(pair, channel_id, other, nonce=1)
@@ -218,7 +214,7 @@ async def test_a_task_that_goes_on_shares_no_state(pair, channel_id, rogue):
         [TRACEPARENT.format(0, 0), "x" * 400],
     ],
 )
-async def test_whatever_is_said_of_traces_all_are_paid(
+async def test_invalid_traceparents_do_not_affect_payment(
     pair, channel_id, rogue, traceparents
 ):
     payments = [issued(pair, price) for price in (1, 2, 3)]
@@ -232,13 +228,15 @@ async def test_whatever_is_said_of_traces_all_are_paid(
     ]
     usable = [text for text in traceparents if text.startswith("00-" + "0" * 31)][:2]
     usable = [text for text in usable if text != TRACEPARENT.format(0, 0)]
-    expected = {one.task_id for one in payments[1 : 1 + len(usable)]}
+    expected = {payment.task_id for payment in payments[1 : 1 + len(usable)]}
     assert set(verified) == {payments[0].task_id, *expected}
     assert len(verified) == 1 + len(usable)
 
 
 @pytest.mark.parametrize("first", ["", "nonsense", TRACEPARENT.format(5, 5)])
-async def test_no_trace_is_continued_if_the_messages_own_was_not(pair, rogue, first):
+async def test_traceparents_are_ignored_unless_message_trace_is_continued(
+    pair, rogue, first
+):
     payments = [issued(pair, price) for price in (1, 2)]
     pair.spans.clear()
     body = rogue.body(update_of(*payments), (first, TRACEPARENT.format(1, 1)))
@@ -250,7 +248,7 @@ async def test_no_trace_is_continued_if_the_messages_own_was_not(pair, rogue, fi
     assert row.trace_context is None
 
 
-async def test_a_full_state_with_all_its_traces_goes_through(pair, channel_id, rogue):
+async def test_maximum_batch_with_traceparents_is_accepted(pair, channel_id, rogue):
     payments = [issued(pair, 1) for _ in range(MAX_SHARED)]
     traceparents = [TRACEPARENT.format(n + 1, n + 1) for n in range(MAX_SHARED - 1)]
     body = rogue.body(update_of(*payments), (OWN, *traceparents))
@@ -259,7 +257,9 @@ async def test_a_full_state_with_all_its_traces_goes_through(pair, channel_id, r
     assert decode_state(state).update.payments == tuple(payments)
     row = await pair.payee._ledger.store.payment(payments[-1].task_id)
     assert row.trace_context.startswith(traceparents[-1][:36])
-    assert row.trace_context != traceparents[-1], "of our span, in the payer's trace"
+    assert row.trace_context != traceparents[-1], (
+        "must be the payee's span in the payer's trace"
+    )
 
     one_more = (*payments, issued(pair, 1))
     with pytest.raises(EvidenceError, match="17 tasks; at most 16"):

@@ -1,4 +1,4 @@
-"""What the store keeps of states that pay for several tasks."""
+"""Storage of batched states."""
 
 from contextlib import closing
 from dataclasses import replace
@@ -28,13 +28,13 @@ def task(number):
     return TaskId(f"task-{number:032x}")
 
 
-def state_of(says):
-    """Return what only looks like an encoded state: its terms, then what it says."""
-    return b"\x0a\x05terms" + says
+def state_of(payload):
+    """Return a fake encoded state: the terms followed by `payload`."""
+    return b"\x0a\x05terms" + payload
 
 
 def rows(count, *, nonce=1, first=1, status=PaymentStatus.AGREED):
-    """Return a channel and what one state of it pays."""
+    """Return a channel row and the payment rows of one of its states."""
     channel = ChannelRow(
         new_channel_id(),
         PAYEE.peer_id,
@@ -49,35 +49,35 @@ def rows(count, *, nonce=1, first=1, status=PaymentStatus.AGREED):
     )
 
 
-async def test_all_tasks_of_a_state_are_kept_together(store):
+async def test_all_payments_of_batch_are_stored(store):
     channel, payments = rows(16, status=PaymentStatus.PROPOSED)
     await store.save(channel, *payments, now_unix_ns=1)
     agreed = [
-        replace(one, state=state_of(b"agreed"), status=PaymentStatus.AGREED)
-        for one in payments
+        replace(payment, state=state_of(b"agreed"), status=PaymentStatus.AGREED)
+        for payment in payments
     ]
     await store.save(channel, *agreed, now_unix_ns=2)
     store._recent.clear()
-    for one in agreed:
-        assert await store.payment(one.task_id) == one
+    for payment in agreed:
+        assert await store.payment(payment.task_id) == payment
 
 
-async def test_a_state_that_both_signed_is_kept_once_for_all_its_tasks(store):
+async def test_cosigned_batch_state_is_stored_once(store):
     channel, payments = rows(16)
     await store.save(channel, *payments, now_unix_ns=1)
     ((states,),) = await store._rows("SELECT count(state) FROM payments")
     assert states == 1
-    # Saved again, as after an answer that came twice, it stays so.
+    # Saving again, as after a duplicate response, changes nothing.
     await store.save(channel, *payments, now_unix_ns=2)
     _, (after,) = rows(1, nonce=2, first=17)
     following = replace(after, channel_id=channel.channel_id, state=state_of(b"next"))
     await store.save(channel, following, now_unix_ns=3)
     store._recent.clear()
-    for one in (*payments, following):
-        assert await store.payment(one.task_id) == one
+    for payment in (*payments, following):
+        assert await store.payment(payment.task_id) == payment
 
 
-async def test_of_what_the_payee_refused_each_task_keeps_its_own_state(store):
+async def test_rejected_batch_stores_state_per_task(store):
     channel, payments = rows(3, status=PaymentStatus.REFUSED)
     await store.save(channel, *payments, now_unix_ns=1)
     paid = replace(
@@ -85,29 +85,29 @@ async def test_of_what_the_payee_refused_each_task_keeps_its_own_state(store):
     )
     await store.save(channel, paid, now_unix_ns=2)
     store._recent.clear()
-    for one in (paid, *payments[1:]):
-        assert await store.payment(one.task_id) == one
+    for payment in (paid, *payments[1:]):
+        assert await store.payment(payment.task_id) == payment
 
 
-async def test_of_a_state_with_one_task_that_is_paid_elsewhere_nothing_is_kept(store):
+async def test_batch_with_task_paid_elsewhere_is_rolled_back(store):
     channel, payments = rows(1)
     await store.save(channel, *payments, now_unix_ns=1)
-    other, shared = rows(3)  # the first of them is the one that is paid
+    other, shared = rows(3)  # the first task is already paid
     with pytest.raises(InternalError, match="paid a second time"):
         await store.save(other, *shared, now_unix_ns=2)
     assert await store.channel(other.channel_id) is None
-    assert [await store.payment(one.task_id) for one in shared] == [
+    assert [await store.payment(payment.task_id) for payment in shared] == [
         payments[0],
         None,
         None,
     ]
 
 
-@pytest.mark.parametrize("place", [0, 2])
-async def test_another_state_with_a_number_that_is_taken_is_not_kept(store, place):
+@pytest.mark.parametrize("index", [0, 2])
+async def test_different_state_with_used_nonce_is_rejected(store, index):
     channel, payments = rows(3)
     await store.save(channel, *payments[:2], now_unix_ns=1)
-    late = replace(payments[place], task_id=task(9), state=state_of(b"another"))
+    late = replace(payments[index], task_id=task(9), state=state_of(b"another"))
     for wrong in ((late,), (late, payments[1]), (payments[1], late)):
         with pytest.raises(InternalError):
             await store.save(channel, *wrong, now_unix_ns=2)
@@ -117,36 +117,39 @@ async def test_another_state_with_a_number_that_is_taken_is_not_kept(store, plac
     assert await store.payment(same.task_id) == same
 
 
-async def test_a_task_that_goes_on_is_not_moved_to_a_number_that_is_taken(store):
-    channel, (goes_on,) = rows(1)
-    goes_on = replace(goes_on, interim=True)
-    await store.save(channel, goes_on, now_unix_ns=1)
-    taken = [replace(goes_on, task_id=task(n), nonce=2, interim=False) for n in (5, 6)]
+async def test_running_task_cannot_move_to_used_nonce(store):
+    channel, (running,) = rows(1)
+    running = replace(running, interim=True)
+    await store.save(channel, running, now_unix_ns=1)
+    taken = [replace(running, task_id=task(n), nonce=2, interim=False) for n in (5, 6)]
     await store.save(channel, *taken, now_unix_ns=2)
     with pytest.raises(InternalError):
         await store.save(
             channel,
-            replace(goes_on, nonce=2, state=state_of(b"another")),
+            replace(running, nonce=2, state=state_of(b"another")),
             now_unix_ns=3,
         )
-    later = replace(goes_on, nonce=3, state=state_of(b"another"))
+    later = replace(running, nonce=3, state=state_of(b"another"))
     await store.save(channel, later, now_unix_ns=3)
     store._recent.clear()
-    assert await store.payment(goes_on.task_id) == later
+    assert await store.payment(running.task_id) == later
 
 
-async def test_what_was_overtaken_is_paid_one_by_one_under_later_numbers(store):
+async def test_superseded_batch_is_repaid_individually_with_later_nonces(store):
     channel, payments = rows(3, status=PaymentStatus.REFUSED)
     await store.save(channel, *payments, now_unix_ns=1)
-    for nonce, one in enumerate(payments, start=7):
+    for nonce, payment in enumerate(payments, start=7):
         alone = replace(
-            one, nonce=nonce, state=state_of(b"%d" % nonce), status=PaymentStatus.AGREED
+            payment,
+            nonce=nonce,
+            state=state_of(b"%d" % nonce),
+            status=PaymentStatus.AGREED,
         )
         await store.save(channel, alone, now_unix_ns=nonce)
-        assert await store.payment(one.task_id) == alone
+        assert await store.payment(payment.task_id) == alone
 
 
-async def test_a_file_of_version_1_keeps_its_payments_and_takes_shared_ones(tmp_path):
+async def test_version_1_store_retains_payments_and_accepts_batches(tmp_path):
     path = tmp_path / "payments.db"
     channel, payments = rows(16, nonce=41, first=100)
     first = Schema("payment store", SCHEMA.migrations[:1])
@@ -170,27 +173,27 @@ async def test_a_file_of_version_1_keeps_its_payments_and_takes_shared_ones(tmp_
 
     store = await PaymentStore.open(path)
     for number in range(1, 41):
-        kept = await store.payment(task(number))
-        assert (kept.nonce, kept.status) == (number, PaymentStatus.AGREED)
-    for one in payments:
-        assert await store.payment(one.task_id) == one
+        stored = await store.payment(task(number))
+        assert (stored.nonce, stored.status) == (number, PaymentStatus.AGREED)
+    for payment in payments:
+        assert await store.payment(payment.task_id) == payment
     await store.close()
 
 
-async def test_each_task_of_a_shared_state_is_known_as_paid_after_a_start(tmp_path):
+async def test_batched_tasks_remain_paid_after_restart(tmp_path):
     async with open_pair(tmp_path) as pair:
         channel_id = await pair.payer.open_channel(PAYEE.peer_id, Minor(1000))
         async with waiting_line(pair, channel_id) as line:
             tasks = [await line.join(price) for price in (2, 3, 4)]
-        told = {task_id: line.payments[task_id] for task_id in tasks}
+        payments = {task_id: line.payments[task_id] for task_id in tasks}
     async with open_pair(tmp_path) as pair:
         for price, task_id in enumerate(tasks, start=2):
             receipt = line.receipts[task_id]
-            for end in (pair.payer, pair.payee):
-                assert await end.is_paid(task_id, receipt_sha256(receipt))
-                assert not await end.is_paid(task_id, "00" * 32)
+            for manager in (pair.payer, pair.payee):
+                assert await manager.is_paid(task_id, receipt_sha256(receipt))
+                assert not await manager.is_paid(task_id, "00" * 32)
             again = await pair.payer.pay(
                 channel_id, Minor(price), task_id=task_id, receipt=receipt
             )
-            assert again == told[task_id]
+            assert again == payments[task_id]
         assert pair.network.sent == []

@@ -1,4 +1,4 @@
-"""Each task of a shared state has its payment in its own trace, at both ends."""
+"""Each payment in a batch is traced in its own task's trace, on both peers."""
 
 import pytest
 import trio
@@ -13,7 +13,7 @@ from zerostate.telemetry.propagation import TraceCarrier
 from zerostate.testing import assert_trace
 from zerostate.units import Minor
 
-PAID_FOR_ALL = """
+LEADER_TRACE = """
 test.task
   payment.transaction
     payment.signature.sign
@@ -22,7 +22,7 @@ test.task
       payment.channel.update
         payment.signature.sign
 """
-TAKEN_ALONG = """
+FOLLOWER_TRACE = """
 test.task
   payment.transaction
     payment.verify
@@ -30,12 +30,14 @@ test.task
 
 
 def transaction(line, task_id):
-    (span,) = [one for one in line.trace(task_id) if one.name == "payment.transaction"]
+    (span,) = [
+        span for span in line.trace(task_id) if span.name == "payment.transaction"
+    ]
     return span
 
 
-def require_told(line, task_id, price):
-    """Check what the span of one payment says."""
+def assert_payment_span(line, task_id, price):
+    """Assert the attributes and state event of one payment's span."""
     span, payment = transaction(line, task_id), line.payments[task_id]
     assert dict(span.attributes) == {
         "channel.id": line.channel_id,
@@ -53,15 +55,13 @@ def require_told(line, task_id, price):
     assert (update.task_id, update.amount) == (task_id, price)
 
 
-async def test_who_pays_for_all_and_who_is_taken_along_are_traced_each_in_its_own(
-    pair, channel_id
-):
+async def test_leader_and_batched_payments_are_traced_separately(pair, channel_id):
     async with waiting_line(pair, channel_id) as line:
         prices = {await line.join(price): price for price in (2, 3, 4)}
     first, *rest = prices
-    assert_trace(line.trace(first), PAID_FOR_ALL)
+    assert_trace(line.trace(first), LEADER_TRACE)
     for task_id in rest:
-        assert_trace(line.trace(task_id), TAKEN_ALONG)
+        assert_trace(line.trace(task_id), FOLLOWER_TRACE)
         (verify,) = [
             span for span in line.trace(task_id) if span.name == "payment.verify"
         ]
@@ -71,12 +71,12 @@ async def test_who_pays_for_all_and_who_is_taken_along_are_traced_each_in_its_ow
             "payment.verified": True,
         }
     for task_id, price in prices.items():
-        require_told(line, task_id, price)
+        assert_payment_span(line, task_id, price)
     spans = pair.spans.spans
     assert len({span.context.trace_id for span in spans}) == 1 + len(prices)
 
 
-async def test_one_that_is_refused_fails_the_checks_of_all(pair, channel_id):
+async def test_rejected_payment_fails_all_spans_of_batch(pair, channel_id):
     async with waiting_line(pair, channel_id) as line:
         first, second = await line.join(2), await line.join(3)
         bad = await line.join(4, issued=False)
@@ -97,9 +97,7 @@ async def test_one_that_is_refused_fails_the_checks_of_all(pair, channel_id):
 
 
 @pytest.mark.parametrize("lost", ["request", "reply"])
-async def test_sent_again_for_another_task_it_is_traced_as_that_ones(
-    pair, channel_id, lost
-):
+async def test_resent_batch_is_traced_for_resending_task(pair, channel_id, lost):
     async def lose():
         raise PeerUnreachableError("gone")
 
@@ -111,9 +109,11 @@ async def test_sent_again_for_another_task_it_is_traced_as_that_ones(
             line.next_reply = lose
     assert transaction(line, first).attributes["error.type"] == "peer_unreachable"
     for task_id, price in ((second, 3), (third, 4)):
-        require_told(line, task_id, price)
+        assert_payment_span(line, task_id, price)
         assert [span.name for span in line.trace(task_id)].count("payment.verify") >= 1
-    rows = [await pair.payer._ledger.store.payment(one) for one in (second, third)]
+    rows = [
+        await pair.payer._ledger.store.payment(task_id) for task_id in (second, third)
+    ]
     for task_id, row in zip((second, third), rows, strict=True):
         context = transaction(line, task_id).context
         assert row.trace_context.split("-")[1:3] == [
@@ -122,9 +122,7 @@ async def test_sent_again_for_another_task_it_is_traced_as_that_ones(
         ]
 
 
-async def test_paying_again_for_one_that_was_not_the_first_names_that_one(
-    pair, channel_id
-):
+async def test_retry_span_names_retried_task_not_batch_leader(pair, channel_id):
     async with waiting_line(pair, channel_id) as line:
         await line.join(2)
         second = await line.join(3, issued=False)
@@ -137,7 +135,7 @@ async def test_paying_again_for_one_that_was_not_the_first_names_that_one(
     assert span.attributes["payment.amount"] == 3
 
 
-async def test_a_settlement_links_to_every_task_of_a_shared_state(tmp_path):
+async def test_settlement_links_to_every_task_of_batch(tmp_path):
     async with MemoryWorld(tmp_path).started() as pair:
         channel_id = await pair.open(1000)
         paid = []
@@ -159,17 +157,17 @@ async def test_a_settlement_links_to_every_task_of_a_shared_state(tmp_path):
         span for span in pair.spans.spans if span.name == "payment.channel.settle"
     ]
     assert len(settlements) == 2
-    wanted = {(payment.task_id, trace_id) for trace_id, payment in paid}
+    expected = {(payment.task_id, trace_id) for trace_id, payment in paid}
     for span in settlements:
         assert span.attributes["payment.settled_payments"] == 3
         assert {
             (link.attributes["task.id"], f"{link.context.trace_id:032x}")
             for link in span.links
-        } == wanted
+        } == expected
     names = {span.context.span_id: span.name for span in pair.spans.spans}
     linked = [
         {names[link.context.span_id] for link in span.links} for span in settlements
     ]
-    of_payee = {"payment.channel.update", "payment.verify"}
-    assert of_payee in linked, "its own spans, not those that the payer names"
+    payee_spans = {"payment.channel.update", "payment.verify"}
+    assert payee_spans in linked, "the payee must link to its own spans"
     assert {"payment.transaction"} in linked

@@ -1,4 +1,4 @@
-"""payment.store.backup: an old store signs nothing before it was compared."""
+"""Backup and restore of the channel store; a restored store is frozen until synced."""
 
 import shutil
 import sqlite3
@@ -26,10 +26,10 @@ STORE = "payments.db"
 
 
 @pytest.fixture
-async def kept(tmp_path):
-    """Make a backup of a payer that has paid once, and lose the original.
+async def backed_up(tmp_path):
+    """Back up a payer's store after one payment, then delete the original.
 
-    Gives the backup and the payer's directory, which has its key only.
+    Returns the backup and the payer's directory, which contains only its key.
     """
     async with open_pair(tmp_path) as pair:
         channel_id = await pair.payer.open_channel(PAYEE.peer_id, Minor(1000))
@@ -41,13 +41,13 @@ async def kept(tmp_path):
     return backup, data_dir
 
 
-def restored(kept, **changes):
-    backup, data_dir = kept
+def restore(backed_up, **changes):
+    backup, data_dir = backed_up
     owner = {"address": look_at_key(data_dir).address, "peer_id": PAYER.peer_id}
     return restore_store(backup, data_dir, **(owner | changes))
 
 
-def everything_in(folder):
+def snapshot(folder):
     return {
         path.relative_to(folder): path.read_bytes() if path.is_file() else None
         for path in folder.rglob("*")
@@ -59,20 +59,20 @@ def rows(path, query):
         return connection.execute(query).fetchall()
 
 
-async def test_a_backup_is_one_private_file(kept, tmp_path):
-    backup, _ = kept
+async def test_backup_is_single_private_file(backed_up, tmp_path):
+    backup, _ = backed_up
     assert stat.S_IMODE(backup.stat().st_mode) == 0o600
     assert [path.name for path in tmp_path.iterdir() if path.is_file()] == [backup.name]
     assert rows(backup, "SELECT unsynced FROM channels") == [(0,)]
     assert rows(backup, "PRAGMA journal_mode") == [("delete",)]
 
 
-async def test_a_store_that_was_put_back_has_all_and_signs_nothing(kept, tmp_path):
-    before = kept[0].read_bytes()
-    assert restored(kept) == 1
-    assert kept[0].read_bytes() == before
-    assert stat.S_IMODE((kept[1] / STORE).stat().st_mode) == 0o600
-    assert {path.name for path in kept[1].iterdir()} == {"payment.key", STORE}
+async def test_restored_payer_has_channels_but_signs_nothing(backed_up, tmp_path):
+    before = backed_up[0].read_bytes()
+    assert restore(backed_up) == 1
+    assert backed_up[0].read_bytes() == before
+    assert stat.S_IMODE((backed_up[1] / STORE).stat().st_mode) == 0o600
+    assert {path.name for path in backed_up[1].iterdir()} == {"payment.key", STORE}
 
     async with open_pair(tmp_path) as pair:
         (channel,) = await pair.payer.list()
@@ -86,7 +86,7 @@ async def test_a_store_that_was_put_back_has_all_and_signs_nothing(kept, tmp_pat
         assert pair.network.sent == []
 
 
-async def test_a_payee_that_was_put_back_counter_signs_nothing(tmp_path):
+async def test_restored_payee_countersigns_nothing(tmp_path):
     async with open_pair(tmp_path) as pair:
         channel_id = await pair.payer.open_channel(PAYEE.peer_id, Minor(1000))
     data_dir, backup = tmp_path / "payee", tmp_path / "backup.db"
@@ -111,7 +111,7 @@ async def pay(pair, channel_id, amount):
 
 
 @pytest.mark.parametrize("behind", ["payer", "payee"])
-async def test_who_was_put_back_takes_up_the_newest_state_and_goes_on(tmp_path, behind):
+async def test_restored_party_adopts_latest_state_and_resumes(tmp_path, behind):
     data_dir, backup = tmp_path / behind, tmp_path / "backup.db"
     async with open_pair(tmp_path) as pair:
         channel_id = await pair.payer.open_channel(PAYEE.peer_id, Minor(1000))
@@ -125,117 +125,117 @@ async def test_who_was_put_back_takes_up_the_newest_state_and_goes_on(tmp_path, 
     restore_store(backup, data_dir, address=address, peer_id=identity.peer_id)
 
     async with open_pair(tmp_path) as pair:
-        restored_end = getattr(pair, behind)
-        assert (await restored_end.get(channel_id)).nonce == 1
+        restored_manager = getattr(pair, behind)
+        assert (await restored_manager.get(channel_id)).nonce == 1
         await pair.payer.synchronise(PAYEE.peer_id)
-        assert (await restored_end.get(channel_id)).nonce == 2
+        assert (await restored_manager.get(channel_id)).nonce == 2
         assert await pay(pair, channel_id, 3) == 3
-        for end in (pair.payer, pair.payee):
-            assert (await end.get(channel_id)).balance_payee == 15
+        for manager in (pair.payer, pair.payee):
+            assert (await manager.get(channel_id)).balance_payee == 15
 
 
-async def test_a_peer_that_has_channels_keeps_them(kept):
-    restored(kept)
-    before = everything_in(kept[1])
-    with pytest.raises(ConfigError, match="newer ones than any backup"):
-        restored(kept)
-    assert everything_in(kept[1]) == before
+async def test_restore_does_not_replace_existing_store(backed_up):
+    restore(backed_up)
+    before = snapshot(backed_up[1])
+    with pytest.raises(ConfigError, match="newer than any backup"):
+        restore(backed_up)
+    assert snapshot(backed_up[1]) == before
 
 
 @pytest.mark.parametrize("name", ["payments.db-wal", "payments.db-shm", STORE])
-async def test_what_sqlite_left_is_not_mixed_with_a_backup(kept, tmp_path, name):
-    (kept[1] / name).symlink_to(tmp_path / "nothing")
-    before = everything_in(kept[1])
-    with pytest.raises(ConfigError, match=f"{name}: this peer has channels already"):
-        restored(kept)
-    assert everything_in(kept[1]) == before
+async def test_restore_rejects_leftover_sqlite_files(backed_up, tmp_path, name):
+    (backed_up[1] / name).symlink_to(tmp_path / "nothing")
+    before = snapshot(backed_up[1])
+    with pytest.raises(ConfigError, match=f"{name}: this peer already has channels"):
+        restore(backed_up)
+    assert snapshot(backed_up[1]) == before
 
 
-async def test_channels_of_another_key_or_peer_are_refused(kept):
-    before = everything_in(kept[1])
-    with pytest.raises(ConfigError, match="but the key is that of"):
-        restored(kept, address=EthKey.generate().address)
+async def test_restore_rejects_backup_of_another_key_or_peer(backed_up):
+    before = snapshot(backed_up[1])
+    with pytest.raises(ConfigError, match="but the key belongs to"):
+        restore(backed_up, address=EthKey.generate().address)
     with pytest.raises(ConfigError, match=f"but this is {STRANGER.peer_id}"):
-        restored(kept, peer_id=STRANGER.peer_id)
-    assert everything_in(kept[1]) == before
-    assert restored(kept, peer_id=None) == 1
+        restore(backed_up, peer_id=STRANGER.peer_id)
+    assert snapshot(backed_up[1]) == before
+    assert restore(backed_up, peer_id=None) == 1
 
 
-async def test_what_is_no_channel_store_changes_nothing(kept, tmp_path):
-    before = everything_in(kept[1])
-    backup, data_dir = kept
-    with pytest.raises(ConfigError, match="there is no such file"):
-        restored((tmp_path / "none.db", data_dir))
+async def test_restore_from_invalid_file_changes_nothing(backed_up, tmp_path):
+    before = snapshot(backed_up[1])
+    backup, data_dir = backed_up
+    with pytest.raises(ConfigError, match="no such file"):
+        restore((tmp_path / "none.db", data_dir))
     empty = tmp_path / "empty.db"
     empty.touch()
     with pytest.raises(StoreCorruptError, match="not a channel store"):
-        restored((empty, data_dir))
+        restore((empty, data_dir))
     half = tmp_path / "half.db"
     half.write_bytes(backup.read_bytes()[: backup.stat().st_size // 2])
     with pytest.raises(StoreCorruptError, match=r"half\.db"):
-        restored((half, data_dir))
+        restore((half, data_dir))
     junk = tmp_path / "junk.db"
     junk.write_bytes(b"no database at all, but long enough to look at" * 40)
     with pytest.raises(StoreCorruptError, match=r"junk\.db"):
-        restored((junk, data_dir))
+        restore((junk, data_dir))
     newer = tmp_path / "newer.db"
     shutil.copy(backup, newer)
     with closing(sqlite3.connect(newer)) as connection:
         connection.execute("PRAGMA user_version = 99")
     with pytest.raises(ConfigError, match="schema 99"):
-        restored((newer, data_dir))
-    assert everything_in(data_dir) == before
+        restore((newer, data_dir))
+    assert snapshot(data_dir) == before
 
 
-async def test_terms_that_were_changed_are_refused(kept):
-    with closing(sqlite3.connect(kept[0])) as connection:
+async def test_restore_rejects_tampered_terms(backed_up):
+    with closing(sqlite3.connect(backed_up[0])) as connection:
         connection.execute("UPDATE channels SET terms = x'00'")
         connection.commit()
     with pytest.raises(StoreCorruptError, match=r"backup\.db: channel"):
-        restored(kept)
-    assert not (kept[1] / STORE).exists()
+        restore(backed_up)
+    assert not (backed_up[1] / STORE).exists()
 
 
-async def test_a_backup_of_the_first_version_is_brought_up_to_date(kept, tmp_path):
+async def test_restore_migrates_version_1_backup(backed_up, tmp_path):
     old = tmp_path / "old.db"
     with closing(sqlite3.connect(old)) as connection:
         for statement in SCHEMA.migrations[0]:
             connection.execute(statement)
-        connection.execute("ATTACH ? AS now", (str(kept[0]),))
+        connection.execute("ATTACH ? AS now", (str(backed_up[0]),))
         connection.execute(
             "INSERT INTO channels SELECT channel_id, peer_id, role, terms, agreed, "
             "proposed, created_unix_ns FROM now.channels"
         )
         connection.commit()
-    assert restored((old, kept[1])) == 1
-    assert rows(kept[1] / STORE, "SELECT unsynced FROM channels") == [(1,)]
-    assert {path.name for path in kept[1].iterdir()} == {"payment.key", STORE}
+    assert restore((old, backed_up[1])) == 1
+    assert rows(backed_up[1] / STORE, "SELECT unsynced FROM channels") == [(1,)]
+    assert {path.name for path in backed_up[1].iterdir()} == {"payment.key", STORE}
 
 
-async def test_a_store_that_a_node_has_open_is_not_copied(tmp_path):
+async def test_backup_fails_while_store_is_open(tmp_path):
     async with open_pair(tmp_path):
         with pytest.raises(StoreLockedError, match="another process has it open"):
             back_up_store(tmp_path / "payer", tmp_path / "backup.db")
     assert not (tmp_path / "backup.db").exists()
 
 
-async def test_a_backup_overwrites_nothing(kept, tmp_path):
-    restored(kept)
-    names, content = set(everything_in(tmp_path)), kept[0].read_bytes()
-    with pytest.raises(ConfigError, match="is not overwritten"):
-        back_up_store(kept[1], kept[0])
+async def test_backup_does_not_overwrite_target(backed_up, tmp_path):
+    restore(backed_up)
+    names, content = set(snapshot(tmp_path)), backed_up[0].read_bytes()
+    with pytest.raises(ConfigError, match="will not be overwritten"):
+        back_up_store(backed_up[1], backed_up[0])
     with pytest.raises(ConfigError, match="cannot be written"):
-        back_up_store(kept[1], tmp_path / "none" / "backup.db")
-    assert kept[0].read_bytes() == content
-    assert set(everything_in(tmp_path)) == names
+        back_up_store(backed_up[1], tmp_path / "none" / "backup.db")
+    assert backed_up[0].read_bytes() == content
+    assert set(snapshot(tmp_path)) == names
 
 
-def test_without_a_store_there_is_nothing_to_copy(tmp_path):
-    with pytest.raises(ConfigError, match="there is no channel store"):
+def test_backup_fails_without_store(tmp_path):
+    with pytest.raises(ConfigError, match="channel store does not exist"):
         back_up_store(tmp_path, tmp_path / "backup.db")
 
 
-async def test_what_an_unclean_end_left_in_the_log_is_copied_too(tmp_path):
+async def test_backup_includes_wal_left_by_crash(tmp_path):
     async with open_pair(tmp_path) as pair:
         await pair.payer.open_channel(PAYEE.peer_id, Minor(1000))
         crashed = tmp_path / "crashed"
@@ -246,10 +246,10 @@ async def test_what_an_unclean_end_left_in_the_log_is_copied_too(tmp_path):
         assert connection.execute("SELECT count(*) FROM channels").fetchone() == (1,)
 
 
-async def test_a_directory_that_cannot_be_written_is_told(kept, tmp_path):
+async def test_unwritable_restore_directory_is_reported(backed_up, tmp_path):
     with pytest.raises(ConfigError, match="cannot be written"):
         restore_store(
-            kept[0],
+            backed_up[0],
             tmp_path / "none",
             address=EthKey.generate().address,
             peer_id=None,

@@ -1,4 +1,4 @@
-"""Files of other versions: migrated after a backup, or refused and left alone."""
+"""Schema versions: older files are backed up and migrated; newer ones are rejected."""
 
 import sqlite3
 import stat
@@ -55,13 +55,13 @@ def path(tmp_path):
     return tmp_path / "notes.db"
 
 
-def test_a_new_file_gets_the_newest_version_without_a_backup(path):
+def test_new_file_gets_latest_version_without_backup(path):
     make(path, NEW)
     assert rows(path, "PRAGMA user_version") == [(2,)]
     assert files(path) == ["notes.db"]
 
 
-def test_an_older_file_is_migrated_after_a_copy_for_its_owner_only(path):
+def test_older_file_is_migrated_after_private_backup(path):
     make(path, OLD)
     with closing(open_database(path, NEW)) as connection:
         assert connection.execute("SELECT * FROM notes").fetchall() == [("kept", "A")]
@@ -71,7 +71,7 @@ def test_an_older_file_is_migrated_after_a_copy_for_its_owner_only(path):
     assert files(path) == ["notes.db", "notes.db.v1.bak"]
 
 
-def test_a_file_without_a_number_is_of_the_first_version(path):
+def test_unversioned_file_is_treated_as_version_1(path):
     make(path, OLD)
     with closing(sqlite3.connect(path)) as connection:
         connection.execute("PRAGMA user_version = 0")
@@ -79,7 +79,7 @@ def test_a_file_without_a_number_is_of_the_first_version(path):
     assert rows(path) == [("kept", "A")]
 
 
-def test_what_was_only_in_the_log_is_in_the_copy_too(path, tmp_path):
+def test_migration_backup_includes_wal_contents(path, tmp_path):
     writer = open_database(path, OLD)
     writer.execute("INSERT INTO notes VALUES ('in the log')")
     crashed = tmp_path / "crashed"
@@ -91,7 +91,7 @@ def test_what_was_only_in_the_log_is_in_the_copy_too(path, tmp_path):
     assert rows(crashed / "notes.db.v1.bak") == [("in the log",)]
 
 
-def test_a_backup_is_never_overwritten(path):
+def test_migration_backup_is_never_overwritten(path):
     first = path.with_name("notes.db.v1.bak")
     first.write_bytes(b"somebody's")
     make(path, OLD)
@@ -100,7 +100,7 @@ def test_a_backup_is_never_overwritten(path):
     assert rows(path.with_name("notes.db.v1.bak.2")) == [("kept",)]
 
 
-def test_backups_do_not_fill_the_disk(path):
+def test_migration_backups_are_limited(path):
     make(path, OLD)
     names = ["", *(f".{number}" for number in range(2, MAX_BACKUPS + 1))]
     for name in names:
@@ -110,7 +110,7 @@ def test_backups_do_not_fill_the_disk(path):
     assert rows(path, "PRAGMA user_version") == [(1,)]
 
 
-def test_a_migration_that_fails_leaves_the_file_as_it_was(path):
+def test_failed_migration_leaves_file_unchanged(path):
     make(path, NEW)
     with pytest.raises(StoreUnavailableError, match="nonsense"):
         open_database(path, BROKEN)
@@ -120,9 +120,9 @@ def test_a_migration_that_fails_leaves_the_file_as_it_was(path):
     open_database(path, NEW).close()
 
 
-def test_a_copy_that_cannot_be_made_stops_the_migration(path):
+def test_failed_backup_aborts_migration(path):
     make(path, OLD)
-    # A directory where the copy is written aside: it cannot be a file.
+    # A directory at the temporary path makes the backup fail.
     path.with_name(".notes.db.v1.bak.part").mkdir()
     with pytest.raises(StoreUnavailableError, match="nothing was changed"):
         open_database(path, NEW)
@@ -134,7 +134,7 @@ def test_a_copy_that_cannot_be_made_stops_the_migration(path):
     [SCHEMA, journal.SCHEMA, keyvalue.SCHEMA, store.SCHEMA],
     ids=lambda schema: schema.name,
 )
-def test_each_store_refuses_a_newer_file_and_leaves_it_alone(path, schema):
+def test_each_store_rejects_newer_file_without_modifying_it(path, schema):
     open_database(path, schema).close()
     with closing(sqlite3.connect(path)) as connection:
         connection.execute("PRAGMA user_version = 99")
@@ -146,7 +146,7 @@ def test_each_store_refuses_a_newer_file_and_leaves_it_alone(path, schema):
     assert files(path) == ["notes.db"]
 
 
-def test_one_process_has_a_file_at_a_time(path):
+def test_database_is_locked_exclusively(path):
     with (
         closing(open_database(path, OLD)),
         pytest.raises(StoreLockedError, match=r"notes\.db: notes: another process"),
@@ -154,13 +154,13 @@ def test_one_process_has_a_file_at_a_time(path):
         open_database(path, OLD)
 
 
-def test_a_file_that_is_no_database_is_refused(path):
+def test_non_database_file_is_rejected(path):
     path.write_bytes(b"not a database, but long enough to look at" * 30)
     with pytest.raises(StoreCorruptError, match="not what was written"):
         open_database(path, OLD)
 
 
-def test_every_commit_waits_for_the_disk(path):
+def test_durability_pragmas_are_set(path):
     with closing(open_database(path, OLD)) as connection:
         for pragma, value in (
             ("synchronous", 2),
@@ -171,7 +171,7 @@ def test_every_commit_waits_for_the_disk(path):
             assert connection.execute(f"PRAGMA {pragma}").fetchall() == [(value,)]
 
 
-def test_a_transaction_that_raises_leaves_nothing(path):
+def test_transaction_rolls_back_on_exception(path):
     with closing(open_database(path, OLD)) as connection:
         with pytest.raises(InternalError), transaction(connection):
             connection.execute("INSERT INTO notes VALUES ('half')")

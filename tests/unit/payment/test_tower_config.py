@@ -1,4 +1,4 @@
-"""A watchtower's settings, as they stand in its file."""
+"""Loading and validation of watchtower settings files."""
 
 import json
 
@@ -20,7 +20,7 @@ def load(folder, **content):
     return WatchtowerConfig.load(path)
 
 
-def test_what_is_said_of_the_chain_goes_to_the_chain(tmp_path):
+def test_chain_settings_are_passed_to_chain_config(tmp_path):
     config = load(tmp_path, chain={**CHAIN, "confirmations": 3}, listen="[::1]:0")
 
     assert config.address == ("::1", 0)
@@ -30,7 +30,7 @@ def test_what_is_said_of_the_chain_goes_to_the_chain(tmp_path):
     assert config.chain_id == 31337
 
 
-def test_the_file_may_be_toml(tmp_path):
+def test_toml_file_is_supported(tmp_path):
     path = tmp_path / "tower.toml"
     path.write_text(
         f"""
@@ -58,31 +58,34 @@ def test_the_file_may_be_toml(tmp_path):
             {"chain": {**CHAIN, "confirmation": 1}},
             "chain: confirmation: there is no such setting; did you mean confirmations",
         ),
-        ({"chain": {**CHAIN, "confirmations": 0}}, "chain: confirmations: 0 is not"),
+        (
+            {"chain": {**CHAIN, "confirmations": 0}},
+            "chain: confirmations: must be between",
+        ),
         ({"chain": {**CHAIN, "confirmations": "1"}}, "'1' is not a whole number"),
         ({"chain": {**CHAIN, "data_dir": "/"}}, "data_dir: there is no such setting"),
     ],
 )
-def test_what_cannot_be_used_is_named(tmp_path, content, problem):
+def test_invalid_setting_is_reported(tmp_path, content, problem):
     with pytest.raises(ConfigError) as caught:
         load(tmp_path, **content)
 
     assert problem in str(caught.value)
 
 
-def test_a_node_s_address_with_its_secret_is_not_shown(tmp_path):
+def test_repr_hides_rpc_url(tmp_path):
     config = load(tmp_path, chain={**CHAIN, "url": "http://x:secret@127.0.0.1:1"})
 
     assert "secret" not in repr(config)
     assert "secret" not in repr(config.chain_config)
 
 
-def test_a_file_that_cannot_be_read_is_named(tmp_path):
+def test_unreadable_file_is_reported(tmp_path):
     with pytest.raises(ConfigError, match=r"missing\.json: cannot be read"):
         WatchtowerConfig.load(tmp_path / "missing.json")
 
 
-def test_the_settings_that_the_document_shows_are_taken(tmp_path):
+def test_documented_example_is_valid(tmp_path):
     (text,) = (
         block.text
         for block in blocks(ROOT / "docs" / "payment.md")

@@ -1,4 +1,4 @@
-"""A watchtower's server, and the client that hands states on to it."""
+"""The watchtower's HTTP server and its submission client."""
 
 import http.client
 import json
@@ -43,7 +43,7 @@ def ground():
     return Ground()
 
 
-def ask(url, method, path, body=None, headers=STATE):
+def request_sync(url, method, path, body=None, headers=STATE):
     """Send one request; return status and decoded body."""
     connection = http.client.HTTPConnection(urlsplit(url).netloc, timeout=10)
     try:
@@ -55,26 +55,30 @@ def ask(url, method, path, body=None, headers=STATE):
         connection.close()
 
 
-async def asked(url, method, path, body=None, headers=STATE):
-    return await trio.to_thread.run_sync(ask, url, method, path, body, headers)
+async def send_request(url, method, path, body=None, headers=STATE):
+    return await trio.to_thread.run_sync(request_sync, url, method, path, body, headers)
 
 
-async def until(happened):
+async def until(condition):
     with trio.fail_after(15):
-        while not happened():  # noqa: ASYNC110  # the other side tells nobody
+        while not condition():  # noqa: ASYNC110  # no event to wait on
             await trio.sleep(0.01)
 
 
-async def test_a_state_is_taken_over_http_and_told_in_the_status(tmp_path, ground):
+async def test_submitted_states_are_counted_in_status(tmp_path, ground):
     terms = await ground.open()
     async with tower(ground, tmp_path) as url:
-        taken = await asked(url, "POST", "/v1/states", SIGNERS.state(terms, 3))
-        refused = await asked(url, "POST", "/v1/states", SIGNERS.state(terms, 2))
-        status, told = await asked(url, "GET", "/v1/status")
+        accepted = await send_request(
+            url, "POST", "/v1/states", SIGNERS.state(terms, 3)
+        )
+        rejected = await send_request(
+            url, "POST", "/v1/states", SIGNERS.state(terms, 2)
+        )
+        status, counters = await send_request(url, "GET", "/v1/status")
 
-    assert taken == (200, {"channel_id": terms.channel_id, "nonce": 3})
-    assert (refused[0], refused[1]["error"]["code"]) == (409, "stale")
-    assert (status, told["kept"], told["refused"]) == (200, 1, {"stale": 1})
+    assert accepted == (200, {"channel_id": terms.channel_id, "nonce": 3})
+    assert (rejected[0], rejected[1]["error"]["code"]) == (409, "stale")
+    assert (status, counters["kept"], counters["refused"]) == (200, 1, {"stale": 1})
 
 
 @pytest.mark.parametrize(
@@ -89,44 +93,44 @@ async def test_a_state_is_taken_over_http_and_told_in_the_status(tmp_path, groun
         (("/elsewhere", b"x", STATE), 404),
     ],
 )
-async def test_what_is_no_state_of_ours_is_refused_unread(
-    tmp_path, ground, request_, status
-):
+async def test_invalid_request_is_rejected(tmp_path, ground, request_, status):
     async with tower(ground, tmp_path) as url:
-        answered, _ = await asked(url, "POST", *request_)
+        actual, _ = await send_request(url, "POST", *request_)
 
-    assert answered == status
+    assert actual == status
 
 
-async def test_connections_that_say_nothing_do_not_keep_others_out(tmp_path, ground):
+async def test_idle_connections_do_not_block_other_clients(tmp_path, ground):
     terms = await ground.open()
     async with tower(ground, tmp_path) as url:
         parts = urlsplit(url)
-        silent = [
+        idle = [
             socket.create_connection((parts.hostname, parts.port)) for _ in range(40)
         ]
-        status, _ = await asked(url, "POST", "/v1/states", SIGNERS.state(terms, 1))
-        for connection in silent:
+        status, _ = await send_request(
+            url, "POST", "/v1/states", SIGNERS.state(terms, 1)
+        )
+        for connection in idle:
             connection.close()
 
     assert status == 200
 
 
-async def test_connections_beyond_those_served_do_not_hold_up_the_end(tmp_path, ground):
+async def test_excess_connections_do_not_delay_shutdown(tmp_path, ground):
     async with tower(ground, tmp_path) as url:
         parts = urlsplit(url)
-        silent = [
+        idle = [
             socket.create_connection((parts.hostname, parts.port)) for _ in range(80)
         ]
-        began_s = trio.current_time()
+        started_s = trio.current_time()
     ended_s = trio.current_time()
-    for connection in silent:
+    for connection in idle:
         connection.close()
 
-    assert ended_s - began_s < 2
+    assert ended_s - started_s < 2
 
 
-async def test_only_the_newest_of_a_channel_is_handed_on(tmp_path, ground):
+async def test_client_submits_only_latest_state_per_channel(tmp_path, ground):
     first, second = await ground.open(), await ground.open()
     async with tower(ground, tmp_path) as url, trio.open_nursery() as nursery:
         client = WatchtowerClient([url])
@@ -136,16 +140,16 @@ async def test_only_the_newest_of_a_channel_is_handed_on(tmp_path, ground):
         nursery.start_soon(client.run)
         (counts,) = client.counts
         await until(lambda: counts.submitted == 2)
-        _, told = await asked(url, "GET", "/v1/status")
+        _, counters = await send_request(url, "GET", "/v1/status")
         nursery.cancel_scope.cancel()
 
-    assert (told["kept"], told["refused"], counts.failures) == (2, {}, 0)
+    assert (counters["kept"], counters["refused"], counts.failures) == (2, {}, 0)
 
 
-async def test_a_tower_that_is_away_gets_the_newest_when_it_is_back(tmp_path, ground):
+async def test_client_submits_latest_state_when_watchtower_returns(tmp_path, ground):
     terms = await ground.open()
-    with socket.create_server(("127.0.0.1", 0)) as taken:
-        port = taken.getsockname()[1]
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        port = listener.getsockname()[1]
     async with trio.open_nursery() as nursery:
         client = WatchtowerClient([f"http://127.0.0.1:{port}"])
         (counts,) = client.counts
@@ -155,17 +159,15 @@ async def test_a_tower_that_is_away_gets_the_newest_when_it_is_back(tmp_path, gr
         client.submit(terms.channel_id, SIGNERS.state(terms, 2))
         async with tower(ground, tmp_path, port) as url:
             await until(lambda: counts.submitted == 1)
-            status, answer = await asked(
+            status, body = await send_request(
                 url, "POST", "/v1/states", SIGNERS.state(terms, 1)
             )
         nursery.cancel_scope.cancel()
 
-    assert (status, answer["error"]["message"]) == (409, "state 2 is known already")
+    assert (status, body["error"]["message"]) == (409, "state 2 is already known")
 
 
-async def test_a_channel_that_the_tower_does_not_see_yet_is_handed_in_again(
-    tmp_path, ground
-):
+async def test_client_retries_unknown_channel(tmp_path, ground):
     terms, garbled = SIGNERS.terms(), await ground.open()
     async with tower(ground, tmp_path) as url, trio.open_nursery() as nursery:
         client = WatchtowerClient([url])
@@ -183,7 +185,7 @@ async def test_a_channel_that_the_tower_does_not_see_yet_is_handed_in_again(
     assert counts.refused["unknown_channel"] < MAX_ATTEMPTS
 
 
-async def test_what_waits_for_a_tower_is_bounded():
+async def test_client_queue_is_limited():
     client = WatchtowerClient([f"http://{NOBODY}"])
     for number in range(MAX_WAITING + 5):
         client.submit(ChannelId(f"0x{number:064x}"), b"state")
@@ -199,15 +201,15 @@ async def test_what_waits_for_a_tower_is_bounded():
         ("http://localhost:8480/", None),
         ("https://tower.example", None),
         ("http://tower.example", "use https"),
-        ("ftp://127.0.0.1", "not the address"),
-        ("127.0.0.1:8480", "not the address"),
-        ("http://127.0.0.1:8480/elsewhere", "not the address"),
-        ("http://127.0.0.1:port", "not the address"),
-        ("http://[::1", "not the address"),
+        ("ftp://127.0.0.1", "not a valid watchtower URL"),
+        ("127.0.0.1:8480", "not a valid watchtower URL"),
+        ("http://127.0.0.1:8480/elsewhere", "not a valid watchtower URL"),
+        ("http://127.0.0.1:port", "not a valid watchtower URL"),
+        ("http://[::1", "not a valid watchtower URL"),
     ],
 )
-def test_states_are_sent_in_the_clear_to_this_machine_only(url, problem):
-    told = tower_url_problem(url)
+def test_plain_http_is_allowed_only_for_loopback(url, problem):
+    error = tower_url_problem(url)
 
-    assert (told is None) == (problem is None)
-    assert problem is None or problem in told
+    assert (error is None) == (problem is None)
+    assert problem is None or problem in error

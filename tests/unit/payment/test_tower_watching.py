@@ -1,4 +1,4 @@
-"""What a watchtower answers, on a chain that the test controls."""
+"""Watchtower challenges on an in-memory chain."""
 
 import pytest
 import trio
@@ -12,7 +12,7 @@ from zerostate.payment.watchtower.intake import Refusal
 from zerostate.semconv import attributes as attr
 
 LONG_WINDOW_S = 86_400
-"""Outlasts the deepest reorganisation here, in which each block takes a second."""
+"""Longer than the deepest reorg here, at one second per block."""
 
 
 @pytest.fixture
@@ -20,8 +20,8 @@ def ground():
     return Ground()
 
 
-async def a_while(ground):
-    """Wait until the tower has looked at the chain again and again."""
+async def wait_for_polls(ground):
+    """Wait until the watchtower has made 30 more chain calls."""
     calls = ground.calls
     await until(lambda: ground.calls > calls + 30)
 
@@ -31,136 +31,132 @@ def mine(ground, blocks):
         ground.blocks.mine()
 
 
-def has_followed(ours, ground):
-    return ours.watcher.counts.followed_block == ground.blocks.newest.ref.number
+def has_followed(watchtower, ground):
+    return watchtower.watcher.counts.followed_block == ground.blocks.newest.ref.number
 
 
-async def test_a_close_by_an_old_state_is_answered_by_the_newest_once(tmp_path, ground):
+async def test_stale_close_is_challenged_once_with_latest_state(tmp_path, ground):
     terms = await ground.open()
-    async with tower(ground, tmp_path) as ours:
-        await ours.take(SIGNERS.state(terms, 3))
-        await ours.take(SIGNERS.state(terms, 7))
+    async with tower(ground, tmp_path) as watchtower:
+        await watchtower.take(SIGNERS.state(terms, 3))
+        await watchtower.take(SIGNERS.state(terms, 7))
         await ground.close(terms, 3)
-        await until(lambda: ours.watcher.counts.answered)
-        await a_while(ground)
+        await until(lambda: watchtower.watcher.counts.answered)
+        await wait_for_polls(ground)
 
         assert (ground.answers, ground.now(terms).nonce) == ([7], 7)
-        transaction, dispute = ours.recorder.spans
+        transaction, dispute = watchtower.recorder.spans
         assert transaction.name == "payment.chain.challenge"
         assert dispute.name == "payment.dispute"
         assert dispute.parent is None
         assert dispute.attributes[attr.PAYMENT_CLOSING_NONCE] == 3
         assert transaction.parent.span_id == dispute.context.span_id
-        (noted,) = ground.tower.journal
-        assert transaction.attributes[attr.PAYMENT_TX_HASH] == noted.tx_hash
+        (entry,) = ground.tower.journal
+        assert transaction.attributes[attr.PAYMENT_TX_HASH] == entry.tx_hash
 
 
-async def test_a_close_by_the_newest_state_is_left_alone(tmp_path, ground):
+async def test_close_with_latest_state_is_not_challenged(tmp_path, ground):
     terms = await ground.open()
-    async with tower(ground, tmp_path) as ours:
-        await ours.take(SIGNERS.state(terms, 7))
+    async with tower(ground, tmp_path) as watchtower:
+        await watchtower.take(SIGNERS.state(terms, 7))
         await ground.close(terms, 7)
-        await a_while(ground)
+        await wait_for_polls(ground)
 
-        assert (ground.answers, ours.recorder.spans) == ([], ())
+        assert (ground.answers, watchtower.recorder.spans) == ([], ())
 
 
-async def test_a_state_that_comes_while_somebody_closes_is_used(tmp_path, ground):
+async def test_state_submitted_during_close_is_used(tmp_path, ground):
     terms = await ground.open()
     await ground.close(terms, 1)
-    async with tower(ground, tmp_path) as ours:
-        await ours.take(SIGNERS.state(terms, 2))
+    async with tower(ground, tmp_path) as watchtower:
+        await watchtower.take(SIGNERS.state(terms, 2))
         await until(lambda: ground.answers == [2])
-        await ours.take(SIGNERS.state(terms, 4))
+        await watchtower.take(SIGNERS.state(terms, 4))
         await until(lambda: ground.answers == [2, 4])
 
 
-async def test_a_close_while_the_tower_was_away_is_answered_after_its_start(
-    tmp_path, ground
-):
+async def test_close_while_offline_is_challenged_at_startup(tmp_path, ground):
     terms = await ground.open()
-    async with tower(ground, tmp_path) as ours:
-        await ours.take(SIGNERS.state(terms, 5))
-        await a_while(ground)
+    async with tower(ground, tmp_path) as watchtower:
+        await watchtower.take(SIGNERS.state(terms, 5))
+        await wait_for_polls(ground)
     await ground.close(terms, 1)
-    # More blocks than one page of events has.
+    # Mine more blocks than fit in one page of events.
     for _ in range(20):
         ground.blocks.mine()
     async with tower(ground, tmp_path):
         await until(lambda: ground.answers == [5])
 
 
-async def test_a_tower_that_restarts_with_its_answer_on_the_way_sends_no_second(
-    tmp_path, ground
-):
+async def test_restart_with_pending_challenge_sends_no_duplicate(tmp_path, ground):
     terms = await ground.open()
-    async with tower(ground, tmp_path) as ours:
-        await ours.take(SIGNERS.state(terms, 5))
+    async with tower(ground, tmp_path) as watchtower:
+        await watchtower.take(SIGNERS.state(terms, 5))
         await ground.close(terms, 1)
         ground.blocks.is_mining = False
         await until(lambda: ground.answers == [5])
     async with tower(ground, tmp_path):
-        await a_while(ground)
+        await wait_for_polls(ground)
         assert (ground.answers, ground.now(terms).nonce) == ([5], 1)
         ground.blocks.is_mining = True
         ground.blocks.mine()
-        await a_while(ground)
+        await wait_for_polls(ground)
 
     assert (ground.answers, ground.now(terms).nonce) == ([5], 5)
 
 
-async def test_without_the_chain_the_answer_waits_for_it(tmp_path, ground):
+async def test_challenge_is_sent_after_chain_outage(tmp_path, ground):
     terms = await ground.open()
-    async with tower(ground, tmp_path) as ours:
-        await ours.take(SIGNERS.state(terms, 5))
-        await a_while(ground)
+    async with tower(ground, tmp_path) as watchtower:
+        await watchtower.take(SIGNERS.state(terms, 5))
+        await wait_for_polls(ground)
         ground.tower.is_reachable = False
         await ground.close(terms, 1)
-        await until(lambda: ours.watcher.counts.failures > 3)
+        await until(lambda: watchtower.watcher.counts.failures > 3)
         ground.tower.is_reachable = True
         await until(lambda: ground.answers == [5])
 
 
-async def test_a_reorganisation_that_loses_the_answer_has_it_sent_again(
-    tmp_path, ground
-):
+async def test_challenge_dropped_by_reorg_is_resent(tmp_path, ground):
     terms = await ground.open()
-    async with tower(ground, tmp_path) as ours:
-        await ours.take(SIGNERS.state(terms, 5))
+    async with tower(ground, tmp_path) as watchtower:
+        await watchtower.take(SIGNERS.state(terms, 5))
         await ground.close(terms, 1)
-        await until(lambda: ours.watcher.counts.answered == 1)
-        await a_while(ground)
+        await until(lambda: watchtower.watcher.counts.answered == 1)
+        await wait_for_polls(ground)
         ground.blocks.reorganise(1, forget=True)
         assert ground.now(terms).nonce == 1
         await until(lambda: ground.now(terms).nonce == 5)
 
-        assert ours.watcher.counts.reorganisations == 1
+        assert watchtower.watcher.counts.reorganisations == 1
         assert ground.answers == [5]
 
 
-async def test_a_close_that_comes_by_a_reorganisation_is_answered(tmp_path, ground):
+async def test_close_introduced_by_reorg_is_challenged(tmp_path, ground):
     terms = await ground.open()
-    async with tower(ground, tmp_path) as ours:
-        await ours.take(SIGNERS.state(terms, 5))
+    async with tower(ground, tmp_path) as watchtower:
+        await watchtower.take(SIGNERS.state(terms, 5))
         for _ in range(20):
             ground.blocks.mine()
             await trio.lowlevel.checkpoint()
-        await a_while(ground)
+        await wait_for_polls(ground)
         ground.blocks.is_mining = False
         await ground.close(terms, 1)
         ground.blocks.is_mining = True
         ground.blocks.reorganise(15)
         await until(lambda: ground.answers == [5])
 
-        assert ours.watcher.counts.reorganisations == 1
+        assert watchtower.watcher.counts.reorganisations == 1
 
 
-async def test_open_channels_are_read_when_no_known_block_is_left(tmp_path, ground):
+async def test_open_channels_are_inspected_when_reorg_drops_all_checkpoints(
+    tmp_path, ground
+):
     terms = await ground.open()
-    async with tower(ground, tmp_path) as ours:
-        await ours.take(SIGNERS.state(terms, 5))
-        await a_while(ground)
-        # The close is in a block that is too old to be read again.
+    async with tower(ground, tmp_path) as watchtower:
+        await watchtower.take(SIGNERS.state(terms, 5))
+        await wait_for_polls(ground)
+        # Simulate a close in a block too old to be replayed.
         ground.tower.has_events = False
         ground.blocks.is_mining = False
         await ground.close(terms, 1)
@@ -168,92 +164,92 @@ async def test_open_channels_are_read_when_no_known_block_is_left(tmp_path, grou
         await until(lambda: ground.answers == [5])
 
 
-async def test_a_stale_close_below_all_remembered_blocks_is_answered(tmp_path, ground):
+async def test_stale_close_below_all_checkpoints_is_challenged(tmp_path, ground):
     terms = await ground.open(window_s=LONG_WINDOW_S)
     fork_number = len(ground.blocks.chain)
     mine(ground, 2 * STEP_BLOCKS)
-    async with tower(ground, tmp_path) as ours:
-        await ours.take(SIGNERS.state(terms, 5))
-        # Each of these blocks is remembered, so that several rewinds are needed.
+    async with tower(ground, tmp_path) as watchtower:
+        await watchtower.take(SIGNERS.state(terms, 5))
+        # Each block becomes a checkpoint, so several rewinds are needed.
         for _ in range(5):
             ground.blocks.mine()
-            await until(lambda: has_followed(ours, ground))
-        await a_while(ground)
+            await until(lambda: has_followed(watchtower, ground))
+        await wait_for_polls(ground)
 
         dropped = ground.blocks.fork(fork_number)
         await ground.close(terms, 1)
         mine(ground, len(dropped))
-        await until(lambda: ours.watcher.counts.answered)
-        await until(lambda: has_followed(ours, ground))
+        await until(lambda: watchtower.watcher.counts.answered)
+        await until(lambda: has_followed(watchtower, ground))
 
-        counts = ours.watcher.counts
+        counts = watchtower.watcher.counts
         assert (ground.answers, ground.now(terms).nonce) == ([5], 5)
         assert (counts.reorganisations, counts.missed, counts.failures) == (1, 0, 0)
 
 
-async def test_a_close_that_is_seen_too_late_is_counted_once(tmp_path, ground):
+async def test_missed_close_is_counted_once(tmp_path, ground):
     terms = await ground.open()
-    async with tower(ground, tmp_path) as ours:
-        await ours.take(SIGNERS.state(terms, 5))
+    async with tower(ground, tmp_path) as watchtower:
+        await watchtower.take(SIGNERS.state(terms, 5))
     await ground.close(terms, 1)
     ground.blocks.pass_time(WINDOW_S + 1)
-    async with tower(ground, tmp_path) as ours:
-        await until(lambda: ours.watcher.counts.missed)
-        ours.watcher.look_at(terms.channel_id)
-        await a_while(ground)
+    async with tower(ground, tmp_path) as watchtower:
+        await until(lambda: watchtower.watcher.counts.missed)
+        watchtower.watcher.look_at(terms.channel_id)
+        await wait_for_polls(ground)
 
-        assert (ours.watcher.counts.missed, ground.answers) == (1, [])
+        assert (watchtower.watcher.counts.missed, ground.answers) == (1, [])
 
 
-async def test_a_settled_channel_is_forgotten_when_that_is_confirmed(tmp_path, ground):
+async def test_settled_channel_is_deleted_after_confirmation(tmp_path, ground):
     terms = await ground.open()
     ground.tower.confirmations = 3
-    async with tower(ground, tmp_path) as ours:
-        await ours.take(SIGNERS.state(terms, 5))
+    async with tower(ground, tmp_path) as watchtower:
+        await watchtower.take(SIGNERS.state(terms, 5))
         await ground.close(terms, 5)
         await ground.settle(terms)
-        await a_while(ground)
-        assert await ours.store.get(terms.channel_id) is not None
+        await wait_for_polls(ground)
+        assert await watchtower.store.get(terms.channel_id) is not None
         for _ in range(3):
             ground.blocks.mine()
-        ours.watcher.look_at(terms.channel_id)
-        await a_while(ground)
+        watchtower.watcher.look_at(terms.channel_id)
+        await wait_for_polls(ground)
 
-        assert await ours.store.get(terms.channel_id) is None
-        assert await ours.refused(SIGNERS.state(terms, 6)) is Refusal.SETTLED
+        assert await watchtower.store.get(terms.channel_id) is None
+        assert await watchtower.refused(SIGNERS.state(terms, 6)) is Refusal.SETTLED
 
 
 @pytest.mark.parametrize(
-    ("bounds", "refusal"),
+    ("limits", "refusal"),
     [
         ({"max_channels": 2}, Refusal.FULL),
         ({"max_channels_per_owner": 2}, Refusal.OWNER_FULL),
     ],
 )
-async def test_channels_are_bounded_and_those_within_still_take_newer_states(
-    tmp_path, ground, bounds, refusal
+async def test_channel_limits_reject_new_channels_but_allow_updates(
+    tmp_path, ground, limits, refusal
 ):
     terms = [await ground.open() for _ in range(3)]
-    async with tower(ground, tmp_path, **bounds) as ours:
-        for each in terms[:2]:
-            await ours.take(SIGNERS.state(each, 1))
+    async with tower(ground, tmp_path, **limits) as watchtower:
+        for channel_terms in terms[:2]:
+            await watchtower.take(SIGNERS.state(channel_terms, 1))
 
-        assert await ours.refused(SIGNERS.state(terms[2], 1)) is refusal
-        await ours.take(SIGNERS.state(terms[0], 2))
-        assert ours.intake.refused == {refusal: 1}
+        assert await watchtower.refused(SIGNERS.state(terms[2], 1)) is refusal
+        await watchtower.take(SIGNERS.state(terms[0], 2))
+        assert watchtower.intake.refused == {refusal: 1}
 
 
-async def test_what_proves_nothing_is_refused_with_its_reason(tmp_path, ground):
+async def test_invalid_states_are_rejected_with_reason(tmp_path, ground):
     terms = await ground.open()
     newest = SIGNERS.state(terms, 5)
     elsewhere = Signers(1, CONTRACT, SIGNERS.payer, SIGNERS.payee)
     others = Signers(CHAIN_ID, CONTRACT, SIGNERS.payer, EthKey(b"\x23" * 32))
     foreign = await ground.open(others)
-    async with tower(ground, tmp_path) as ours:
-        await ours.take(newest)
-        await ours.take(newest)
+    async with tower(ground, tmp_path) as watchtower:
+        await watchtower.take(newest)
+        await watchtower.take(newest)
         refusals = [
-            await ours.refused(data)
+            await watchtower.refused(data)
             for data in (
                 b"",
                 b"garbage" * 100,
@@ -267,7 +263,7 @@ async def test_what_proves_nothing_is_refused_with_its_reason(tmp_path, ground):
             )
         ]
         ground.tower.is_reachable = False
-        refusals.append(await ours.refused(SIGNERS.state(SIGNERS.terms(), 1)))
+        refusals.append(await watchtower.refused(SIGNERS.state(SIGNERS.terms(), 1)))
 
         assert refusals == [
             *[Refusal.NOT_PROVEN] * 4,
@@ -277,7 +273,7 @@ async def test_what_proves_nothing_is_refused_with_its_reason(tmp_path, ground):
             *[Refusal.STALE] * 2,
             Refusal.UNAVAILABLE,
         ]
-        assert ours.intake.kept == 1
-        assert ours.intake.refused.total() == len(refusals)
-        kept = await ours.store.get(terms.channel_id)
-        assert (kept.nonce, kept.state) == (5, newest)
+        assert watchtower.intake.kept == 1
+        assert watchtower.intake.refused.total() == len(refusals)
+        stored = await watchtower.store.get(terms.channel_id)
+        assert (stored.nonce, stored.state) == (5, newest)

@@ -1,4 +1,4 @@
-"""Signed transactions, byte for byte as eth_account makes them."""
+"""RLP encoding and transaction signing, compared with reference libraries."""
 
 import rlp
 from eth_account import Account
@@ -20,7 +20,7 @@ NESTED = st.recursive(
 
 
 @given(NESTED)
-def test_rlp_is_as_in_the_yellow_paper(item):
+def test_encode_rlp_matches_rlp_library(item):
     assert encode_rlp(item) == rlp.encode(item)
 
 
@@ -31,7 +31,7 @@ def test_rlp_is_as_in_the_yellow_paper(item):
     st.binary(max_size=300),
     NUMBERS,
 )
-def test_a_transaction_is_signed_as_eth_account_signs_it(secret, to, value, data, tip):
+def test_sign_transaction_matches_eth_account(secret, to, value, data, tip):
     key = EthKey(secret)
     receiver = None if to is None else EthAddress("0x" + to.hex())
 

@@ -1,4 +1,4 @@
-"""A channel is settled for a party that cannot claim its share yet."""
+"""Settlement when a party cannot claim its share yet."""
 
 import pytest
 
@@ -12,32 +12,32 @@ def world(tmp_path):
 
 
 def without_gas(chain):
-    """Let `chain` refuse claims; return the list of those it refused."""
-    refused = []
+    """Make claims on `chain` fail, and return the list of failed calls."""
+    failed = []
 
     def before(name: str) -> None:
         if name == "claim":
-            refused.append(name)
+            failed.append(name)
             raise InsufficientGasError("no money for gas")
 
     chain.before = before
-    return refused
+    return failed
 
 
 def settlements(pair):
     return [s for s in pair.spans.spans if s.name == "payment.channel.settle"]
 
 
-async def test_who_has_no_money_for_gas_knows_that_the_channel_is_settled(world):
+async def test_channel_is_settled_even_if_claim_fails(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 250)
         await pair.payer.close(channel_id)
         pair.spans.clear()
-        refused = without_gas(pair.chains["payee"])
+        failed = without_gas(pair.chains["payee"])
         async with pair.watching("payee"):
             await pair.until("payee", channel_id, "settled")
-            await pair.eventually(lambda: len(refused) >= 1)
+            await pair.eventually(lambda: len(failed) >= 1)
 
         (settled,) = settlements(pair)
         assert settled.attributes["channel.id"] == channel_id
@@ -45,7 +45,7 @@ async def test_who_has_no_money_for_gas_knows_that_the_channel_is_settled(world)
         assert view.settlement.claimed == 0
 
 
-async def test_what_could_not_be_claimed_is_claimed_later_also_after_a_restart(world):
+async def test_failed_claim_is_retried_after_restart(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 250)
@@ -64,16 +64,16 @@ async def test_what_could_not_be_claimed_is_claimed_later_also_after_a_restart(w
         assert not settlements(pair)
 
 
-async def test_claiming_is_tried_again_after_a_while_and_not_at_each_turn(world):
+async def test_failed_claim_is_not_retried_on_every_tick(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 250)
         await pair.payer.close(channel_id)
-        refused = without_gas(pair.chains["payee"])
+        failed = without_gas(pair.chains["payee"])
         async with pair.watching("payee"):
             await pair.until("payee", channel_id, "settled")
-            first = len(refused)
-            await pair.eventually(lambda: len(refused) == first + 1)
+            first = len(failed)
+            await pair.eventually(lambda: len(failed) == first + 1)
 
         assert first <= 2
         assert len(settlements(pair)) == 2  # the payer's and the payee's

@@ -1,4 +1,4 @@
-"""Transactions that the node took, although it did not say so."""
+"""Transactions that the node accepted despite an error response."""
 
 import pytest
 
@@ -9,33 +9,33 @@ from zerostate.payment.chain.node import SendOutcome
 
 
 class Node(FakeNode):
-    """Takes each transaction, and says something else about the first.
+    """A node that accepts every transaction but misreports the first.
 
     Attributes:
-        says: What: an error or an outcome.
-        tells: Whether it tells then what it knows.
+        response: The error or outcome to report.
+        lookup_works: Whether `has` succeeds.
     """
 
-    says = ChainError("internal")
-    tells = True
+    response = ChainError("internal")
+    lookup_works = True
 
     async def send(self, raw):
         outcome = await super().send(raw)
         if len(self.sent) > 1:
             return outcome
-        if isinstance(self.says, Exception):
-            raise self.says
-        return self.says
+        if isinstance(self.response, Exception):
+            raise self.response
+        return self.response
 
     async def has(self, tx_hash):
-        if not self.tells:
+        if not self.lookup_works:
             raise ChainError("indexing")
         return await super().has(tx_hash)
 
 
-@pytest.mark.parametrize("tells", [True, False])
+@pytest.mark.parametrize("lookup_works", [True, False])
 @pytest.mark.parametrize(
-    "says",
+    "response",
     [
         ChainError("already reserved"),
         ChainUnreachableError("timed out"),
@@ -45,29 +45,31 @@ class Node(FakeNode):
     ],
     ids=str,
 )
-async def test_what_was_taken_is_not_sent_under_another_nonce(tmp_path, says, tells):
+async def test_accepted_transaction_is_not_resent_with_new_nonce(
+    tmp_path, response, lookup_works
+):
     node = Node()
-    node.says, node.tells = says, tells
-    async with account(node, tmp_path) as ours:
-        tx_hash = await ours.submit()
-        assert [tx.tx_hash for tx in ours.journal.pending()] == [tx_hash]
+    node.response, node.lookup_works = response, lookup_works
+    async with account(node, tmp_path) as wallet:
+        tx_hash = await wallet.submit()
+        assert [tx.tx_hash for tx in wallet.journal.pending()] == [tx_hash]
         node.mine()
-        assert (await ours.confirm(tx_hash)).tx_hash == tx_hash
+        assert (await wallet.confirm(tx_hash)).tx_hash == tx_hash
 
     assert {tx.tx_hash for tx in node.sent} == {tx_hash}
 
 
-async def test_what_may_be_lost_is_sent_again_at_once(tmp_path):
+async def test_unacknowledged_transaction_is_resent_immediately(tmp_path):
     node = Node(keeps=False)
-    node.says = ChainUnreachableError("connection closed")
-    async with account(node, tmp_path, stuck_after_s=3600) as ours:
-        tx_hash = await ours.submit()
+    node.response = ChainUnreachableError("connection closed")
+    async with account(node, tmp_path, stuck_after_s=3600) as wallet:
+        tx_hash = await wallet.submit()
         node.keeps = True
 
         async def act():
             await until(lambda: node.pool)
             node.mine()
 
-        assert (await ours.confirm_while(tx_hash, act)).tx_hash == tx_hash
+        assert (await wallet.confirm_while(tx_hash, act)).tx_hash == tx_hash
 
     assert len(node.sent) == 2

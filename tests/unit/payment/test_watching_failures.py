@@ -1,4 +1,4 @@
-"""What becomes of a close by an old state when something fails just then."""
+"""Stale closes that coincide with other failures."""
 
 import pytest
 import trio
@@ -15,12 +15,12 @@ def world(tmp_path):
     return MemoryWorld(tmp_path)
 
 
-async def close_by_an_old_state(pair, channel_id):
+async def close_with_stale_state(pair, channel_id):
     await pair.chains["payer"].start_close(channel_id, CosignedState.known(0))
 
 
 def fail_once_after_events(chain, error: BaseException, call: str = "channel"):
-    """Let the first `call` after a page of events was read fail."""
+    """Fail the first `call` after a page of events has been read."""
     seen = {"events": False, "failed": False}
 
     def before(name: str) -> None:
@@ -34,13 +34,13 @@ def fail_once_after_events(chain, error: BaseException, call: str = "channel"):
     return seen
 
 
-async def test_a_node_that_fails_while_a_close_is_looked_at_is_asked_again(world):
+async def test_stale_close_is_challenged_after_transient_node_error(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 250)
-        await close_by_an_old_state(pair, channel_id)
+        await close_with_stale_state(pair, channel_id)
         seen = fail_once_after_events(
-            pair.chains["payee"], ChainUnreachableError("away for a moment")
+            pair.chains["payee"], ChainUnreachableError("transient outage")
         )
         async with pair.watching("payee"):
             await pair.eventually(lambda: seen["failed"])
@@ -48,14 +48,14 @@ async def test_a_node_that_fails_while_a_close_is_looked_at_is_asked_again(world
         assert pair.payee.failures["chain_unreachable"] >= 1
 
 
-async def test_a_close_that_was_told_before_a_crash_is_answered_after_it(world):
+async def test_close_seen_before_crash_is_challenged_after_restart(world):
     class Crash(BaseException):
-        """The process is gone."""
+        """A simulated process crash."""
 
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 250)
-        await close_by_an_old_state(pair, channel_id)
+        await close_with_stale_state(pair, channel_id)
         fail_once_after_events(pair.chains["payee"], Crash())
         with pytest.raises(BaseExceptionGroup):
             await pair.payee.watch()
@@ -63,7 +63,7 @@ async def test_a_close_that_was_told_before_a_crash_is_answered_after_it(world):
         await pair.eventually(lambda: world.on_chain(channel_id).nonce == 1)
 
 
-async def test_a_close_is_answered_however_many_wait_for_the_channel(world):
+async def test_challenge_bypasses_lock_waiter_limit(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 250)
@@ -79,22 +79,22 @@ async def test_a_close_is_answered_however_many_wait_for_the_channel(world):
                     nursery.start_soon(wait)
                 await trio.testing.wait_all_tasks_blocked()
                 assert len(locks._held[channel_id]) == MAX_WAITING
-                await close_by_an_old_state(pair, channel_id)
+                await close_with_stale_state(pair, channel_id)
                 nursery.start_soon(pair.payee.watch)
                 await pair.eventually(lambda: pair.payee._watcher._recording)
             await pair.eventually(lambda: world.on_chain(channel_id).nonce == 1)
             nursery.cancel_scope.cancel()
 
 
-async def test_a_channel_that_is_busy_holds_up_no_other(world):
+async def test_locked_channel_does_not_delay_other_challenges(world):
     async with world.started() as pair:
         busy, other = await pair.open(1000), await pair.open(2000)
         for channel_id in (busy, other):
             await pair.pay(channel_id, 250)
-        # As an operation that waits for the chain or the other end, for minutes.
+        # Simulate an operation that holds the lock for minutes.
         async with pair.payee._ledger.locks.hold(busy):
-            await close_by_an_old_state(pair, busy)
-            await close_by_an_old_state(pair, other)
+            await close_with_stale_state(pair, busy)
+            await close_with_stale_state(pair, other)
             async with pair.watching("payee"):
                 await pair.eventually(lambda: world.on_chain(other).nonce == 1)
         assert world.on_chain(busy).nonce == 0
@@ -102,13 +102,13 @@ async def test_a_channel_that_is_busy_holds_up_no_other(world):
             await pair.eventually(lambda: world.on_chain(busy).nonce == 1)
 
 
-async def test_a_node_with_two_minds_does_not_hold_us_for_ever(world):
+async def test_endless_reorg_errors_do_not_hang_watcher(world):
     async with world.started() as pair:
         await pair.open(1000)
 
         def before(name: str) -> None:
             if name == "events":
-                raise ReorganisedError("block 1 is not what it was")
+                raise ReorganisedError("block 1 was replaced")
 
         pair.chains["payee"].before = before
         async with pair.watching("payee"):

@@ -1,4 +1,4 @@
-"""A payee's wishes cost the payer no gas, and bounded work; and the other way round."""
+"""Withdrawal requests: the requester pays the gas, and the payer's work is limited."""
 
 import pytest
 import trio
@@ -29,12 +29,12 @@ def sent(world, name: str) -> list[str]:
     return [entry.call.name for entry in world.journals[name]]
 
 
-async def ask(pair, wanted: ChannelRequest) -> None:
-    body = wire.encode_channel_request(wanted)
+async def send_request(pair, request: ChannelRequest) -> None:
+    body = wire.encode_channel_request(request)
     await pair.payer.on_channel_request(PAYEE.peer_id, body)
 
 
-def part(channel_id, to_payee: int) -> ChannelRequest:
+def withdrawal_request(channel_id, to_payee: int) -> ChannelRequest:
     return ChannelRequest(channel_id, RequestKind.WITHDRAW, to_payee=Minor(to_payee))
 
 
@@ -44,34 +44,34 @@ async def pending(manager, channel_id):
 
 
 async def signed_for(pair, channel_id, total_payee: int) -> None:
-    """Wait until both have signed for so much to the payee in all."""
+    """Wait until both parties have signed a withdrawal with this payee total."""
     with trio.fail_after(20):
         for manager in (pair.payer, pair.payee):
             while True:
-                found = await pending(manager, channel_id)
+                proposal = await pending(manager, channel_id)
                 if (
-                    isinstance(found, SignedWithdrawal)
-                    and found.payee_signature
-                    and found.withdrawal.total_payee == total_payee
+                    isinstance(proposal, SignedWithdrawal)
+                    and proposal.payee_signature
+                    and proposal.withdrawal.total_payee == total_payee
                 ):
                     break
                 await trio.sleep(0.01)
 
 
-async def test_many_wishes_of_a_payee_cost_the_payer_no_transaction(world):
+async def test_payee_requests_cost_payer_no_gas(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 250)
         before = sent(world, "payer")
         async with pair.watching():
             for total in range(1, 21):
-                await ask(pair, part(channel_id, 1))
+                await send_request(pair, withdrawal_request(channel_id, 1))
                 await signed_for(pair, channel_id, total)
             await pair.pay(channel_id, 10)
         assert sent(world, "payer") == before
 
 
-async def test_a_payee_brings_what_it_asked_for_to_the_chain_itself(world):
+async def test_payee_submits_its_own_withdrawal(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 300)
@@ -81,15 +81,15 @@ async def test_a_payee_brings_what_it_asked_for_to_the_chain_itself(world):
             await pair.payee.withdraw(channel_id, to_payee=Minor(200))
             assert world.wallet("payee") == 300
             with trio.fail_after(20):
-                while await pending(pair.payer, channel_id):  # noqa: ASYNC110  # what the loop writes has no event
+                while await pending(pair.payer, channel_id):  # noqa: ASYNC110  # no event to wait on
                     await trio.sleep(0.01)
         assert sent(world, "payer") == before
         assert sent(world, "payee").count("withdraw") == 2
-        with pytest.raises(InsufficientBalanceError, match="0 is left"):
+        with pytest.raises(InsufficientBalanceError, match="only 0 is available"):
             await pair.payee.withdraw(channel_id, to_payee=Minor(1))
 
 
-async def test_a_payee_holds_up_no_payment_while_the_chain_takes_its_time(world):
+async def test_payee_accepts_payments_while_withdrawal_confirms(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 300)
@@ -109,7 +109,7 @@ async def test_a_payee_holds_up_no_payment_while_the_chain_takes_its_time(world)
         assert paid
 
 
-async def test_a_payee_that_stopped_after_signing_brings_it_after_its_restart(world):
+async def test_payee_submits_signed_withdrawal_after_restart(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 300)
@@ -129,7 +129,7 @@ async def test_a_payee_that_stopped_after_signing_brings_it_after_its_restart(wo
     assert "withdraw" not in sent(world, "payer")
 
 
-async def test_what_only_the_payer_wanted_costs_the_payee_nothing(world):
+async def test_payer_withdrawal_costs_payee_no_gas(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 300)
@@ -139,13 +139,13 @@ async def test_what_only_the_payer_wanted_costs_the_payee_nothing(world):
         await signed_for(pair, channel_id, 1)
         async with pair.watching("payee"):
             pair.clock.advance(10 * GRACE_S)
-            looks = pair.payee._watcher
-            turns = looks._turns
-            await pair.eventually(lambda: looks._turns > turns + 5)
+            watcher = pair.payee._watcher
+            ticks = watcher._ticks
+            await pair.eventually(lambda: watcher._ticks > ticks + 5)
         assert sent(world, "payee") == []
 
 
-async def test_a_payee_that_bounds_what_it_is_owed_brings_the_payers_part_itself(world):
+async def test_payee_submits_payer_withdrawal_to_limit_exposure(world):
     async with world.started(max_exposure=Minor(500)) as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 250)
@@ -159,12 +159,12 @@ async def test_a_payee_that_bounds_what_it_is_owed_brings_the_payers_part_itself
             await pair.eventually(lambda: world.wallet("payee") == 300)
 
 
-async def test_a_channel_with_a_wish_that_nobody_brings_is_closed_in_its_time(world):
+async def test_channel_with_unsubmitted_withdrawal_is_closed_on_expiry(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000, Minor(0), 600)
         await pair.pay(channel_id, 250)
         async with pair.watching("payer"):
-            await ask(pair, part(channel_id, 100))
+            await send_request(pair, withdrawal_request(channel_id, 100))
             await signed_for(pair, channel_id, 100)
             await pair.travel(600)
             await pair.until("payer", channel_id, "settled")
@@ -172,12 +172,12 @@ async def test_a_channel_with_a_wish_that_nobody_brings_is_closed_in_its_time(wo
         assert (world.wallet("payer"), world.wallet("payee")) == (-250, 250)
 
 
-async def test_the_payer_withdraws_over_a_wish_that_nobody_brought(world):
+async def test_payer_withdrawal_includes_unsubmitted_payee_withdrawal(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 250)
         async with pair.watching("payer"):
-            await ask(pair, part(channel_id, 100))
+            await send_request(pair, withdrawal_request(channel_id, 100))
             await signed_for(pair, channel_id, 100)
             await pair.payer.withdraw(channel_id, to_payer=Minor(50))
         assert sent(world, "payer").count("withdraw") == 1
@@ -186,69 +186,69 @@ async def test_the_payer_withdraws_over_a_wish_that_nobody_brought(world):
 
 
 @pytest.mark.parametrize("amounts", [(1, 0), (1, 1), (0, 0)])
-async def test_a_payee_may_ask_only_for_its_own_part(world, amounts):
+async def test_payee_can_request_only_its_own_share(world, amounts):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 250)
         async with pair.watching("payer"):
             await pair.eventually(lambda: pair.payer._watcher._is_running)
             with pytest.raises(PaymentError, match="its own"):
-                await ask(
+                await send_request(
                     pair,
                     ChannelRequest(
                         channel_id,
                         RequestKind.WITHDRAW,
-                        *(Minor(each) for each in amounts),
+                        *(Minor(amount) for amount in amounts),
                     ),
                 )
         with pytest.raises(PaymentError):
             await pair.payee.withdraw(channel_id, to_payer=Minor(1), to_payee=Minor(1))
 
 
-async def test_one_wish_of_a_channel_waits_and_only_its_end_puts_it_off(world):
+async def test_only_close_request_replaces_queued_request(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 250)
         watching = pair.payer._watcher
-        watching._is_running = True  # as between two turns
-        await ask(pair, part(channel_id, 1))
-        await ask(pair, part(channel_id, 1))
+        watching._is_running = True  # simulate the pause between two ticks
+        await send_request(pair, withdrawal_request(channel_id, 1))
+        await send_request(pair, withdrawal_request(channel_id, 1))
         with pytest.raises(OverloadedError, match="another request"):
-            await ask(pair, part(channel_id, 2))
-        await ask(pair, ChannelRequest(channel_id, RequestKind.CLOSE))
+            await send_request(pair, withdrawal_request(channel_id, 2))
+        await send_request(pair, ChannelRequest(channel_id, RequestKind.CLOSE))
         with pytest.raises(OverloadedError, match="another request"):
-            await ask(pair, part(channel_id, 1))
+            await send_request(pair, withdrawal_request(channel_id, 1))
         assert list(watching._requests.values()) == [
             ChannelRequest(channel_id, RequestKind.CLOSE)
         ]
 
 
-async def test_many_wishes_are_begun_a_few_at_a_time(world):
+async def test_concurrent_requests_are_limited(world):
     async with world.started() as pair:
-        channels = [await pair.open(1000 + each) for each in range(MAX_GRANTED + 4)]
+        channels = [await pair.open(1000 + index) for index in range(MAX_GRANTED + 4)]
         for channel_id in channels:
             await pair.pay(channel_id, 10)
         locks, watching = pair.payer._ledger.locks, pair.payer._watcher
-        most = 0
+        peak = 0
         async with pair.watching("payer"):
             await pair.eventually(lambda: watching._is_running)
             async with locks.hold(channels[0]):
                 for channel_id in channels:
-                    await ask(pair, part(channel_id, 1))
+                    await send_request(pair, withdrawal_request(channel_id, 1))
                 with trio.fail_after(20):
                     while watching._requests or watching._granting != {channels[0]}:
-                        most = max(most, len(watching._granting))
+                        peak = max(peak, len(watching._granting))
                         await trio.lowlevel.checkpoint()
-                # Another one of the channel waits for the one that is being done.
-                await ask(pair, part(channels[0], 2))
-                turns = watching._turns
-                await pair.eventually(lambda: watching._turns > turns + 3)
+                # A second request for the channel waits for the running one.
+                await send_request(pair, withdrawal_request(channels[0], 2))
+                ticks = watching._ticks
+                await pair.eventually(lambda: watching._ticks > ticks + 3)
                 assert list(watching._requests) == [channels[0]]
             await signed_for(pair, channels[0], 3)
-        assert most == MAX_GRANTED
+        assert peak == MAX_GRANTED
 
 
-async def test_a_payee_hears_that_its_payer_does_not_take_wishes_now(world):
+async def test_payee_withdrawal_fails_when_payer_is_not_watching(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 250)
