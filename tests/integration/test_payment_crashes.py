@@ -9,9 +9,9 @@ import sqlite3
 
 import pytest
 import trio
+from kit.payment.waiting_line import QueuedPayments
 
 from kit.payment.parties import PAYEE, copy_disk, open_pair, sealed_receipt
-from kit.payment.waiting_line import Line
 from zerostate.evidence.channel import verify_cosigned, with_terms
 from zerostate.evidence.receipt import receipt_sha256
 from zerostate.ids import TaskId
@@ -79,9 +79,9 @@ async def record_shared_disks(root):
     async with open_pair(root / "live") as pair:
         channel_id = await pair.payer.open_channel(PAYEE.peer_id, Minor(1000))
         async with trio.open_nursery() as nursery:
-            line = Line(pair, channel_id, nursery)
+            queued = QueuedPayments(pair, channel_id, nursery)
             async with pair.payer._ledger.locks.hold(channel_id):
-                prices = {await line.join(price): price for price in (10, 20, 30)}
+                prices = {await queued.join(price): price for price in (10, 20, 30)}
                 copy_disk(root / "live", root / MOMENTS[0])
 
             async def before():
@@ -92,8 +92,8 @@ async def record_shared_disks(root):
 
             pair.network.before, pair.network.after = before, after
         copy_disk(root / "live", root / MOMENTS[3])
-        assert {payment.nonce for payment in line.payments.values()} == {1}
-        return line, prices, pair.network.sent[-1][1]
+        assert {payment.nonce for payment in queued.payments.values()} == {1}
+        return queued, prices, pair.network.sent[-1][1]
 
 
 @pytest.mark.parametrize(
@@ -109,21 +109,21 @@ async def record_shared_disks(root):
 async def test_batched_tasks_are_paid_exactly_once_after_any_crash(
     tmp_path, payer_fails, payee_fails
 ):
-    line, prices, sent = await record_shared_disks(tmp_path)
+    queued, prices, sent = await record_shared_disks(tmp_path)
     copy_disk(tmp_path / payer_fails / "payer", tmp_path / "again" / "payer")
     copy_disk(tmp_path / payee_fails / "payee", tmp_path / "again" / "payee")
 
     async with open_pair(tmp_path / "again") as pair:
-        pair.issued.update(line.pair.issued)
+        pair.issued.update(queued.pair.issued)
         # Retry in reverse order: each call must find its own payment.
         for task_id in reversed(prices):
             await pair.payer.pay(
-                line.channel_id,
+                queued.channel_id,
                 Minor(prices[task_id]),
                 task_id=task_id,
-                receipt=line.receipts[task_id],
+                receipt=queued.receipts[task_id],
             )
-        ours = await pair.payer.get(line.channel_id)
+        ours = await pair.payer.get(queued.channel_id)
         assert ours.balance_payee == sum(prices.values())
         for task_id, price in prices.items():
             for manager in (pair.payer, pair.payee):
@@ -132,7 +132,7 @@ async def test_batched_tasks_are_paid_exactly_once_after_any_crash(
                 assert (update.task_id, update.amount) == (task_id, price)
                 assert row.status == "agreed"
         if payer_fails != MOMENTS[0]:
-            assert ours == await pair.payee.get(line.channel_id)
+            assert ours == await pair.payee.get(queued.channel_id)
             assert ours.nonce == 1
             for kind, body in pair.network.sent:
                 assert kind == "payment_update"

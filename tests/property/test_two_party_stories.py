@@ -31,9 +31,9 @@ def test_payment_with_lost_response_counts_when_payee_closes_with_stale_state(
     )
     parties.remember()
     parties.crash_soon(is_payer=True, points=4)
-    parties.withdraw_at_once(pick=0)
+    parties.withdraw_half(pick=0)
     parties.cheat(pick=0, is_payer=False, old=0, is_patient=False)
-    parties.the_time_of_channels_is_over()
+    parties.expire_channels()
 
 
 def test_stream_with_lost_first_payment_is_paid_on_another_channel(

@@ -12,7 +12,7 @@ from zerostate.evidence.ethereum import EthKey, check_backend
 from zerostate.evidence.identity import Identity
 from zerostate.payment.chain import Chain
 from zerostate.payment.chain.account import Account, defer_chain
-from zerostate.payment.channel.context import Parts, Party
+from zerostate.payment.channel.context import ChannelContext, Party
 from zerostate.payment.channel.ledger import Ledger
 from zerostate.payment.channels import ChannelManager
 from zerostate.payment.config import STORE_FILE, PaymentConfig
@@ -62,7 +62,9 @@ async def open_channels(
         stack.push_async_callback(store.close)
         account = None if chain is None else Account(chain, tracer)
         ledger = Ledger(store, clock)
-        yield ChannelManager(Parts(party, ledger, counterparty, clock, account))
+        yield ChannelManager(
+            ChannelContext(party, ledger, counterparty, clock, account)
+        )
 
 
 def _prepare(config: PaymentConfig) -> EthKey:

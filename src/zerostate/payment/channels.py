@@ -17,13 +17,13 @@ from zerostate.evidence.ethereum import EthAddress
 from zerostate.evidence.receipt import Receipt, receipt_sha256
 from zerostate.ids import ChannelId, PeerId, TaskId
 from zerostate.payment.chain import TxReceipt
-from zerostate.payment.channel.context import Parts
+from zerostate.payment.channel.context import ChannelContext
 from zerostate.payment.channel.dispute import WatchtowerFeed
 from zerostate.payment.channel.funding import Opener
 from zerostate.payment.channel.handlers import ChannelHandlers
-from zerostate.payment.channel.ledger import restored
+from zerostate.payment.channel.ledger import load_row
 from zerostate.payment.channel.settlement import decode_settlement
-from zerostate.payment.channel.signatures import judge, open_evidence
+from zerostate.payment.channel.signatures import build_verdict, open_evidence
 from zerostate.payment.channel.stream import PaymentStream
 from zerostate.payment.lifecycle import Phase
 from zerostate.payment.model import (
@@ -50,15 +50,15 @@ class ChannelManager(ChannelHandlers):
     counterparty may have received a cancelled operation; retry it to complete it.
     """
 
-    def __init__(self, means: Parts) -> None:
-        parts = means  # `means` is the released parameter name
-        super().__init__(parts)
+    def __init__(self, means: ChannelContext) -> None:
+        ctx = means  # `means` is the released parameter name
+        super().__init__(ctx)
         self._watchtowers: Final = WatchtowerFeed(
-            parts.ledger, parts.party.config.watchtowers
+            ctx.ledger, ctx.party.config.watchtowers
         )
-        self._party: Final = parts.party
-        self._ledger: Final = parts.ledger
-        self._opener: Final = Opener(parts, self._operations.funder, self._payer.queue)
+        self._party: Final = ctx.party
+        self._ledger: Final = ctx.ledger
+        self._opener: Final = Opener(ctx, self._operations.funder, self._payer.queue)
 
     @property
     def address(self) -> EthAddress:
@@ -204,7 +204,7 @@ class ChannelManager(ChannelHandlers):
             PaymentError: The channel is not being closed, or the window is still open.
             ChainError: The transaction failed or was rejected.
         """
-        return await self._operations.settler.after_window(channel_id)
+        return await self._operations.settler.settle_after_window(channel_id)
 
     async def dispute(self, channel_id: ChannelId) -> TxReceipt | None:
         """Challenge a close that uses a stale state.
@@ -270,8 +270,8 @@ class ChannelManager(ChannelHandlers):
                 retries the connection.
             StoreError: The transaction journal cannot be opened.
         """
-        if self._parts.has_chain:
-            await self._parts.chain.head()
+        if self._ctx.has_chain:
+            await self._ctx.chain.head()
 
     async def watch(self) -> None:
         """Follow the chain and maintain all channels, until cancelled.
@@ -328,7 +328,7 @@ class ChannelManager(ChannelHandlers):
         ):
             with tracer.trace_signature_verification(payment.channel_id):
                 opened = open_evidence(payment, receipt, said)
-            verdict = judge(
+            verdict = build_verdict(
                 payment,
                 receipt,
                 opened,
@@ -387,17 +387,17 @@ class ChannelManager(ChannelHandlers):
             ChannelNotFoundError: The channel does not exist.
             StoreError: The channel is unreadable or has an invalid signature.
         """
-        return restored(await self._ledger.stored(channel_id))
+        return load_row(await self._ledger.stored(channel_id))
 
     async def list(self) -> tuple[ChannelState, ...]:
         """Return the states of all channels, in either role, oldest first."""
         rows = await self._ledger.store.channels()
-        return tuple(restored(row) for row in rows)
+        return tuple(load_row(row) for row in rows)
 
 
 def view_of(row: ChannelRow) -> ChannelView:
     """Verify and summarise a stored channel, or raise `StoreCorruptError`."""
-    state, life, zero = restored(row), row.life, Minor(0)
+    state, life, zero = load_row(row), row.life, Minor(0)
     if life is not None:
         phase = life.phase
     else:

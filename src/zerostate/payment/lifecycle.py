@@ -1,7 +1,7 @@
 """Lifecycle of a funded channel: phases, final states and withdrawals.
 
 `advance` is the pure lifecycle half of `zerostate.payment.state.apply`. A channel
-without a `Life` is unfunded.
+without a `Lifecycle` is unfunded.
 """
 
 from dataclasses import dataclass, replace
@@ -57,7 +57,7 @@ Pending = SignedFinal | SignedWithdrawal
 
 
 @dataclass(frozen=True, slots=True)
-class Life:
+class Lifecycle:
     """The persisted lifecycle state of a funded channel."""
 
     phase: Phase
@@ -93,7 +93,7 @@ class Life:
     """The JSON-encoded settlement, if any; see `zerostate.payment.channel.settlement`."""
 
     @property
-    def takes_payments(self) -> bool:
+    def accepts_payments(self) -> bool:
         """Whether the next payment may be signed."""
         pending = self.pending
         # A co-signed withdrawal is deducted even before it is mined.
@@ -116,7 +116,7 @@ class Fund:
 
 
 @dataclass(frozen=True, slots=True)
-class GiveUp:
+class Abandon:
     """The payee no longer waits for the deposit."""
 
 
@@ -128,7 +128,7 @@ class SignPending:
     """Includes the payee's signature if this peer is the payee."""
 
     send_unix_s: int | None = None
-    """See `Life.send_unix_s`."""
+    """See `Lifecycle.send_unix_s`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,7 +153,7 @@ class Dispute:
     """A party has started a unilateral close, or is about to."""
 
     window_end_s: int | None = None
-    """See `Life.window_end_s`; None if it is not known yet."""
+    """See `Lifecycle.window_end_s`; None if it is not known yet."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -166,7 +166,7 @@ class Withdraw:
 
 
 @dataclass(frozen=True, slots=True)
-class NoteTransaction:
+class RecordTransaction:
     """A transaction for the channel was mined."""
 
     tx_hash: str
@@ -181,29 +181,29 @@ class Settle:
 
     tx_hash: str
     settlement: str
-    """See `Life.settlement`."""
+    """See `Lifecycle.settlement`."""
 
 
-LifeChange = (
+LifecycleChange = (
     Fund
-    | GiveUp
+    | Abandon
     | SignPending
     | CounterSignPending
     | DropPending
     | StopSigning
     | Dispute
     | Withdraw
-    | NoteTransaction
+    | RecordTransaction
     | Settle
 )
 
 
-def advance(life: Life, change: LifeChange) -> Life:  # noqa: C901, PLR0911  # one case per change
+def advance(life: Lifecycle, change: LifecycleChange) -> Lifecycle:  # noqa: C901, PLR0911  # one case per change
     """Apply `change` to `life`. Phases never move backwards."""
     match change:
         case Fund():
             return _in_phase(life, Phase.OPEN)
-        case GiveUp():
+        case Abandon():
             return _in_phase(life, Phase.SETTLED)
         case SignPending(pending=pending, send_unix_s=send_unix_s):
             return _with_pending(replace(life, send_unix_s=send_unix_s), pending)
@@ -218,7 +218,7 @@ def advance(life: Life, change: LifeChange) -> Life:  # noqa: C901, PLR0911  # o
             return replace(_in_phase(life, Phase.DISPUTED), window_end_s=end_s)
         case Withdraw():
             return _withdraw(life, change)
-        case NoteTransaction(tx_hash=tx_hash):
+        case RecordTransaction(tx_hash=tx_hash):
             return replace(life, tx_hash=tx_hash)
         case Settle(tx_hash=tx_hash, settlement=settlement):
             life = replace(life, pending=None, send_unix_s=None, window_end_s=None)
@@ -228,19 +228,19 @@ def advance(life: Life, change: LifeChange) -> Life:  # noqa: C901, PLR0911  # o
             assert_never(unreachable)
 
 
-def _in_phase(life: Life, phase: Phase) -> Life:
+def _in_phase(life: Lifecycle, phase: Phase) -> Lifecycle:
     order = tuple(Phase)
     return replace(life, phase=max(life.phase, phase, key=order.index))
 
 
-def _with_pending(life: Life, pending: Pending) -> Life:
+def _with_pending(life: Lifecycle, pending: Pending) -> Lifecycle:
     life = replace(life, pending=pending)
     if isinstance(pending, SignedFinal):
         return _in_phase(life, Phase.CLOSING)
     return _deducted(life, pending.withdrawal) if pending.payee_signature else life
 
 
-def _withdraw(life: Life, change: Withdraw) -> Life:
+def _withdraw(life: Lifecycle, change: Withdraw) -> Lifecycle:
     pending = life.pending
     if change.withdrawal is not None:
         life = _deducted(life, change.withdrawal)
@@ -251,7 +251,7 @@ def _withdraw(life: Life, change: Withdraw) -> Life:
     return life
 
 
-def _deducted(life: Life, withdrawal: Withdrawal) -> Life:
+def _deducted(life: Lifecycle, withdrawal: Withdrawal) -> Lifecycle:
     """Apply `withdrawal` to `life`, unless it is stale."""
     if withdrawal.nonce <= life.base_nonce:
         return life

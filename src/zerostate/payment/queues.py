@@ -117,7 +117,7 @@ class PaymentQueue:
         self._batch_total: Final[dict[ChannelId, Minor]] = {}
         """Total of the current batch, until it is reflected in the channel's state."""
 
-    def taken_on(self, task_id: TaskId) -> ChannelId | None:
+    def batched_on(self, task_id: TaskId) -> ChannelId | None:
         """Return the channel whose current batch includes this task, if any.
 
         A task stays in the batch even if its own call is cancelled.

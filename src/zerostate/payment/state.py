@@ -28,8 +28,8 @@ from zerostate.evidence.channel_update import OPENING, ChannelUpdate, TaskPaymen
 from zerostate.evidence.ethereum import EthAddress, RecoveredSignature
 from zerostate.ids import ChannelId, TaskId
 from zerostate.payment.lifecycle import (
-    Life,
-    LifeChange,
+    Lifecycle,
+    LifecycleChange,
     Phase,
     Settle,
     Withdraw,
@@ -68,7 +68,7 @@ class ChannelState:
     proposed: Proposed | None = None
     """The update in flight, if any."""
 
-    life: Life | None = None
+    life: Lifecycle | None = None
     """The on-chain lifecycle; None for an unfunded channel."""
 
     unsynced: bool = False
@@ -148,10 +148,10 @@ class Compare:
     """The counterparty's state if it is newer; it equals or supersedes our in-flight update."""
 
 
-Change = Propose | BindPayee | CounterSign | Supersede | Compare | LifeChange
+Change = Propose | BindPayee | CounterSign | Supersede | Compare | LifecycleChange
 
 
-def new_channel(terms: ChannelTerms, life: Life | None = None) -> ChannelState:
+def new_channel(terms: ChannelTerms, life: Lifecycle | None = None) -> ChannelState:
     """Return a channel that has no signatures yet."""
     return ChannelState(terms, life=life)
 
@@ -205,7 +205,7 @@ def check_next(
         if update != OPENING:
             raise PaymentError("state 0 opens a channel and cannot pay")
         return
-    _check_takes_payments(state)
+    _check_accepts_payments(state)
     _check_payments(update)
     if update.amount < paid:
         raise PriceError(
@@ -228,7 +228,7 @@ def restore(
     terms: ChannelTerms,
     agreed: Agreed | None,
     proposed: Proposed | None,
-    life: Life | None = None,
+    life: Lifecycle | None = None,
     *,
     unsynced: bool = False,
 ) -> ChannelState:
@@ -289,14 +289,14 @@ def apply(state: ChannelState, change: Change) -> ChannelState:  # noqa: PLR0911
             return _advance(state, change)
 
 
-def _check_takes_payments(state: ChannelState) -> None:
+def _check_accepts_payments(state: ChannelState) -> None:
     if state.unsynced:
         raise ChannelFrozenError(
             f"{state.channel_id} was restored from a backup and is frozen until the "
             "counterparty has reported its latest state"
         )
     life = state.life
-    if life is None or life.takes_payments:
+    if life is None or life.accepts_payments:
         return
     if life.phase is Phase.OPENING:
         raise ChannelNotFundedError(
@@ -354,7 +354,7 @@ def _counter_sign(state: ChannelState, change: CounterSign) -> ChannelState:
     return replace(state, agreed=agreed, proposed=None)
 
 
-def _advance(state: ChannelState, change: LifeChange) -> ChannelState:
+def _advance(state: ChannelState, change: LifecycleChange) -> ChannelState:
     if state.life is None:
         raise PaymentError(
             f"{state.channel_id} is unfunded and has no on-chain lifecycle"

@@ -95,8 +95,8 @@ async def test_peer_challenges_stale_close_and_claims_full_amount(accounts, prov
         await nonce_becomes_2(pair, channel_id)
         assert await settled(accounts, pair, channel_id) == 700
 
-    assert provider.refused["eth_getLogs"]
-    assert provider.refused["eth_sendRawTransaction"]
+    assert provider.rejected["eth_getLogs"]
+    assert provider.rejected["eth_sendRawTransaction"]
 
 
 async def test_watchtower_challenges_stale_close_for_offline_payee(

@@ -77,7 +77,7 @@ async def test_payer_recovers_balance_after_window_when_payee_is_offline(account
         await pair.pay(channel_id, 250)
     # The payee stays offline, and the payer restarts during the window.
     async with accounts.started() as pair:
-        pair.be_lost()
+        pair.disconnect()
         assert await pair.payer.close(channel_id) is None
     async with accounts.started() as pair, pair.watching("payer"):
         await accounts.travel(WINDOW_S + 1)

@@ -1,6 +1,6 @@
 """Channel contract behaviour on the development chain and on anvil."""
 
-from kit.payment.chain_world import WINDOW_S, refused
+from kit.payment.chain_world import WINDOW_S, assert_reverts
 from zerostate.payment.chain import (
     Challenged,
     ChannelStatus,
@@ -92,7 +92,7 @@ async def test_withdrawal_pays_out_and_invalidates_older_states(world):
     await world.tower.done(world.withdraw(world.tower, terms, (5, 200), 300, 50))
     assert await world.shares() == (300, 50)
     chain = world.payer.chain
-    await refused(chain.start_close(cid, world.state(terms, 4, 0)), "stale")
+    await assert_reverts(chain.start_close(cid, world.state(terms, 4, 0)), "stale")
 
     await world.payee.done(
         world.payee.chain.start_close(cid, world.state(terms, 6, 210))
@@ -162,8 +162,8 @@ async def test_each_operation_emits_event_in_order(world):
 async def test_repeated_open_and_deposit_revert(world):
     terms = await world.open(deposit=1000, payees=100)
 
-    await refused(world.opening(terms), "exists")
-    await refused(
+    await assert_reverts(world.opening(terms), "exists")
+    await assert_reverts(
         world.payee.chain.deposit(terms.channel_id, Minor(100), total=Minor(100)),
         "total",
     )

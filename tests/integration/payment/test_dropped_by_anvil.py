@@ -15,7 +15,7 @@ from zerostate.payment.contract import CosignedState
 from zerostate.units import Minor
 
 NOBODY = EthAddress("0x" + "44" * 20)
-PATIENCE_S = 30
+TIMEOUT_S = 30
 
 
 @pytest.fixture
@@ -43,7 +43,7 @@ async def drop(anvil, blocks):
 
 async def until(fetch, predicate):
     """Poll `fetch` until its result satisfies `predicate`, and return that result."""
-    with trio.fail_after(PATIENCE_S):
+    with trio.fail_after(TIMEOUT_S):
         while not predicate(now := await fetch()):  # noqa: ASYNC110  # a chain has no event
             await trio.sleep(0.02)
     return now

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from kit.payment.chain_world import PAYEE_PEER, WINDOW_S, refused
+from kit.payment.chain_world import PAYEE_PEER, WINDOW_S, assert_reverts
 from kit.payment.hostile_contract import call, deploy, open_as, send
 from zerostate.evidence.channel import state_digest
 from zerostate.evidence.channel_update import ChannelUpdate, payment_hash
@@ -36,7 +36,7 @@ async def test_state_for_other_channel_contract_or_chain_reverts(world):
         foreign = CosignedState(
             1, Minor(5), payment_hash(update), **world.signatures(digest)
         )
-        await refused(start(terms.channel_id, foreign), "payer signature")
+        await assert_reverts(start(terms.channel_id, foreign), "payer signature")
 
 
 async def test_signing_domain_separates_contracts_and_chains(world):
@@ -50,7 +50,7 @@ async def test_signing_domain_separates_contracts_and_chains(world):
         closing = world.payer.chain.close(
             terms.channel_id, final, **world.signatures(digest)
         )
-        await refused(closing, "payer signature")
+        await assert_reverts(closing, "payer signature")
 
 
 async def test_state_requires_valid_signatures_of_both_parties(world):
@@ -70,10 +70,10 @@ async def test_state_requires_valid_signatures_of_both_parties(world):
         ({"payment_hash": bytes(32)}, "payer signature"),
     ):
         forged = replace(state, **changes)
-        await refused(start(terms.channel_id, forged), reason)
+        await assert_reverts(start(terms.channel_id, forged), reason)
     # An overlong signature fails ABI decoding, so there is no revert reason.
     long = replace(state, payee_signature=state.payee_signature + b"\0")
-    await refused(start(terms.channel_id, long), "")
+    await assert_reverts(start(terms.channel_id, long), "")
 
 
 async def test_malleable_signature_reverts(world):
@@ -83,7 +83,7 @@ async def test_malleable_signature_reverts(world):
     high_s = ORDER - int.from_bytes(signature[32:64])
     other = signature[:32] + high_s.to_bytes(32) + bytes((55 - signature[64],))
 
-    await refused(
+    await assert_reverts(
         world.payer.chain.start_close(
             terms.channel_id, replace(state, payer_signature=other)
         ),
@@ -95,24 +95,30 @@ async def test_malleable_signature_reverts(world):
 async def test_net_above_deposits_reverts(world, net):
     terms = await world.open(deposit=1000, payees=100)
 
-    await refused(
+    await assert_reverts(
         world.payer.chain.start_close(terms.channel_id, world.state(terms, 1, net)),
         "overspend",
     )
-    await refused(world.close(world.payer, terms, 1, net), "overspend")
+    await assert_reverts(world.close(world.payer, terms, 1, net), "overspend")
 
 
 async def test_withdrawal_totals_must_be_covered_and_monotonic(world):
     terms = await world.open(deposit=1000, payees=100)
 
-    await refused(world.withdraw(world.payer, terms, (1, 0), 1001, 0), "overspend")
-    await refused(world.withdraw(world.payer, terms, (1, 0), 0, 101), "overspend")
-    await refused(world.withdraw(world.payer, terms, (1, 0), 2**255, 0), "overspend")
+    await assert_reverts(
+        world.withdraw(world.payer, terms, (1, 0), 1001, 0), "overspend"
+    )
+    await assert_reverts(
+        world.withdraw(world.payer, terms, (1, 0), 0, 101), "overspend"
+    )
+    await assert_reverts(
+        world.withdraw(world.payer, terms, (1, 0), 2**255, 0), "overspend"
+    )
     await world.payer.done(world.withdraw(world.payer, terms, (1, 0), 500, 0))
-    await refused(world.withdraw(world.payer, terms, (2, 0), 400, 0), "total")
-    await refused(world.withdraw(world.payer, terms, (1, 0), 500, 0), "stale")
+    await assert_reverts(world.withdraw(world.payer, terms, (2, 0), 400, 0), "total")
+    await assert_reverts(world.withdraw(world.payer, terms, (1, 0), 500, 0), "stale")
     # A state that depends on the 500 already withdrawn is invalid.
-    await refused(
+    await assert_reverts(
         world.payer.chain.start_close(terms.channel_id, world.state(terms, 2, 501)),
         "overspend",
     )
@@ -130,9 +136,9 @@ async def test_payment_and_final_state_signatures_are_not_interchangeable(world)
         payer_signature=state.payer_signature,
         payee_signature=state.payee_signature,
     )
-    await refused(as_final, "payer signature")
+    await assert_reverts(as_final, "payer signature")
     as_running = CosignedState(1, Minor(300), bytes(32), **world.signatures(digest))
-    await refused(
+    await assert_reverts(
         world.payer.chain.start_close(terms.channel_id, as_running), "payer signature"
     )
 
@@ -145,32 +151,34 @@ async def test_stale_state_cannot_replace_newer_one(world):
     )
 
     challenge = world.tower.chain.challenge
-    await refused(challenge(cid, world.state(terms, 6, 0)), "stale")
-    await refused(challenge(cid, world.state(terms, 5, 0)), "stale")
-    await refused(world.close(world.payer, terms, 6, 0), "stale")
+    await assert_reverts(challenge(cid, world.state(terms, 6, 0)), "stale")
+    await assert_reverts(challenge(cid, world.state(terms, 5, 0)), "stale")
+    await assert_reverts(world.close(world.payer, terms, 6, 0), "stale")
 
 
 async def test_challenge_window_is_enforced_for_challenge_and_settle(world):
     terms = await world.open()
     cid = terms.channel_id
     tower = world.tower.chain
-    await refused(tower.settle(cid), "status")
-    await refused(tower.challenge(cid, world.state(terms, 1, 0)), "status")
+    await assert_reverts(tower.settle(cid), "status")
+    await assert_reverts(tower.challenge(cid, world.state(terms, 1, 0)), "status")
     await world.payer.done(
         world.payer.chain.start_close(cid, world.state(terms, 1, 10))
     )
-    await refused(tower.settle(cid), "window open")
+    await assert_reverts(tower.settle(cid), "window open")
 
     await world.travel(WINDOW_S + 1)
 
-    await refused(tower.challenge(cid, world.state(terms, 2, 0)), "window over")
+    await assert_reverts(tower.challenge(cid, world.state(terms, 2, 0)), "window over")
     await world.tower.done(tower.settle(cid))
-    await refused(tower.settle(cid), "status")
-    await refused(world.close(world.payer, terms, 9, 0), "status")
-    await refused(
+    await assert_reverts(tower.settle(cid), "status")
+    await assert_reverts(world.close(world.payer, terms, 9, 0), "status")
+    await assert_reverts(
         world.payer.chain.start_close(cid, world.state(terms, 9, 0)), "status"
     )
-    await refused(world.payer.chain.deposit(cid, Minor(1), total=Minor(1001)), "status")
+    await assert_reverts(
+        world.payer.chain.deposit(cid, Minor(1), total=Minor(1001)), "status"
+    )
     assert await world.shares() == (990, 110)
 
 
@@ -178,22 +186,24 @@ async def test_third_party_cannot_close_or_deposit(world):
     terms = await world.open()
     stranger = world.tower.chain
 
-    await refused(
+    await assert_reverts(
         stranger.start_close(terms.channel_id, world.state(terms, 1, 5)), "party"
     )
-    await refused(
+    await assert_reverts(
         stranger.start_close(terms.channel_id, CosignedState.known(0)), "party"
     )
-    await refused(stranger.deposit(terms.channel_id, Minor(1), total=Minor(1)), "party")
+    await assert_reverts(
+        stranger.deposit(terms.channel_id, Minor(1), total=Minor(1)), "party"
+    )
 
 
 async def test_claim_without_balance_reverts(world):
     terms = await world.open(deposit=1000, payees=100)
     await world.payer.done(world.close(world.payer, terms, 1, 300))
 
-    await refused(world.tower.chain.claim(), "nothing")
+    await assert_reverts(world.tower.chain.claim(), "nothing")
     await world.payer.done(world.payer.chain.claim())
-    await refused(world.payer.chain.claim(), "nothing")
+    await assert_reverts(world.payer.chain.claim(), "nothing")
     assert await world.shares() == (0, 400)
 
 
@@ -217,9 +227,11 @@ async def test_open_validates_channel_id_payee_and_window(world):
         ({"window_s": 9}, "window"),
         ({"window_s": 30 * 86_400 + 1}, "window"),
     ):
-        await refused(chain.open_channel(terms.channel_id, **good | changes), reason)
+        await assert_reverts(
+            chain.open_channel(terms.channel_id, **good | changes), reason
+        )
     # The id commits to the sender, which prevents front-running.
-    await refused(
+    await assert_reverts(
         world.tower.chain.open_channel(terms.channel_id, **good), "channel id"
     )
 
@@ -244,7 +256,7 @@ async def test_claim_to_rejecting_contract_preserves_balance(world):
     terms = await world.open(deposit=1000, payees=100)
     await world.payer.done(world.close(world.payer, terms, 1, 300))
 
-    await refused(world.payer.chain.claim(rejecter), "")
+    await assert_reverts(world.payer.chain.claim(rejecter), "")
 
     assert await world.shares() == (700, 400)
 

@@ -29,7 +29,7 @@ async def contract_on(backend, folder):
 @pytest.fixture
 def provider(embedded):
     """A provider that returns only the errors that a test queues."""
-    with running_provider(embedded.url, refuses_every=0) as provider:
+    with running_provider(embedded.url, rejects_every=0) as provider:
         yield provider
 
 
@@ -56,11 +56,11 @@ def node(provider, tmp_path):
     ids=str,
 )
 async def test_transient_error_is_retried(provider, node, rpc_error):
-    provider.says.append(rpc_error)
+    provider.queued_errors.append(rpc_error)
 
     assert await node.call(SOMEBODY, b"", None) == b""
 
-    assert provider.asked["eth_call"] == 2
+    assert provider.requests["eth_call"] == 2
 
 
 @pytest.mark.parametrize(
@@ -69,23 +69,23 @@ async def test_transient_error_is_retried(provider, node, rpc_error):
     ids=str,
 )
 async def test_revert_is_not_retried(provider, node, rpc_error):
-    provider.says.append(rpc_error)
+    provider.queued_errors.append(rpc_error)
 
     with pytest.raises(TransactionRevertedError):
         await node.call(SOMEBODY, b"", None)
 
-    assert provider.asked["eth_call"] == 1
+    assert provider.requests["eth_call"] == 1
 
 
 @pytest.mark.parametrize("rpc_error", TOO_LONG, ids=str)
 async def test_oversized_log_query_is_not_retried(provider, node, rpc_error):
-    provider.says.append(rpc_error)
+    provider.queued_errors.append(rpc_error)
 
     with pytest.raises(ChainError) as caught:
         await node.logs(SOMEBODY, 0, 1)
 
     assert not isinstance(caught.value, ChainUnreachableError)
-    assert provider.asked["eth_getLogs"] == 1
+    assert provider.requests["eth_getLogs"] == 1
 
 
 @pytest.mark.parametrize(
@@ -103,7 +103,7 @@ async def test_oversized_log_query_is_not_retried(provider, node, rpc_error):
     ids=str,
 )
 async def test_send_errors_map_to_outcomes(provider, node, rpc_error, outcome):
-    provider.says.append(rpc_error)
+    provider.queued_errors.append(rpc_error)
 
     assert await node.send(b"\x02") is outcome
 
@@ -116,7 +116,7 @@ async def test_blocks_with_long_extra_data_are_accepted(node):
 
 
 async def test_node_error_is_not_mistaken_for_revert(provider, node):
-    provider.says.append(error(-32000, "missing trie node", data=None))
+    provider.queued_errors.append(error(-32000, "missing trie node", data=None))
 
     with pytest.raises(ChainError, match="missing trie node") as caught:
         await node.call(SOMEBODY, b"", None)
@@ -130,7 +130,7 @@ async def test_lagging_node_is_not_mistaken_for_reorg(embedded, provider, tmp_pa
     ) as chain:
         await chain.use_contract(await contract_on(embedded, tmp_path))
         newest = (await chain.head()).block
-        provider.lacks_blocks = 2
+        provider.missing_blocks = 2
 
         assert (await chain.events(newest, depth=1)).events == ()
 
@@ -139,7 +139,7 @@ async def test_has_returns_false_for_unknown_transaction_and_raises_on_error(
     provider, node
 ):
     assert not await node.has(UNKNOWN)
-    provider.says.append(error(-32601, "the method does not exist"))
+    provider.queued_errors.append(error(-32601, "the method does not exist"))
 
     with pytest.raises(ChainError, match="does not exist"):
         await node.has(UNKNOWN)

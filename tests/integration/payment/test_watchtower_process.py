@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from kit.payment.chain_world import config
-from kit.payment.tower_owner import hand_on
+from kit.payment.tower_owner import submit_states
 from kit.payment.tower_parties import Signers
 from kit.processes.devchain import devchain, write_genesis
 from kit.processes.nodes import ready_line, running
@@ -129,7 +129,7 @@ async def opened_world(folder):
 def killed_owner(url, terms, *states):
     """Run a peer that submits its states, and kill it before yielding."""
     args = [url, terms.channel_id, *(state.hex() for state in states)]
-    with running(*args, main=hand_on) as owner:
+    with running(*args, main=submit_states) as owner:
         assert owner.stdout.readline() == "submitted\n"
         owner.kill()
         assert owner.wait(TIMEOUT_S) < 0

@@ -91,7 +91,7 @@ class ChainPair:
     async def view(self, name: str, channel_id: ChannelId):
         return await getattr(self, name).view(channel_id)
 
-    def be_lost(self, *, replies: bool = False) -> None:
+    def disconnect(self, *, replies: bool = False) -> None:
         """Drop all of the payer's requests, or the responses to them."""
 
         async def lose() -> None:
@@ -99,7 +99,7 @@ class ChainPair:
 
         setattr(self.there, "after" if replies else "before", lose)
 
-    def be_found(self) -> None:
+    def reconnect(self) -> None:
         self.there.before = self.there.after = None
 
 

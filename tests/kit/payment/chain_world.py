@@ -170,7 +170,7 @@ class World:
         await self.tower.done(self.tower.chain.settle(terms.channel_id))
 
 
-async def refused(sending: Awaitable[TxHash], reason: str) -> None:
+async def assert_reverts(sending: Awaitable[TxHash], reason: str) -> None:
     """Assert that a call reverts with `reason` before it is sent."""
     with pytest.raises(TransactionRevertedError) as caught:
         await sending

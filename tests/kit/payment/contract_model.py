@@ -39,13 +39,13 @@ _STATE_TYPE = keccak256(
 )
 
 
-class RefusedError(Exception):
+class RevertError(Exception):
     """A contract revert; the message is the reason."""
 
 
 def require(condition: object, reason: str) -> None:
     if not condition:
-        raise RefusedError(reason)
+        raise RevertError(reason)
 
 
 @dataclass(frozen=True)
@@ -79,7 +79,7 @@ class ContractModel:
     def after(
         self, call: Call, now_s: int
     ) -> tuple["ContractModel", tuple[ChainFact, ...]]:
-        """Return the state and events after `call`, or raise `RefusedError`."""
+        """Return the state and events after `call`, or raise `RevertError`."""
         model = self.copy()
         balance = model.wallets.get(call.sender, 0)
         require(balance >= call.value, "balance")
@@ -290,6 +290,6 @@ def _signer(digest: bytes, signature: bytes) -> EthAddress:
     try:
         return recover(digest, signature).signer
     except SignatureError as exc:
-        raise RefusedError(
+        raise RevertError(
             "malleable" if "upper half" in str(exc) else "signature"
         ) from exc

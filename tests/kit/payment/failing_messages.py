@@ -16,11 +16,11 @@ class Fault:
 
     loses_request: bool = False
     loses_reply: bool = False
-    comes_twice: bool = False
-    comes_later: bool = False
+    duplicates: bool = False
+    delays: bool = False
     """Delay the request until after the sender has timed out."""
 
-    answers_error: bool = False
+    returns_error: bool = False
     """Run the handler, but replace its response with an error."""
 
 
@@ -36,16 +36,16 @@ class Messages:
         sender.point("send")
         fault = world.faults.popleft() if world.faults else Fault()
         receiver = world.side_of(peer_id)
-        if fault.comes_later:
-            world.held_up.append((sender, receiver, message_type, body))
-        if fault.loses_request or fault.comes_later:
+        if fault.delays:
+            world.delayed.append((sender, receiver, message_type, body))
+        if fault.loses_request or fault.delays:
             raise RequestTimeoutError("the request was lost")
         reply = await world.handle(sender, receiver, message_type, body)
-        if fault.comes_twice:
+        if fault.duplicates:
             reply = await world.handle(sender, receiver, message_type, body)
         if fault.loses_reply:
             raise RequestTimeoutError("the reply was lost")
-        if fault.answers_error:
+        if fault.returns_error:
             raise RemoteError("overloaded", "the reply was replaced by an error")
         sender.point("reply")
         return reply

@@ -43,28 +43,28 @@ class FakeNode:
 
     wei: int = 10**18
     reachable: bool = True
-    keeps: bool = True
+    retains: bool = True
     """Whether sent transactions stay in the pool."""
 
-    least_fee_wei: int = 0
+    min_fee_wei: int = 0
     """Transactions with a lower fee are not mined."""
 
-    least_tip_wei: int = 0
+    min_tip_wei: int = 0
     """Transactions with a lower tip are rejected."""
 
     fails: frozenset[TxHash] = frozenset()
     """Transactions that revert."""
 
-    refuses: Exception | None = None
+    estimate_error: Exception | None = None
     """Error to raise from `estimate_gas`."""
 
     pool: dict[int, Pooled] = field(default_factory=dict)
     blocks: list[Block] = field(default_factory=lambda: [_block()])
     sent: list[Pooled] = field(default_factory=list)
-    shown: int = 0
+    receipts_returned: int = 0
     """Number of receipts returned."""
 
-    asked: int = 0
+    requests: int = 0
     """Number of requests received."""
 
     def mine(self, blocks: int = 1) -> None:
@@ -72,7 +72,7 @@ class FakeNode:
         for _ in range(blocks):
             block = _block()
             nonce = self._mined()
-            while (tx := self.pool.get(nonce)) and tx.max_wei >= self.least_fee_wei:
+            while (tx := self.pool.get(nonce)) and tx.max_wei >= self.min_fee_wei:
                 block.transactions.append(self.pool.pop(nonce))
                 nonce += 1
             self.blocks.append(block)
@@ -85,7 +85,7 @@ class FakeNode:
         return sum(len(block.transactions) for block in self.blocks)
 
     def _count_request(self) -> None:
-        self.asked += 1
+        self.requests += 1
         if not self.reachable:
             raise ChainUnreachableError("simulated node outage")
 
@@ -115,8 +115,8 @@ class FakeNode:
 
     async def estimate_gas(self, sender: EthAddress, request: TxRequest) -> int:
         self._count_request()
-        if self.refuses is not None:
-            raise self.refuses
+        if self.estimate_error is not None:
+            raise self.estimate_error
         return GAS
 
     async def tip_wei(self) -> int:
@@ -131,14 +131,14 @@ class FakeNode:
             raise InsufficientGasError("insufficient funds")
         if tx.nonce < await self.nonce(EthAddress(""), pending=False):
             return SendOutcome.NONCE_USED
-        if tx.tip_wei < self.least_tip_wei:
+        if tx.tip_wei < self.min_tip_wei:
             return SendOutcome.TOO_CHEAP
         pooled = self.pool.get(tx.nonce)
         if pooled is not None and pooled.tx_hash != tx.tx_hash:
             enough = 10 * tx.max_wei >= 11 * pooled.max_wei
             if not enough or 10 * tx.tip_wei < 11 * pooled.tip_wei:
                 return SendOutcome.UNDERPRICED
-        if self.keeps:
+        if self.retains:
             self.pool[tx.nonce] = tx
         return SendOutcome.ACCEPTED
 
@@ -155,7 +155,7 @@ class FakeNode:
         for number, block in enumerate(self.blocks):
             for tx in block.transactions:
                 if tx.tx_hash == tx_hash:
-                    self.shown += 1
+                    self.receipts_returned += 1
                     block_ref = BlockRef(number, block.hash)
                     return TxReceipt(
                         tx_hash, block_ref, GAS, GAS, tx_hash not in self.fails

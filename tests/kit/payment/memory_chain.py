@@ -4,7 +4,7 @@ import hashlib
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from kit.payment.contract_model import Call, ContractModel, RefusedError
+from kit.payment.contract_model import Call, ContractModel, RevertError
 from zerostate.errors import (
     ChainError,
     ChainUnreachableError,
@@ -142,7 +142,7 @@ class Blocks:
             facts = ()
             try:
                 state, facts = state.after(call, timestamp_s)
-            except RefusedError as exc:
+            except RevertError as exc:
                 self.refusals[tx_hash] = str(exc)
             succeeded = bool(facts)
             receipts[tx_hash] = TxReceipt(tx_hash, ref, GAS, 0, succeeded)
@@ -155,7 +155,7 @@ class Blocks:
 
 
 @dataclass
-class Noted:
+class JournalEntry:
     """A journal entry, which survives restarts."""
 
     tx_hash: TxHash
@@ -178,7 +178,7 @@ class MemoryChain:
     blocks: Blocks
     address: EthAddress
     confirmations: int = 1
-    journal: list[Noted] = field(default_factory=list)
+    journal: list[JournalEntry] = field(default_factory=list)
     before: Callable[[str], None] = lambda _name: None
     after: Callable[[str], None] = lambda _name: None
     chain_id: int = CHAIN_ID
@@ -384,21 +384,21 @@ class MemoryChain:
             raise InsufficientGasError(f"{self.address} has less than {value} wei")
         try:
             state.after(call, max(self.blocks.time_s, self._next_s()))
-        except RefusedError as exc:
+        except RevertError as exc:
             raise TransactionRevertedError(str(exc)) from exc
         seed = f"{self.address}:{len(self.journal)}"
         tx_hash = TxHash("0x" + hashlib.sha256(seed.encode()).hexdigest())
-        self.journal.append(Noted(tx_hash, call))
+        self.journal.append(JournalEntry(tx_hash, call))
         self.after(f"{name} noted")
         self.blocks.send(tx_hash, call)
         self.after(name)
         return tx_hash
 
-    def _is_dropped(self, entry: Noted) -> bool:
+    def _is_dropped(self, entry: JournalEntry) -> bool:
         is_gone = self.blocks.receipt(entry.tx_hash) is None
         return entry.confirmed is not None and is_gone
 
-    def _restore(self, entry: Noted) -> None:
+    def _restore(self, entry: JournalEntry) -> None:
         entry.confirmed = None
         self.dropped[entry.tx_hash] = None
 

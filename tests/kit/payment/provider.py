@@ -13,7 +13,7 @@ from itertools import cycle
 EXTRA_DATA = "0x" + "ab" * 280
 """Long `extraData`, as on proof-of-authority chains."""
 
-REFUSALS = (
+TRANSIENT_ERRORS = (
     (200, {"code": -32005, "message": "limit exceeded", "data": {"rate": 5}}),
     (429, {"code": 429, "message": "exceeded its compute units per second capacity"}),
     (200, {"code": -32603, "message": "Internal error", "data": None}),
@@ -40,55 +40,55 @@ class Provider:
         log_blocks: Maximum block range of a log query.
         refuses_every: Reject every nth request of each method; 0 disables this.
         lacks_blocks: Number of upcoming block lookups that return null.
-        says: Errors for the next requests, in the format of `REFUSALS`.
+        says: Errors for the next requests, in the format of `TRANSIENT_ERRORS`.
         asked: Request counts by method.
         refused: Rejection counts by method.
     """
 
     upstream: str
     log_blocks: int = 5
-    refuses_every: int = 3
+    rejects_every: int = 3
     url: str = ""
-    lacks_blocks: int = 0
-    says: list[tuple[int, dict | None]] = field(default_factory=list)
-    asked: Counter[str] = field(default_factory=Counter)
-    refused: Counter[str] = field(default_factory=Counter)
+    missing_blocks: int = 0
+    queued_errors: list[tuple[int, dict | None]] = field(default_factory=list)
+    requests: Counter[str] = field(default_factory=Counter)
+    rejected: Counter[str] = field(default_factory=Counter)
 
     def __post_init__(self) -> None:
         self._lock = threading.Lock()
-        self._refusals, self._too_long = cycle(REFUSALS), cycle(TOO_LONG)
+        self._transient, self._too_long = cycle(TRANSIENT_ERRORS), cycle(TOO_LONG)
 
     def respond(self, body: bytes) -> tuple[int, bytes]:
         """Return the response status and body."""
         request = json.loads(body)
         method = request["method"]
-        refusal = self._refusal(method, request.get("params", []))
+        injected = self._next_error(method, request.get("params", []))
         # A provider may forward a transaction and still return an error.
-        if refusal is None or method == "eth_sendRawTransaction":
+        if injected is None or method == "eth_sendRawTransaction":
             reply = self._forward(body)
-        if refusal is not None:
-            status, error = refusal
+        if injected is not None:
+            status, error = injected
             response = {"jsonrpc": "2.0", "id": request["id"], "error": error}
             return status, json.dumps(response).encode() if error else b"refused"
         if method == "eth_getBlockByNumber" and reply.get("result"):
             reply["result"]["extraData"] = EXTRA_DATA
-            if self.lacks_blocks and request["params"][0] != "latest":
-                self.lacks_blocks -= 1
+            if self.missing_blocks and request["params"][0] != "latest":
+                self.missing_blocks -= 1
                 reply["result"] = None
         return 200, json.dumps(reply).encode()
 
-    def _refusal(self, method: str, params: list) -> tuple[int, dict | None] | None:
+    def _next_error(self, method: str, params: list) -> tuple[int, dict | None] | None:
         with self._lock:
-            self.asked[method] += 1
-            if self.says:
-                return self.says.pop(0)
-            if self.refuses_every and self.asked[method] % self.refuses_every == 0:
-                self.refused[method] += 1
-                return next(self._refusals)
+            self.requests[method] += 1
+            if self.queued_errors:
+                return self.queued_errors.pop(0)
+            if self.rejects_every and self.requests[method] % self.rejects_every == 0:
+                self.rejected[method] += 1
+                return next(self._transient)
             if method == "eth_getLogs":
                 first, last = (int(params[0][k], 16) for k in ("fromBlock", "toBlock"))
                 if last - first >= self.log_blocks:
-                    self.refused[method] += 1
+                    self.rejected[method] += 1
                     return next(self._too_long)
         return None
 

@@ -12,7 +12,7 @@ from zerostate.payment.chain import ChainConfig
 from zerostate.payment.chain.config import JOURNAL_FILE
 from zerostate.payment.chain.confirmation import Confirmer
 from zerostate.payment.chain.journal import Journal
-from zerostate.payment.chain.sender import ChainParts, TransactionSender
+from zerostate.payment.chain.sender import SenderContext, TransactionSender
 from zerostate.payment.chain.transactions import TxRequest
 
 KEY = EthKey(b"\x0b" * 32)
@@ -73,10 +73,10 @@ async def account(node, folder, **changes):
     journal = Journal.open(
         folder / JOURNAL_FILE, chain="31337:0xfeed", sender=KEY.address
     )
-    parts = ChainParts(node, journal, KEY, 31337, settings)
-    sender = TransactionSender(parts)
+    ctx = SenderContext(node, journal, KEY, 31337, settings)
+    sender = TransactionSender(ctx)
     try:
-        yield Account(node, journal, sender, Confirmer(parts, sender))
+        yield Account(node, journal, sender, Confirmer(ctx, sender))
     finally:
         journal.close()
 

@@ -8,7 +8,7 @@ from zerostate.ids import ChannelId
 from zerostate.payment.watchtower.client import WatchtowerClient
 
 
-def hand_on() -> None:
+def submit_states() -> None:
     """Submit the states in ``sys.argv``, then print a confirmation line."""
     trio.run(_submit, *sys.argv[1:])
 

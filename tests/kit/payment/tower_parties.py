@@ -83,7 +83,7 @@ TOWER = EthAddress("0x" + "70" * 20)
 
 
 @dataclass
-class Ground:
+class TowerWorld:
     """An in-memory chain with channels of `SIGNERS` and a watchtower account."""
 
     blocks: Blocks = field(default_factory=Blocks)
@@ -132,6 +132,6 @@ class Ground:
         return self.blocks.state.channel(terms.channel_id)
 
     @property
-    def answers(self) -> list[int]:
+    def challenges(self) -> list[int]:
         """The nonce of each challenge that the watchtower sent."""
         return [entry.call.arguments[1].nonce for entry in self.tower.journal]

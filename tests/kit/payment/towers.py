@@ -25,23 +25,23 @@ class Tower:
             chain={"url": f"http://{NOBODY}", "contract": CONTRACT},
             **limits,
         )
-        self.intake = Intake(chain, store, config, self.watcher.look_at)
+        self.intake = Intake(chain, store, config, self.watcher.schedule)
 
-    async def take(self, data):
+    async def submit(self, data):
         """Submit a state and assert that it is accepted."""
         result = await self.intake.accept(data)
-        assert result.refusal is None, result
+        assert result.rejection is None, result
 
-    async def refused(self, data):
+    async def rejection_of(self, data):
         """Submit a state and return its rejection reason."""
-        return (await self.intake.accept(data)).refusal
+        return (await self.intake.accept(data)).rejection
 
 
 @asynccontextmanager
-async def tower(ground, folder, **limits):
+async def tower(tower_world, folder, **limits):
     store = await TowerStore.open(folder / "watchtower.db")
     try:
-        opened = Tower(ground.tower, store, **limits)
+        opened = Tower(tower_world.tower, store, **limits)
         opened.store = store
         async with trio.open_nursery() as nursery:
             nursery.start_soon(opened.watcher.run)

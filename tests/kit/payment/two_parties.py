@@ -16,7 +16,7 @@ import trio
 
 from kit.nobody import NOBODY
 from kit.payment.failing_messages import Fault, Messages
-from kit.payment.memory_chain import CONTRACT, Blocks, MemoryChain, Noted
+from kit.payment.memory_chain import CONTRACT, Blocks, JournalEntry, MemoryChain
 from kit.payment.parties import PAYEE, PAYER, sealed_receipt
 from zerostate.errors import (
     PeerUnreachableError,
@@ -83,11 +83,11 @@ class Side:
     name: str
     identity: Identity
     folder: Path
-    journal: list[Noted] = field(default_factory=list)
+    journal: list[JournalEntry] = field(default_factory=list)
     manager: ChannelManager | None = None
     chain: MemoryChain | None = None
     stack: AsyncExitStack | None = None
-    steps_to_live: int | None = None
+    points_until_crash: int | None = None
     """Crash points until the process crashes; None disables crashing."""
 
     points: int = 0
@@ -110,10 +110,10 @@ class Side:
         self.points += 1
         if self.points in self.cancel_at:
             self.cancel_at.pop(self.points).cancel()
-        if self.steps_to_live is None:
+        if self.points_until_crash is None:
             return
-        self.steps_to_live -= 1
-        if self.steps_to_live <= 0:
+        self.points_until_crash -= 1
+        if self.points_until_crash <= 0:
             raise Crash
 
 
@@ -125,7 +125,7 @@ class World:
     confirmations: int = 1
     blocks: Blocks = field(default_factory=Blocks)
     faults: deque[Fault] = field(default_factory=deque)
-    held_up: list[tuple[Side, Side, str, bytes]] = field(default_factory=list)
+    delayed: list[tuple[Side, Side, str, bytes]] = field(default_factory=list)
     agreed: dict[ChannelId, list[ChannelStateEvidence]] = field(default_factory=dict)
     """Every co-signed state, whether or not the response was delivered."""
 
@@ -136,7 +136,7 @@ class World:
     prices: dict[TaskId, ExpectedPayment] = field(default_factory=dict)
     """The price of every receipt, including those that the payee has forgotten."""
 
-    told: list[Payment] = field(default_factory=list)
+    confirmed: list[Payment] = field(default_factory=list)
     """Payments that `pay` returned to the payer."""
 
     refusals: list[str] = field(default_factory=list)
@@ -161,7 +161,7 @@ class World:
         """Start the process unless it is already running."""
         if side.manager is not None:
             return
-        side.steps_to_live = None
+        side.points_until_crash = None
         key = load_or_create_key(side.folder / KEY_FILE)
         side.chain = MemoryChain(
             self.blocks,
@@ -208,7 +208,7 @@ class World:
     async def stop(self, side: Side) -> None:
         """Stop the process after a clean exit or a crash."""
         stack, side.stack, side.manager = side.stack, None, None
-        side.steps_to_live = None
+        side.points_until_crash = None
         if stack is not None:
             await stack.aclose()
 
@@ -229,7 +229,7 @@ class World:
             await self.stop(side)
             return None
 
-    async def do_together(
+    async def do_concurrently(
         self,
         side: Side,
         works: Sequence[Callable[[ChannelManager], Awaitable[object]]],
@@ -275,7 +275,7 @@ class World:
             task_id=task_id,
             receipt=self.receipts[task_id],
         )
-        self.told.append(payment)
+        self.confirmed.append(payment)
 
     async def do_watched(
         self, side: Side, work: Callable[[ChannelManager], Awaitable[T]]
@@ -341,9 +341,9 @@ class World:
 
     async def deliver_late(self, index: int) -> None:
         """Deliver a delayed request and discard its response."""
-        if self.held_up:
-            sender, receiver, message_type, body = self.held_up.pop(
-                index % len(self.held_up)
+        if self.delayed:
+            sender, receiver, message_type, body = self.delayed.pop(
+                index % len(self.delayed)
             )
             try:
                 await self.handle(sender, receiver, message_type, body)

@@ -127,7 +127,7 @@ class Parties(RuleBasedStateMachine):
                     assert paid.amount == expected.price
                 else:
                     assert paid.receipt_sha256 == MANIFEST
-        for payment in world.told:
+        for payment in world.confirmed:
             paid = states[payment.channel_id, payment.nonce].payment_of(payment.task_id)
             assert paid is not None
             assert paid.amount == payment.amount == world.prices[paid.task_id].price
@@ -146,7 +146,7 @@ class Parties(RuleBasedStateMachine):
     def settle_everything(self) -> None:
         """Restart both parties without faults, and settle every channel."""
         world = self.world
-        world.held_up.clear()
+        world.delayed.clear()
         world.blocks.is_mining = True
         for side in world.sides:
             self.portal.call(world.stop, side)
@@ -216,8 +216,8 @@ class Parties(RuleBasedStateMachine):
         }
         tasks = [task_id for task_id in world.receipts if task_id not in streamed]
         world.remember()
-        before = world.told
-        world.told = []
+        before = world.confirmed
+        world.confirmed = []
         self.act(
             world.payer,
             [],
@@ -226,9 +226,11 @@ class Parties(RuleBasedStateMachine):
         (channel,) = [view for view in self.views(world.payer) if view.phase == "open"]
         for task_id in tasks:
             self.pay_for(channel, task_id, [])
-        assert [payment.task_id for payment in world.told] == tasks, world.refusals[-3:]
+        assert [payment.task_id for payment in world.confirmed] == tasks, (
+            world.refusals[-3:]
+        )
         paid = {payment.task_id: payment for payment in before}
-        for payment in world.told:
+        for payment in world.confirmed:
             assert paid.get(payment.task_id, payment) == payment
 
     # Helpers.
@@ -264,7 +266,7 @@ class Parties(RuleBasedStateMachine):
     ) -> None:
         """Pay concurrently; cancel payment `impatient` after `points` crash points."""
         self.portal.call(
-            self.world.do_together,
+            self.world.do_concurrently,
             self.world.payer,
             [
                 lambda payer, channel=channel, task_id=task_id: self.world.pay(

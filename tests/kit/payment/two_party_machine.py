@@ -94,7 +94,7 @@ class TwoParties(PayingParties):
             self.pay_for(channel, self.world.issue(1), [])
 
     @rule(pick=which)
-    def withdraw_at_once(self, pick: int) -> None:
+    def withdraw_half(self, pick: int) -> None:
         """Withdraw half of the payee's earnings, without faults."""
         self.withdraw(pick, is_payer=True, to_payer=0.0, to_payee=0.5, faults=[])
 
@@ -209,7 +209,7 @@ class TwoParties(PayingParties):
         self.pass_time(seconds)
 
     @rule()
-    def the_time_of_channels_is_over(self) -> None:
+    def expire_channels(self) -> None:
         for _ in range(3):
             self.pass_time(WINDOW_S // 3)
         self.pass_time(TTL_S)

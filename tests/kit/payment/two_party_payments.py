@@ -17,9 +17,9 @@ fault = st.sampled_from(
         Fault(),
         Fault(loses_request=True),
         Fault(loses_reply=True),
-        Fault(comes_twice=True),
-        Fault(comes_later=True),
-        Fault(answers_error=True),
+        Fault(duplicates=True),
+        Fault(delays=True),
+        Fault(returns_error=True),
     ]
 )
 faults = st.just([]) | st.just([]) | st.lists(fault, min_size=1, max_size=3)
@@ -128,7 +128,7 @@ class PayingParties(Parties):
         """Schedule a crash after `points` crash points."""
         side = self.side(is_payer=is_payer)
         if side.manager is not None:
-            side.steps_to_live = points
+            side.points_until_crash = points
 
     @rule(is_payer=sides)
     def restart(self, *, is_payer: bool) -> None:

@@ -13,7 +13,7 @@ from zerostate.evidence.ethereum import EthKey
 from zerostate.payment.chain import ChainConfig
 from zerostate.payment.chain.config import JOURNAL_FILE
 from zerostate.payment.chain.journal import Journal
-from zerostate.payment.chain.transactions import Fees, first_fees, raised_fees
+from zerostate.payment.chain.transactions import Fees, bumped_fees, initial_fees
 
 KEY = EthKey(b"\x0b" * 32)
 
@@ -43,14 +43,14 @@ def test_journal_rejects_non_database_file(tmp_path):
 def test_fees_are_capped_by_config(tmp_path):
     settings = config(tmp_path, max_fee_wei=100, max_tip_wei=10)
 
-    assert first_fees(20, 50, settings) == Fees(50, 10)
-    assert first_fees(90, 50, settings) == Fees(100, 10)
-    with pytest.raises(ChainError, match="max_fee_wei .100"):
-        first_fees(101, 5, settings)
-    assert raised_fees(Fees(20, 1), 20, settings) == Fees(50, 10)
-    assert raised_fees(Fees(50, 10), 20, settings) == Fees(63, 13)
-    assert raised_fees(Fees(80, 10), 20, settings) == Fees(100, 13)
-    assert raised_fees(Fees(90, 10), 20, settings) is None
+    assert initial_fees(20, 50, settings) == Fees(50, 10)
+    assert initial_fees(90, 50, settings) == Fees(100, 10)
+    with pytest.raises(ChainError, match=r"max_fee_wei \(100\)"):
+        initial_fees(101, 5, settings)
+    assert bumped_fees(Fees(20, 1), 20, settings) == Fees(50, 10)
+    assert bumped_fees(Fees(50, 10), 20, settings) == Fees(63, 13)
+    assert bumped_fees(Fees(80, 10), 20, settings) == Fees(100, 13)
+    assert bumped_fees(Fees(90, 10), 20, settings) is None
 
 
 def test_config_reports_every_invalid_field(tmp_path):

@@ -179,10 +179,10 @@ def write(world, name, statement):
 async def test_sync_recovers_lost_response(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
-        pair.be_lost(replies=True)
+        pair.disconnect(replies=True)
         with pytest.raises(PeerUnreachableError):
             await pair.pay(channel_id, 250)
-        pair.be_found()
+        pair.reconnect()
         assert (await pair.payer.get(channel_id)).nonce == 0
         await pair.payer.synchronise(PAYEE.peer_id)
         ours = await pair.payer.get(channel_id)

@@ -19,17 +19,17 @@ from zerostate.evidence.channel import verify_cosigned
 from zerostate.evidence.receipt import receipt_sha256
 from zerostate.ids import new_task_id
 from zerostate.payment import ExpectedPayment, ExpectedStream
-from zerostate.payment.channel.context import Held
+from zerostate.payment.channel.context import FundedChannel
 from zerostate.payment.lifecycle import Withdraw
 from zerostate.units import Minor
 
 MANIFEST = "5a" * 32
 
 
-async def apply_without_withdrawals(held, *changes, apply=Held.apply):
+async def apply_without_withdrawals(channel, *changes, apply=FundedChannel.apply):
     """Apply `changes`, ignoring on-chain withdrawal confirmations."""
     await apply(
-        held, *(change for change in changes if not isinstance(change, Withdraw))
+        channel, *(change for change in changes if not isinstance(change, Withdraw))
     )
 
 
@@ -150,7 +150,7 @@ async def test_stream_resumes_after_lost_response_and_restart(world):
         channel_id = await pair.open(1000)
         stream = start_stream(pair, channel_id)
         await stream.pay(Minor(10))
-        pair.be_lost(replies=True)
+        pair.disconnect(replies=True)
         with pytest.raises(PeerUnreachableError):
             await stream.pay(Minor(20))
         streams = pair.streams
@@ -297,7 +297,7 @@ async def test_update_superseded_by_withdrawal_does_not_block_payments(
         await stream.pay(Minor(80))
         with pytest.raises(RemoteError, match=ExposureError.code):
             await stream.pay(Minor(120))
-        monkeypatch.setattr(Held, "apply", apply_without_withdrawals)
+        monkeypatch.setattr(FundedChannel, "apply", apply_without_withdrawals)
         async with pair.watching():
             await pair.eventually(lambda: world.wallet("payee") == 80)
             await pair.eventually(lambda: not world.claimable("payee"))

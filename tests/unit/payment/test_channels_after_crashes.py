@@ -153,7 +153,7 @@ async def test_lost_close_response_still_settles_with_final_state(tmp_path):
         await pair.pay(channel_id, 250)
 
         async def lose() -> None:
-            pair.be_found()
+            pair.reconnect()
             raise PeerUnreachableError("gone")
 
         pair.there.after = lose

@@ -123,12 +123,12 @@ async def test_withdrawal_stays_pending_until_confirmed(deep_world):
         with unconfirmed(pair.chains["payer"], "withdraw"):
             await pair.payer.withdraw(channel_id, to_payee=Minor(250))
         for manager in (pair.payer, pair.payee):
-            await manager._operations.withdrawer.seen(channel_id)
+            await manager._operations.withdrawer.record_confirmed(channel_id)
             row = await manager._ledger.store.channel(channel_id)
             assert isinstance(row.life.pending, SignedWithdrawal)
         deep_world.blocks.mine()
         deep_world.blocks.mine()
         for manager in (pair.payer, pair.payee):
-            await manager._operations.withdrawer.seen(channel_id)
+            await manager._operations.withdrawer.record_confirmed(channel_id)
             row = await manager._ledger.store.channel(channel_id)
             assert row.life.pending is None

@@ -55,7 +55,7 @@ async def test_close_falls_back_to_unilateral_when_payee_is_offline(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 250)
-        pair.be_lost()
+        pair.disconnect()
         assert await pair.payer.close(channel_id) is None
         with pytest.raises(PaymentError, match="can be challenged"):
             await pair.payer.settle(channel_id)
@@ -69,9 +69,9 @@ async def test_close_falls_back_to_unilateral_when_payee_is_offline(world):
 async def test_closing_channel_rejects_payments(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
-        pair.be_lost()
+        pair.disconnect()
         await pair.payer.close(channel_id)
-        pair.be_found()
+        pair.reconnect()
         with pytest.raises(ChannelFrozenError):
             await pair.pay(channel_id, 10)
         assert await pair.payee.dispute(channel_id) is None

@@ -39,7 +39,7 @@ async def test_payee_rejects_payments_after_prolonged_chain_outage(world):
         channel_id = await pair.open(1000)
         async with pair.watching("payee"):
             follower = pair.payee._watcher._follower
-            await pair.eventually(lambda: follower.looked_ns is not None)
+            await pair.eventually(lambda: follower.caught_up_ns is not None)
         pair.chains["payee"].is_reachable = False
         await pair.pay(channel_id, 10)
         # Long enough for a stale close to have gone undetected.

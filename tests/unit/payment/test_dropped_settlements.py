@@ -5,7 +5,7 @@ import pytest
 from kit.payment.chain_parties import MemoryWorld
 from zerostate.payment.chain import ChannelStatus
 from zerostate.payment.chain.confirmation import WATCHED_BLOCKS
-from zerostate.payment.channel.watcher import RECHECK_TURNS
+from zerostate.payment.channel.watcher import RECHECK_TICKS
 
 
 @pytest.fixture
@@ -66,7 +66,7 @@ async def test_claim_is_retried_when_resent_before_settlement(world):
         world.blocks.reorganise(3, forget=True)
         # The settlement is still missing, so the payee's resent claim pays nothing.
         async with pair.watching("payee"):
-            await wait_ticks(pair, "payee", 2 * RECHECK_TURNS)
+            await wait_ticks(pair, "payee", 2 * RECHECK_TICKS)
         assert world.on_chain(channel_id).status is ChannelStatus.OPEN
         async with pair.watching():
             await pair.eventually(
@@ -80,7 +80,7 @@ async def test_peer_without_channels_makes_no_chain_calls(world):
     async with world.started() as pair:
         calls = count(pair.chains["payee"])
         async with pair.watching("payee"):
-            await wait_ticks(pair, "payee", 2 * RECHECK_TURNS)
+            await wait_ticks(pair, "payee", 2 * RECHECK_TICKS)
         assert not calls
 
 
@@ -92,9 +92,9 @@ async def test_rechecking_stops_once_settlement_is_final(world):
             await pair.eventually(lambda: calls.count("vanished") >= 2)
             for _ in range(WATCHED_BLOCKS):
                 world.blocks.mine()
-            await wait_ticks(pair, "payer", 2 * RECHECK_TURNS)
+            await wait_ticks(pair, "payer", 2 * RECHECK_TICKS)
             seen = len(calls)
-            await wait_ticks(pair, "payer", 2 * RECHECK_TURNS)
+            await wait_ticks(pair, "payer", 2 * RECHECK_TICKS)
         assert len(calls) == seen
 
 

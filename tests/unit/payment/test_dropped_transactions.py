@@ -13,7 +13,7 @@ async def test_confirm_resends_transaction_after_reorg(tmp_path):
         wallet.node.mine()
 
         async def act():
-            await until(lambda: wallet.node.shown)
+            await until(lambda: wallet.node.receipts_returned)
             wallet.node.drop()
             await until(lambda: wallet.node.pool)
             wallet.node.mine(3)
@@ -162,7 +162,7 @@ async def test_dropped_blocks_are_resent_from_lowest_nonce(tmp_path):
         wallet.node.mine()
 
         async def act():
-            await until(lambda: wallet.node.shown > 1)
+            await until(lambda: wallet.node.receipts_returned > 1)
             wallet.node.drop(2)
             await until(lambda: wallet.node.pool)
             await until(lambda: 1 in wallet.node.pool)
@@ -213,7 +213,7 @@ async def test_vanished_leaves_confirmation_to_waiter(tmp_path):
         wallet.node.mine()
 
         async def act():
-            await until(lambda: wallet.node.shown)
+            await until(lambda: wallet.node.receipts_returned)
             assert await wallet.confirmer.vanished() == ()
             # Had `vanished` marked it as confirmed, this drop would fail the waiter.
             wallet.node.drop()
@@ -229,12 +229,12 @@ async def test_vanished_leaves_confirmation_to_waiter(tmp_path):
 async def test_vanished_makes_minimal_requests_when_nothing_is_pending(tmp_path):
     async with account(FakeNode(), tmp_path) as wallet:
         await wallet.submit_confirmed()
-        before = wallet.node.asked
+        before = wallet.node.requests
 
         await wallet.confirmer.vanished()
 
         # One request for the head, and one for the confirmed receipt.
-        assert wallet.node.asked - before == 2
+        assert wallet.node.requests - before == 2
 
 
 async def test_confirm_raises_once_for_dropped_transaction(tmp_path):

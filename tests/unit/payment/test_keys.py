@@ -66,7 +66,7 @@ def test_encrypted_key_requires_correct_passphrase(data_dir):
     before = content_of(data_dir)
     with pytest.raises(ConfigError, match="payment_passphrase_file"):
         key_of(data_dir, None)
-    with pytest.raises(ConfigError, match="wrong passphrase .from the other"):
+    with pytest.raises(ConfigError, match=r"wrong passphrase \(from the other\)"):
         key_of(data_dir, OTHER)
     assert content_of(data_dir) == before
 

@@ -191,7 +191,7 @@ def test_invalid_keystore_is_rejected_with_reason(content, message):
 def test_pbkdf2_rounds_are_limited():
     document = json.loads(json.dumps(VECTORS["pbkdf2"]))
     document["crypto"]["kdfparams"]["c"] = 10**12
-    with pytest.raises(ConfigError, match="c: must be between .* got 1000000000000"):
+    with pytest.raises(ConfigError, match=r"c: must be between .* got 1000000000000"):
         opened(json.dumps(document).encode())
 
 

@@ -5,7 +5,7 @@ import trio
 
 from kit.payment.parties import PAYEE, open_pair
 from zerostate.errors import ChannelFrozenError, ChannelNotFoundError
-from zerostate.payment.channel.ledger import Ledger, restored
+from zerostate.payment.channel.ledger import Ledger, load_row
 from zerostate.payment.store.rows import Role
 from zerostate.testing import FakeClock
 from zerostate.units import Minor
@@ -20,7 +20,7 @@ async def pay(pair, channel_id, price=10):
 
 async def on_disk(manager, channel_id):
     row = await manager._ledger.store.channel(channel_id)
-    return restored(row)
+    return load_row(row)
 
 
 async def freeze(manager, channel_id):

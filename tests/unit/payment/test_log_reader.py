@@ -9,9 +9,9 @@ from zerostate.payment.chain.node import MAX_BLOCKS, PAGE_REQUESTS, LogReader
 class Node:
     """A node with one event per block and a maximum range of `limit` blocks."""
 
-    def __init__(self, limit, refuses_every=10**9):
+    def __init__(self, limit, rejects_every=10**9):
         self.limit = limit
-        self.refuses_every = refuses_every
+        self.rejects_every = rejects_every
         self.ranges = []
         self.fails = None
 
@@ -19,7 +19,7 @@ class Node:
         self.ranges.append(last - first + 1)
         if self.fails is not None:
             raise self.fails
-        if len(self.ranges) % self.refuses_every == 0:
+        if len(self.ranges) % self.rejects_every == 0:
             raise ChainError("internal error")
         if last - first + 1 > self.limit:
             raise ChainError("block range is too large")
@@ -42,7 +42,7 @@ async def test_every_block_is_read_once_under_any_range_limit(limit, autojump_cl
 
 @pytest.mark.parametrize("limit", [1, 5, 50, 1000])
 async def test_transient_errors_do_not_shrink_range(limit, autojump_clock):
-    node = Node(limit, refuses_every=3)
+    node = Node(limit, rejects_every=3)
     reader = LogReader(node)
 
     assert await read(reader, 0, 4999) == list(range(5000))

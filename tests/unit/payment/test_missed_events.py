@@ -3,12 +3,12 @@
 import pytest
 
 from kit.payment.chain_parties import WINDOW_S, MemoryWorld
-from kit.payment.tower_parties import SIGNERS, Ground
+from kit.payment.tower_parties import SIGNERS, TowerWorld
 from kit.payment.towers import tower, until
 from zerostate.errors import ChainError
-from zerostate.payment.channel.maintenance import LOOKS_PER_WINDOW
+from zerostate.payment.channel.maintenance import INSPECTIONS_PER_WINDOW
 from zerostate.payment.contract import CosignedState
-from zerostate.payment.watchtower.watcher import BEHIND_PAUSES_S, OPEN_PER_TURN
+from zerostate.payment.watchtower.watcher import LAG_RETRY_DELAYS_S, OPEN_PER_TICK
 
 
 def without_events(chain):
@@ -61,27 +61,27 @@ async def test_peer_challenges_stale_close_without_events(tmp_path, fault):
 
 @pytest.mark.parametrize("fault", FAULTS)
 async def test_watchtower_challenges_stale_close_without_events(tmp_path, fault):
-    ground = Ground()
-    terms = await ground.open()
-    async with tower(ground, tmp_path) as watchtower:
-        await watchtower.take(SIGNERS.state(terms, 7))
+    tower_world = TowerWorld()
+    terms = await tower_world.open()
+    async with tower(tower_world, tmp_path) as watchtower:
+        await watchtower.submit(SIGNERS.state(terms, 7))
         await until(lambda: watchtower.watcher.counts.followed_block)
-    await ground.close(terms, 1)
-    fault(ground.tower)
-    async with tower(ground, tmp_path):
-        await until(lambda: ground.answers == [7])
+    await tower_world.close(terms, 1)
+    fault(tower_world.tower)
+    async with tower(tower_world, tmp_path):
+        await until(lambda: tower_world.challenges == [7])
 
 
 async def test_watchtower_inspects_each_channel_once_at_startup(tmp_path):
-    ground = Ground()
-    terms = [await ground.open() for _ in range(2 * OPEN_PER_TURN + 1)]
-    async with tower(ground, tmp_path) as watchtower:
+    tower_world = TowerWorld()
+    terms = [await tower_world.open() for _ in range(2 * OPEN_PER_TICK + 1)]
+    async with tower(tower_world, tmp_path) as watchtower:
         for channel_terms in terms:
-            await watchtower.take(SIGNERS.state(channel_terms, 7))
+            await watchtower.submit(SIGNERS.state(channel_terms, 7))
         await until(lambda: watchtower.watcher.counts.followed_block)
     requests = []
-    ground.tower.before = requests.append
-    async with tower(ground, tmp_path):
+    tower_world.tower.before = requests.append
+    async with tower(tower_world, tmp_path):
         await until(lambda: requests.count("channel") == len(terms))
         requests.clear()
         await until(lambda: requests.count("events") > 9)
@@ -93,21 +93,21 @@ async def test_watchtower_rereads_channel_when_node_lags_behind_event(
     tmp_path, mock_clock
 ):
     mock_clock.rate = 1.0
-    ground = Ground()
-    terms = await ground.open()
-    async with tower(ground, tmp_path) as watchtower:
-        await watchtower.take(SIGNERS.state(terms, 7))
+    tower_world = TowerWorld()
+    terms = await tower_world.open()
+    async with tower(tower_world, tmp_path) as watchtower:
+        await watchtower.submit(SIGNERS.state(terms, 7))
         await until(lambda: watchtower.watcher.counts.followed_block)
-        ground.tower.behind_blocks = 1
-        await ground.close(terms, 1)
-        newest = ground.blocks.newest.ref.number
+        tower_world.tower.behind_blocks = 1
+        await tower_world.close(terms, 1)
+        newest = tower_world.blocks.newest.ref.number
         await until(lambda: watchtower.watcher.counts.followed_block == newest)
-        calls = ground.calls
-        await until(lambda: ground.calls > calls + 10)
-        assert ground.answers == []
-        ground.tower.behind_blocks = 0
-        mock_clock.jump(BEHIND_PAUSES_S[0])
-        await until(lambda: ground.answers == [7])
+        calls = tower_world.calls
+        await until(lambda: tower_world.calls > calls + 10)
+        assert tower_world.challenges == []
+        tower_world.tower.behind_blocks = 0
+        mock_clock.jump(LAG_RETRY_DELAYS_S[0])
+        await until(lambda: tower_world.challenges == [7])
 
 
 async def test_open_channels_are_inspected_periodically(tmp_path, mock_clock):
@@ -122,5 +122,5 @@ async def test_open_channels_are_inspected_periodically(tmp_path, mock_clock):
         async with pair.watching("payee"):
             await pair.eventually(lambda: "channel" in requests)
             await pair.chains["payer"].start_close(channel_id, CosignedState.known(0))
-            mock_clock.jump(WINDOW_S / LOOKS_PER_WINDOW)
+            mock_clock.jump(WINDOW_S / INSPECTIONS_PER_WINDOW)
             await pair.eventually(lambda: world.on_chain(channel_id).nonce == 1)

@@ -25,7 +25,7 @@ from zerostate.evidence.ethereum import EthKey
 from zerostate.ids import ChannelId, PeerId, TaskId, new_channel_id
 from zerostate.payment import PaymentConfig
 from zerostate.payment.keys.key_file import load_or_create_key
-from zerostate.payment.lifecycle import Life, Phase
+from zerostate.payment.lifecycle import Lifecycle, Phase
 from zerostate.payment.store.payment_store import PaymentStore
 from zerostate.payment.store.rows import (
     MAX_ROWS,
@@ -174,7 +174,7 @@ async def test_saves_of_one_channel_are_applied_in_order(store):
 
 async def test_freeze_applies_to_later_saves_in_same_batch(store):
     channel, payment = paid_channel(1)
-    life = Life(Phase.CLOSING, window_s=60, expires_unix_s=1)
+    life = Lifecycle(Phase.CLOSING, window_s=60, expires_unix_s=1)
     later = replace(channel, agreed=state_of(b"state 2"))
     saves = [(channel,), (replace(channel, life=life), payment), (later,)]
     errors = await save_batch(store, saves)

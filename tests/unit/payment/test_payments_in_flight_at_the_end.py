@@ -56,11 +56,11 @@ async def settle_after_window(pair: ChainPair, channel_id: ChannelId) -> int:
 async def test_undelivered_payment_is_retried_on_another_channel(world):
     async with world.started() as pair:
         channel_id, debt = await pair.open(1000), Debt.of(pair)
-        pair.be_lost()
+        pair.disconnect()
         with pytest.raises(PeerUnreachableError):
             await debt.pay()
         assert await pair.payer.close(channel_id, force=True) is None
-        pair.be_found()
+        pair.reconnect()
         with pytest.raises(ChannelFrozenError, match="closing with"):
             await debt.pay()
         assert await settle_after_window(pair, channel_id) == 0
@@ -74,13 +74,13 @@ async def test_undelivered_payment_is_retried_on_another_channel(world):
 async def test_countersigned_payment_counts_despite_lost_response(world):
     async with world.started() as pair:
         channel_id, debt = await pair.open(1000), Debt.of(pair)
-        pair.be_lost(replies=True)
+        pair.disconnect(replies=True)
         with pytest.raises(PeerUnreachableError):
             await debt.pay()
         assert await pair.payer.close(channel_id, force=True) is None
         await pair.payee.dispute(channel_id)
         assert await settle_after_window(pair, channel_id) == PRICE
-        pair.be_found()
+        pair.reconnect()
         payment = await debt.pay()
         assert (payment.channel_id, payment.nonce) == (channel_id, 1)
         assert world.wallet("payee") == PRICE
@@ -90,10 +90,10 @@ async def test_countersigned_payment_counts_despite_lost_response(world):
 async def test_payer_syncs_and_challenges_with_state_from_lost_response(world, closer):
     async with world.started() as pair:
         channel_id, debt = await pair.open(1000), Debt.of(pair)
-        pair.be_lost(replies=True)
+        pair.disconnect(replies=True)
         with pytest.raises(PeerUnreachableError):
             await debt.pay()
-        pair.be_found()
+        pair.reconnect()
         # Bypass the manager, as a peer restored from an old disk would.
         await pair.chains[closer].start_close(channel_id, CosignedState.known(0))
         async with pair.watching("payer"):
@@ -104,13 +104,13 @@ async def test_payer_syncs_and_challenges_with_state_from_lost_response(world, c
 async def test_signed_but_unsettled_payment_is_retried_on_another_channel(world):
     async with world.started() as pair:
         channel_id, debt = await pair.open(1000), Debt.of(pair)
-        pair.be_lost(replies=True)
+        pair.disconnect(replies=True)
         with pytest.raises(PeerUnreachableError):
             await debt.pay()
         await pair.chains["payee"].start_close(channel_id, CosignedState.known(0))
         # Neither party challenges within the window.
         assert await settle_after_window(pair, channel_id) == 0
-        pair.be_found()
+        pair.reconnect()
     async with world.started() as pair:
         pair.issued[debt.task_id] = ExpectedPayment(receipt_sha256(debt.receipt), PRICE)
         debt.pair = pair

@@ -72,7 +72,7 @@ async def test_max_fee_is_twice_base_fee_plus_tip(tmp_path):
 
 
 async def test_max_tip_is_used_when_suggested_tip_is_rejected(tmp_path):
-    node = FakeNode(least_tip_wei=40)
+    node = FakeNode(min_tip_wei=40)
     async with account(node, tmp_path, max_tip_wei=50) as wallet:
         tx_hash = await wallet.submit()
 
@@ -84,7 +84,7 @@ async def test_max_tip_is_used_when_suggested_tip_is_rejected(tmp_path):
 
 
 async def test_rejected_max_tip_error_names_setting(tmp_path):
-    node = FakeNode(least_tip_wei=60)
+    node = FakeNode(min_tip_wei=60)
     async with account(node, tmp_path, max_tip_wei=50) as wallet:
         with pytest.raises(
             ChainError, match=r"50 wei .* chain\.max_tip_wei \(currently 50"
@@ -116,7 +116,7 @@ async def test_unreachable_node_leaves_journal_empty(tmp_path):
 
 
 async def test_reverting_transaction_is_not_sent(tmp_path):
-    node = FakeNode(refuses=TransactionRevertedError("stale"))
+    node = FakeNode(estimate_error=TransactionRevertedError("stale"))
     async with account(node, tmp_path) as wallet:
         with pytest.raises(TransactionRevertedError, match="stale"):
             await wallet.submit()
@@ -128,7 +128,7 @@ async def test_mined_revert_reports_reason(tmp_path):
     async with account(FakeNode(), tmp_path) as wallet:
         tx_hash = await wallet.submit()
         wallet.node.fails = frozenset({tx_hash})
-        wallet.node.refuses = TransactionRevertedError("window over")
+        wallet.node.estimate_error = TransactionRevertedError("window over")
         wallet.node.mine()
 
         with pytest.raises(TransactionRevertedError, match="window over") as caught:
@@ -171,12 +171,12 @@ async def test_permanently_rejected_transaction_is_removed_from_journal(tmp_path
 
 
 async def test_recover_resends_lost_transaction(tmp_path):
-    node = FakeNode(keeps=False)
+    node = FakeNode(retains=False)
     async with account(node, tmp_path) as wallet:
         tx_hash = await wallet.submit()
     assert node.pool == {}
 
-    node.keeps = True
+    node.retains = True
     async with account(node, tmp_path) as wallet:
         assert await wallet.sender.recover() == 1
         node.mine()
@@ -185,10 +185,10 @@ async def test_recover_resends_lost_transaction(tmp_path):
 
 
 async def test_new_transaction_follows_lost_ones_after_restart(tmp_path):
-    node = FakeNode(keeps=False)
+    node = FakeNode(retains=False)
     async with account(node, tmp_path) as wallet:
         first, second = await wallet.submit(), await wallet.submit()
-    node.keeps = True
+    node.retains = True
 
     async with account(node, tmp_path) as wallet:
         third = await wallet.submit()
@@ -220,7 +220,7 @@ async def test_transaction_is_resent_after_send_timeout(tmp_path):
 
 
 async def test_stuck_transaction_is_replaced_with_higher_fee(tmp_path):
-    node = FakeNode(least_fee_wei=OFFER + 1)
+    node = FakeNode(min_fee_wei=OFFER + 1)
     async with account(node, tmp_path, stuck_after_s=0.02) as wallet:
         tx_hash = await wallet.submit()
 
@@ -238,7 +238,7 @@ async def test_stuck_transaction_is_replaced_with_higher_fee(tmp_path):
 
 
 async def test_fee_bumps_are_limited(tmp_path):
-    node = FakeNode(least_fee_wei=10**9)
+    node = FakeNode(min_fee_wei=10**9)
     async with account(
         node, tmp_path, stuck_after_s=0.01, max_replacements=2
     ) as wallet:
@@ -254,7 +254,7 @@ async def test_fee_bumps_are_limited(tmp_path):
 
 
 async def test_stuck_unwaited_transaction_does_not_block_later_one(tmp_path):
-    node = FakeNode(least_fee_wei=OFFER + 1)
+    node = FakeNode(min_fee_wei=OFFER + 1)
     async with account(node, tmp_path, stuck_after_s=0.02) as wallet:
         first, challenge = await wallet.submit(), await wallet.submit()
 
@@ -270,7 +270,7 @@ async def test_stuck_unwaited_transaction_does_not_block_later_one(tmp_path):
 
 
 async def test_stuck_unwaited_transaction_gets_fee_bump(tmp_path):
-    node = FakeNode(least_fee_wei=OFFER + 1)
+    node = FakeNode(min_fee_wei=OFFER + 1)
     async with account(
         node, tmp_path, stuck_after_s=0.01, max_replacements=2
     ) as wallet:
@@ -286,7 +286,7 @@ async def test_stuck_unwaited_transaction_gets_fee_bump(tmp_path):
 
 
 async def test_concurrent_waiters_bump_fee_once(tmp_path):
-    node = FakeNode(least_fee_wei=OFFER + 1)
+    node = FakeNode(min_fee_wei=OFFER + 1)
     async with account(node, tmp_path, stuck_after_s=0.02) as wallet:
         stuck = await wallet.submit()
 
@@ -300,10 +300,10 @@ async def test_concurrent_waiters_bump_fee_once(tmp_path):
 
 
 async def test_nonce_used_by_foreign_transaction_is_reported(tmp_path):
-    node = FakeNode(keeps=False)
+    node = FakeNode(retains=False)
     async with account(node, tmp_path) as wallet:
         tx_hash = await wallet.submit()
-        node.keeps = True
+        node.retains = True
         await node.send(foreign_transaction())
         node.mine()
 

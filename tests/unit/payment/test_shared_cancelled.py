@@ -2,9 +2,9 @@
 
 import pytest
 import trio
+from kit.payment.waiting_line import queued_payments
 
 from kit.payment.parties import PAYEE, open_pair
-from kit.payment.waiting_line import waiting_line
 from zerostate.evidence.channel import decode_state
 from zerostate.payment import wire
 from zerostate.units import Minor
@@ -34,25 +34,25 @@ async def pay_with_one_cancelled(directory, index, step):
     async with open_pair(directory) as pair:
         channel_id = await pair.payer.open_channel(PAYEE.peer_id, Minor(1000))
         trio.lowlevel.add_instrument(cancel)
-        async with waiting_line(pair, channel_id) as line:
+        async with queued_payments(pair, channel_id) as queued:
             prices = {}
             for price in (2, 3, 4):
                 if not prices:
-                    line.watched = cancel
-                prices[await line.join(price)] = price
+                    queued.watched = cancel
+                prices[await queued.join(price)] = price
             cancelled = list(prices)[index]
-            cancel.scope = line.scopes[cancelled]
+            cancel.scope = queued.scopes[cancelled]
         trio.lowlevel.remove_instrument(cancel)
-        assert line.errors == {}
-        assert set(prices) - {cancelled} <= set(line.payments)
+        assert queued.errors == {}
+        assert set(prices) - {cancelled} <= set(queued.payments)
         for task_id, price in prices.items():
             payment = await pair.payer.pay(
                 channel_id,
                 Minor(price),
                 task_id=task_id,
-                receipt=line.receipts[task_id],
+                receipt=queued.receipts[task_id],
             )
-            assert line.payments.get(task_id, payment) == payment
+            assert queued.payments.get(task_id, payment) == payment
         ours = await pair.payer.get(channel_id)
         assert ours == await pair.payee.get(channel_id)
         assert ours.balance_payee == 1 + 2 + 3 + 4

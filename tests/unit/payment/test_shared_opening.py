@@ -4,9 +4,9 @@ from collections import Counter
 
 import pytest
 import trio
+from kit.payment.waiting_line import TIMEOUT_S, QueuedPayments, queued_payments
 
 from kit.payment.parties import PAYEE, open_pair
-from kit.payment.waiting_line import PATIENCE_S, Line, waiting_line
 from zerostate.errors import RemoteError
 from zerostate.units import Minor
 
@@ -27,10 +27,10 @@ async def test_payments_that_call_open_channel_are_batched(tmp_path):
     async with open_pair(tmp_path) as pair:
         channel_id = await pair.payer.open_channel(PAYEE.peer_id, Minor(1000))
         waiting = pair.payer._payer.queue._waiting
-        async with waiting_line(pair, channel_id) as line:
+        async with queued_payments(pair, channel_id) as queued:
             for price in range(1, 11):
-                line.nursery.start_soon(open_and_pay, pair, price, 1000, payments)
-            with trio.fail_after(PATIENCE_S):
+                queued.nursery.start_soon(open_and_pay, pair, price, 1000, payments)
+            with trio.fail_after(TIMEOUT_S):
                 while (
                     len(waiting.get(channel_id, ())) < 10
                 ):  # no event signals the disk reads
@@ -54,8 +54,8 @@ async def test_queued_payments_reserve_channel_balance(tmp_path):
 async def test_open_channel_does_not_wait_for_in_flight_state(tmp_path):
     async with open_pair(tmp_path) as pair:
         channel_id = await pair.payer.open_channel(PAYEE.peer_id, Minor(100))
-        async with waiting_line(pair, channel_id) as line:
-            await line.join(40)
+        async with queued_payments(pair, channel_id) as queued:
+            await queued.join(40)
             with trio.fail_after(5):
                 reused = await pair.payer.open_channel(
                     PAYEE.peer_id, Minor(100), needed=Minor(59)
@@ -68,18 +68,18 @@ async def test_open_channel_does_not_wait_for_in_flight_state(tmp_path):
 async def pay_batch(pair, channel_id, prices):
     """Queue all payments before the first is sent."""
     async with trio.open_nursery() as nursery:
-        line = Line(pair, channel_id, nursery)
+        queued = QueuedPayments(pair, channel_id, nursery)
         async with pair.payer._ledger.locks.hold(channel_id):
             for price in prices:
-                await line.join(price)
-    return line
+                await queued.join(price)
+    return queued
 
 
 async def test_batch_above_exposure_limit_is_accepted_at_zero_exposure(tmp_path):
     async with open_pair(tmp_path, max_exposure=100) as pair:
         channel_id = await pair.payer.open_channel(PAYEE.peer_id, Minor(1000))
-        line = await pay_batch(pair, channel_id, [40] * 4)
-        assert {payment.nonce for payment in line.payments.values()} == {1}
+        queued = await pay_batch(pair, channel_id, [40] * 4)
+        assert {payment.nonce for payment in queued.payments.values()} == {1}
         assert (await pair.payee.get(channel_id)).balance_payee == 160
 
         task_id, receipt = pair.issue(1)
@@ -90,6 +90,6 @@ async def test_batch_above_exposure_limit_is_accepted_at_zero_exposure(tmp_path)
 async def test_batch_with_single_payment_above_exposure_limit_is_rejected(tmp_path):
     async with open_pair(tmp_path, max_exposure=100) as pair:
         channel_id = await pair.payer.open_channel(PAYEE.peer_id, Minor(1000))
-        line = await pay_batch(pair, channel_id, [10, 101])
-        assert {error.remote_code for error in line.errors.values()} == {"exposure"}
+        queued = await pay_batch(pair, channel_id, [10, 101])
+        assert {error.remote_code for error in queued.errors.values()} == {"exposure"}
         assert (await pair.payee.get(channel_id)).balance_payee == 0

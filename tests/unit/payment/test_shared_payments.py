@@ -6,9 +6,9 @@ from dataclasses import replace
 import pytest
 import trio
 import trio.testing
+from kit.payment.waiting_line import QueuedPayments, queued_payments
 
 from kit.payment.parties import PAYEE, PAYER, open_pair
-from kit.payment.waiting_line import Line, waiting_line
 from zerostate.errors import (
     InsufficientBalanceError,
     PaymentError,
@@ -40,10 +40,10 @@ def paid_by(update):
     return [(payment.task_id, payment.amount) for payment in update.payments]
 
 
-async def require_paid(pair, line, prices):
+async def require_paid(pair, queued, prices):
     """Assert that both parties recorded each task as paid at its price."""
     for task_id, price in prices.items():
-        receipt, payment = line.receipts[task_id], line.payments[task_id]
+        receipt, payment = queued.receipts[task_id], queued.payments[task_id]
         assert (payment.task_id, payment.amount) == (task_id, price)
         verdict = await pair.payer.verify_payment(
             payment, receipt=receipt, max_total=Minor(price), price=Minor(price)
@@ -67,36 +67,36 @@ async def require_balance(pair, channel_id, paid):
 
 
 async def test_queued_payments_share_next_state_in_order(pair, channel_id):
-    async with waiting_line(pair, channel_id) as line:
-        prices = {await line.join(price): price for price in range(2, 11)}
-    first = next(iter(line.payments.values()))
+    async with queued_payments(pair, channel_id) as queued:
+        prices = {await queued.join(price): price for price in range(2, 11)}
+    first = next(iter(queued.payments.values()))
     assert first.nonce == 1
     alone, batch = updates(pair)
     assert paid_by(alone) == [(first.task_id, 1)]
     assert paid_by(batch) == list(prices.items())
-    assert {line.payments[task].nonce for task in prices} == {2}
-    await require_paid(pair, line, {first.task_id: 1, **prices})
+    assert {queued.payments[task].nonce for task in prices} == {2}
+    await require_paid(pair, queued, {first.task_id: 1, **prices})
     await require_balance(pair, channel_id, sum(range(1, 11)))
     assert not pair.payer._payer.queue._waiting
     assert not pair.payer._payer.queue._batched_on
 
 
 async def test_long_queue_is_split_into_several_batches(pair, channel_id):
-    async with waiting_line(pair, channel_id) as line:
-        prices = {await line.join(1): 1 for _ in range(2 * MAX_SHARED + 3)}
+    async with queued_payments(pair, channel_id) as queued:
+        prices = {await queued.join(1): 1 for _ in range(2 * MAX_SHARED + 3)}
     sizes = [len(update.payments) for update in updates(pair)]
     assert sizes == [1, MAX_SHARED, MAX_SHARED, 3]
     assert [task for update in updates(pair)[1:] for task, _ in paid_by(update)] == (
         list(prices)
     )
-    await require_paid(pair, line, prices)
+    await require_paid(pair, queued, prices)
 
 
 async def test_payment_cancelled_before_batching_is_not_made(pair, channel_id):
-    async with waiting_line(pair, channel_id) as line:
-        first, second, third = [await line.join(price) for price in (2, 3, 4)]
+    async with queued_payments(pair, channel_id) as queued:
+        first, second, third = [await queued.join(price) for price in (2, 3, 4)]
         for task_id in (first, third):  # the head of the queue and one other
-            await line.cancel(task_id)
+            await queued.cancel(task_id)
     assert [paid_by(update) for update in updates(pair)][1:] == [[(second, 3)]]
     for task_id in (first, third):
         assert await pair.payer._ledger.store.payment(task_id) is None
@@ -104,18 +104,18 @@ async def test_payment_cancelled_before_batching_is_not_made(pair, channel_id):
 
 
 async def test_payment_cancelled_after_batching_is_still_made(pair, channel_id):
-    async with waiting_line(pair, channel_id) as line:
-        first, second = await line.join(2), await line.join(3)
+    async with queued_payments(pair, channel_id) as queued:
+        first, second = await queued.join(2), await queued.join(3)
 
         async def cancel_second():
-            await line.cancel(second)
+            await queued.cancel(second)
 
-        line.next_reply = cancel_second
-    assert second not in line.payments
+        queued.next_reply = cancel_second
+    assert second not in queued.payments
     payment = await pair.payer.pay(
-        channel_id, Minor(3), task_id=second, receipt=line.receipts[second]
+        channel_id, Minor(3), task_id=second, receipt=queued.receipts[second]
     )
-    assert payment.nonce == line.payments[first].nonce == 2
+    assert payment.nonce == queued.payments[first].nonce == 2
     assert len(updates(pair)) == 2
     await require_balance(pair, channel_id, 6)
 
@@ -126,9 +126,9 @@ async def test_payment_cancelled_during_write_is_not_repeated_on_another_channel
     other = await pair.payer.open_channel(PAYEE.peer_id, Minor(5000))
     ledger = pair.payer._ledger
     async with trio.open_nursery() as nursery:
-        line = Line(pair, channel_id, nursery)
+        queued = QueuedPayments(pair, channel_id, nursery)
         async with ledger.locks.hold(channel_id):
-            first, second = await line.join(2), await line.join(3)
+            first, second = await queued.join(2), await queued.join(3)
             ledger.store._lock.acquire()
             nursery.start_soon(ledger.store.write, lambda _connection: None)
             await trio.testing.wait_all_tasks_blocked()
@@ -136,20 +136,20 @@ async def test_payment_cancelled_during_write_is_not_repeated_on_another_channel
         # first.
         try:
             await trio.testing.wait_all_tasks_blocked()
-            await line.cancel(second)
-            await line.begin(second, 3, channel_id=other)
+            await queued.cancel(second)
+            await queued.begin(second, 3, channel_id=other)
         finally:
             ledger.store._lock.release()
-    assert line.errors == {}
-    assert line.payments[second].channel_id == channel_id
-    assert line.payments[second].nonce == line.payments[first].nonce == 1
+    assert queued.errors == {}
+    assert queued.payments[second].channel_id == channel_id
+    assert queued.payments[second].nonce == queued.payments[first].nonce == 1
     await require_balance(pair, channel_id, 5)
     assert (await pair.payer.get(other)).balance_payee == 0
 
 
 async def test_task_paid_while_queued_is_excluded_from_batch(pair, channel_id):
-    async with waiting_line(pair, channel_id) as line:
-        first, second = await line.join(2), await line.join(3)
+    async with queued_payments(pair, channel_id) as queued:
+        first, second = await queued.join(2), await queued.join(3)
         # Simulate adopting the counterparty's newer state after a restore.
         row = await pair.payer._ledger.store.channel(channel_id)
         other = replace(row, channel_id="0x" + "ab" * 32)
@@ -157,16 +157,16 @@ async def test_task_paid_while_queued_is_excluded_from_batch(pair, channel_id):
             message for message in pair.network.sent if "update" in message[0]
         ]
         paid = replace(
-            await pair.payer._ledger.store.payment(next(iter(line.receipts))),
+            await pair.payer._ledger.store.payment(next(iter(queued.receipts))),
             task_id=second,
             channel_id=other.channel_id,
             state=wire.decode_payment_update(body),
         )
         await pair.payer._ledger.store.save(other, paid, now_unix_ns=1)
     assert [paid_by(update) for update in updates(pair)][1:] == [[(first, 2)]]
-    assert first in line.payments
-    assert isinstance(line.errors[second], PaymentError)
-    assert line.errors[second].code == "price", "the task must not be paid twice"
+    assert first in queued.payments
+    assert isinstance(queued.errors[second], PaymentError)
+    assert queued.errors[second].code == "price", "the task must not be paid twice"
 
 
 @pytest.mark.parametrize("lost", ["request", "reply"])
@@ -174,59 +174,59 @@ async def test_lost_batch_is_resent_by_remaining_callers(pair, channel_id, lost)
     async def lose():
         raise PeerUnreachableError("gone")
 
-    async with waiting_line(pair, channel_id) as line:
-        prices = {await line.join(price): price for price in (2, 3, 4)}
+    async with queued_payments(pair, channel_id) as queued:
+        prices = {await queued.join(price): price for price in (2, 3, 4)}
         if lost == "request":
-            line.next_request = lose
+            queued.next_request = lose
         else:
-            line.next_reply = lose
+            queued.next_reply = lose
     first, *rest = prices
-    assert isinstance(line.errors[first], PeerUnreachableError)
-    assert set(line.payments) >= set(rest)
+    assert isinstance(queued.errors[first], PeerUnreachableError)
+    assert set(queued.payments) >= set(rest)
     _alone, sent, again = [
         body for kind, body in pair.network.sent if kind == "payment_update"
     ]
     assert wire.decode_payment_update(sent) == wire.decode_payment_update(again)
-    line.payments[first] = await pair.payer.pay(
-        channel_id, Minor(2), task_id=first, receipt=line.receipts[first]
+    queued.payments[first] = await pair.payer.pay(
+        channel_id, Minor(2), task_id=first, receipt=queued.receipts[first]
     )
-    await require_paid(pair, line, prices)
+    await require_paid(pair, queued, prices)
     await require_balance(pair, channel_id, 10)
 
 
 async def test_remaining_callers_complete_batch_of_cancelled_leader(pair, channel_id):
-    async with waiting_line(pair, channel_id) as line:
-        prices = {await line.join(price): price for price in (2, 3, 4)}
+    async with queued_payments(pair, channel_id) as queued:
+        prices = {await queued.join(price): price for price in (2, 3, 4)}
         first, *rest = prices
 
         async def cancel_first():
-            line.scopes[first].cancel()
+            queued.scopes[first].cancel()
             await trio.lowlevel.checkpoint()
 
-        line.next_reply = cancel_first
-    assert first not in line.payments
-    assert set(line.payments) >= set(rest)
-    line.payments[first] = await pair.payer.pay(
-        channel_id, Minor(2), task_id=first, receipt=line.receipts[first]
+        queued.next_reply = cancel_first
+    assert first not in queued.payments
+    assert set(queued.payments) >= set(rest)
+    queued.payments[first] = await pair.payer.pay(
+        channel_id, Minor(2), task_id=first, receipt=queued.receipts[first]
     )
-    await require_paid(pair, line, prices)
+    await require_paid(pair, queued, prices)
     await require_balance(pair, channel_id, 10)
 
 
 async def test_one_rejected_payment_blocks_batch_until_accepted(pair, channel_id):
-    async with waiting_line(pair, channel_id) as line:
-        good = await line.join(2)
-        bad = await line.join(3, issued=False)
-        other = await line.join(4)
+    async with queued_payments(pair, channel_id) as queued:
+        good = await queued.join(2)
+        bad = await queued.join(3, issued=False)
+        other = await queued.join(4)
     prices = {good: 2, bad: 3, other: 4}
     for task_id in prices:
-        assert isinstance(line.errors[task_id], RemoteError)
-        assert line.errors[task_id].remote_code == "price"
+        assert isinstance(queued.errors[task_id], RemoteError)
+        assert queued.errors[task_id].remote_code == "price"
         row = await pair.payer._ledger.store.payment(task_id)
         assert (row.status, row.nonce) == (PaymentStatus.REFUSED, 2)
         assert await pair.payee._ledger.store.payment(task_id) is None
         assert not await pair.payer.is_paid(
-            task_id, receipt_sha256(line.receipts[task_id])
+            task_id, receipt_sha256(queued.receipts[task_id])
         )
     await pair.payer.synchronise(PAYEE.peer_id)
     late, receipt = pair.issue(5)
@@ -236,44 +236,44 @@ async def test_one_rejected_payment_blocks_batch_until_accepted(pair, channel_id
     pair.issue(3, bad)  # a different receipt for the same task does not match
     with pytest.raises(RemoteError, match="wrong receipt"):
         await pair.payer.pay(
-            channel_id, Minor(4), task_id=other, receipt=line.receipts[other]
+            channel_id, Minor(4), task_id=other, receipt=queued.receipts[other]
         )
     pair.issued[bad] = replace(
-        pair.issued[bad], receipt_sha256=receipt_sha256(line.receipts[bad])
+        pair.issued[bad], receipt_sha256=receipt_sha256(queued.receipts[bad])
     )
     for task_id, price in prices.items():
-        line.payments[task_id] = await pair.payer.pay(
-            channel_id, Minor(price), task_id=task_id, receipt=line.receipts[task_id]
+        queued.payments[task_id] = await pair.payer.pay(
+            channel_id, Minor(price), task_id=task_id, receipt=queued.receipts[task_id]
         )
-    assert {line.payments[task].nonce for task in prices} == {2}
-    await require_paid(pair, line, prices)
+    assert {queued.payments[task].nonce for task in prices} == {2}
+    await require_paid(pair, queued, prices)
     await require_balance(pair, channel_id, 10)
 
 
 async def test_payment_above_remaining_balance_is_excluded_from_batch(pair, channel_id):
-    async with waiting_line(pair, channel_id) as line:
-        first = await line.join(600)
-        too_much = await line.join(400)
-        small = await line.join(300)
+    async with queued_payments(pair, channel_id) as queued:
+        first = await queued.join(600)
+        too_much = await queued.join(400)
+        small = await queued.join(300)
     assert [paid_by(update) for update in updates(pair)][1:] == [
         [(first, 600), (small, 300)]
     ]
-    assert isinstance(line.errors[too_much], InsufficientBalanceError)
-    await require_paid(pair, line, {first: 600, small: 300})
+    assert isinstance(queued.errors[too_much], InsufficientBalanceError)
+    await require_paid(pair, queued, {first: 600, small: 300})
     await require_balance(pair, channel_id, 901)
 
 
 async def test_overspending_leader_does_not_fail_other_payments(pair, channel_id):
-    async with waiting_line(pair, channel_id) as line:
-        too_much = await line.join(1000)
-        small = await line.join(300)
-    assert isinstance(line.errors[too_much], InsufficientBalanceError)
-    await require_paid(pair, line, {small: 300})
+    async with queued_payments(pair, channel_id) as queued:
+        too_much = await queued.join(1000)
+        small = await queued.join(300)
+    assert isinstance(queued.errors[too_much], InsufficientBalanceError)
+    await require_paid(pair, queued, {small: 300})
 
 
 async def test_stream_payment_is_not_batched(pair, channel_id):
-    async with waiting_line(pair, channel_id) as line:
-        first = await line.join(2)
+    async with queued_payments(pair, channel_id) as queued:
+        first = await queued.join(2)
         task_id, _receipt = pair.issue(20)
         pair.payee.expects_stream = {task_id: ExpectedStream(MANIFEST, Minor(100))}.get
         stream = pair.payer.stream(
@@ -284,33 +284,33 @@ async def test_stream_payment_is_not_batched(pair, channel_id):
         async def pay_stream():
             paid.append(await stream.pay(Minor(5)))
 
-        line.nursery.start_soon(pay_stream)
+        queued.nursery.start_soon(pay_stream)
         await trio.testing.wait_all_tasks_blocked()
-        second = await line.join(3)
+        second = await queued.join(3)
     shared = {tuple(paid_by(update)) for update in updates(pair)}
     assert ((first, 2), (second, 3)) in shared
     assert ((task_id, 5),) in shared
     assert paid[0].amount == 5
-    await require_paid(pair, line, {first: 2, second: 3})
+    await require_paid(pair, queued, {first: 2, second: 3})
     await require_balance(pair, channel_id, 11)
 
 
 async def test_replayed_batch_returns_same_response(pair, channel_id):
-    async with waiting_line(pair, channel_id) as line:
-        prices = {await line.join(price): price for price in (2, 3)}
+    async with queued_payments(pair, channel_id) as queued:
+        prices = {await queued.join(price): price for price in (2, 3)}
     sent = pair.network.sent[-1][1]
     before = await pair.payee.get(channel_id)
     response = await pair.payee.on_payment_update(PAYER.peer_id, sent)
     state = wire.decode_payment_accepted(response)
-    assert {state} == {line.payments[task].state for task in prices}
+    assert {state} == {queued.payments[task].state for task in prices}
     assert await pair.payee.get(channel_id) == before
 
 
 async def test_task_queued_twice_is_paid_once(pair, channel_id):
-    async with waiting_line(pair, channel_id) as line:
-        task_id = await line.join(2)
-        await line.begin(task_id, 2)
-        other = await line.join(3)
+    async with queued_payments(pair, channel_id) as queued:
+        task_id = await queued.join(2)
+        await queued.begin(task_id, 2)
+        other = await queued.join(3)
     counted = Counter(task for update in updates(pair) for task, _ in paid_by(update))
     assert counted[task_id] == counted[other] == 1
     await require_balance(pair, channel_id, 6)
@@ -318,26 +318,26 @@ async def test_task_queued_twice_is_paid_once(pair, channel_id):
 
 async def test_queue_is_limited(pair, channel_id):
     queue = pair.payer._payer.queue
-    async with waiting_line(pair, channel_id) as line:
-        waiting = await line.join(2)
+    async with queued_payments(pair, channel_id) as queued:
+        waiting = await queued.join(2)
         (entry,) = queue._waiting[channel_id]
         queue._waiting[channel_id] += [entry] * (MAX_WAITING - 1)
-        rejected = await line.join(3)
-        assert f"too many payments ({MAX_WAITING})" in str(line.errors[rejected])
+        rejected = await queued.join(3)
+        assert f"too many payments ({MAX_WAITING})" in str(queued.errors[rejected])
         del queue._waiting[channel_id][1:]
-    await require_paid(pair, line, {waiting: 2})
+    await require_paid(pair, queued, {waiting: 2})
 
 
 async def test_store_failure_fails_whole_batch_without_sending(pair, channel_id):
     pair.network.sent.clear()
     async with trio.open_nursery() as nursery:
-        line = Line(pair, channel_id, nursery)
+        queued = QueuedPayments(pair, channel_id, nursery)
         async with pair.payer._ledger.locks.hold(channel_id):
-            tasks = [await line.join(price) for price in (2, 3)]
+            tasks = [await queued.join(price) for price in (2, 3)]
             await pair.payer._ledger.store.close()
     assert pair.network.sent == []
-    assert line.payments == {}
-    assert {line.errors[task].code for task in tasks} == {"store_unavailable"}
+    assert queued.payments == {}
+    assert {queued.errors[task].code for task in tasks} == {"store_unavailable"}
 
 
 async def test_whole_batch_counts_towards_exposure(tmp_path):
@@ -345,8 +345,8 @@ async def test_whole_batch_counts_towards_exposure(tmp_path):
         channel_id = await pair.payer.open_channel(PAYEE.peer_id, Minor(1000))
         notified = []
         pair.payee._payee.on_high_exposure = notified.append
-        async with waiting_line(pair, channel_id) as line:
-            tasks = [await line.join(50) for _ in range(2)]
-        assert {line.errors[task].remote_code for task in tasks} == {"exposure"}
+        async with queued_payments(pair, channel_id) as queued:
+            tasks = [await queued.join(50) for _ in range(2)]
+        assert {queued.errors[task].remote_code for task in tasks} == {"exposure"}
         assert notified == [channel_id] * 2
         assert (await pair.payee.get(channel_id)).balance_payee == 1

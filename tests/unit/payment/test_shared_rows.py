@@ -4,9 +4,9 @@ from contextlib import closing
 from dataclasses import replace
 
 import pytest
+from kit.payment.waiting_line import queued_payments
 
 from kit.payment.parties import PAYEE, open_pair
-from kit.payment.waiting_line import waiting_line
 from zerostate._base.sqlite import Schema, open_database
 from zerostate.errors import InternalError
 from zerostate.evidence.receipt import receipt_sha256
@@ -183,12 +183,12 @@ async def test_version_1_store_retains_payments_and_accepts_batches(tmp_path):
 async def test_batched_tasks_remain_paid_after_restart(tmp_path):
     async with open_pair(tmp_path) as pair:
         channel_id = await pair.payer.open_channel(PAYEE.peer_id, Minor(1000))
-        async with waiting_line(pair, channel_id) as line:
-            tasks = [await line.join(price) for price in (2, 3, 4)]
-        payments = {task_id: line.payments[task_id] for task_id in tasks}
+        async with queued_payments(pair, channel_id) as queued:
+            tasks = [await queued.join(price) for price in (2, 3, 4)]
+        payments = {task_id: queued.payments[task_id] for task_id in tasks}
     async with open_pair(tmp_path) as pair:
         for price, task_id in enumerate(tasks, start=2):
-            receipt = line.receipts[task_id]
+            receipt = queued.receipts[task_id]
             for manager in (pair.payer, pair.payee):
                 assert await manager.is_paid(task_id, receipt_sha256(receipt))
                 assert not await manager.is_paid(task_id, "00" * 32)

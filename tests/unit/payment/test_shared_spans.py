@@ -2,9 +2,9 @@
 
 import pytest
 import trio
+from kit.payment.waiting_line import queued_payments
 
 from kit.payment.chain_parties import MemoryWorld
-from kit.payment.waiting_line import waiting_line
 from zerostate.errors import PeerUnreachableError
 from zerostate.evidence.channel import verify_cosigned
 from zerostate.evidence.receipt import receipt_sha256
@@ -29,18 +29,18 @@ test.task
 """
 
 
-def transaction(line, task_id):
+def transaction(queued, task_id):
     (span,) = [
-        span for span in line.trace(task_id) if span.name == "payment.transaction"
+        span for span in queued.trace(task_id) if span.name == "payment.transaction"
     ]
     return span
 
 
-def assert_payment_span(line, task_id, price):
+def assert_payment_span(queued, task_id, price):
     """Assert the attributes and state event of one payment's span."""
-    span, payment = transaction(line, task_id), line.payments[task_id]
+    span, payment = transaction(queued, task_id), queued.payments[task_id]
     assert dict(span.attributes) == {
-        "channel.id": line.channel_id,
+        "channel.id": queued.channel_id,
         "task.id": task_id,
         "payment.amount": price,
         "payment.nonce": payment.nonce,
@@ -56,14 +56,14 @@ def assert_payment_span(line, task_id, price):
 
 
 async def test_leader_and_batched_payments_are_traced_separately(pair, channel_id):
-    async with waiting_line(pair, channel_id) as line:
-        prices = {await line.join(price): price for price in (2, 3, 4)}
+    async with queued_payments(pair, channel_id) as queued:
+        prices = {await queued.join(price): price for price in (2, 3, 4)}
     first, *rest = prices
-    assert_trace(line.trace(first), LEADER_TRACE)
+    assert_trace(queued.trace(first), LEADER_TRACE)
     for task_id in rest:
-        assert_trace(line.trace(task_id), FOLLOWER_TRACE)
+        assert_trace(queued.trace(task_id), FOLLOWER_TRACE)
         (verify,) = [
-            span for span in line.trace(task_id) if span.name == "payment.verify"
+            span for span in queued.trace(task_id) if span.name == "payment.verify"
         ]
         assert dict(verify.attributes) == {
             "channel.id": channel_id,
@@ -71,19 +71,19 @@ async def test_leader_and_batched_payments_are_traced_separately(pair, channel_i
             "payment.verified": True,
         }
     for task_id, price in prices.items():
-        assert_payment_span(line, task_id, price)
+        assert_payment_span(queued, task_id, price)
     spans = pair.spans.spans
     assert len({span.context.trace_id for span in spans}) == 1 + len(prices)
 
 
 async def test_rejected_payment_fails_all_spans_of_batch(pair, channel_id):
-    async with waiting_line(pair, channel_id) as line:
-        first, second = await line.join(2), await line.join(3)
-        bad = await line.join(4, issued=False)
+    async with queued_payments(pair, channel_id) as queued:
+        first, second = await queued.join(2), await queued.join(3)
+        bad = await queued.join(4, issued=False)
     verified = [
         span
         for task_id in (first, second, bad)
-        for span in line.trace(task_id)
+        for span in queued.trace(task_id)
         if span.name == "payment.verify"
     ]
     assert len(verified) >= 3
@@ -91,7 +91,7 @@ async def test_rejected_payment_fails_all_spans_of_batch(pair, channel_id):
         assert span.attributes["error.type"] == "price"
         assert not span.attributes.get("payment.verified")
     for task_id in (first, second, bad):
-        span = transaction(line, task_id)
+        span = transaction(queued, task_id)
         assert span.attributes["error.type"] == "price"
         assert "payment.state" not in {event.name for event in span.events}
 
@@ -101,21 +101,23 @@ async def test_resent_batch_is_traced_for_resending_task(pair, channel_id, lost)
     async def lose():
         raise PeerUnreachableError("gone")
 
-    async with waiting_line(pair, channel_id) as line:
-        first, second, third = [await line.join(price) for price in (2, 3, 4)]
+    async with queued_payments(pair, channel_id) as queued:
+        first, second, third = [await queued.join(price) for price in (2, 3, 4)]
         if lost == "request":
-            line.next_request = lose
+            queued.next_request = lose
         else:
-            line.next_reply = lose
-    assert transaction(line, first).attributes["error.type"] == "peer_unreachable"
+            queued.next_reply = lose
+    assert transaction(queued, first).attributes["error.type"] == "peer_unreachable"
     for task_id, price in ((second, 3), (third, 4)):
-        assert_payment_span(line, task_id, price)
-        assert [span.name for span in line.trace(task_id)].count("payment.verify") >= 1
+        assert_payment_span(queued, task_id, price)
+        assert [span.name for span in queued.trace(task_id)].count(
+            "payment.verify"
+        ) >= 1
     rows = [
         await pair.payer._ledger.store.payment(task_id) for task_id in (second, third)
     ]
     for task_id, row in zip((second, third), rows, strict=True):
-        context = transaction(line, task_id).context
+        context = transaction(queued, task_id).context
         assert row.trace_context.split("-")[1:3] == [
             f"{context.trace_id:032x}",
             f"{context.span_id:016x}",
@@ -123,11 +125,11 @@ async def test_resent_batch_is_traced_for_resending_task(pair, channel_id, lost)
 
 
 async def test_retry_span_names_retried_task_not_batch_leader(pair, channel_id):
-    async with waiting_line(pair, channel_id) as line:
-        await line.join(2)
-        second = await line.join(3, issued=False)
+    async with queued_payments(pair, channel_id) as queued:
+        await queued.join(2)
+        second = await queued.join(3, issued=False)
     pair.spans.clear()
-    receipt = line.receipts[second]
+    receipt = queued.receipts[second]
     pair.issued[second] = ExpectedPayment(receipt_sha256(receipt), Minor(3))
     await pair.payer.pay(channel_id, Minor(3), task_id=second, receipt=receipt)
     span = pair.spans.named("payment.transaction")

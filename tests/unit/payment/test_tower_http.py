@@ -11,7 +11,7 @@ import trio
 
 from kit.nobody import NOBODY
 from kit.payment.memory_chain import CONTRACT
-from kit.payment.tower_parties import SIGNERS, Ground
+from kit.payment.tower_parties import SIGNERS, TowerWorld
 from zerostate.ids import ChannelId
 from zerostate.payment.config import tower_url_problem
 from zerostate.payment.tracing import PaymentTracer
@@ -27,20 +27,20 @@ STATE = {"Content-Type": "application/octet-stream"}
 
 
 @asynccontextmanager
-async def tower(ground, folder, port=0):
+async def tower(tower_world, folder, port=0):
     config = WatchtowerConfig(
         data_dir=folder,
         chain={"url": f"http://{NOBODY}", "contract": CONTRACT},
         listen=f"127.0.0.1:{port}",
         poll_s=0.01,
     )
-    async with open_tower(config, ground.tower, PaymentTracer()) as ready:
+    async with open_tower(config, tower_world.tower, PaymentTracer()) as ready:
         yield ready.url
 
 
 @pytest.fixture
-def ground():
-    return Ground()
+def tower_world():
+    return TowerWorld()
 
 
 def request_sync(url, method, path, body=None, headers=STATE):
@@ -65,9 +65,9 @@ async def until(condition):
             await trio.sleep(0.01)
 
 
-async def test_submitted_states_are_counted_in_status(tmp_path, ground):
-    terms = await ground.open()
-    async with tower(ground, tmp_path) as url:
+async def test_submitted_states_are_counted_in_status(tmp_path, tower_world):
+    terms = await tower_world.open()
+    async with tower(tower_world, tmp_path) as url:
         accepted = await send_request(
             url, "POST", "/v1/states", SIGNERS.state(terms, 3)
         )
@@ -93,16 +93,16 @@ async def test_submitted_states_are_counted_in_status(tmp_path, ground):
         (("/elsewhere", b"x", STATE), 404),
     ],
 )
-async def test_invalid_request_is_rejected(tmp_path, ground, request_, status):
-    async with tower(ground, tmp_path) as url:
+async def test_invalid_request_is_rejected(tmp_path, tower_world, request_, status):
+    async with tower(tower_world, tmp_path) as url:
         actual, _ = await send_request(url, "POST", *request_)
 
     assert actual == status
 
 
-async def test_idle_connections_do_not_block_other_clients(tmp_path, ground):
-    terms = await ground.open()
-    async with tower(ground, tmp_path) as url:
+async def test_idle_connections_do_not_block_other_clients(tmp_path, tower_world):
+    terms = await tower_world.open()
+    async with tower(tower_world, tmp_path) as url:
         parts = urlsplit(url)
         idle = [
             socket.create_connection((parts.hostname, parts.port)) for _ in range(40)
@@ -116,8 +116,8 @@ async def test_idle_connections_do_not_block_other_clients(tmp_path, ground):
     assert status == 200
 
 
-async def test_excess_connections_do_not_delay_shutdown(tmp_path, ground):
-    async with tower(ground, tmp_path) as url:
+async def test_excess_connections_do_not_delay_shutdown(tmp_path, tower_world):
+    async with tower(tower_world, tmp_path) as url:
         parts = urlsplit(url)
         idle = [
             socket.create_connection((parts.hostname, parts.port)) for _ in range(80)
@@ -130,9 +130,9 @@ async def test_excess_connections_do_not_delay_shutdown(tmp_path, ground):
     assert ended_s - started_s < 2
 
 
-async def test_client_submits_only_latest_state_per_channel(tmp_path, ground):
-    first, second = await ground.open(), await ground.open()
-    async with tower(ground, tmp_path) as url, trio.open_nursery() as nursery:
+async def test_client_submits_only_latest_state_per_channel(tmp_path, tower_world):
+    first, second = await tower_world.open(), await tower_world.open()
+    async with tower(tower_world, tmp_path) as url, trio.open_nursery() as nursery:
         client = WatchtowerClient([url])
         for nonce in range(1, 6):
             client.submit(first.channel_id, SIGNERS.state(first, nonce))
@@ -146,8 +146,10 @@ async def test_client_submits_only_latest_state_per_channel(tmp_path, ground):
     assert (counters["kept"], counters["refused"], counts.failures) == (2, {}, 0)
 
 
-async def test_client_submits_latest_state_when_watchtower_returns(tmp_path, ground):
-    terms = await ground.open()
+async def test_client_submits_latest_state_when_watchtower_returns(
+    tmp_path, tower_world
+):
+    terms = await tower_world.open()
     with socket.create_server(("127.0.0.1", 0)) as listener:
         port = listener.getsockname()[1]
     async with trio.open_nursery() as nursery:
@@ -157,7 +159,7 @@ async def test_client_submits_latest_state_when_watchtower_returns(tmp_path, gro
         client.submit(terms.channel_id, SIGNERS.state(terms, 1))
         await until(lambda: counts.failures)
         client.submit(terms.channel_id, SIGNERS.state(terms, 2))
-        async with tower(ground, tmp_path, port) as url:
+        async with tower(tower_world, tmp_path, port) as url:
             await until(lambda: counts.submitted == 1)
             status, body = await send_request(
                 url, "POST", "/v1/states", SIGNERS.state(terms, 1)
@@ -167,16 +169,16 @@ async def test_client_submits_latest_state_when_watchtower_returns(tmp_path, gro
     assert (status, body["error"]["message"]) == (409, "state 2 is already known")
 
 
-async def test_client_retries_unknown_channel(tmp_path, ground):
-    terms, garbled = SIGNERS.terms(), await ground.open()
-    async with tower(ground, tmp_path) as url, trio.open_nursery() as nursery:
+async def test_client_retries_unknown_channel(tmp_path, tower_world):
+    terms, garbled = SIGNERS.terms(), await tower_world.open()
+    async with tower(tower_world, tmp_path) as url, trio.open_nursery() as nursery:
         client = WatchtowerClient([url])
         (counts,) = client.counts
         nursery.start_soon(client.run)
         client.submit(terms.channel_id, SIGNERS.state(terms, 1))
         client.submit(garbled.channel_id, b"garbled")
         await until(lambda: counts.refused["unknown_channel"])
-        await ground.open(terms=terms)
+        await tower_world.open(terms=terms)
         await until(lambda: counts.submitted)
         nursery.cancel_scope.cancel()
 

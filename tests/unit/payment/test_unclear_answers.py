@@ -60,11 +60,11 @@ async def test_accepted_transaction_is_not_resent_with_new_nonce(
 
 
 async def test_unacknowledged_transaction_is_resent_immediately(tmp_path):
-    node = Node(keeps=False)
+    node = Node(retains=False)
     node.response = ChainUnreachableError("connection closed")
     async with account(node, tmp_path, stuck_after_s=3600) as wallet:
         tx_hash = await wallet.submit()
-        node.keeps = True
+        node.retains = True
 
         async def act():
             await until(lambda: node.pool)

@@ -13,7 +13,7 @@ from zerostate.errors import (
 )
 from zerostate.payment import wire
 from zerostate.payment.channel.closure import GRACE_S
-from zerostate.payment.channel.watcher import MAX_GRANTED
+from zerostate.payment.channel.watcher import MAX_CONCURRENT_REQUESTS
 from zerostate.payment.lifecycle import SignedWithdrawal
 from zerostate.payment.wire import ChannelRequest, RequestKind
 from zerostate.units import Minor
@@ -225,7 +225,10 @@ async def test_only_close_request_replaces_queued_request(world):
 
 async def test_concurrent_requests_are_limited(world):
     async with world.started() as pair:
-        channels = [await pair.open(1000 + index) for index in range(MAX_GRANTED + 4)]
+        channels = [
+            await pair.open(1000 + index)
+            for index in range(MAX_CONCURRENT_REQUESTS + 4)
+        ]
         for channel_id in channels:
             await pair.pay(channel_id, 10)
         locks, watching = pair.payer._ledger.locks, pair.payer._watcher
@@ -236,8 +239,8 @@ async def test_concurrent_requests_are_limited(world):
                 for channel_id in channels:
                     await send_request(pair, withdrawal_request(channel_id, 1))
                 with trio.fail_after(20):
-                    while watching._requests or watching._granting != {channels[0]}:
-                        peak = max(peak, len(watching._granting))
+                    while watching._requests or watching._executing != {channels[0]}:
+                        peak = max(peak, len(watching._executing))
                         await trio.lowlevel.checkpoint()
                 # A second request for the channel waits for the running one.
                 await send_request(pair, withdrawal_request(channels[0], 2))
@@ -245,7 +248,7 @@ async def test_concurrent_requests_are_limited(world):
                 await pair.eventually(lambda: watching._ticks > ticks + 3)
                 assert list(watching._requests) == [channels[0]]
             await signed_for(pair, channels[0], 3)
-        assert peak == MAX_GRANTED
+        assert peak == MAX_CONCURRENT_REQUESTS
 
 
 async def test_payee_withdrawal_fails_when_payer_is_not_watching(world):

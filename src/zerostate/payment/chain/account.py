@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from types import ModuleType
 
 
-OpensChain = Callable[[ChainConfig, EthKey], AbstractAsyncContextManager[Chain]]
+ChainFactory = Callable[[ChainConfig, EthKey], AbstractAsyncContextManager[Chain]]
 """A factory with the signature of `open_chain`."""
 
 
@@ -49,7 +49,7 @@ async def defer_chain(
     key: EthKey,
     *,
     chain_id: int,
-    opens: OpensChain = open_chain,
+    opens: ChainFactory = open_chain,
 ) -> AsyncIterator[Chain]:
     """Yield a `Chain` proxy that connects on first use.
 
@@ -75,7 +75,7 @@ class _DeferredChain:
         key: EthKey,
         chain_id: int,
         connection: AsyncExitStack,
-        opens: OpensChain,
+        opens: ChainFactory,
     ) -> None:
         self._config = config
         self._key = key

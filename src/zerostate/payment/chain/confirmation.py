@@ -16,12 +16,16 @@ from zerostate.errors import (
 )
 from zerostate.payment.chain.journal import SentTx, TxStatus
 from zerostate.payment.chain.model import Head, TxHash, TxReceipt
-from zerostate.payment.chain.sender import ChainParts, TransactionSender, refusal_reason
+from zerostate.payment.chain.sender import (
+    SenderContext,
+    TransactionSender,
+    revert_reason,
+)
 
 WATCHED_BLOCKS: Final = 256
 """Depth to which confirmed transactions are rechecked: about an hour on Ethereum."""
 
-MISSING_SIGHTINGS: Final = 10
+LOST_AFTER_POLLS: Final = 10
 """Consecutive polls with a used nonce but no receipt before a transaction is lost.
 
 One poll is not conclusive: a block may arrive between the two requests, and a
@@ -44,11 +48,11 @@ class _WaitState:
 class Confirmer:
     """Confirmation tracker for one sender's transactions."""
 
-    def __init__(self, parts: ChainParts, sender: TransactionSender) -> None:
-        self._node = parts.node
-        self._journal = parts.journal
-        self._key = parts.key
-        self._config = parts.config
+    def __init__(self, ctx: SenderContext, sender: TransactionSender) -> None:
+        self._node = ctx.node
+        self._journal = ctx.journal
+        self._key = ctx.key
+        self._config = ctx.config
         self._sender = sender
         self._waits: Counter[TxHash] = Counter()
         self._unwaited: dict[TxHash, float] = {}
@@ -183,19 +187,19 @@ class Confirmer:
             _log.warning("%s was dropped by a reorg", newest.tx_hash)
             wait.seen = None
             if not await self._sender.fill_below(newest):
-                await self._sender.send_again(newest)
+                await self._sender.resend(newest)
             return
         used = await self._node.nonce(self._key.address, pending=False)
         if used > newest.nonce:
             wait.missing += 1
-            if wait.missing >= MISSING_SIGHTINGS:
+            if wait.missing >= LOST_AFTER_POLLS:
                 await self._sender.with_journal(self._journal.lost, newest.first_hash)
                 raise ChainError(
                     f"{newest.first_hash} was replaced by another transaction with "
                     f"nonce {newest.nonce}"
                 )
             return
-        await self._sender.send_if_unanswered(newest)
+        await self._sender.resend_if_unacknowledged(newest)
         if trio.current_time() - wait.sent_s < self._config.stuck_after_s:
             return
         wait.sent_s = trio.current_time()
@@ -213,12 +217,12 @@ class Confirmer:
         family = await self._sender.with_journal(self._journal.family, sent.first_hash)
         can_bump = len(family) <= self._config.max_replacements
         if not (can_bump and await self._sender.replace(sent)):
-            await self._sender.send_again(sent)
+            await self._sender.resend(sent)
 
     async def _require_success(self, sent: SentTx, receipt: TxReceipt) -> TxReceipt:
         if receipt.succeeded:
             return receipt
-        reason = await refusal_reason(self._node, self._key, sent.request)
+        reason = await revert_reason(self._node, self._key, sent.request)
         raise TransactionRevertedError(
             reason, f"{receipt.tx_hash} reverted in block {receipt.block.number}"
         )
@@ -250,4 +254,4 @@ class Confirmer:
 
     async def _restore(self, sent: SentTx) -> None:
         await self._sender.restore(sent)
-        await self._sender.send_again(sent)
+        await self._sender.resend(sent)

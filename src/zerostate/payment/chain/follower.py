@@ -28,7 +28,7 @@ SEARCHED_BLOCKS: Final = 500_000
 MAX_REWINDS: Final = 12
 """Maximum rewinds per call; load-balanced nodes may never agree on the chain head."""
 
-HandlesEvents = Callable[[Sequence[ChainEvent]], Awaitable[bool]]
+EventHandler = Callable[[Sequence[ChainEvent]], Awaitable[bool]]
 """Event handler; returns False if the events must be delivered again."""
 
 _log: Final = logging.getLogger(__name__)
@@ -68,7 +68,7 @@ class Follower:
         position: Position,
         monotonic_ns: Callable[[], int] = time.monotonic_ns,
     ) -> None:
-        self.looked_ns: int | None = None
+        self.caught_up_ns: int | None = None
         self._monotonic_ns: Final = monotonic_ns
         self.reorganisations = self.losses = 0
         self.block: BlockRef | None = None
@@ -90,7 +90,7 @@ class Follower:
             await self._position.advance((await chain.head()).block)
             return True
 
-    async def follow(self, chain: Chain, handle: HandlesEvents) -> bool:
+    async def follow(self, chain: Chain, handle: EventHandler) -> bool:
         """Read new events, at most `MAX_PAGES` pages of them.
 
         Args:
@@ -120,7 +120,7 @@ class Follower:
             self.block = page.until
             if page.until == since:
                 self._ahead = None
-                self.looked_ns = self._monotonic_ns()
+                self.caught_up_ns = self._monotonic_ns()
                 return True
             is_handled = await handle(page.events)
             if self._ahead is None and is_handled:

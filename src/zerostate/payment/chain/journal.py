@@ -21,7 +21,7 @@ from zerostate.evidence.ethereum import EthAddress
 from zerostate.payment.chain.model import BlockHash, BlockRef, TxHash
 from zerostate.payment.chain.transactions import Fees, TxRequest
 
-KEPT_CONFIRMED: Final = 10_000
+RETAINED_TRANSACTIONS: Final = 10_000
 """Confirmed transactions to retain: about 10 MB, far more than a reorg can drop."""
 
 LOCK_WAIT_S: Final = 2.0
@@ -158,10 +158,10 @@ class Journal:
             self._connection.execute(
                 "DELETE FROM transactions WHERE status != 'pending' AND rowid <= "
                 "(SELECT max(rowid) FROM transactions) - ?",
-                (KEPT_CONFIRMED,),
+                (RETAINED_TRANSACTIONS,),
             )
 
-    def pending_again(self, first_hash: TxHash) -> None:
+    def mark_pending(self, first_hash: TxHash) -> None:
         """Mark a family as pending after a reorg dropped it."""
         self._execute(
             "UPDATE transactions SET status = 'pending', block_number = NULL, "

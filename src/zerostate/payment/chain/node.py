@@ -18,10 +18,10 @@ MAX_BLOCKS: Final = 1_000
 PAGE_REQUESTS: Final = 16
 """Maximum requests per page. If one fails, the whole page is read again."""
 
-TRUSTED_ANSWERS: Final = 64
+SUCCESSES_BEFORE_PROBE: Final = 64
 """Successful requests before a longer range is tried again."""
 
-AGAIN_S: Final = 0.1
+RETRY_DELAY_S: Final = 0.1
 """Delay before retrying a rejected request, in case the error is transient."""
 
 _log: Final = logging.getLogger(__name__)
@@ -171,7 +171,7 @@ class LogReader:
             except ChainError as exc:
                 if not is_retry:
                     is_retry = True
-                    await trio.sleep(AGAIN_S)
+                    await trio.sleep(RETRY_DELAY_S)
                     continue
                 if blocks == 1:
                     raise
@@ -188,6 +188,6 @@ class LogReader:
         if blocks < self._blocks:
             return  # a short range at the chain head does not test the limit
         self._successes += 1
-        if self._successes >= TRUSTED_ANSWERS:
+        if self._successes >= SUCCESSES_BEFORE_PROBE:
             self._rejected = min(2 * self._rejected, MAX_BLOCKS + 1)
         self._blocks = (self._blocks + self._rejected) // 2

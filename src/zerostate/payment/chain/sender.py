@@ -26,8 +26,8 @@ from zerostate.payment.chain.node import Node, SendOutcome
 from zerostate.payment.chain.transactions import (
     Fees,
     TxRequest,
-    first_fees,
-    raised_fees,
+    bumped_fees,
+    initial_fees,
     sign_transaction,
 )
 
@@ -42,7 +42,7 @@ _T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True)
-class ChainParts:
+class SenderContext:
     """Dependencies shared by an account's sender and confirmer."""
 
     node: Node
@@ -62,12 +62,12 @@ class TransactionSender:
         drops: Number of confirmed transactions dropped by reorgs.
     """
 
-    def __init__(self, parts: ChainParts) -> None:
-        self._node = parts.node
-        self._journal = parts.journal
-        self._key = parts.key
-        self._chain_id = parts.chain_id
-        self._config = parts.config
+    def __init__(self, ctx: SenderContext) -> None:
+        self._node = ctx.node
+        self._journal = ctx.journal
+        self._key = ctx.key
+        self._chain_id = ctx.chain_id
+        self._config = ctx.config
         self._sending = trio.Lock()
         self._journal_lock = trio.Lock()
         # Bounded by the journal's retention limit.
@@ -82,7 +82,7 @@ class TransactionSender:
     ) -> TxHash:
         """Sign, journal and send a transaction, and return its hash.
 
-        A timeout after journaling is not an error; `send_if_unanswered` resends the
+        A timeout after journaling is not an error; `resend_if_unacknowledged` resends the
         transaction. If this method raises, nothing was sent.
 
         Args:
@@ -107,7 +107,7 @@ class TransactionSender:
             if once and (same := await self._pending_hash(request)) is not None:
                 return same
             head = await self._node.head()
-            fees = first_fees(
+            fees = initial_fees(
                 head.base_fee_wei, await self._node.tip_wei(), self._config
             )
             await self._check_balance(request, gas, fees, may_use_reserve)
@@ -123,7 +123,7 @@ class TransactionSender:
             f"{self._key.address}: nonce conflict; another program is using this key"
         )
 
-    async def send_again(self, sent: SentTx) -> None:
+    async def resend(self, sent: SentTx) -> None:
         """Resend a transaction (idempotent), logging errors instead of raising them.
 
         The caller checks separately whether it was mined.
@@ -138,7 +138,7 @@ class TransactionSender:
         else:
             _log.info("resent %s: %s", sent.tx_hash, outcome.value)
 
-    async def send_if_unanswered(self, sent: SentTx) -> None:
+    async def resend_if_unacknowledged(self, sent: SentTx) -> None:
         """Resend `sent` if the node never acknowledged it.
 
         Raises:
@@ -150,7 +150,7 @@ class TransactionSender:
             missing = await self._missing()
             self._unacknowledged.discard(sent.tx_hash)
             for tx in missing:
-                await self.send_again(tx)
+                await self.resend(tx)
 
     async def replace(self, sent: SentTx) -> SentTx | None:
         """Replace `sent` with a higher fee, or return None if the fee is at its limit.
@@ -165,7 +165,7 @@ class TransactionSender:
             *_, newest = await self.with_journal(self._journal.family, sent.first_hash)
             if newest.tx_hash != sent.tx_hash:
                 return newest
-            fees = raised_fees(
+            fees = bumped_fees(
                 sent.fees,
                 (await self._node.head()).base_fee_wei,
                 self._config,
@@ -178,13 +178,13 @@ class TransactionSender:
         _log.info(
             "%s is stuck; %s replaces it with a higher fee", sent.tx_hash, new.tx_hash
         )
-        await self.send_again(new)
+        await self.resend(new)
         return new
 
     async def restore(self, sent: SentTx) -> None:
         """Mark `sent` as pending after a reorg dropped it; the caller must resend it."""
         _log.warning("%s was confirmed, then dropped by a reorg", sent.tx_hash)
-        await self.with_journal(self._journal.pending_again, sent.first_hash)
+        await self.with_journal(self._journal.mark_pending, sent.first_hash)
         self.drops += 1
         self._dropped[sent.first_hash] = None
 
@@ -202,7 +202,7 @@ class TransactionSender:
         """
         async with self._sending:
             for sent in await self._missing():
-                await self.send_again(sent)
+                await self.resend(sent)
 
     async def fill_below(self, sent: SentTx) -> bool:
         """Fill a nonce gap below `sent`, then resend `sent`.
@@ -220,7 +220,7 @@ class TransactionSender:
             if not missing or missing[0].nonce >= sent.nonce:
                 return False
             for tx in missing:
-                await self.send_again(tx)
+                await self.resend(tx)
         _log.info(
             "%s was blocked by a nonce gap; resent the missing transactions",
             sent.tx_hash,
@@ -231,7 +231,7 @@ class TransactionSender:
         """Resend a previous process's pending transactions and return their count."""
         pending = await self.with_journal(self._journal.pending)
         for sent in pending:
-            await self.send_again(sent)
+            await self.resend(sent)
         return len(pending)
 
     async def with_journal(self, work: Callable[..., _T], *arguments: object) -> _T:
@@ -253,12 +253,12 @@ class TransactionSender:
             return None
         # Resend all of them, because the node only accepts consecutive nonces.
         for sent in unused:
-            await self.send_again(sent)
+            await self.resend(sent)
         return same[0].first_hash
 
     def _best_fees(self, rejected: Fees, base_fee_wei: int) -> Fees:
         """Return the highest allowed initial fees after the node rejected `rejected`."""
-        best = first_fees(base_fee_wei, self._config.max_tip_wei, self._config)
+        best = initial_fees(base_fee_wei, self._config.max_tip_wei, self._config)
         if best.tip_wei <= rejected.tip_wei:
             raise ChainError(
                 f"RPC node rejected a tip of {rejected.tip_wei} wei per gas as too low;"
@@ -298,7 +298,7 @@ class TransactionSender:
     async def _next_nonce(self) -> int:
         # The node only accepts consecutive nonces.
         for sent in await self._missing():
-            await self.send_again(sent)
+            await self.resend(sent)
         return max(
             await self._nonce(pending=True),
             await self.with_journal(self._journal.next_nonce),
@@ -360,7 +360,7 @@ class TransactionSender:
         return SentTx(tx_hash, tx_hash, nonce, request, gas, fees, raw)
 
 
-async def refusal_reason(node: Node, key: EthKey, request: TxRequest) -> str:
+async def revert_reason(node: Node, key: EthKey, request: TxRequest) -> str:
     """Return the current revert reason of `request`, or an empty string."""
     try:
         await node.estimate_gas(key.address, request)

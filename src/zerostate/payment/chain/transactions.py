@@ -36,7 +36,7 @@ class Fees:
     """Maximum priority fee for the block producer."""
 
 
-def first_fees(base_fee_wei: int, tip_wei: int, config: ChainConfig) -> Fees:
+def initial_fees(base_fee_wei: int, tip_wei: int, config: ChainConfig) -> Fees:
     """Return initial fees that cover base fee growth over six full blocks.
 
     Raises:
@@ -53,7 +53,7 @@ def first_fees(base_fee_wei: int, tip_wei: int, config: ChainConfig) -> Fees:
     return Fees(max(max_fee, 1), min(tip, max_fee))
 
 
-def raised_fees(fees: Fees, base_fee_wei: int, config: ChainConfig) -> Fees | None:
+def bumped_fees(fees: Fees, base_fee_wei: int, config: ChainConfig) -> Fees | None:
     """Return the fees of a replacement; None if they would exceed the configured limit.
 
     The result is at least the fees of a new transaction. Both values rise by 25% or

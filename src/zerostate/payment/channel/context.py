@@ -28,7 +28,7 @@ from zerostate.payment.chain.account import Account
 from zerostate.payment.chain.model import NEWEST
 from zerostate.payment.channel.ledger import Ledger
 from zerostate.payment.config import PaymentConfig
-from zerostate.payment.lifecycle import Life, LifeChange, Settle
+from zerostate.payment.lifecycle import Lifecycle, LifecycleChange, Settle
 from zerostate.payment.model import Counterparty
 from zerostate.payment.state import ChannelState, apply
 from zerostate.payment.store.rows import Role
@@ -85,7 +85,7 @@ class Party:
 
 
 @dataclass(frozen=True, slots=True)
-class Parts:
+class ChannelContext:
     """Dependencies of channel operations: party, ledger, transport, clock and chain."""
 
     party: Party
@@ -147,13 +147,13 @@ class Parts:
         )
 
     @asynccontextmanager
-    async def held(
+    async def lock_channel(
         self,
         channel_id: ChannelId,
         *,
         peer_id: PeerId | None = None,
         urgent: bool = False,
-    ) -> AsyncIterator["Held"]:
+    ) -> AsyncIterator["FundedChannel"]:
         """Lock and load a funded channel, in either role.
 
         Args:
@@ -165,17 +165,17 @@ class Parts:
             PaymentError: The channel is unfunded.
         """
         async with self.ledger.locks.hold(channel_id, urgent=urgent):
-            yield await self.look(channel_id, peer_id=peer_id)
+            yield await self.load_channel(channel_id, peer_id=peer_id)
 
-    async def look(
+    async def load_channel(
         self, channel_id: ChannelId, *, peer_id: PeerId | None = None
-    ) -> "Held":
+    ) -> "FundedChannel":
         """Load a snapshot of a funded channel without locking it."""
         row = await self.ledger.stored(channel_id)
         state = await self.ledger.load(channel_id, row.role, peer_id=peer_id)
         if state.life is None:
             raise PaymentError(f"{channel_id} is an unfunded channel")
-        return Held(self, row.role, row.peer_id, state)
+        return FundedChannel(self, row.role, row.peer_id, state)
 
     async def contract_state(
         self, channel_id: ChannelId, *, confirmed: bool = False
@@ -200,7 +200,7 @@ class Parts:
                 await trio.sleep(self.poll_s)
         raise NotConfirmedError(f"{channel_id} is not confirmed on the chain yet")
 
-    async def sent(
+    async def transact(
         self,
         channel_id: ChannelId,
         sending: Awaitable[TxReceipt],
@@ -225,10 +225,10 @@ class Parts:
 
 
 @dataclass(slots=True)
-class Held:
+class FundedChannel:
     """A loaded funded channel. Modify it only while holding its lock."""
 
-    parts: Parts
+    ctx: ChannelContext
     role: Role
     peer_id: PeerId
     """The counterparty."""
@@ -240,28 +240,28 @@ class Held:
         return self.state.channel_id
 
     @property
-    def life(self) -> Life:
+    def life(self) -> Lifecycle:
         """The channel's on-chain lifecycle."""
         if self.state.life is None:
             raise TypeError("funded channel has no lifecycle")
         return self.state.life
 
-    async def apply(self, *changes: LifeChange) -> None:
+    async def apply(self, *changes: LifecycleChange) -> None:
         """Apply `changes` and persist the result."""
         state = reduce(apply, changes, self.state)
         if state != self.state:
-            await self.parts.ledger.keep(state, self.role)
+            await self.ctx.ledger.save_channel(state, self.role)
             self.state = state
 
     async def settle(self, change: Settle) -> None:
         """Persist the channel's settlement."""
         state = apply(self.state, change)
-        await self.parts.ledger.settle(state, self.role, change.nonce)
+        await self.ctx.ledger.settle(state, self.role, change.nonce)
         self.state = state
 
     async def reload(self) -> None:
         """Reload the state after another operation has changed it."""
-        self.state = (await self.parts.look(self.channel_id)).state
+        self.state = (await self.ctx.load_channel(self.channel_id)).state
 
     def require(self, role: Role) -> None:
         """Raise `ChannelNotFoundError` unless this peer has `role`."""

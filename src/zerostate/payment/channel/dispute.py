@@ -15,10 +15,10 @@ from zerostate.evidence.channel import decode_state
 from zerostate.ids import ChannelId
 from zerostate.payment.chain import ChannelStatus, TxReceipt
 from zerostate.payment.channel.closure import newest_state
-from zerostate.payment.channel.context import Held, Parts
+from zerostate.payment.channel.context import ChannelContext, FundedChannel
 from zerostate.payment.channel.ledger import Ledger
 from zerostate.payment.channel.sync import compare
-from zerostate.payment.lifecycle import Dispute, Life, Phase
+from zerostate.payment.lifecycle import Dispute, Lifecycle, Phase
 from zerostate.payment.state import ChannelState
 from zerostate.payment.store.rows import ChannelRow
 from zerostate.payment.watchtower.client import SubmissionCounts, WatchtowerClient
@@ -30,57 +30,59 @@ _log: Final = logging.getLogger(__name__)
 class Disputer:
     """Handler of unilateral closes: stops signing and submits the latest state."""
 
-    def __init__(self, parts: Parts) -> None:
-        self._parts: Final = parts
+    def __init__(self, ctx: ChannelContext) -> None:
+        self._ctx: Final = ctx
 
     async def dispute(self, channel_id: ChannelId) -> TxReceipt | None:
         """See `ChannelManager.dispute`."""
-        parts = self._parts
-        async with parts.held(channel_id, urgent=True) as held:
-            on_chain = await parts.contract_state(channel_id)
+        ctx = self._ctx
+        async with ctx.lock_channel(channel_id, urgent=True) as channel:
+            on_chain = await ctx.contract_state(channel_id)
             if on_chain.status not in {ChannelStatus.CLOSING, ChannelStatus.SETTLED}:
                 return None
-            await held.apply(Dispute(on_chain.deadline_s))
+            await channel.apply(Dispute(on_chain.deadline_s))
             if on_chain.status is ChannelStatus.CLOSING:
-                await self._sync_in_flight(held)
-            state = newest_state(held.state, on_chain.nonce)
+                await self._sync_in_flight(channel)
+            state = newest_state(channel.state, on_chain.nonce)
         if on_chain.status is ChannelStatus.SETTLED:
             return None
         # The channel lock is released: signing has stopped, and confirmation is slow.
         if state.nonce <= on_chain.nonce:
             return None
-        async with parts.ledger.locks.hold(f"dispute {channel_id}"):
-            on_chain = await parts.contract_state(channel_id)
+        async with ctx.ledger.locks.hold(f"dispute {channel_id}"):
+            on_chain = await ctx.contract_state(channel_id)
             if (
                 on_chain.status is not ChannelStatus.CLOSING
                 or on_chain.nonce >= state.nonce
             ):
                 return None
-            with parts.party.tracer.trace_dispute(
+            with ctx.party.tracer.trace_dispute(
                 channel_id, closing_nonce=on_chain.nonce, nonce=state.nonce
             ):
-                return await parts.sent(
+                return await ctx.transact(
                     channel_id,
-                    parts.account.challenge(channel_id, state),
+                    ctx.account.challenge(channel_id, state),
                     lambda now: now.nonce >= state.nonce,
                 )
 
-    async def _sync_in_flight(self, held: Held) -> None:
+    async def _sync_in_flight(self, channel: FundedChannel) -> None:
         """As the payer, check whether the payee countersigned the in-flight update.
 
         If its response was lost, only the payee could challenge a close that uses the
         previous state, including its own close from an old backup.
         """
-        if held.state.proposed is None:
+        if channel.state.proposed is None:
             return
         try:
-            await compare(self._parts, held.state)
+            await compare(self._ctx, channel.state)
         except (EvidenceError, P2PError, PaymentError, WireError) as exc:
             _log.info(
-                "%s: in-flight update was not countersigned: %s", held.channel_id, exc
+                "%s: in-flight update was not countersigned: %s",
+                channel.channel_id,
+                exc,
             )
         else:
-            await held.reload()
+            await channel.reload()
 
 
 @final
@@ -116,7 +118,7 @@ class WatchtowerFeed:
         if state.agreed is not None and row.proposed is None:
             self._submit(row, state.life, state.agreed.update.nonce)
 
-    def _submit(self, row: ChannelRow, life: Life | None, nonce: int) -> None:
+    def _submit(self, row: ChannelRow, life: Lifecycle | None, nonce: int) -> None:
         if row.agreed is None or life is None or life.phase is Phase.SETTLED:
             return
         # A withdrawal invalidates all states up to its nonce.

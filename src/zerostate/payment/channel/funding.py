@@ -25,20 +25,20 @@ from zerostate.ids import ChannelId, PeerId
 from zerostate.payment import wire
 from zerostate.payment.chain import ChannelStatus, OnChainChannel
 from zerostate.payment.chain.follower import Follower
-from zerostate.payment.channel.context import Held, Parts
+from zerostate.payment.channel.context import ChannelContext, FundedChannel
 from zerostate.payment.channel.signatures import counter_signed, proposed
 from zerostate.payment.config import MAX_TTL_S, MIN_TTL_S
 from zerostate.payment.contract import peer_hash
-from zerostate.payment.lifecycle import Fund, Life, Phase
+from zerostate.payment.lifecycle import Fund, Lifecycle, Phase
 from zerostate.payment.queues import PaymentQueue
 from zerostate.payment.state import BindPayee, ChannelState, apply, new_channel
 from zerostate.payment.store.rows import PaymentStatus, Role
 from zerostate.units import NS_PER_S, Minor
 
-MIN_LEFT_S: Final = MIN_TTL_S // 2
+MIN_REMAINING_TTL_S: Final = MIN_TTL_S // 2
 """Minimum remaining lifetime of a proposed channel, allowing for latency and clock skew."""
 
-WINDOW_PARTS: Final = 4
+WINDOW_DIVISOR: Final = 4
 """Payments are accepted for 1/N of the challenge window after the last chain update.
 
 The rest of the window is reserved for challenging a close.
@@ -56,39 +56,44 @@ class Funder:
     """
 
     def __init__(
-        self, parts: Parts, follower: Follower, on_funded: Callable[[PeerId], None]
+        self,
+        ctx: ChannelContext,
+        follower: Follower,
+        on_funded: Callable[[PeerId], None],
     ) -> None:
-        self._parts = parts
+        self._ctx = ctx
         self._follower = follower
         self._on_funded = on_funded
 
-    def new_life(self, deposit_payee: Minor, ttl_s: int | None) -> Life | None:
-        """Return the initial `Life` of an outgoing channel proposal.
+    def new_lifecycle(
+        self, deposit_payee: Minor, ttl_s: int | None
+    ) -> Lifecycle | None:
+        """Return the initial `Lifecycle` of an outgoing channel proposal.
 
         Raises:
             PaymentError: `deposit_payee` or `ttl_s` is set, but no chain is configured.
         """
-        config = self._parts.party.config
-        if not self._parts.has_chain:
+        config = self._ctx.party.config
+        if not self._ctx.has_chain:
             if deposit_payee or ttl_s is not None:
                 raise PaymentError("deposit_payee and ttl_s need a chain")
             return None
-        return Life(
+        return Lifecycle(
             phase=Phase.OPENING,
             window_s=config.window_s,
-            expires_unix_s=self._parts.now_unix_s()
+            expires_unix_s=self._ctx.now_unix_s()
             + (config.ttl_s if ttl_s is None else ttl_s),
             deposit_payee=deposit_payee,
         )
 
-    def accepted_life(self, opening: wire.Opening) -> Life | None:
-        """Validate an incoming channel proposal and return its initial `Life`.
+    def accept_terms(self, opening: wire.Opening) -> Lifecycle | None:
+        """Validate an incoming channel proposal and return its initial `Lifecycle`.
 
         Raises:
             PaymentError: The terms are unacceptable; the message gives the limits.
         """
-        config = self._parts.party.config
-        if not self._parts.has_chain:
+        config = self._ctx.party.config
+        if not self._ctx.has_chain:
             if opening.window_s:
                 raise PaymentError(
                     "payee has no chain configured and only accepts unfunded channels"
@@ -99,24 +104,24 @@ class Funder:
                 f"challenge window must be between {config.window_s} and "
                 f"{config.max_window_s} s, got {opening.window_s} s"
             )
-        ttl_s = opening.expires_unix_s - self._parts.now_unix_s()
-        if not MIN_LEFT_S <= ttl_s <= MAX_TTL_S:
+        ttl_s = opening.expires_unix_s - self._ctx.now_unix_s()
+        if not MIN_REMAINING_TTL_S <= ttl_s <= MAX_TTL_S:
             raise PaymentError(
-                f"channel lifetime must be between {MIN_LEFT_S} and {MAX_TTL_S} s, got {ttl_s} s"
+                f"channel lifetime must be between {MIN_REMAINING_TTL_S} and {MAX_TTL_S} s, got {ttl_s} s"
             )
         if opening.deposit_payee > config.max_own_deposit:
             raise PaymentError(
                 f"payee deposit must be at most {config.max_own_deposit}, "
                 f"got {opening.deposit_payee}"
             )
-        return Life(
+        return Lifecycle(
             phase=Phase.OPENING,
             window_s=opening.window_s,
             expires_unix_s=opening.expires_unix_s,
             deposit_payee=opening.deposit_payee,
         )
 
-    async def fund(self, held: Held) -> None:
+    async def fund(self, channel: FundedChannel) -> None:
         """Deposit as the payer, wait for the payee's acknowledgement, and open the channel.
 
         Resumes an interrupted call. The caller must hold the channel lock.
@@ -125,47 +130,47 @@ class Funder:
             ChainError: The transaction failed or was rejected; retry to resume.
             P2PError: The payee did not respond; retry to resume.
         """
-        if held.life.phase is not Phase.OPENING:
+        if channel.life.phase is not Phase.OPENING:
             return
-        await self._follower.start(self._parts.chain)
-        await self._ensure_deposit(held.state, held.life)
-        await self._notify_payee(held)
-        await held.apply(Fund())
+        await self._follower.start(self._ctx.chain)
+        await self._ensure_deposit(channel.state, channel.life)
+        await self._notify_payee(channel)
+        await channel.apply(Fund())
 
     async def on_channel_funded(self, author: PeerId, body: bytes) -> bytes:
         """See `ChannelManager.on_channel_funded`."""
         channel_id = wire.decode_channel_funded(body)
-        async with self._parts.held(channel_id, peer_id=author) as held:
-            held.require(Role.PAYEE)
-            if held.life.phase is Phase.OPENING:
-                await self._follower.start(self._parts.chain)
-                await self.check_funded(held)
-                await held.apply(Fund())
+        async with self._ctx.lock_channel(channel_id, peer_id=author) as channel:
+            channel.require(Role.PAYEE)
+            if channel.life.phase is Phase.OPENING:
+                await self._follower.start(self._ctx.chain)
+                await self.check_funded(channel)
+                await channel.apply(Fund())
                 self._on_funded(author)
         return wire.encode_funded_seen(channel_id)
 
-    async def check_funded(self, held: Held) -> None:
+    async def check_funded(self, channel: FundedChannel) -> None:
         """Verify the confirmed on-chain channel against the agreed terms.
 
         Raises:
             ChannelNotFundedError: The deposit is missing or unconfirmed.
             PaymentError: The terms differ, or the channel is closing.
         """
-        newest = await self._parts.contract_state(held.channel_id)
-        confirmed = await self._parts.contract_state(held.channel_id, confirmed=True)
+        newest = await self._ctx.contract_state(channel.channel_id)
+        confirmed = await self._ctx.contract_state(channel.channel_id, confirmed=True)
         if ChannelStatus.UNKNOWN in {newest.status, confirmed.status}:
             raise ChannelNotFundedError(
-                f"{held.channel_id} is not confirmed on the chain yet"
+                f"{channel.channel_id} is not confirmed on the chain yet"
             )
         if newest.status is not ChannelStatus.OPEN:
-            raise PaymentError(f"{held.channel_id} is already being closed")
-        mismatches = _differences(held.state, held.life, confirmed)
+            raise PaymentError(f"{channel.channel_id} is already being closed")
+        mismatches = _differences(channel.state, channel.life, confirmed)
         if mismatches:
             raise PaymentError(
-                f"{held.channel_id} on the chain has a different {mismatches}"
+                f"{channel.channel_id} on the chain has a different {mismatches}"
             )
 
-    async def check_seen(self, channel_id: ChannelId, life: Life) -> None:
+    async def check_not_closing(self, channel_id: ChannelId, life: Lifecycle) -> None:
         """Check that no unilateral close has gone undetected.
 
         Payments accepted after an undetected close are lost, so query the contract
@@ -176,41 +181,44 @@ class Funder:
             ChannelFrozenError: The channel is closing.
             ChainError: The RPC node does not respond.
         """
-        looked_ns, now_ns = self._follower.looked_ns, self._parts.clock.monotonic_ns()
-        unseen_ns = life.window_s * NS_PER_S // WINDOW_PARTS
-        if looked_ns is not None and now_ns - looked_ns < unseen_ns:
+        caught_up_ns, now_ns = (
+            self._follower.caught_up_ns,
+            self._ctx.clock.monotonic_ns(),
+        )
+        unseen_ns = life.window_s * NS_PER_S // WINDOW_DIVISOR
+        if caught_up_ns is not None and now_ns - caught_up_ns < unseen_ns:
             return
-        on_chain = await self._parts.contract_state(channel_id)
+        on_chain = await self._ctx.contract_state(channel_id)
         if on_chain.status is ChannelStatus.UNKNOWN:
             raise ChannelNotFundedError(f"{channel_id} is no longer on the chain")
         if on_chain.status is not ChannelStatus.OPEN:
             raise ChannelFrozenError(f"{channel_id} is being closed on the chain")
 
-    async def deposit_own(self, held: Held) -> None:
+    async def deposit_own(self, channel: FundedChannel) -> None:
         """Make the payee's agreed deposit if it is still outstanding.
 
         Raises:
             ChainError: The transaction failed or was rejected.
         """
-        agreed = held.life.deposit_payee
-        on_chain = await self._parts.contract_state(held.channel_id)
+        agreed = channel.life.deposit_payee
+        on_chain = await self._ctx.contract_state(channel.channel_id)
         if (
             on_chain.status is not ChannelStatus.OPEN
             or on_chain.deposit_payee >= agreed
         ):
             return
         amount = Minor(agreed - on_chain.deposit_payee)
-        await self._parts.account.deposit(held.channel_id, amount, total=agreed)
+        await self._ctx.account.deposit(channel.channel_id, amount, total=agreed)
 
-    async def _ensure_deposit(self, state: ChannelState, life: Life) -> None:
+    async def _ensure_deposit(self, state: ChannelState, life: Lifecycle) -> None:
         terms = state.terms
         if terms.payee_address is None:
             raise PaymentError(
                 f"{state.channel_id} has not been accepted by the payee yet"
             )
-        on_chain = await self._parts.contract_state(state.channel_id)
+        on_chain = await self._ctx.contract_state(state.channel_id)
         if on_chain.status is ChannelStatus.UNKNOWN:
-            opening = self._parts.account.open_channel(
+            opening = self._ctx.account.open_channel(
                 state.channel_id,
                 payee=terms.payee_address,
                 payee_peer_hash=peer_hash(terms.payee),
@@ -218,17 +226,17 @@ class Funder:
                 salt=terms.salt,
                 window_s=life.window_s,
             )
-            await self._parts.sent(state.channel_id, opening, _exists)
-        await self._parts.wait_confirmed(state.channel_id, _exists)
+            await self._ctx.transact(state.channel_id, opening, _exists)
+        await self._ctx.wait_confirmed(state.channel_id, _exists)
 
-    async def _notify_payee(self, held: Held) -> None:
-        body = wire.encode_channel_funded(held.channel_id)
+    async def _notify_payee(self, channel: FundedChannel) -> None:
+        body = wire.encode_channel_funded(channel.channel_id)
         last: RemoteError | None = None
-        with trio.move_on_after(self._parts.confirm_timeout_s):
+        with trio.move_on_after(self._ctx.confirm_timeout_s):
             while True:
                 try:
-                    reply = await self._parts.request(
-                        held.peer_id, wire.CHANNEL_FUNDED, body
+                    reply = await self._ctx.request(
+                        channel.peer_id, wire.CHANNEL_FUNDED, body
                     )
                 except RemoteError as exc:
                     # The payee's node may be a block or two behind ours.
@@ -238,9 +246,9 @@ class Funder:
                 else:
                     wire.decode_funded_seen(reply)
                     return
-                await trio.sleep(self._parts.poll_s)
+                await trio.sleep(self._ctx.poll_s)
         raise ChannelNotFundedError(
-            f"{held.peer_id} does not see {held.channel_id} on the chain: {last}"
+            f"{channel.peer_id} does not see {channel.channel_id} on the chain: {last}"
         )
 
 
@@ -248,11 +256,13 @@ class Funder:
 class Opener:
     """Payer side of channel opening."""
 
-    def __init__(self, parts: Parts, funder: Funder, queue: PaymentQueue) -> None:
+    def __init__(
+        self, ctx: ChannelContext, funder: Funder, queue: PaymentQueue
+    ) -> None:
         self._queue: Final = queue
-        self._parts: Final = parts
-        self._party: Final = parts.party
-        self._ledger: Final = parts.ledger
+        self._ctx: Final = ctx
+        self._party: Final = ctx.party
+        self._ledger: Final = ctx.ledger
         self._funder: Final = funder
 
     async def open_channel(
@@ -275,14 +285,14 @@ class Opener:
                 return state.channel_id
             if state is None:
                 await self._check_capacity(peer_id)
-                life = self._funder.new_life(deposit_payee, ttl_s)
+                life = self._funder.new_lifecycle(deposit_payee, ttl_s)
                 state = new_channel(self._new_terms(peer_id, deposit), life)
             with self._party.tracer.trace_open_channel(peer_id, state.channel_id):
                 if not state.is_open:
                     await self._agree(state)
                 if state.life is not None:
-                    async with self._parts.held(state.channel_id) as held:
-                        await self._funder.fund(held)
+                    async with self._ctx.lock_channel(state.channel_id) as channel:
+                        await self._funder.fund(channel)
         return state.channel_id
 
     async def require_means(
@@ -293,9 +303,9 @@ class Opener:
         if await self._usable_channel(peer_id, needed) is not None:
             return
         await self._check_capacity(peer_id)
-        if not self._parts.has_chain:
+        if not self._ctx.has_chain:
             return
-        chain = self._parts.chain
+        chain = self._ctx.chain
         balance = await chain.balance(self._party.key.address)
         if balance < deposit:
             raise InsufficientBalanceError(
@@ -322,10 +332,10 @@ class Opener:
         if state.unsynced or state.terms.contract != config.contract:
             return False
         if life is None:
-            return not self._parts.has_chain
+            return not self._ctx.has_chain
         return (
-            life.phase is Phase.OPENING or life.takes_payments
-        ) and self._parts.now_unix_s() < life.expires_unix_s
+            life.phase is Phase.OPENING or life.accepts_payments
+        ) and self._ctx.now_unix_s() < life.expires_unix_s
 
     async def _spendable(self, state: ChannelState) -> Minor:
         in_flight = state.proposed is not None
@@ -364,9 +374,7 @@ class Opener:
         proposal = await self._ledger.save(state, Role.PAYER)
         body = wire.encode_channel_open(_opening(proposal, state.life))
         try:
-            reply = await self._parts.request(
-                state.terms.payee, wire.CHANNEL_OPEN, body
-            )
+            reply = await self._ctx.request(state.terms.payee, wire.CHANNEL_OPEN, body)
         except RemoteError:
             # State 0 pays nothing, so it is safe to discard after a rejection.
             await self._ledger.forget_opening(state.channel_id)
@@ -384,7 +392,7 @@ def _exists(channel: OnChainChannel) -> bool:
     return channel.status is not ChannelStatus.UNKNOWN
 
 
-def _differences(state: ChannelState, life: Life, on_chain: OnChainChannel) -> str:
+def _differences(state: ChannelState, life: Lifecycle, on_chain: OnChainChannel) -> str:
     terms = state.terms
     same = {
         "payer": on_chain.payer == terms.payer_address,
@@ -400,7 +408,7 @@ def _is_ready(state: ChannelState) -> bool:
     return state.is_open and (state.life is None or state.life.phase is Phase.OPEN)
 
 
-def _opening(proposal: bytes, life: Life | None) -> wire.Opening:
+def _opening(proposal: bytes, life: Lifecycle | None) -> wire.Opening:
     if life is None:
         return wire.Opening(proposal)
     return wire.Opening(

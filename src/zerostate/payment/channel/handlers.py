@@ -6,7 +6,7 @@ from typing import Final
 from zerostate.ids import PeerId
 from zerostate.payment.chain.follower import Follower
 from zerostate.payment.channel.closure import Closer
-from zerostate.payment.channel.context import Parts
+from zerostate.payment.channel.context import ChannelContext
 from zerostate.payment.channel.dispute import Disputer
 from zerostate.payment.channel.funding import Funder
 from zerostate.payment.channel.maintenance import Operations
@@ -35,23 +35,21 @@ class ChannelHandlers:
             is a chain. Set by the node. Must not raise.
     """
 
-    def __init__(self, parts: Parts) -> None:
-        follower = Follower(
-            StoredPosition(parts.ledger.store), parts.clock.monotonic_ns
-        )
-        funder, settler = Funder(parts, follower, self._funded), Settler(parts)
-        self._parts: Final = parts
-        self._payer: Final = Payer(parts)
+    def __init__(self, ctx: ChannelContext) -> None:
+        follower = Follower(StoredPosition(ctx.ledger.store), ctx.clock.monotonic_ns)
+        funder, settler = Funder(ctx, follower, self._funded), Settler(ctx)
+        self._ctx: Final = ctx
+        self._payer: Final = Payer(ctx)
         self._operations: Final = Operations(
             funder=funder,
-            closer=Closer(parts, self._payer, settler),
-            withdrawer=Withdrawer(parts, self._payer, settler),
-            disputer=Disputer(parts),
+            closer=Closer(ctx, self._payer, settler),
+            withdrawer=Withdrawer(ctx, self._payer, settler),
+            disputer=Disputer(ctx),
             settler=settler,
         )
-        self._watcher: Final = Watcher(parts, follower, self._operations)
-        self._payee: Final = Payee(parts, funder, self._watcher.withdraw_soon)
-        self._synchroniser: Final = Synchroniser(parts, self._payer.finish_in_flight)
+        self._watcher: Final = Watcher(ctx, follower, self._operations)
+        self._payee: Final = Payee(ctx, funder, self._watcher.schedule_withdrawal)
+        self._synchroniser: Final = Synchroniser(ctx, self._payer.finish_in_flight)
         self.opened: OnOpened = _ignore
 
     @property
@@ -92,7 +90,7 @@ class ChannelHandlers:
                 unacceptable, or the channel limit is reached.
         """
         response = await self._payee.on_channel_open(author, body)
-        if not self._parts.has_chain:
+        if not self._ctx.has_chain:
             self.opened(author)
         return response
 

@@ -145,7 +145,7 @@ class Ledger:
         await self._write(state, row, payments)
         return newest
 
-    async def keep(self, state: ChannelState, role: Role) -> None:
+    async def save_channel(self, state: ChannelState, role: Role) -> None:
         """Persist a change to `state` that affects no payments."""
         await self._write(state, self._row(state, role), ())
 
@@ -166,7 +166,7 @@ class Ledger:
                 )
         await self._write_compared(state, row, payments)
 
-    async def keep_compared(self, state: ChannelState, role: Role) -> None:
+    async def mark_synced(self, state: ChannelState, role: Role) -> None:
         """Record that a sync confirmed our state as the latest."""
         await self._write_compared(state, self._row(state, role), ())
 
@@ -178,7 +178,7 @@ class Ledger:
         self._cache_put(state, row)
         self.on_saved(state, row)
 
-    async def refuse(
+    async def mark_rejected(
         self,
         state: ChannelState,
         *,
@@ -215,8 +215,8 @@ class Ledger:
         # The caller may not hold the lock, so do not cache a row that raced with a
         # write.
         if writes != self._writes:
-            return _Cached(restored(row), row)
-        return self._cache_put(restored(row), row)
+            return _Cached(load_row(row), row)
+        return self._cache_put(load_row(row), row)
 
     async def _write(
         self, state: ChannelState, row: ChannelRow, payments: Sequence[PaymentRow]
@@ -287,7 +287,7 @@ def _ignore(_state: ChannelState, _row: ChannelRow) -> None:
     pass
 
 
-def restored(row: ChannelRow) -> ChannelState:
+def load_row(row: ChannelRow) -> ChannelState:
     """Decode and verify a stored channel, or raise `StoreCorruptError`."""
     try:
         terms = open_terms(row.terms)

@@ -30,9 +30,9 @@ from zerostate.evidence.channel_update import OPENING, ChannelUpdate, TaskPaymen
 from zerostate.evidence.ethereum import recover
 from zerostate.ids import ChannelId, PeerId, TaskId
 from zerostate.payment import wire
-from zerostate.payment.channel.context import Parts
+from zerostate.payment.channel.context import ChannelContext
 from zerostate.payment.channel.funding import Funder
-from zerostate.payment.channel.ledger import TraceContexts, agreed_bytes, restored
+from zerostate.payment.channel.ledger import TraceContexts, agreed_bytes, load_row
 from zerostate.payment.model import Expects, ExpectsStream
 from zerostate.payment.state import (
     ChannelState,
@@ -67,16 +67,16 @@ class Payee:
     expects_stream: ExpectsStream
 
     def __init__(
-        self, parts: Parts, funder: Funder, on_high_exposure: OnHighExposure
+        self, ctx: ChannelContext, funder: Funder, on_high_exposure: OnHighExposure
     ) -> None:
         self.expects = _expect_nothing
         self.expects_stream = _expect_nothing
         self.on_high_exposure = on_high_exposure
         """Called when a channel's exposure exceeds half of ``max_exposure``."""
 
-        self._parts: Final = parts
-        self._party: Final = parts.party
-        self._ledger: Final = parts.ledger
+        self._ctx: Final = ctx
+        self._party: Final = ctx.party
+        self._ledger: Final = ctx.ledger
         self._funder: Final = funder
 
     async def on_channel_open(self, author: PeerId, body: bytes) -> bytes:
@@ -93,8 +93,8 @@ class Payee:
         async with self._ledger.locks.hold(f"from {author}"):
             row = await self._ledger.store.channel(terms.channel_id)
             if row is not None:
-                return _replay_opened(restored(row))
-            life = self._funder.accepted_life(opening)
+                return _replay_opened(load_row(row))
+            life = self._funder.accept_terms(opening)
             await self._check_capacity(author)
             signature = recover(state_digest(terms, OPENING), proposal.payer_signature)
             state = new_channel(terms, life)
@@ -182,8 +182,8 @@ class Payee:
             raise PriceError(f"{first.task_id} is still running; pay for it separately")
         paid = previous.amount if previous else Minor(0)
         self._check_limits(state, update, Minor(update.total - paid))
-        if state.life is not None and state.life.takes_payments:
-            await self._funder.check_seen(state.channel_id, state.life)
+        if state.life is not None and state.life.accepts_payments:
+            await self._funder.check_not_closing(state.channel_id, state.life)
         signed = await self._accept(
             state, proposal, contexts, paid=paid, interim=interim
         )
@@ -282,7 +282,7 @@ class Payee:
             )
         if (
             life is not None
-            and self._parts.now_unix_s() > life.expires_unix_s + EXPIRY_GRACE_S
+            and self._ctx.now_unix_s() > life.expires_unix_s + EXPIRY_GRACE_S
         ):
             raise ChannelFrozenError(f"{state.channel_id} has expired")
 

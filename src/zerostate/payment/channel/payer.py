@@ -19,7 +19,7 @@ from zerostate.evidence.channel import decode_state
 from zerostate.evidence.channel_update import OPENING, ChannelUpdate, TaskPayment
 from zerostate.ids import ChannelId, TaskId
 from zerostate.payment import wire
-from zerostate.payment.channel.context import Parts
+from zerostate.payment.channel.context import ChannelContext
 from zerostate.payment.channel.ledger import TraceContexts
 from zerostate.payment.channel.signatures import counter_signed, proposed
 from zerostate.payment.channel.sync import compare, is_signing
@@ -42,10 +42,10 @@ class Payer:
     bytes are resent until the payee countersigns.
     """
 
-    def __init__(self, parts: Parts) -> None:
-        self._parts: Final = parts
-        self._party: Final = parts.party
-        self._ledger: Final = parts.ledger
+    def __init__(self, ctx: ChannelContext) -> None:
+        self._ctx: Final = ctx
+        self._party: Final = ctx.party
+        self._ledger: Final = ctx.ledger
         self.queue: Final = PaymentQueue()
 
     async def pay(
@@ -67,9 +67,9 @@ class Payer:
         async with locks.hold(task_id):
             # Check the queue before the store, because another call may be batching and
             # saving this payment right now.
-            taken_on = self.queue.taken_on(task_id)
+            batched_on = self.queue.batched_on(task_id)
             previous = await self._ledger.store.payment(task_id)
-            previous_channel = previous.channel_id if previous else taken_on
+            previous_channel = previous.channel_id if previous else batched_on
             channel_id = previous_channel or channel_id
             if previous_channel is None and not interim and due.amount > 0:
                 return await self._pay_batched(channel_id, due)
@@ -161,14 +161,14 @@ class Payer:
         proposed, life = state.proposed, state.life
         if proposed is None or life is None or proposed.update.nonce > life.base_nonce:
             return state
-        on_chain = await self._parts.contract_state(state.channel_id, confirmed=True)
+        on_chain = await self._ctx.contract_state(state.channel_id, confirmed=True)
         if on_chain.nonce < proposed.update.nonce:
             raise NotConfirmedError(
                 f"{state.channel_id} accepts no payments until its withdrawal is "
                 "confirmed; retry later"
             )
         state = apply(state, Supersede(on_chain.nonce))
-        await self._ledger.keep(state, Role.PAYER)
+        await self._ledger.save_channel(state, Role.PAYER)
         return state
 
     async def _resolve_if_closing(self, state: ChannelState) -> ChannelState:
@@ -179,7 +179,7 @@ class Payer:
         """
         if state.proposed is None or is_signing(state):
             return state
-        state, _ = await compare(self._parts, state)
+        state, _ = await compare(self._ctx, state)
         if state.proposed is not None:
             raise ChannelFrozenError(
                 f"{state.channel_id} is closing with a payment in flight; if it settles "
@@ -195,7 +195,7 @@ class Payer:
             if is_signing(state):
                 await self._resend_in_flight(state, state.proposed.update)
             else:
-                await compare(self._parts, state)
+                await compare(self._ctx, state)
         except (EvidenceError, P2PError, PaymentError, WireError) as exc:
             _log.info(
                 "%s: in-flight update was not countersigned: %s", state.channel_id, exc
@@ -352,16 +352,16 @@ class Payer:
         try:
             # Send the message in the first task's trace, whichever task triggered it.
             with self._party.tracer.told_within(TraceCarrier(*traceparents[:1])):
-                return await self._parts.request(
+                return await self._ctx.request(
                     state.terms.payee, wire.PAYMENT_UPDATE, body
                 )
         except RemoteError:
-            await self._ledger.refuse(state, interim=interim, paid=paid)
+            await self._ledger.mark_rejected(state, interim=interim, paid=paid)
             raise
 
     def _check_expiry(self, state: ChannelState) -> None:
         life = state.life
-        if life is not None and self._parts.now_unix_s() >= life.expires_unix_s:
+        if life is not None and self._ctx.now_unix_s() >= life.expires_unix_s:
             raise ChannelFrozenError(
                 f"{state.channel_id} has expired; open another channel"
             )

@@ -30,7 +30,7 @@ from zerostate.payment.chain import (
 )
 from zerostate.payment.chain.confirmation import WATCHED_BLOCKS
 from zerostate.payment.chain.follower import find_event
-from zerostate.payment.channel.context import Parts
+from zerostate.payment.channel.context import ChannelContext
 from zerostate.payment.lifecycle import Phase, Settle, SignedFinal
 from zerostate.payment.model import Settlement
 from zerostate.payment.store.rows import any_live
@@ -56,11 +56,13 @@ class _Outcome:
 class Settler:
     """Channel settlement. Every method is safe to retry after a crash."""
 
-    def __init__(self, parts: Parts) -> None:
-        self._parts = parts
+    def __init__(self, ctx: ChannelContext) -> None:
+        self._ctx = ctx
         self._has_claimed_all = False
 
-    async def by_final(self, channel_id: ChannelId, signed: SignedFinal) -> Settlement:
+    async def settle_cooperatively(
+        self, channel_id: ChannelId, signed: SignedFinal
+    ) -> Settlement:
         """Settle immediately with a co-signed final state.
 
         Raises:
@@ -68,7 +70,7 @@ class Settler:
         """
 
         async def close() -> TxReceipt:
-            return await self._parts.account.close(
+            return await self._ctx.account.close(
                 channel_id,
                 signed.final,
                 payer_signature=signed.payer_signature,
@@ -77,7 +79,7 @@ class Settler:
 
         return await self._settle(channel_id, close, cooperative=True)
 
-    async def after_window(
+    async def settle_after_window(
         self, channel_id: ChannelId, *, wait: bool = False
     ) -> Settlement:
         """Settle a unilateral close once its challenge window has ended.
@@ -90,18 +92,18 @@ class Settler:
         await self._await_deadline(channel_id, wait=wait)
 
         async def settle() -> TxReceipt:
-            return await self._parts.account.settle(channel_id)
+            return await self._ctx.account.settle(channel_id)
 
         return await self._settle(channel_id, settle, cooperative=False)
 
     async def _await_deadline(self, channel_id: ChannelId, *, wait: bool) -> None:
         while True:
-            on_chain = await self._parts.contract_state(channel_id)
+            on_chain = await self._ctx.contract_state(channel_id)
             if on_chain.status is ChannelStatus.SETTLED:
                 return
             if on_chain.status is not ChannelStatus.CLOSING:
                 raise PaymentError(f"{channel_id} is not being closed; close it first")
-            head = await self._parts.chain.head()
+            head = await self._ctx.chain.head()
             if head.timestamp_s >= on_chain.deadline_s:
                 return
             if not wait:
@@ -109,7 +111,7 @@ class Settler:
                     f"{channel_id} can be challenged for another "
                     f"{on_chain.deadline_s - head.timestamp_s} s; settle it afterwards"
                 )
-            await trio.sleep(self._parts.poll_s)
+            await trio.sleep(self._ctx.poll_s)
 
     async def _settle(
         self,
@@ -118,16 +120,16 @@ class Settler:
         *,
         cooperative: bool,
     ) -> Settlement:
-        parts = self._parts
-        async with parts.ledger.locks.hold(f"settle {channel_id}"):
-            held = await parts.look(channel_id)
-            if held.life.settlement is not None:
-                return decode_settlement(held.life.settlement)
-            paid = await parts.ledger.store.read(
+        ctx = self._ctx
+        async with ctx.ledger.locks.hold(f"settle {channel_id}"):
+            channel = await ctx.load_channel(channel_id)
+            if channel.life.settlement is not None:
+                return decode_settlement(channel.life.settlement)
+            paid = await ctx.ledger.store.read(
                 lambda conn: _paid_tasks(conn, channel_id)
             )
-            tracer = parts.party.tracer
-            with tracer.trace_settlement(channel_id, held.peer_id, paid) as span:
+            tracer = ctx.party.tracer
+            with tracer.trace_settlement(channel_id, channel.peer_id, paid) as span:
                 outcome = await self._ensure_settled(
                     channel_id, send, cooperative=cooperative
                 )
@@ -153,20 +155,20 @@ class Settler:
         *,
         cooperative: bool,
     ) -> _Outcome:
-        on_chain = await self._parts.contract_state(channel_id)
+        on_chain = await self._ctx.contract_state(channel_id)
         if on_chain.status is not ChannelStatus.SETTLED:
-            receipt = await self._parts.sent(channel_id, send(), _is_settled)
-            on_chain = await self._parts.contract_state(channel_id)
+            receipt = await self._ctx.transact(channel_id, send(), _is_settled)
+            on_chain = await self._ctx.contract_state(channel_id)
             if receipt is not None:
                 return _Outcome(receipt, on_chain.nonce, on_chain.net, cooperative)
         return await self._external_outcome(on_chain)
 
     async def _external_outcome(self, on_chain: OnChainChannel) -> _Outcome:
-        await self._parts.wait_confirmed(on_chain.channel_id, _is_settled)
+        await self._ctx.wait_confirmed(on_chain.channel_id, _is_settled)
         event = await self._find_event(
             on_chain.channel_id, lambda fact: isinstance(fact, Settled)
         )
-        fact, chain = event.fact, self._parts.chain
+        fact, chain = event.fact, self._ctx.chain
         receipt = await chain.receipt(event.tx_hash)
         if receipt is None or not isinstance(fact, Settled):
             raise ChainError(
@@ -192,7 +194,7 @@ class Settler:
             is_ours = not isinstance(fact, Claimed) and fact.channel_id == channel_id
             return is_ours and matches(fact)
 
-        return await find_event(self._parts.chain, is_match)
+        return await find_event(self._ctx.chain, is_match)
 
     async def _try_claim(self) -> Minor:
         """Try to claim our funds; a failure does not affect the settlement."""
@@ -203,7 +205,7 @@ class Settler:
             _log.warning("channel settled, but claiming the funds failed: %s", exc)
             return Minor(0)
 
-    async def claim_rest(self) -> None:
+    async def claim_outstanding(self) -> None:
         """Retry claims that failed at settlement time.
 
         Raises:
@@ -211,19 +213,19 @@ class Settler:
         """
         if self._has_claimed_all:
             return
-        if await self._parts.ledger.store.read(_any_unclaimed):
+        if await self._ctx.ledger.store.read(_any_unclaimed):
             await self.claim()
         self._has_claimed_all = True
 
     async def claim_again(self) -> None:
         """Claim again if a reorganisation dropped a claim.
 
-        Claims that failed at settlement time are left to `claim_rest`.
+        Claims that failed at settlement time are left to `claim_outstanding`.
 
         Raises:
             ChainError: The transaction failed or was rejected.
         """
-        if not await self._parts.ledger.store.read(_any_unclaimed):
+        if not await self._ctx.ledger.store.read(_any_unclaimed):
             await self.claim()
 
     async def claim(self) -> Minor:
@@ -232,22 +234,22 @@ class Settler:
         Raises:
             ChainError: The transaction failed or was rejected.
         """
-        parts = self._parts
-        async with parts.ledger.locks.hold(_CLAIM):
-            amount = await parts.chain.claimable(parts.party.key.address)
+        ctx = self._ctx
+        async with ctx.ledger.locks.hold(_CLAIM):
+            amount = await ctx.chain.claimable(ctx.party.key.address)
             if not amount:
                 return Minor(0)
             try:
-                await parts.account.claim()
+                await ctx.account.claim()
             except TransactionRevertedError:
-                if await parts.chain.claimable(parts.party.key.address):
+                if await ctx.chain.claimable(ctx.party.key.address):
                     raise
             return amount
 
     async def _mark_settled(self, paid: tuple[PaidTask, ...]) -> None:
-        now_ns = self._parts.clock.wall_ns()
+        now_ns = self._ctx.clock.wall_ns()
         rows = [(now_ns, task.task_id) for task in paid]
-        await self._parts.ledger.store.write(
+        await self._ctx.ledger.store.write(
             lambda conn: conn.executemany(
                 "UPDATE payments SET settled_unix_ns = ? WHERE task_id = ?", rows
             )
@@ -256,12 +258,12 @@ class Settler:
     async def _save(
         self, channel_id: ChannelId, settlement: Settlement, nonce: int
     ) -> None:
-        async with self._parts.held(channel_id) as held:
-            in_flight = held.state.proposed
+        async with self._ctx.lock_channel(channel_id) as channel:
+            in_flight = channel.state.proposed
             if in_flight is not None and in_flight.update.net > settlement.net:
                 nonce = min(nonce, in_flight.update.nonce - 1)
             stored = json.dumps(asdict(settlement))
-            await held.settle(Settle(nonce, settlement.tx_hash, stored))
+            await channel.settle(Settle(nonce, settlement.tx_hash, stored))
 
 
 def decode_settlement(stored: str) -> Settlement:
@@ -281,8 +283,8 @@ class Rechecker:
     channels makes no RPC requests.
     """
 
-    def __init__(self, parts: Parts, settler: Settler) -> None:
-        self._parts: Final = parts
+    def __init__(self, ctx: ChannelContext, settler: Settler) -> None:
+        self._ctx: Final = ctx
         self._settler: Final = settler
         self._dropped_at = 0
         self._final_settlement: int | None = None
@@ -294,7 +296,7 @@ class Rechecker:
             ChainError: An RPC request or transaction failed.
             StoreError: The channels cannot be read.
         """
-        store = self._parts.ledger.store
+        store = self._ctx.ledger.store
         settled_at = await store.read(_newest_settlement)
         if not await store.read(any_live) and settled_at in {
             None,
@@ -304,7 +306,7 @@ class Rechecker:
         await self._resend_dropped()
         if settled_at is None:
             return
-        head = await self._parts.chain.head()
+        head = await self._ctx.chain.head()
         if head.block.number - max(settled_at, self._dropped_at) >= WATCHED_BLOCKS:
             self._final_settlement = settled_at
         else:
@@ -312,7 +314,7 @@ class Rechecker:
             await self._settler.claim_again()
 
     async def _resend_dropped(self) -> None:
-        chain = self._parts.chain
+        chain = self._ctx.chain
         try:
             dropped = await chain.vanished()
         except ReorganisedError as exc:

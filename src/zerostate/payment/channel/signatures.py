@@ -22,7 +22,7 @@ from zerostate.evidence.channel_update import ChannelUpdate
 from zerostate.evidence.ethereum import EthAddress, recover
 from zerostate.evidence.receipt import Receipt, open_receipt, receipt_sha256
 from zerostate.ids import PeerId
-from zerostate.payment.channel.context import Held, Party
+from zerostate.payment.channel.context import FundedChannel, Party
 from zerostate.payment.contract import close_digest, withdrawal_digest
 from zerostate.payment.lifecycle import Pending, SignedFinal, SignedWithdrawal
 from zerostate.payment.model import Payment, PaymentVerdict
@@ -68,9 +68,9 @@ def counter_signed(state: ChannelState, response: SignedState) -> ChannelState:
     return apply(state, CounterSign(recover(digest, response.payee_signature)))
 
 
-def digest_of(held: Held, pending: Pending) -> bytes:
+def digest_of(channel: FundedChannel, pending: Pending) -> bytes:
     """Return the 32-byte digest of a final state or withdrawal."""
-    terms = held.state.terms
+    terms = channel.state.terms
     match pending:
         case SignedFinal(final=final):
             return close_digest(terms.chain_id, terms.contract, terms.channel_id, final)
@@ -80,34 +80,36 @@ def digest_of(held: Held, pending: Pending) -> bytes:
             )
 
 
-def sign(held: Held, pending: Pending) -> bytes:
+def sign(channel: FundedChannel, pending: Pending) -> bytes:
     """Sign a final state or withdrawal in a dedicated span."""
-    party = held.parts.party
-    with party.tracer.trace_signature(held.channel_id):
-        return party.key.sign(digest_of(held, pending)).signature
+    party = channel.ctx.party
+    with party.tracer.trace_signature(channel.channel_id):
+        return party.key.sign(digest_of(channel, pending)).signature
 
 
-def check_payer(held: Held, pending: Pending) -> None:
+def check_payer(channel: FundedChannel, pending: Pending) -> None:
     """Verify the payer's signature on `pending`, or raise `SignatureError`."""
-    _check(held, pending, pending.payer_signature, held.state.terms.payer_address)
+    _check(channel, pending, pending.payer_signature, channel.state.terms.payer_address)
 
 
-def with_payee(held: Held, proposal: S, response: S) -> S:
+def with_payee(channel: FundedChannel, proposal: S, response: S) -> S:
     """Add the payee's signature from `response` to our proposal.
 
     Raises:
         SignatureError: The signature is invalid.
     """
-    address = held.state.terms.payee_address
+    address = channel.state.terms.payee_address
     if address is None:
-        raise PaymentError(f"{held.channel_id} has not been accepted by the payee yet")
-    _check(held, proposal, response.payee_signature, address)
+        raise PaymentError(
+            f"{channel.channel_id} has not been accepted by the payee yet"
+        )
+    _check(channel, proposal, response.payee_signature, address)
     return replace(proposal, payee_signature=response.payee_signature)
 
 
-def next_nonce(held: Held) -> int:
+def next_nonce(channel: FundedChannel) -> int:
     """Return a nonce higher than any signed on the channel so far."""
-    state, pending = held.state, held.life.pending
+    state, pending = channel.state, channel.life.pending
     used = [state.nonce]
     if state.proposed is not None:
         used.append(state.proposed.update.nonce)
@@ -116,14 +118,16 @@ def next_nonce(held: Held) -> int:
     return max(used) + 1
 
 
-def check_shares(held: Held, total_payer: Minor, total_payee: Minor) -> None:
+def check_shares(
+    channel: FundedChannel, total_payer: Minor, total_payee: Minor
+) -> None:
     """Validate the cumulative totals of a withdrawal.
 
     Raises:
         StaleStateError: A total is less than the amount already withdrawn.
         InsufficientBalanceError: A total exceeds that party's share.
     """
-    state, life = held.state, held.life
+    state, life = channel.state, channel.life
     net = state.balance_payee
     if total_payer < life.withdrawn_payer or total_payee < life.withdrawn_payee:
         raise StaleStateError(
@@ -138,9 +142,11 @@ def check_shares(held: Held, total_payer: Minor, total_payee: Minor) -> None:
         )
 
 
-def _check(held: Held, pending: Pending, signature: bytes, address: EthAddress) -> None:
-    with held.parts.party.tracer.trace_signature_verification(held.channel_id):
-        signer = recover(digest_of(held, pending), signature).signer
+def _check(
+    channel: FundedChannel, pending: Pending, signature: bytes, address: EthAddress
+) -> None:
+    with channel.ctx.party.tracer.trace_signature_verification(channel.channel_id):
+        signer = recover(digest_of(channel, pending), signature).signer
         if signer != address:
             raise SignatureError(f"signed by {signer}, not by {address}")
 
@@ -172,7 +178,7 @@ def open_evidence(
     return opened, evidence, tuple(problems)
 
 
-def judge(
+def build_verdict(
     payment: Payment,
     receipt_bytes: bytes,
     opened: tuple[Receipt | None, ChannelStateEvidence | None, tuple[str, ...]],

@@ -12,7 +12,7 @@ from zerostate.errors import EvidenceError, StaleStateError
 from zerostate.evidence.channel import decode_state, open_terms, verify_cosigned
 from zerostate.ids import ChannelId, PeerId
 from zerostate.payment import wire
-from zerostate.payment.channel.context import Parts
+from zerostate.payment.channel.context import ChannelContext
 from zerostate.payment.channel.ledger import agreed_bytes, agreed_of
 from zerostate.payment.lifecycle import Phase, StopSigning
 from zerostate.payment.state import ChannelState, Compare, apply
@@ -27,7 +27,9 @@ def is_signing(state: ChannelState) -> bool:
     return state.life is None or state.life.phase in _SIGNING
 
 
-async def compare(parts: Parts, state: ChannelState) -> tuple[ChannelState, bool]:
+async def compare(
+    ctx: ChannelContext, state: ChannelState
+) -> tuple[ChannelState, bool]:
     """Fetch the payee's latest state. The caller must hold the channel lock.
 
     Returns:
@@ -41,13 +43,13 @@ async def compare(parts: Parts, state: ChannelState) -> tuple[ChannelState, bool
         StaleStateError: The payee's state belongs to another channel.
     """
     body = wire.encode_channel_sync(state.channel_id, agreed_bytes(state))
-    reply = await parts.request(state.terms.payee, wire.CHANNEL_SYNC, body)
+    reply = await ctx.request(state.terms.payee, wire.CHANNEL_SYNC, body)
     theirs, ending = wire.decode_channel_synced(reply)
-    return await adopt(parts, state, Role.PAYER, theirs), ending
+    return await adopt(ctx, state, Role.PAYER, theirs), ending
 
 
 async def adopt(
-    parts: Parts, state: ChannelState, role: Role, theirs: bytes
+    ctx: ChannelContext, state: ChannelState, role: Role, theirs: bytes
 ) -> ChannelState:
     """Persist and return the newer of `state` and `theirs`. Requires the channel lock.
 
@@ -69,10 +71,10 @@ async def adopt(
             state.channel_id,
             update.nonce,
         )
-        await parts.ledger.save_compared(state, role)
+        await ctx.ledger.save_compared(state, role)
     elif state.unsynced:
         state = apply(state, Compare())
-        await parts.ledger.keep_compared(state, role)
+        await ctx.ledger.mark_synced(state, role)
     return state
 
 
@@ -81,14 +83,14 @@ class Synchroniser:
     """Channel sync after a reconnection; `finish` completes an in-flight payment."""
 
     def __init__(
-        self, parts: Parts, finish: Callable[[ChannelState], Awaitable[None]]
+        self, ctx: ChannelContext, finish: Callable[[ChannelState], Awaitable[None]]
     ) -> None:
-        self._parts: Final = parts
+        self._ctx: Final = ctx
         self._finish: Final = finish
 
     async def synchronise(self, peer_id: PeerId) -> None:
         """See `ChannelManager.synchronise`."""
-        rows = await self._parts.ledger.store.channels(peer_id=peer_id, role=Role.PAYER)
+        rows = await self._ctx.ledger.store.channels(peer_id=peer_id, role=Role.PAYER)
         for row in rows:
             if row.life is None or row.life.phase is not Phase.SETTLED:
                 await self._compare(row.channel_id)
@@ -96,25 +98,25 @@ class Synchroniser:
     async def on_channel_sync(self, author: PeerId, body: bytes) -> bytes:
         """See `ChannelManager.on_channel_sync`."""
         channel_id, theirs = wire.decode_channel_sync(body)
-        ledger = self._parts.ledger
+        ledger = self._ctx.ledger
         async with ledger.locks.hold(channel_id):
             state = await ledger.load(channel_id, Role.PAYEE, peer_id=author)
-            state = await adopt(self._parts, state, Role.PAYEE, theirs)
+            state = await adopt(self._ctx, state, Role.PAYEE, theirs)
             return wire.encode_channel_synced(
                 agreed_bytes(state), ending=not is_signing(state)
             )
 
     async def _compare(self, channel_id: ChannelId) -> None:
-        ledger = self._parts.ledger
+        ledger = self._ctx.ledger
         async with ledger.locks.hold(channel_id):
             state = await ledger.load(channel_id, Role.PAYER)
             if not state.is_open:
                 return
-            state, ending = await compare(self._parts, state)
+            state, ending = await compare(self._ctx, state)
             if not is_signing(state):
                 return
             if ending and state.life is not None:
-                await ledger.keep(apply(state, StopSigning()), Role.PAYER)
+                await ledger.save_channel(apply(state, StopSigning()), Role.PAYER)
             else:
                 await self._finish(state)
 

@@ -18,10 +18,10 @@ from zerostate.ids import ChannelId, PeerId
 from zerostate.payment import wire
 from zerostate.payment.chain import ChainEvent, Challenged, Claimed, Closing, Settled
 from zerostate.payment.chain.follower import Follower
-from zerostate.payment.channel.context import Parts
+from zerostate.payment.channel.context import ChannelContext
 from zerostate.payment.channel.maintenance import Inspector, Maintenance, Operations
 from zerostate.payment.channel.settlement import Rechecker
-from zerostate.payment.lifecycle import Dispute, LifeChange, NoteTransaction
+from zerostate.payment.lifecycle import Dispute, LifecycleChange, RecordTransaction
 from zerostate.payment.store.rows import Role, any_live, due_channels
 
 MAX_DUE: Final = 64
@@ -30,19 +30,19 @@ MAX_DUE: Final = 64
 MAX_REQUESTS: Final = 256
 """Maximum channels with a queued payee request; further requests are rejected."""
 
-MAX_GRANTED: Final = 16
+MAX_CONCURRENT_REQUESTS: Final = 16
 """Maximum payee requests executed concurrently."""
 
-RECHECK_TURNS: Final = 16
+RECHECK_TICKS: Final = 16
 """Ticks between checks for transactions dropped by a reorg."""
 
-CLAIM_TURNS: Final = 256
+CLAIM_TICKS: Final = 256
 """Ticks between retries of a failed claim (for example, after running out of gas)."""
 
-RETRY_TURNS: Final = 10
+RETRY_TICKS: Final = 10
 """Ticks to back off after a channel's maintenance fails."""
 
-PATIENCE_S: Final = 1.0
+EVENT_WAIT_S: Final = 1.0
 """Maximum time that one event may block the loop; a channel can stay locked for minutes."""
 
 Work = Callable[[], Awaitable[object]]
@@ -60,17 +60,17 @@ class Watcher:
     """
 
     def __init__(
-        self, parts: Parts, follower: Follower, operations: Operations
+        self, ctx: ChannelContext, follower: Follower, operations: Operations
     ) -> None:
         self.failures: Final[Counter[str]] = Counter()
-        self._parts: Final = parts
+        self._ctx: Final = ctx
         self._follower: Final = follower
         self._settler: Final = operations.settler
-        self._maintenance: Final = Maintenance(parts, operations)
-        self._rechecker: Final = Rechecker(parts, operations.settler)
-        self._inspector: Final = Inspector(parts)
+        self._maintenance: Final = Maintenance(ctx, operations)
+        self._rechecker: Final = Rechecker(ctx, operations.settler)
+        self._inspector: Final = Inspector(ctx)
         self._requests: dict[ChannelId, wire.ChannelRequest] = {}
-        self._granting: set[ChannelId] = set()
+        self._executing: set[ChannelId] = set()
         self._exposed: set[ChannelId] = set()
         self._started: set[tuple[str, ChannelId | None]] = set()
         """Keys of the `_start_once` jobs that are still running."""
@@ -89,28 +89,28 @@ class Watcher:
 
         Must not be called concurrently. Without a chain, it sleeps forever.
         """
-        if not self._parts.has_chain:
+        if not self._ctx.has_chain:
             await trio.sleep_forever()
         if self._is_running:
             raise RuntimeError("channel watcher is already running")
         self._is_running = True
         # Discard state left by a cancelled run.
         self._busy_until_s.clear()
-        self._granting.clear()
+        self._executing.clear()
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(companion)
                 while True:
                     await self._guarded("watcher tick", lambda: self._tick(nursery))
-                    await trio.sleep(0 if self._is_behind else self._parts.poll_s)
+                    await trio.sleep(0 if self._is_behind else self._ctx.poll_s)
         finally:
             self._is_running = False
 
     async def on_channel_request(self, author: PeerId, body: bytes) -> bytes:
         """See `ChannelManager.on_channel_request`."""
         request = wire.decode_channel_request(body)
-        held = await self._parts.look(request.channel_id, peer_id=author)
-        held.require(Role.PAYER)
+        channel = await self._ctx.load_channel(request.channel_id, peer_id=author)
+        channel.require(Role.PAYER)
         if not self._is_running:
             raise PaymentError(
                 "channel maintenance is not running on this peer; retry later"
@@ -138,17 +138,17 @@ class Watcher:
             )
         self._requests[request.channel_id] = request
 
-    def withdraw_soon(self, channel_id: ChannelId) -> None:
+    def schedule_withdrawal(self, channel_id: ChannelId) -> None:
         """Schedule a withdrawal of the outstanding balance for the next tick."""
         if len(self._exposed) < MAX_REQUESTS:
             self._exposed.add(channel_id)
 
     async def _tick(self, nursery: trio.Nursery) -> None:
-        store = self._parts.ledger.store
-        if self._ticks % CLAIM_TURNS == 0:
-            self._start(nursery, "claiming", self._settler.claim_rest)
+        store = self._ctx.ledger.store
+        if self._ticks % CLAIM_TICKS == 0:
+            self._start(nursery, "claiming", self._settler.claim_outstanding)
         self._ticks += 1
-        if self._ticks % RECHECK_TURNS == 0:
+        if self._ticks % RECHECK_TICKS == 0:
             self._start_once(nursery, "checking confirmations", self._rechecker.check)
         self._is_behind = False
         if not await store.read(any_live):
@@ -157,8 +157,8 @@ class Watcher:
         self._start_once(nursery, "inspecting open channels", self._inspector.inspect)
         while self._exposed:
             self._withdraw(nursery, self._exposed.pop())
-        self._grant_queued(nursery)
-        now_s, skip = self._parts.now_unix_s(), self._skipped
+        self._start_queued_requests(nursery)
+        now_s, skip = self._ctx.now_unix_s(), self._skipped
         due = await store.read(
             lambda conn: due_channels(conn, now_s, limit=MAX_DUE, skip=skip)
         )
@@ -174,10 +174,10 @@ class Watcher:
             return all(saved)
 
         try:
-            self._is_behind = not await self._follower.follow(self._parts.chain, handle)
+            self._is_behind = not await self._follower.follow(self._ctx.chain, handle)
         except ChainError as exc:
             # If the node is unreachable, this raises and aborts the tick.
-            await self._parts.chain.head()
+            await self._ctx.chain.head()
             self._failed("following the chain", exc)
 
     async def _save(self, nursery: trio.Nursery, event: ChainEvent) -> bool:
@@ -191,7 +191,7 @@ class Watcher:
         channel_id = event.fact.channel_id
         if channel_id in self._recording:
             return False
-        row = await self._parts.ledger.store.channel(channel_id)
+        row = await self._ctx.ledger.store.channel(channel_id)
         if row is None or row.life is None:
             return True
         self._recording.add(channel_id)
@@ -210,17 +210,17 @@ class Watcher:
                 self._react(nursery, channel_id, event)
 
         nursery.start_soon(save)
-        with trio.move_on_after(PATIENCE_S):
+        with trio.move_on_after(EVENT_WAIT_S):
             await ended.wait()
         return is_saved
 
     async def _record(self, channel_id: ChannelId, event: ChainEvent) -> None:
-        async with self._parts.held(channel_id, urgent=True) as held:
-            changes: list[LifeChange] = [NoteTransaction(event.tx_hash)]
+        async with self._ctx.lock_channel(channel_id, urgent=True) as channel:
+            changes: list[LifecycleChange] = [RecordTransaction(event.tx_hash)]
             if isinstance(event.fact, Closing | Challenged | Settled):
                 # This phase schedules maintenance until settlement, even after a crash.
                 changes.append(Dispute())
-            await held.apply(*changes)
+            await channel.apply(*changes)
 
     def _react(
         self, nursery: trio.Nursery, channel_id: ChannelId, event: ChainEvent
@@ -246,28 +246,32 @@ class Watcher:
             )
             self._busy_until_s.pop(channel_id, None)
             if not is_done:
-                backoff_s = RETRY_TURNS * self._parts.poll_s
+                backoff_s = RETRY_TICKS * self._ctx.poll_s
                 self._busy_until_s[channel_id] = trio.current_time() + backoff_s
 
         nursery.start_soon(maintain)
 
-    def _grant_queued(self, nursery: trio.Nursery) -> None:
-        """Start queued payee requests: one per channel, at most `MAX_GRANTED` in total."""
-        capacity = MAX_GRANTED - len(self._granting)
-        ready = [queued for queued in self._requests if queued not in self._granting]
+    def _start_queued_requests(self, nursery: trio.Nursery) -> None:
+        """Start queued payee requests: one per channel, at most `MAX_CONCURRENT_REQUESTS` in total."""
+        capacity = MAX_CONCURRENT_REQUESTS - len(self._executing)
+        ready = [queued for queued in self._requests if queued not in self._executing]
         for channel_id in ready[:capacity]:
-            self._grant(nursery, self._requests.pop(channel_id))
+            self._start_request(nursery, self._requests.pop(channel_id))
 
-    def _grant(self, nursery: trio.Nursery, request: wire.ChannelRequest) -> None:
-        self._granting.add(request.channel_id)
+    def _start_request(
+        self, nursery: trio.Nursery, request: wire.ChannelRequest
+    ) -> None:
+        self._executing.add(request.channel_id)
 
-        async def grant() -> None:
+        async def execute_request() -> None:
             try:
-                await self._maintenance.grant(request)
+                await self._maintenance.execute_request(request)
             finally:
-                self._granting.discard(request.channel_id)
+                self._executing.discard(request.channel_id)
 
-        self._start(nursery, f"a request to {request.kind.name.lower()}", grant)
+        self._start(
+            nursery, f"a request to {request.kind.name.lower()}", execute_request
+        )
 
     def _withdraw(self, nursery: trio.Nursery, channel_id: ChannelId) -> None:
         # Deduplicate: every payment triggers a withdrawal, and each one costs gas.

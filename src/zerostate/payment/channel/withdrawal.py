@@ -23,7 +23,7 @@ from zerostate.payment import wire
 from zerostate.payment.chain import ChannelStatus, TxReceipt
 from zerostate.payment.channel import signatures
 from zerostate.payment.channel.closure import GRACE_S
-from zerostate.payment.channel.context import Held, Parts
+from zerostate.payment.channel.context import ChannelContext, FundedChannel
 from zerostate.payment.channel.payee import EXPIRY_GRACE_S
 from zerostate.payment.channel.payer import Payer
 from zerostate.payment.channel.settlement import Settler
@@ -31,8 +31,8 @@ from zerostate.payment.contract import Withdrawal
 from zerostate.payment.lifecycle import (
     CounterSignPending,
     DropPending,
-    NoteTransaction,
     Phase,
+    RecordTransaction,
     SignedWithdrawal,
     SignPending,
     Withdraw,
@@ -45,8 +45,8 @@ from zerostate.units import Minor
 class Withdrawer:
     """Withdrawals for either role. Every method is safe to retry after a crash."""
 
-    def __init__(self, parts: Parts, payer: Payer, settler: Settler) -> None:
-        self._parts: Final = parts
+    def __init__(self, ctx: ChannelContext, payer: Payer, settler: Settler) -> None:
+        self._ctx: Final = ctx
         self._payer: Final = payer
         self._settler: Final = settler
         self._requested: Final[dict[ChannelId, int]] = {}
@@ -60,19 +60,19 @@ class Withdrawer:
             raise PaymentError(
                 "to_payer or to_payee must be positive, and neither may be negative"
             )
-        held = await self._parts.look(channel_id)
-        if held.role is Role.PAYEE:
+        channel = await self._ctx.load_channel(channel_id)
+        if channel.role is Role.PAYEE:
             if to_payer:
                 raise PaymentError("a payee can only withdraw its own share (to_payee)")
-            return await self._withdraw_as_payee(held, to_payee)
-        tracer = self._parts.party.tracer
-        with tracer.trace_withdrawal(channel_id, held.peer_id) as span:
-            async with self._parts.held(channel_id) as held:
-                nonce = await self._propose(held, to_payer, to_payee)
+            return await self._withdraw_as_payee(channel, to_payee)
+        tracer = self._ctx.party.tracer
+        with tracer.trace_withdrawal(channel_id, channel.peer_id) as span:
+            async with self._ctx.lock_channel(channel_id) as channel:
+                nonce = await self._propose(channel, to_payer, to_payee)
                 tracer.record_nonce(span, nonce)
-                return await self._finish(held)
+                return await self._finish(channel)
 
-    async def grant(self, channel_id: ChannelId, *, to_payee: Minor) -> None:
+    async def execute_request(self, channel_id: ChannelId, *, to_payee: Minor) -> None:
         """Propose the withdrawal that the payee requested; the payee submits it.
 
         Raises:
@@ -80,13 +80,15 @@ class Withdrawer:
             ChannelFrozenError: The channel is not open.
             P2PError: The payee did not respond or rejected the proposal.
         """
-        tracer = self._parts.party.tracer
-        held = await self._parts.look(channel_id)
-        with tracer.trace_withdrawal(channel_id, held.peer_id) as span:
-            async with self._parts.held(channel_id) as held:
-                nonce = await self._propose(held, Minor(0), to_payee, is_requested=True)
+        tracer = self._ctx.party.tracer
+        channel = await self._ctx.load_channel(channel_id)
+        with tracer.trace_withdrawal(channel_id, channel.peer_id) as span:
+            async with self._ctx.lock_channel(channel_id) as channel:
+                nonce = await self._propose(
+                    channel, Minor(0), to_payee, is_requested=True
+                )
                 tracer.record_nonce(span, nonce)
-                await self._ensure_cosigned(held)
+                await self._ensure_cosigned(channel)
 
     async def resume(self, channel_id: ChannelId) -> None:
         """Resume a pending withdrawal, if any.
@@ -95,240 +97,248 @@ class Withdrawer:
             P2PError: The payee did not respond.
             ChainError: The transaction failed or was rejected.
         """
-        held = await self._parts.look(channel_id)
-        if not isinstance(held.life.pending, SignedWithdrawal):
+        channel = await self._ctx.load_channel(channel_id)
+        if not isinstance(channel.life.pending, SignedWithdrawal):
             return
-        tracer = self._parts.party.tracer
-        if held.role is Role.PAYEE:
-            await self._send_as_payee(held)
+        tracer = self._ctx.party.tracer
+        if channel.role is Role.PAYEE:
+            await self._send_as_payee(channel)
             return
-        with tracer.trace_withdrawal(channel_id, held.peer_id) as span:
-            async with self._parts.held(channel_id) as held:
-                if isinstance(held.life.pending, SignedWithdrawal):
-                    tracer.record_nonce(span, held.life.pending.withdrawal.nonce)
-                    await self._continue(held)
+        with tracer.trace_withdrawal(channel_id, channel.peer_id) as span:
+            async with self._ctx.lock_channel(channel_id) as channel:
+                if isinstance(channel.life.pending, SignedWithdrawal):
+                    tracer.record_nonce(span, channel.life.pending.withdrawal.nonce)
+                    await self._continue(channel)
 
     async def on_channel_withdraw(self, author: PeerId, body: bytes) -> bytes:
         """See `ChannelManager.on_channel_withdraw`."""
         channel_id, proposal = wire.decode_channel_withdraw(body)
-        async with self._parts.held(channel_id, peer_id=author) as held:
-            held.require(Role.PAYEE)
-            held.require_synced()
-            signed = held.life.pending
+        async with self._ctx.lock_channel(channel_id, peer_id=author) as channel:
+            channel.require(Role.PAYEE)
+            channel.require_synced()
+            signed = channel.life.pending
             same = isinstance(signed, SignedWithdrawal) and (
                 (signed.withdrawal, signed.payer_signature)
                 == (proposal.withdrawal, proposal.payer_signature)
             )
             if not same:
-                signed = await self._countersign(held, proposal)
+                signed = await self._countersign(channel, proposal)
         if not isinstance(signed, SignedWithdrawal):
             raise TypeError("expected a signed withdrawal")
         return wire.encode_channel_withdrawn(signed)
 
-    async def seen(self, channel_id: ChannelId) -> None:
+    async def record_confirmed(self, channel_id: ChannelId) -> None:
         """Record the confirmed on-chain withdrawal and claim our share.
 
         Raises:
             ChainError: The RPC node does not respond.
         """
-        async with self._parts.held(channel_id) as held:
-            await self._save_confirmed(held)
+        async with self._ctx.lock_channel(channel_id) as channel:
+            await self._save_confirmed(channel)
         await self._settler.claim()
 
     async def _countersign(
-        self, held: Held, proposal: SignedWithdrawal
+        self, channel: FundedChannel, proposal: SignedWithdrawal
     ) -> SignedWithdrawal:
         withdrawal = proposal.withdrawal
-        if not held.life.takes_payments:
-            raise ChannelFrozenError(f"{held.channel_id} is {held.life.phase}")
-        if withdrawal.nonce < signatures.next_nonce(held):
+        if not channel.life.accepts_payments:
+            raise ChannelFrozenError(f"{channel.channel_id} is {channel.life.phase}")
+        if withdrawal.nonce < signatures.next_nonce(channel):
             raise StaleStateError(
-                f"withdrawal has stale nonce {withdrawal.nonce}, expected {signatures.next_nonce(held)}"
+                f"withdrawal has stale nonce {withdrawal.nonce}, expected {signatures.next_nonce(channel)}"
             )
-        if withdrawal.net != held.state.balance_payee:
+        if withdrawal.net != channel.state.balance_payee:
             raise StaleStateError(
                 f"withdrawal has net amount {withdrawal.net}, but the latest state pays "
-                f"{held.state.balance_payee}"
+                f"{channel.state.balance_payee}"
             )
-        signatures.check_shares(held, withdrawal.total_payer, withdrawal.total_payee)
-        signatures.check_payer(held, proposal)
-        signed = replace(proposal, payee_signature=signatures.sign(held, proposal))
-        payee_submits = await self._payee_submits(held, withdrawal)
+        signatures.check_shares(channel, withdrawal.total_payer, withdrawal.total_payee)
+        signatures.check_payer(channel, proposal)
+        signed = replace(proposal, payee_signature=signatures.sign(channel, proposal))
+        payee_submits = await self._payee_submits(channel, withdrawal)
         # If the payer is to submit it, defer until the channel is closed on expiry.
-        last_s = held.life.expires_unix_s + EXPIRY_GRACE_S
-        send_s = (self._parts.now_unix_s() if payee_submits else last_s) + GRACE_S
-        await held.apply(SignPending(signed, send_s))
+        last_s = channel.life.expires_unix_s + EXPIRY_GRACE_S
+        send_s = (self._ctx.now_unix_s() if payee_submits else last_s) + GRACE_S
+        await channel.apply(SignPending(signed, send_s))
         if payee_submits:
-            self._requested.pop(held.channel_id, None)
+            self._requested.pop(channel.channel_id, None)
         return signed
 
-    async def _payee_submits(self, held: Held, withdrawal: Withdrawal) -> bool:
+    async def _payee_submits(
+        self, channel: FundedChannel, withdrawal: Withdrawal
+    ) -> bool:
         """Return whether the payee should submit this withdrawal itself.
 
         It does so if it requested the withdrawal or needs it to limit its exposure. The
         payer submits all others; the payee is paid at settlement either way.
         """
-        requested = self._requested.get(held.channel_id)
+        requested = self._requested.get(channel.channel_id)
         if requested is not None and withdrawal.total_payee >= requested:
             return True
-        limit = self._parts.party.config.max_exposure
+        limit = self._ctx.party.config.max_exposure
         if limit is None:
             return False
-        on_chain = await self._parts.contract_state(held.channel_id)
+        on_chain = await self._ctx.contract_state(channel.channel_id)
         return 2 * (withdrawal.total_payee - on_chain.withdrawn_payee) > limit
 
     async def _propose(
         self,
-        held: Held,
+        channel: FundedChannel,
         to_payer: Minor,
         to_payee: Minor,
         *,
         is_requested: bool = False,
     ) -> int:
         """Sign a withdrawal as the payer and save it; return its nonce."""
-        held.require_synced()
-        if held.life.phase is not Phase.OPEN:
-            raise ChannelFrozenError(f"{held.channel_id} is {held.life.phase}")
-        if held.life.pending is not None:
-            await self._continue(held)
-        if held.state.proposed is not None:
+        channel.require_synced()
+        if channel.life.phase is not Phase.OPEN:
+            raise ChannelFrozenError(f"{channel.channel_id} is {channel.life.phase}")
+        if channel.life.pending is not None:
+            await self._continue(channel)
+        if channel.state.proposed is not None:
             # If the payee rejects that update, the withdrawal's higher nonce
             # invalidates it.
-            await self._payer.finish_in_flight(held.state)
-            await held.reload()
-        life = held.life
+            await self._payer.finish_in_flight(channel.state)
+            await channel.reload()
+        life = channel.life
         withdrawal = Withdrawal(
-            signatures.next_nonce(held),
-            held.state.balance_payee,
+            signatures.next_nonce(channel),
+            channel.state.balance_payee,
             Minor(life.withdrawn_payer + to_payer),
             Minor(life.withdrawn_payee + to_payee),
         )
-        signatures.check_shares(held, withdrawal.total_payer, withdrawal.total_payee)
+        signatures.check_shares(channel, withdrawal.total_payer, withdrawal.total_payee)
         signed = SignedWithdrawal(withdrawal, b"")
-        signed = replace(signed, payer_signature=signatures.sign(held, signed))
+        signed = replace(signed, payer_signature=signatures.sign(channel, signed))
         # The payer never submits a withdrawal that the payee requested: it is deferred
         # until expiry, when the channel is closed instead.
         send_unix_s = life.expires_unix_s if is_requested else None
-        await held.apply(SignPending(signed, send_unix_s))
+        await channel.apply(SignPending(signed, send_unix_s))
         return withdrawal.nonce
 
-    async def _continue(self, held: Held) -> None:
+    async def _continue(self, channel: FundedChannel) -> None:
         """Perform the payer's remaining steps of a pending withdrawal."""
-        if held.life.send_unix_s is None:
-            await self._finish(held)
+        if channel.life.send_unix_s is None:
+            await self._finish(channel)
         else:
-            await self._ensure_cosigned(held)
+            await self._ensure_cosigned(channel)
 
-    async def _finish(self, held: Held) -> TxReceipt:
+    async def _finish(self, channel: FundedChannel) -> TxReceipt:
         """Get a pending withdrawal countersigned, and submit it to the chain."""
-        signed = await self._ensure_cosigned(held)
-        receipt = await self._submit(held.channel_id, signed)
-        await held.apply(NoteTransaction(receipt.tx_hash))
-        await self._save_confirmed(held)
+        signed = await self._ensure_cosigned(channel)
+        receipt = await self._submit(channel.channel_id, signed)
+        await channel.apply(RecordTransaction(receipt.tx_hash))
+        await self._save_confirmed(channel)
         await self._settler.claim()
         return receipt
 
-    async def _ensure_cosigned(self, held: Held) -> SignedWithdrawal:
-        signed = held.life.pending
+    async def _ensure_cosigned(self, channel: FundedChannel) -> SignedWithdrawal:
+        signed = channel.life.pending
         if not isinstance(signed, SignedWithdrawal):
-            raise PaymentError(f"no withdrawal is pending on {held.channel_id}")
+            raise PaymentError(f"no withdrawal is pending on {channel.channel_id}")
         if signed.payee_signature:
             return signed
-        body = wire.encode_channel_withdraw(held.channel_id, signed)
+        body = wire.encode_channel_withdraw(channel.channel_id, signed)
         try:
-            reply = await self._parts.request(held.peer_id, wire.CHANNEL_WITHDRAW, body)
+            reply = await self._ctx.request(
+                channel.peer_id, wire.CHANNEL_WITHDRAW, body
+            )
         except RemoteError:
             # If the payee signed it anyway, only the payee can lose: none of our states
             # depends on those funds.
-            await held.apply(DropPending())
+            await channel.apply(DropPending())
             raise
         response = wire.decode_channel_withdrawn(reply)
-        signed = signatures.with_payee(held, signed, response)
-        await held.apply(CounterSignPending(signed))
+        signed = signatures.with_payee(channel, signed, response)
+        await channel.apply(CounterSignPending(signed))
         return signed
 
-    async def _send_as_payee(self, held: Held) -> TxReceipt:
+    async def _send_as_payee(self, channel: FundedChannel) -> TxReceipt:
         """As the payee, send a co-signed withdrawal to the chain, and claim our share."""
-        parts, channel_id = self._parts, held.channel_id
-        tracer = parts.party.tracer
-        with tracer.trace_withdrawal(channel_id, held.peer_id) as span:
+        ctx, channel_id = self._ctx, channel.channel_id
+        tracer = ctx.party.tracer
+        with tracer.trace_withdrawal(channel_id, channel.peer_id) as span:
             # Use a separate lock so that payments continue during confirmation.
-            async with parts.ledger.locks.hold(f"withdraw {channel_id}"):
-                held = await parts.look(channel_id)
-                signed, nonce = held.life.pending, held.life.base_nonce
+            async with ctx.ledger.locks.hold(f"withdraw {channel_id}"):
+                channel = await ctx.load_channel(channel_id)
+                signed, nonce = channel.life.pending, channel.life.base_nonce
                 if isinstance(signed, SignedWithdrawal):
                     nonce = signed.withdrawal.nonce
                     receipt = await self._submit(channel_id, signed)
-                elif held.life.phase is Phase.OPEN:
+                elif channel.life.phase is Phase.OPEN:
                     receipt = await self._receipt(channel_id, nonce)
                 else:
-                    raise ChannelFrozenError(f"{channel_id} is {held.life.phase}")
+                    raise ChannelFrozenError(f"{channel_id} is {channel.life.phase}")
             tracer.record_nonce(span, nonce)
-            async with parts.held(channel_id) as held:
-                await held.apply(NoteTransaction(receipt.tx_hash))
-            await self.seen(channel_id)
+            async with ctx.lock_channel(channel_id) as channel:
+                await channel.apply(RecordTransaction(receipt.tx_hash))
+            await self.record_confirmed(channel_id)
         return receipt
 
     async def _submit(
         self, channel_id: ChannelId, signed: SignedWithdrawal
     ) -> TxReceipt:
-        parts, withdrawal = self._parts, signed.withdrawal
-        withdrawing = parts.account.withdraw(
+        ctx, withdrawal = self._ctx, signed.withdrawal
+        withdrawing = ctx.account.withdraw(
             channel_id,
             withdrawal,
             payer_signature=signed.payer_signature,
             payee_signature=signed.payee_signature,
         )
-        receipt = await parts.sent(
+        receipt = await ctx.transact(
             channel_id, withdrawing, lambda now: now.nonce >= withdrawal.nonce
         )
         return receipt or await self._receipt(channel_id, withdrawal.nonce)
 
     async def _receipt(self, channel_id: ChannelId, nonce: int) -> TxReceipt:
         event = await self._settler.withdrawn_event(channel_id, nonce)
-        receipt = await self._parts.chain.receipt(event.tx_hash)
+        receipt = await self._ctx.chain.receipt(event.tx_hash)
         if receipt is None:
             raise NotConfirmedError(f"{event.tx_hash} was dropped by a reorg")
         return receipt
 
-    async def _save_confirmed(self, held: Held) -> None:
-        on_chain = await self._parts.contract_state(held.channel_id, confirmed=True)
+    async def _save_confirmed(self, channel: FundedChannel) -> None:
+        on_chain = await self._ctx.contract_state(channel.channel_id, confirmed=True)
         withdrawal = None
         if on_chain.status is ChannelStatus.OPEN:
             totals = on_chain.withdrawn_payer, on_chain.withdrawn_payee
             withdrawal = Withdrawal(on_chain.nonce, on_chain.net, *totals)
-        await held.apply(Withdraw(on_chain.nonce, withdrawal))
+        await channel.apply(Withdraw(on_chain.nonce, withdrawal))
 
-    async def _withdraw_as_payee(self, held: Held, to_payee: Minor) -> TxReceipt:
+    async def _withdraw_as_payee(
+        self, channel: FundedChannel, to_payee: Minor
+    ) -> TxReceipt:
         """As the payee, get a withdrawal signed by the payer and submit it."""
-        if not held.life.takes_payments:
-            raise ChannelFrozenError(f"{held.channel_id} is {held.life.phase}")
-        available = held.state.exposure
+        if not channel.life.accepts_payments:
+            raise ChannelFrozenError(f"{channel.channel_id} is {channel.life.phase}")
+        available = channel.state.exposure
         if to_payee <= available:
-            await self._request_signature(held, to_payee)
-        elif not isinstance(held.life.pending, SignedWithdrawal):
+            await self._request_signature(channel, to_payee)
+        elif not isinstance(channel.life.pending, SignedWithdrawal):
             raise InsufficientBalanceError(
                 f"cannot withdraw {to_payee} to the payee: only {available} is available"
             )
         # This also covers an earlier co-signed withdrawal that was never mined.
-        return await self._send_as_payee(held)
+        return await self._send_as_payee(channel)
 
-    async def _request_signature(self, held: Held, to_payee: Minor) -> None:
-        channel_id = held.channel_id
+    async def _request_signature(self, channel: FundedChannel, to_payee: Minor) -> None:
+        channel_id = channel.channel_id
         requested = wire.ChannelRequest(
             channel_id, wire.RequestKind.WITHDRAW, to_payee=to_payee
         )
         body = wire.encode_channel_request(requested)
-        total = held.life.withdrawn_payee + to_payee
+        total = channel.life.withdrawn_payee + to_payee
         # Retained after a timeout, because the payer may process the request later.
         self._requested[channel_id] = total
         try:
-            await self._parts.request(held.peer_id, wire.CHANNEL_REQUEST, body)
+            await self._ctx.request(channel.peer_id, wire.CHANNEL_REQUEST, body)
         except RemoteError:
             self._requested.pop(channel_id, None)
             raise
-        with trio.move_on_after(self._parts.confirm_timeout_s):
-            while (await self._parts.look(channel_id)).life.withdrawn_payee < total:  # noqa: ASYNC110  # no event signals this write
-                await trio.sleep(self._parts.poll_s)
+        with trio.move_on_after(self._ctx.confirm_timeout_s):
+            while (
+                await self._ctx.load_channel(channel_id)
+            ).life.withdrawn_payee < total:  # noqa: ASYNC110  # no event signals this write
+                await trio.sleep(self._ctx.poll_s)
             return
-        raise NotConfirmedError(f"{held.peer_id} has not signed the withdrawal yet")
+        raise NotConfirmedError(f"{channel.peer_id} has not signed the withdrawal yet")

@@ -280,7 +280,7 @@ class DevChain:
             head, timestamp=time_s, gas_limit=head.gas_limit
         )
         result, receipts, _ = self._chain.mine_all(transactions)
-        note_windows(
+        record_windows(
             self._db, (log for receipt in receipts for log in receipt.logs), time_s
         )
         return result.imported_block
@@ -290,7 +290,7 @@ class DevChain:
         return max(parent.timestamp + 1, now_s)
 
 
-def note_windows(db: KeyValueFile, logs: Iterable[LogAPI], time_s: int) -> None:
+def record_windows(db: KeyValueFile, logs: Iterable[LogAPI], time_s: int) -> None:
     """Record the challenge windows that a block's `logs` open and close."""
     for log in logs:
         topics = [topic.to_bytes(_WORD_BYTES) for topic in log.topics]

@@ -59,7 +59,7 @@ PASSPHRASE_VARIABLE: Final = "ZEROSTATE_PAYMENT_PASSPHRASE"  # noqa: S105  # its
 
 MAX_PASSPHRASE_BYTES: Final = 1024
 
-MIN_NEW_CHARS: Final = 8
+MIN_PASSPHRASE_CHARS: Final = 8
 """Minimum length of a new passphrase (NIST SP 800-63B); keystores allow offline guessing."""
 
 
@@ -107,9 +107,9 @@ class Passphrase:
 
     def check_strength(self) -> None:
         """Raise `ConfigError` if the passphrase is too short for a new keystore."""
-        if len(self.secret.decode("utf-8", "replace")) < MIN_NEW_CHARS:
+        if len(self.secret.decode("utf-8", "replace")) < MIN_PASSPHRASE_CHARS:
             raise ConfigError(
-                f"{self.source}: passphrase must have at least {MIN_NEW_CHARS} characters"
+                f"{self.source}: passphrase must have at least {MIN_PASSPHRASE_CHARS} characters"
             )
 
     @override

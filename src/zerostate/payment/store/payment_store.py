@@ -37,9 +37,9 @@ from zerostate.payment.store.rows import (
     PaymentRow,
     Role,
     Save,
+    apply_all,
     channel_row,
     count_live,
-    make_all,
     payment_row,
     rows_of,
 )
@@ -66,7 +66,7 @@ class PaymentStore:
         self._connection = connection
         self._lock = threading.Lock()
         self._committer = Committer(
-            connection, self._lock, SCHEMA.name, make_all, rows_of
+            connection, self._lock, SCHEMA.name, apply_all, rows_of
         )
         self._tasks = BloomFilter()
         """Superset of the tasks that have payments."""

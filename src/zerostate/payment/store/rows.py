@@ -16,10 +16,10 @@ from zerostate._base.group_commit import Change
 from zerostate.errors import InternalError, StoreCorruptError
 from zerostate.evidence.channel import with_terms, without_terms
 from zerostate.ids import ChannelId, PeerId, TaskId
-from zerostate.payment.lifecycle import Life, Phase, decode_pending, encode_pending
+from zerostate.payment.lifecycle import Lifecycle, Phase, decode_pending, encode_pending
 from zerostate.units import Minor
 
-LIFE_COLUMNS: Final = (
+LIFECYCLE_COLUMNS: Final = (
     "phase, window_s, expires_unix_s, deposit_payee, withdrawn_payer, "
     "withdrawn_payee, base_nonce, pending, deadline_s, tx_hash, settlement"
 )
@@ -27,7 +27,7 @@ LIFE_COLUMNS: Final = (
 CHANNEL_COLUMNS: Final = "channel_id, peer_id, role, terms, agreed, proposed"
 
 CHANNELS: Final = (
-    f"SELECT {CHANNEL_COLUMNS}, unsynced, {LIFE_COLUMNS} FROM channels "  # noqa: S608  # constants
+    f"SELECT {CHANNEL_COLUMNS}, unsynced, {LIFECYCLE_COLUMNS} FROM channels "  # noqa: S608  # constants
     "LEFT JOIN lifecycle USING (channel_id)"
 )
 """Selects the columns that `channel_row` expects."""
@@ -48,7 +48,7 @@ PAYMENTS: Final = (
 )
 """Selects the columns that `payment_row` expects."""
 
-UNFUNDED_KEPT_S: Final = 3600
+UNFUNDED_TTL_S: Final = 3600
 """Time after which a payee abandons an unfunded proposal, so peers cannot fill the store."""
 
 
@@ -64,8 +64,8 @@ _CHANNEL_VALUES: Final = "(?, ?, ?, ?, ?, ?, ?, ?)"
 _PAYMENT_VALUES: Final = "(?, ?, ?, ?, ?, ?, ?, ?, ?)"
 
 
-def life_of(row: tuple[object, ...]) -> Life | None:
-    """Decode `LIFE_COLUMNS`, or return None for an unfunded channel.
+def lifecycle_of(row: tuple[object, ...]) -> Lifecycle | None:
+    """Decode `LIFECYCLE_COLUMNS`, or return None for an unfunded channel.
 
     Raises:
         StoreCorruptError: The row is corrupt.
@@ -80,7 +80,7 @@ def life_of(row: tuple[object, ...]) -> Life | None:
         # `deadline_s` stores either time; the send time is irrelevant in a dispute.
         is_disputed = phase == Phase.DISPUTED
         end_s = None if deadline_s is None else int(str(deadline_s))
-        return Life(
+        return Lifecycle(
             phase=Phase(str(phase)),
             window_s=window_s,
             expires_unix_s=expires_unix_s,
@@ -98,11 +98,11 @@ def life_of(row: tuple[object, ...]) -> Life | None:
         raise StoreCorruptError(f"corrupt channel lifecycle: {exc}") from exc
 
 
-def save_life(
-    connection: sqlite3.Connection, channel_id: ChannelId, life: Life
+def save_lifecycle(
+    connection: sqlite3.Connection, channel_id: ChannelId, life: Lifecycle
 ) -> None:
     connection.execute(
-        f"INSERT OR REPLACE INTO lifecycle (channel_id, {LIFE_COLUMNS}) "  # noqa: S608  # a constant
+        f"INSERT OR REPLACE INTO lifecycle (channel_id, {LIFECYCLE_COLUMNS}) "  # noqa: S608  # a constant
         "VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
         (
             channel_id,
@@ -137,7 +137,7 @@ def due_channels(
     """Return channels that may need maintenance, by urgency and age.
 
     Includes channels that are closing, have a pending proposal, need a deposit, have
-    expired, or were proposed to this peer `UNFUNDED_KEPT_S` ago and never funded.
+    expired, or were proposed to this peer `UNFUNDED_TTL_S` ago and never funded.
     `limit` and `skip` paginate the result.
     """
     rows = connection.execute(
@@ -151,7 +151,7 @@ def due_channels(
         "LIMIT :limit OFFSET :skip",
         {
             "now_s": now_unix_s,
-            "kept_s": UNFUNDED_KEPT_S,
+            "kept_s": UNFUNDED_TTL_S,
             "limit": limit,
             "skip": skip,
         },
@@ -213,7 +213,7 @@ class ChannelRow:
     proposed: bytes | None
     """The update in flight."""
 
-    life: Life | None = None
+    life: Lifecycle | None = None
     """None for an unfunded channel. Saving None changes nothing."""
 
     unsynced: bool = False
@@ -253,7 +253,7 @@ def channel_row(row: tuple[object, ...]) -> ChannelRow:
         terms,
         None if agreed is None else with_terms(_blob(agreed), terms),
         None if proposed is None else with_terms(_blob(proposed), terms),
-        life_of(tuple(life)),
+        lifecycle_of(tuple(life)),
         bool(unsynced),
     )
 
@@ -289,10 +289,10 @@ class Save:
         _save_all(connection, (self,))
         # Write this last, because a frozen phase makes the trigger reject new states.
         if self.channel.life is not None and self.with_life:
-            save_life(connection, self.channel.channel_id, self.channel.life)
+            save_lifecycle(connection, self.channel.channel_id, self.channel.life)
 
 
-def make_all(
+def apply_all(
     connection: sqlite3.Connection, changes: Sequence[Change[Any]]
 ) -> Sequence[Any]:
     """Apply `changes` in order, merging consecutive saves, and return their results."""

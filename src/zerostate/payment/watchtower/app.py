@@ -98,7 +98,7 @@ async def open_tower(
     store = await TowerStore.open(config.data_dir / STORE_FILE)
     try:
         watcher = Watcher(chain, store, tracer, poll_s=config.poll_s)
-        intake = Intake(chain, store, config, watcher.look_at)
+        intake = Intake(chain, store, config, watcher.schedule)
         server = TowerServer(*config.address, intake, lambda: _status(intake, watcher))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(watcher.run)
@@ -119,8 +119,8 @@ async def open_tower(
 
 def _status(intake: Intake, watcher: Watcher) -> dict[str, object]:
     return {
-        "kept": intake.kept,
-        "refused": {reason.value: count for reason, count in intake.refused.items()},
+        "kept": intake.accepted,
+        "refused": {reason.value: count for reason, count in intake.rejected.items()},
         **asdict(watcher.counts),
     }
 

@@ -18,7 +18,7 @@ from urllib.parse import SplitResult, urlsplit
 import trio
 
 from zerostate.ids import ChannelId
-from zerostate.payment.watchtower.intake import STATE_TYPE, STATES_PATH, Refusal
+from zerostate.payment.watchtower.intake import STATE_TYPE, STATES_PATH, Rejection
 
 ROUND_S: Final = 1.0
 """Minimum interval between submission rounds to one watchtower."""
@@ -29,13 +29,13 @@ MAX_WAITING: Final = 10_000
 TIMEOUT_S: Final = 5.0
 """Request timeout."""
 
-MAX_PAUSE_S: Final = 60.0
+MAX_BACKOFF_S: Final = 60.0
 """Maximum retry backoff."""
 
 MAX_ATTEMPTS: Final = 100
 """Attempts per rejected state: over an hour, as unconfirmed channels are rejected."""
 
-MAX_ANSWER_BYTES: Final = 1 << 16
+MAX_RESPONSE_BYTES: Final = 1 << 16
 """Maximum number of response bytes to read."""
 
 _log: Final = logging.getLogger(__name__)
@@ -62,7 +62,7 @@ class SubmissionCounts:
     """States dropped because the watchtower or the local queue was full."""
 
     refused: Counter[str] = field(default_factory=Counter)
-    """Rejections by `Refusal` code (``other`` if unknown), including those later retried."""
+    """Rejections by `Rejection` code (``other`` if unknown), including those later retried."""
 
 
 @dataclass(slots=True)
@@ -130,7 +130,7 @@ class _Submitter:
                 self.counts.failures += 1
                 if self._backoff_s == ROUND_S:
                     _log.warning("watchtower %s: %s", self._url.netloc, exc)
-                self._backoff_s = min(2 * self._backoff_s, MAX_PAUSE_S)
+                self._backoff_s = min(2 * self._backoff_s, MAX_BACKOFF_S)
             else:
                 self._backoff_s = ROUND_S
             if self._waiting:
@@ -183,7 +183,7 @@ class _Submitter:
                 reason,
             )
             return
-        backoff_s = min(ROUND_S * 2 ** min(submission.attempts, 8), MAX_PAUSE_S)
+        backoff_s = min(ROUND_S * 2 ** min(submission.attempts, 8), MAX_BACKOFF_S)
         submission.not_before_s = trio.current_time() + backoff_s
         self._waiting.setdefault(channel_id, submission)
 
@@ -201,8 +201,8 @@ def _post(connection: http.client.HTTPConnection, state: bytes) -> tuple[int, st
     """Submit one state, and return the HTTP status and any rejection reason."""
     connection.request("POST", STATES_PATH, state, {"Content-Type": STATE_TYPE})
     response = connection.getresponse()
-    body = response.read(MAX_ANSWER_BYTES)
-    if len(body) == MAX_ANSWER_BYTES:
+    body = response.read(MAX_RESPONSE_BYTES)
+    if len(body) == MAX_RESPONSE_BYTES:
         connection.close()
     if response.status == HTTPStatus.OK:
         return response.status, ""
@@ -213,7 +213,7 @@ def _reason(body: bytes) -> str:
     try:
         match json.loads(body):
             case {"error": {"code": str(code)}}:
-                return Refusal(code).value
+                return Rejection(code).value
     except (ValueError, RecursionError):
         pass
     return "other"

@@ -52,7 +52,7 @@ STATE_TYPE: Final = "application/octet-stream"
 """Content type of a state."""
 
 
-class Refusal(StrEnum):
+class Rejection(StrEnum):
     """Reason for rejecting a state."""
 
     NOT_PROVEN = "not_proven"
@@ -84,25 +84,25 @@ class Refusal(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class SubmissionResult:
     """The result of a state submission."""
 
-    refusal: Refusal | None
+    rejection: Rejection | None
     detail: str = ""
     channel_id: ChannelId | None = None
     nonce: int = 0
 
 
 STATUS_OF: Final = {
-    Refusal.NOT_PROVEN: HTTPStatus.UNPROCESSABLE_ENTITY,
-    Refusal.OTHER_CHAIN: HTTPStatus.UNPROCESSABLE_ENTITY,
-    Refusal.OTHER_PARTIES: HTTPStatus.UNPROCESSABLE_ENTITY,
-    Refusal.UNKNOWN_CHANNEL: HTTPStatus.NOT_FOUND,
-    Refusal.SETTLED: HTTPStatus.GONE,
-    Refusal.STALE: HTTPStatus.CONFLICT,
-    Refusal.FULL: HTTPStatus.INSUFFICIENT_STORAGE,
-    Refusal.OWNER_FULL: HTTPStatus.INSUFFICIENT_STORAGE,
-    Refusal.UNAVAILABLE: HTTPStatus.SERVICE_UNAVAILABLE,
+    Rejection.NOT_PROVEN: HTTPStatus.UNPROCESSABLE_ENTITY,
+    Rejection.OTHER_CHAIN: HTTPStatus.UNPROCESSABLE_ENTITY,
+    Rejection.OTHER_PARTIES: HTTPStatus.UNPROCESSABLE_ENTITY,
+    Rejection.UNKNOWN_CHANNEL: HTTPStatus.NOT_FOUND,
+    Rejection.SETTLED: HTTPStatus.GONE,
+    Rejection.STALE: HTTPStatus.CONFLICT,
+    Rejection.FULL: HTTPStatus.INSUFFICIENT_STORAGE,
+    Rejection.OWNER_FULL: HTTPStatus.INSUFFICIENT_STORAGE,
+    Rejection.UNAVAILABLE: HTTPStatus.SERVICE_UNAVAILABLE,
 }
 """HTTP status for each rejection reason."""
 
@@ -124,43 +124,43 @@ class Intake:
         chain: Chain,
         store: TowerStore,
         config: "WatchtowerConfig",
-        on_kept: Callable[[ChannelId], None],
+        on_accepted: Callable[[ChannelId], None],
     ) -> None:
-        self.kept = 0
-        self.refused: Final[Counter[Refusal]] = Counter()
+        self.accepted = 0
+        self.rejected: Final[Counter[Rejection]] = Counter()
         self._chain = chain
         self._store = store
         self._config = config
-        self._on_kept = on_kept
+        self._on_accepted = on_accepted
         self._locks = KeyedLocks()
 
-    async def accept(self, data: bytes) -> Answer:
+    async def accept(self, data: bytes) -> SubmissionResult:
         """Durably store the state in `data` if it is valid and newer.
 
         Resubmitting the latest state succeeds without effect. Invalid data and chain or
         store failures are returned as rejections, not raised.
         """
         result = await self._validate_and_store(data)
-        if result.refusal is not None:
-            self.refused[result.refusal] += 1
-            _log.info("rejected a state: %s: %s", result.refusal, result.detail)
+        if result.rejection is not None:
+            self.rejected[result.rejection] += 1
+            _log.info("rejected a state: %s: %s", result.rejection, result.detail)
         return result
 
-    async def _validate_and_store(self, data: bytes) -> Answer:
+    async def _validate_and_store(self, data: bytes) -> SubmissionResult:
         if len(data) > MAX_STATE_BYTES:
-            return Answer(
-                Refusal.NOT_PROVEN,
+            return SubmissionResult(
+                Rejection.NOT_PROVEN,
                 f"state has {len(data)} bytes; the limit is {MAX_STATE_BYTES}",
             )
         try:
             evidence = verify_cosigned(data)
         except EvidenceError as exc:
-            return Answer(Refusal.NOT_PROVEN, str(exc))
+            return SubmissionResult(Rejection.NOT_PROVEN, str(exc))
         terms = evidence.terms
         expected = self._chain.chain_id, self._chain.contract
         if (terms.chain_id, terms.contract) != expected:
-            return Answer(
-                Refusal.OTHER_CHAIN,
+            return SubmissionResult(
+                Rejection.OTHER_CHAIN,
                 f"this tower watches {expected[1]} on chain {expected[0]}",
             )
         try:
@@ -168,24 +168,26 @@ class Intake:
                 return await self._store_if_newer(evidence, data)
         except (ChainError, StoreError, PaymentError) as exc:
             # PaymentError: too many submissions wait for this channel.
-            return Answer(Refusal.UNAVAILABLE, str(exc))
+            return SubmissionResult(Rejection.UNAVAILABLE, str(exc))
 
     async def _store_if_newer(
         self, evidence: ChannelStateEvidence, data: bytes
-    ) -> Answer:
+    ) -> SubmissionResult:
         channel_id, nonce = evidence.channel_id, evidence.update.nonce
         known = await self._store.get(channel_id)
         if known is None:
-            refusal = _check_on_chain(
+            rejection = _check_on_chain(
                 evidence, await self._chain.channel(channel_id, depth=NEWEST)
             )
-            if refusal is not None:
-                return refusal
+            if rejection is not None:
+                return rejection
         elif known.nonce >= nonce:
             if known.state == data:
-                return Answer(None, channel_id=channel_id, nonce=nonce)
-            return Answer(Refusal.STALE, f"state {known.nonce} is already known")
-        admission = await self._store.keep(
+                return SubmissionResult(None, channel_id=channel_id, nonce=nonce)
+            return SubmissionResult(
+                Rejection.STALE, f"state {known.nonce} is already known"
+            )
+        admission = await self._store.upsert(
             WatchedChannel(
                 channel_id,
                 evidence.terms.payer_address,
@@ -199,19 +201,19 @@ class Intake:
         )
         if admission is not Admission.ADMITTED:
             return self._over_limit(admission)
-        self.kept += 1
-        self._on_kept(channel_id)
-        return Answer(None, channel_id=channel_id, nonce=nonce)
+        self.accepted += 1
+        self._on_accepted(channel_id)
+        return SubmissionResult(None, channel_id=channel_id, nonce=nonce)
 
-    def _over_limit(self, admission: Admission) -> Answer:
+    def _over_limit(self, admission: Admission) -> SubmissionResult:
         if admission is Admission.FULL:
-            return Answer(
-                Refusal.FULL,
+            return SubmissionResult(
+                Rejection.FULL,
                 f"limit of {self._config.max_channels} watched channels reached",
             )
         limit = self._config.max_channels_per_owner
-        return Answer(
-            Refusal.OWNER_FULL, f"limit of {limit} watched channels per party reached"
+        return SubmissionResult(
+            Rejection.OWNER_FULL, f"limit of {limit} watched channels per party reached"
         )
 
 
@@ -236,14 +238,14 @@ class TowerServer(LoopbackServer):
         self._loop = trio.lowlevel.current_trio_token()
         super().__init__(host, port, _Handler)
 
-    def accept(self, data: bytes) -> Answer:
+    def accept(self, data: bytes) -> SubmissionResult:
         """Submit a state to the intake, from a thread of this server."""
         try:
             return trio.from_thread.run(
                 self._intake.accept, data, trio_token=self._loop
             )
         except (trio.RunFinishedError, trio.Cancelled):
-            return Answer(Refusal.UNAVAILABLE, "the watchtower is stopping")
+            return SubmissionResult(Rejection.UNAVAILABLE, "the watchtower is stopping")
 
     def status(self) -> dict[str, object]:
         """Return the watchtower's status, from a thread of this server."""
@@ -260,18 +262,18 @@ class _Handler(LoopbackHandler):
         if self.path != STATES_PATH:
             self.reply(HTTPStatus.NOT_FOUND, ends=True)
             return
-        refusal = self.refusal()
-        if refusal is not None:
-            self.reply(refusal, ends=True)
+        rejection = self.refusal()
+        if rejection is not None:
+            self.reply(rejection, ends=True)
             return
         result = self.server.accept(self.read_body())
-        if result.refusal is None:
+        if result.rejection is None:
             self._reply_json(
                 HTTPStatus.OK, {"channel_id": result.channel_id, "nonce": result.nonce}
             )
             return
-        error = {"code": result.refusal, "message": result.detail}
-        self._reply_json(STATUS_OF[result.refusal], {"error": error})
+        error = {"code": result.rejection, "message": result.detail}
+        self._reply_json(STATUS_OF[result.rejection], {"error": error})
 
     def do_GET(self) -> None:  # noqa: N802  # the name that http.server looks for
         if not self.names_loopback():
@@ -291,23 +293,25 @@ class _Handler(LoopbackHandler):
 
 def _check_on_chain(
     evidence: ChannelStateEvidence, on_chain: OnChainChannel
-) -> Answer | None:
+) -> SubmissionResult | None:
     """Check a state against its on-chain channel; return a rejection or None."""
     if on_chain.status is ChannelStatus.UNKNOWN:
-        return Answer(
-            Refusal.UNKNOWN_CHANNEL,
+        return SubmissionResult(
+            Rejection.UNKNOWN_CHANNEL,
             f"the contract has no channel {evidence.channel_id}",
         )
     if on_chain.status is ChannelStatus.SETTLED:
-        return Answer(Refusal.SETTLED, f"{evidence.channel_id} is settled")
+        return SubmissionResult(Rejection.SETTLED, f"{evidence.channel_id} is settled")
     signers = evidence.terms.payer_address, _payee(evidence)
     if (on_chain.payer, on_chain.payee) != signers:
-        return Answer(
-            Refusal.OTHER_PARTIES,
+        return SubmissionResult(
+            Rejection.OTHER_PARTIES,
             f"{evidence.channel_id} has different parties on the chain",
         )
     if on_chain.nonce >= evidence.update.nonce:
-        return Answer(Refusal.STALE, f"the contract already has state {on_chain.nonce}")
+        return SubmissionResult(
+            Rejection.STALE, f"the contract already has state {on_chain.nonce}"
+        )
     return None
 
 

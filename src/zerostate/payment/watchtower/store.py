@@ -25,7 +25,7 @@ from zerostate.evidence.ethereum import EthAddress
 from zerostate.ids import ChannelId
 from zerostate.payment.chain import BlockHash, BlockRef
 
-KEPT_BLOCKS: Final = 512
+MAX_CHECKPOINTS: Final = 512
 """Checkpoints retained for resuming after a reorg: about 90 minutes on Ethereum."""
 
 _VERSION_1: Final = (
@@ -143,7 +143,7 @@ class TowerStore:
         query = "SELECT count(*) FROM channels"
         return int(await self._run(lambda conn: conn.execute(query).fetchone()[0]))
 
-    async def keep(
+    async def upsert(
         self, watched: WatchedChannel, *, max_channels: int, max_per_owner: int
     ) -> Admission:
         """Save a state, replacing any older one for its channel.
@@ -256,7 +256,7 @@ def _advance(connection: sqlite3.Connection, block: BlockRef) -> None:
         connection.execute(
             "DELETE FROM blocks WHERE number NOT IN "
             "(SELECT number FROM blocks ORDER BY number DESC LIMIT ?)",
-            (KEPT_BLOCKS,),
+            (MAX_CHECKPOINTS,),
         )
 
 

@@ -33,25 +33,25 @@ from zerostate.payment.watchtower.store import Phase, TowerStore, WatchedChannel
 MAX_CONCURRENT: Final = 256
 """Maximum concurrent channel inspections, including challenges awaiting confirmation."""
 
-LOOK_AGAIN_S: Final = 60.0
+CLOSING_RECHECK_S: Final = 60.0
 """Interval for rechecking all closing channels, regardless of events."""
 
-LOOK_AT_OPEN_S: Final = 600.0
+OPEN_RECHECK_S: Final = 600.0
 """Minimum interval for rechecking idle open channels, in case a node omitted an event.
 
 Challenge windows last for hours, so this can be long.
 """
 
-OPEN_PER_TURN: Final = 32
+OPEN_PER_TICK: Final = 32
 """Maximum idle channels rechecked per tick, so that they do not delay new events."""
 
-FIRST_PAUSE_S: Final = 1.0
+INITIAL_BACKOFF_S: Final = 1.0
 """Initial backoff after an error on a channel; doubles with each further error."""
 
-MAX_PAUSE_S: Final = 15.0
+MAX_BACKOFF_S: Final = 15.0
 """Maximum backoff; far shorter than any practical challenge window."""
 
-BEHIND_PAUSES_S: Final = (1.0, 2.0, 4.0, 8.0)
+LAG_RETRY_DELAYS_S: Final = (1.0, 2.0, 4.0, 8.0)
 """Delays between rereads of a channel that is still open despite a close event.
 
 A load-balanced node may lag by a few blocks, or a reorg may have undone the close.
@@ -67,7 +67,7 @@ class _Inspection:
     at_s: float
     """Earliest time, by trio's clock."""
 
-    backoff_s: float = FIRST_PAUSE_S
+    backoff_s: float = INITIAL_BACKOFF_S
 
 
 @dataclass(slots=True)
@@ -117,7 +117,7 @@ class Watcher:
         self._closing_at_s = self._open_at_s = float("-inf")
         self._last_open = ChannelId("")
 
-    def look_at(self, channel_id: ChannelId) -> None:
+    def schedule(self, channel_id: ChannelId) -> None:
         """Schedule an inspection of a channel after a newer state or an event."""
         self._due[channel_id] = _Inspection(trio.current_time())
 
@@ -152,16 +152,16 @@ class Watcher:
     async def _schedule_periodic(self) -> None:
         """Schedule the periodic inspections that do not depend on events."""
         now_s = trio.current_time()
-        if now_s >= self._open_at_s and len(self._due) < OPEN_PER_TURN:
-            batch = await self._store.open_after(self._last_open, limit=OPEN_PER_TURN)
+        if now_s >= self._open_at_s and len(self._due) < OPEN_PER_TICK:
+            batch = await self._store.open_after(self._last_open, limit=OPEN_PER_TICK)
             for channel_id in batch:
                 self._due.setdefault(channel_id, _Inspection(now_s))
             self._last_open = batch[-1] if batch else ChannelId("")
             if not batch:
-                self._open_at_s = now_s + LOOK_AT_OPEN_S
+                self._open_at_s = now_s + OPEN_RECHECK_S
         if now_s >= self._closing_at_s:
             await self._schedule_all(Phase.CLOSING, Phase.SETTLED)
-            self._closing_at_s = now_s + LOOK_AGAIN_S
+            self._closing_at_s = now_s + CLOSING_RECHECK_S
 
     async def _follow(self) -> bool:
         """Handle new events, and return whether more may be waiting."""
@@ -179,7 +179,7 @@ class Watcher:
 
     async def _handle(self, events: Sequence[ChainEvent]) -> bool:
         for channel_id in await self._store.set_phases(_phase_changes(events)):
-            self.look_at(channel_id)
+            self.schedule(channel_id)
         return True
 
     async def _recover(self) -> None:
@@ -214,7 +214,8 @@ class Watcher:
             self.counts.failures += 1
             _log.warning("%s could not be protected: %s", channel_id, exc)
             retry = _Inspection(
-                trio.current_time() + due.backoff_s, min(2 * due.backoff_s, MAX_PAUSE_S)
+                trio.current_time() + due.backoff_s,
+                min(2 * due.backoff_s, MAX_BACKOFF_S),
             )
             self._due.setdefault(channel_id, retry)
         finally:
@@ -240,7 +241,7 @@ class Watcher:
 
     async def _read_channel(self, watched: WatchedChannel) -> OnChainChannel:
         """Read a channel from the contract, retrying if it contradicts the events."""
-        for backoff_s in BEHIND_PAUSES_S:
+        for backoff_s in LAG_RETRY_DELAYS_S:
             on_chain = await self._chain.channel(watched.channel_id, depth=NEWEST)
             is_open = on_chain.status is ChannelStatus.OPEN
             if not (is_open and watched.phase is Phase.CLOSING):

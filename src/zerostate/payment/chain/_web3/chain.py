@@ -26,7 +26,7 @@ from zerostate.payment.chain.model import (
     TxReceipt,
 )
 from zerostate.payment.chain.node import LogReader
-from zerostate.payment.chain.sender import ChainParts, TransactionSender
+from zerostate.payment.chain.sender import SenderContext, TransactionSender
 from zerostate.payment.chain.transactions import TxRequest
 from zerostate.payment.contract import (
     CosignedState,
@@ -37,7 +37,7 @@ from zerostate.payment.contract import (
 from zerostate.payment.contract.signing import channel_id_bytes
 from zerostate.units import Minor
 
-BEHIND_PAUSES_S: Final = (0.2, 0.6, 1.8)
+LAG_RETRY_DELAYS_S: Final = (0.2, 0.6, 1.8)
 """Delays between retries for a missing block; a load-balanced node may lag behind."""
 
 _log: Final = logging.getLogger(__name__)
@@ -47,16 +47,16 @@ _log: Final = logging.getLogger(__name__)
 class NodeChain:
     """`Chain` client for one account; the protocol documents the methods."""
 
-    def __init__(self, parts: ChainParts) -> None:
-        self._node = parts.node
-        self._config = parts.config
+    def __init__(self, ctx: SenderContext) -> None:
+        self._node = ctx.node
+        self._config = ctx.config
         self._abi = ContractAbi()
-        self._logs = LogReader(parts.node)
+        self._logs = LogReader(ctx.node)
         self._contract = ZERO_ADDRESS
-        self._sender = TransactionSender(parts)
-        self._confirmer = Confirmer(parts, self._sender)
-        self.chain_id: Final = parts.chain_id
-        self.address: Final = parts.key.address
+        self._sender = TransactionSender(ctx)
+        self._confirmer = Confirmer(ctx, self._sender)
+        self.chain_id: Final = ctx.chain_id
+        self.address: Final = ctx.key.address
 
     @property
     def contract(self) -> EthAddress:
@@ -226,11 +226,11 @@ class NodeChain:
 
     async def _hash_of(self, number: int) -> BlockHash | None:
         """Return the hash of a recently seen block, or None if a reorg dropped it."""
-        for pause_s in BEHIND_PAUSES_S:
+        for delay_s in LAG_RETRY_DELAYS_S:
             block_hash = await self._node.block_hash(number)
             if block_hash is not None:
                 return block_hash
-            await trio.sleep(pause_s)
+            await trio.sleep(delay_s)
         return await self._node.block_hash(number)
 
     async def _call_contract(
@@ -288,7 +288,7 @@ async def open_node_chain(config: ChainConfig, key: EthKey) -> AsyncIterator[Cha
             _open_journal, config, f"{chain_id}:{await _genesis(node)}", key
         )
         try:
-            chain = NodeChain(ChainParts(node, journal, key, chain_id, config))
+            chain = NodeChain(SenderContext(node, journal, key, chain_id, config))
             await chain.recover()
             if config.contract != ZERO_ADDRESS:
                 await chain.use_contract(config.contract)

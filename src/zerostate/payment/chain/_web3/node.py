@@ -33,8 +33,8 @@ from zerostate.errors import (
 )
 from zerostate.evidence.ethereum import EthAddress
 from zerostate.payment.chain._web3.provider import (
-    MAX_TEXT,
-    NO_MONEY,
+    INSUFFICIENT_FUNDS,
+    MAX_MESSAGE_CHARS,
     REVERTED,
     BusyError,
     Provider,
@@ -52,14 +52,14 @@ MAX_THREADS: Final = 4
 GRACE_S: Final = 1.0
 """Extra time after the request timeout before the worker thread is abandoned."""
 
-BUSY_PAUSES_S: Final = (0.1, 0.3, 0.9)
+RETRY_DELAYS_S: Final = (0.1, 0.3, 0.9)
 """Backoff after transient errors; the total exceeds providers' 1 s rate-limit window."""
 
 _T = TypeVar("_T")
 
 
 @contextmanager
-def mapped(endpoint: str) -> Iterator[None]:
+def mapped_errors(endpoint: str) -> Iterator[None]:
     """Translate web3 exceptions into `ChainError`; `endpoint` labels the messages."""
     try:
         yield
@@ -76,11 +76,11 @@ def mapped(endpoint: str) -> Iterator[None]:
         raise ChainUnreachableError(f"{endpoint}: {type(exc).__name__}") from exc
     except Web3RPCError as exc:
         text = message_of(exc)
-        if any(words in text.lower() for words in NO_MONEY):
+        if any(words in text.lower() for words in INSUFFICIENT_FUNDS):
             raise InsufficientGasError(text) from exc
         raise ChainError(f"{endpoint}: {text}") from exc
     except Web3Exception as exc:
-        raise ChainError(f"{endpoint}: {str(exc)[:MAX_TEXT]}") from exc
+        raise ChainError(f"{endpoint}: {str(exc)[:MAX_MESSAGE_CHARS]}") from exc
     except (ValueError, KeyError, TypeError) as exc:
         # The endpoint responded, but is not a JSON-RPC node.
         raise ChainUnreachableError(
@@ -89,7 +89,9 @@ def mapped(endpoint: str) -> Iterator[None]:
 
 
 def message_of(exc: Web3RPCError) -> str:
-    return text_of((exc.rpc_response or {}).get("error")) or str(exc)[:MAX_TEXT]
+    return (
+        text_of((exc.rpc_response or {}).get("error")) or str(exc)[:MAX_MESSAGE_CHARS]
+    )
 
 
 @final
@@ -181,16 +183,16 @@ class Web3Node:
         return await self._request(partial(self._logs, contract, first, last))
 
     async def _request(self, func: Callable[[], _T]) -> _T:
-        for pause_s in BUSY_PAUSES_S:
+        for delay_s in RETRY_DELAYS_S:
             try:
                 return await self._request_once(func)
             except BusyError:
-                await trio.sleep(pause_s)
+                await trio.sleep(delay_s)
         return await self._request_once(func)
 
     async def _request_once(self, func: Callable[[], _T]) -> _T:
         def run() -> _T:
-            with mapped(self._endpoint):
+            with mapped_errors(self._endpoint):
                 return func()
 
         try:
@@ -286,7 +288,7 @@ class Web3Node:
 
 def _reason(exc: ContractLogicError) -> str:
     text = str(exc.message or "")
-    return text.removeprefix(REVERTED).removeprefix(":").strip()[:MAX_TEXT]
+    return text.removeprefix(REVERTED).removeprefix(":").strip()[:MAX_MESSAGE_CHARS]
 
 
 def _hex(value: bytes) -> str:

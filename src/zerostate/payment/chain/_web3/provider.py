@@ -16,7 +16,7 @@ from web3.types import RPCEndpoint, RPCResponse
 from zerostate.errors import ChainUnreachableError
 from zerostate.payment.chain.node import SendOutcome
 
-MAX_TEXT: Final = 200
+MAX_MESSAGE_CHARS: Final = 200
 """Maximum number of characters quoted from a node's error message."""
 
 LOGS_METHOD: Final = "eth_getLogs"
@@ -26,7 +26,7 @@ TOO_MANY_REQUESTS: Final = 429
 """HTTP status that some providers also use as a JSON-RPC error code."""
 
 REVERTED: Final = "execution reverted"
-NO_MONEY: Final = ("insufficient funds", "insufficient balance")
+INSUFFICIENT_FUNDS: Final = ("insufficient funds", "insufficient balance")
 
 # Messages of geth, anvil, Erigon, Nethermind, Besu and Reth. Their error codes (-32000
 # or similar) do not distinguish these cases.
@@ -91,7 +91,7 @@ def is_temporary(method: str, error: object) -> bool:
     if method == LOGS_METHOD:
         words = (*_RATE_LIMITED, *_NOT_SYNCED)
         return code == TOO_MANY_REQUESTS or any(word in text for word in words)
-    if is_revert(error) or any(word in text for word in NO_MONEY):
+    if is_revert(error) or any(word in text for word in INSUFFICIENT_FUNDS):
         return False
     if send_outcome(error) is not None:
         return False
@@ -106,7 +106,7 @@ def is_revert(error: object) -> bool:
 def text_of(error: Any) -> str:  # noqa: ANN401  # JSON
     """Return the node's error message."""
     text = error.get("message") if isinstance(error, dict) else error
-    return str(text or "")[:MAX_TEXT]
+    return str(text or "")[:MAX_MESSAGE_CHARS]
 
 
 class BusyError(ChainUnreachableError):

@@ -14,12 +14,12 @@ from zerostate.ids import ChannelId, TaskId
 from zerostate.payment import Payment
 from zerostate.units import Minor
 
-PATIENCE_S = 30
+TIMEOUT_S = 30
 """Timeout for the whole queue."""
 
 
 @dataclass
-class Line:
+class QueuedPayments:
     """Payments queued behind an in-flight payment of 1."""
 
     pair: Pair
@@ -111,15 +111,17 @@ class Line:
 
 
 @asynccontextmanager
-async def waiting_line(pair: Pair, channel_id: ChannelId) -> AsyncIterator[Line]:
+async def queued_payments(
+    pair: Pair, channel_id: ChannelId
+) -> AsyncIterator[QueuedPayments]:
     """Queue the payments started in the block; on exit, release and await them."""
-    with trio.fail_after(PATIENCE_S):
+    with trio.fail_after(TIMEOUT_S):
         async with trio.open_nursery() as nursery:
-            line = Line(pair, channel_id, nursery)
-            pair.network.before, pair.network.after = line.on_request, line.on_reply
+            queued = QueuedPayments(pair, channel_id, nursery)
+            pair.network.before, pair.network.after = queued.on_request, queued.on_reply
             pair.network.sent.clear()
-            await line.join(1)
-            await line.arrived.wait()
-            yield line
-            line.gate.set()
+            await queued.join(1)
+            await queued.arrived.wait()
+            yield queued
+            queued.gate.set()
     pair.network.before = pair.network.after = None
