@@ -283,7 +283,7 @@ def test_a_restored_store_takes_up_what_the_other_end_knows(story):
 
     code, _, errors = story.run("key", "restore", *copies)
     assert code == 2
-    assert "newer ones than any backup" in errors
+    assert "newer than any backup" in errors
     for name in ("payments.db", "payment.keystore.json"):
         (data_dir / name).rename(story.directory / f"lost-{name}")
     assert story.told("key", "restore", *copies)["channels"]["count"] == 1

@@ -9,9 +9,9 @@ import sqlite3
 
 import pytest
 import trio
-from kit.payment.waiting_line import QueuedPayments
 
 from kit.payment.parties import PAYEE, copy_disk, open_pair, sealed_receipt
+from kit.payment.queued_payments import QueuedPayments
 from zerostate.evidence.channel import verify_cosigned, with_terms
 from zerostate.evidence.receipt import receipt_sha256
 from zerostate.ids import TaskId
@@ -67,9 +67,9 @@ async def test_task_is_paid_exactly_once_after_any_crash(
         )
         assert payment.nonce == 1
         assert verify_cosigned(payment.state).update.task_id == TASK
-        ours = await pair.payer.get(channel_id)
-        assert ours == await pair.payee.get(channel_id)
-        assert (ours.nonce, ours.balance_payee) == (1, 10)
+        payer_state = await pair.payer.get(channel_id)
+        assert payer_state == await pair.payee.get(channel_id)
+        assert (payer_state.nonce, payer_state.balance_payee) == (1, 10)
         for kind, body in pair.network.sent:
             assert (kind, body) == ("payment_update", sent), "no second proposal"
 
@@ -123,8 +123,8 @@ async def test_batched_tasks_are_paid_exactly_once_after_any_crash(
                 task_id=task_id,
                 receipt=queued.receipts[task_id],
             )
-        ours = await pair.payer.get(queued.channel_id)
-        assert ours.balance_payee == sum(prices.values())
+        payer_state = await pair.payer.get(queued.channel_id)
+        assert payer_state.balance_payee == sum(prices.values())
         for task_id, price in prices.items():
             for manager in (pair.payer, pair.payee):
                 row = await manager._ledger.store.payment(task_id)
@@ -132,8 +132,8 @@ async def test_batched_tasks_are_paid_exactly_once_after_any_crash(
                 assert (update.task_id, update.amount) == (task_id, price)
                 assert row.status == "agreed"
         if payer_fails != MOMENTS[0]:
-            assert ours == await pair.payee.get(queued.channel_id)
-            assert ours.nonce == 1
+            assert payer_state == await pair.payee.get(queued.channel_id)
+            assert payer_state.nonce == 1
             for kind, body in pair.network.sent:
                 assert kind == "payment_update"
                 assert wire.decode_payment_update(body) == (

@@ -27,7 +27,7 @@ from zerostate.payment.devchain import Genesis, serve_devchain
 from zerostate.units import Minor
 
 KEY = EthKey(b"\x0c" * 32)
-NOBODY = EthAddress("0x" + "44" * 20)
+RECEIVER = EthAddress("0x" + "44" * 20)
 
 
 @pytest.fixture
@@ -134,7 +134,7 @@ async def test_permanent_rpc_error_raises_chain_error(tmp_path):
 
 async def test_use_contract_rejects_other_bytecode(world):
     with pytest.raises(ChainError, match="is not the channel contract"):
-        await world.payer.chain.use_contract(NOBODY)
+        await world.payer.chain.use_contract(RECEIVER)
     with pytest.raises(ChainError, match="is not the channel contract"):
         await world.payer.chain.use_contract(world.tower.address)
 
@@ -152,7 +152,7 @@ async def test_unfunded_account_cannot_send(world, tmp_path):
     async with open_chain(config(world.backend.url, tmp_path / "poor"), poor) as chain:
         await chain.use_contract(terms.contract)
         with pytest.raises(InsufficientGasError):
-            await chain.transfer(NOBODY, Minor(1))
+            await chain.transfer(RECEIVER, Minor(1))
         await world.payer.done(world.close(world.payer, terms, 1, 0))
 
 
@@ -183,13 +183,13 @@ async def test_chain_rollback_is_detected_and_transactions_are_resent(tmp_path, 
     db, saved = tmp_path / "chain.db", tmp_path / "saved.db"
     with embedded_chain(db, port) as url:
         async with open_chain(config(url, tmp_path / "peer"), KEY) as chain:
-            first = await chain.transfer(NOBODY, Minor(1))
+            first = await chain.transfer(RECEIVER, Minor(1))
             await chain.confirm(first)
     shutil.copy(db, saved)
     with embedded_chain(db, port) as url:
         async with open_chain(config(url, tmp_path / "peer"), KEY) as chain:
             await chain.use_contract(await deployed(chain))
-            dropped = await chain.transfer(NOBODY, Minor(2))
+            dropped = await chain.transfer(RECEIVER, Minor(2))
             block = (await chain.confirm(dropped)).block
             assert await chain.vanished() == ()
             assert (await chain.events()).until == block
@@ -209,7 +209,7 @@ async def test_chain_rollback_is_detected_and_transactions_are_resent(tmp_path, 
             await chain.use_contract((await chain.confirm(vanished[0])).contract)
             with pytest.raises(ReorganisedError, match="was replaced"):
                 await chain.events(block)
-            assert await chain.balance(NOBODY) == 3
+            assert await chain.balance(RECEIVER) == 3
 
 
 async def deployed(chain):

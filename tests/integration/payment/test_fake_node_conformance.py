@@ -14,7 +14,7 @@ from zerostate.payment.chain._web3.node import Web3Node
 from zerostate.payment.chain.node import Node, SendOutcome
 from zerostate.payment.chain.transactions import Fees, TxRequest, sign_transaction
 
-NOBODY = EthAddress("0x" + "44" * 20)
+RECEIVER = EthAddress("0x" + "44" * 20)
 GWEI = 10**9
 
 
@@ -56,7 +56,7 @@ class Account:
         """Submit a transaction and return its hash."""
         raw, tx_hash = sign_transaction(
             self.key,
-            TxRequest(NOBODY, 1),
+            TxRequest(RECEIVER, 1),
             chain_id=31337,
             nonce=nonce,
             gas=21_000,

@@ -14,7 +14,7 @@ from zerostate.payment.chain.account import open_chain
 from zerostate.payment.contract import CosignedState
 from zerostate.units import Minor
 
-NOBODY = EthAddress("0x" + "44" * 20)
+RECEIVER = EthAddress("0x" + "44" * 20)
 TIMEOUT_S = 30
 
 
@@ -69,7 +69,7 @@ async def test_stuck_transaction_is_replaced_with_higher_fee(anvil, tmp_path):
     settings = config(anvil.url, tmp_path / "sender", stuck_after_s=0.3)
     async with open_chain(settings, key) as chain:
         await rpc(anvil, "evm_setAutomine", False)
-        first = await chain.transfer(NOBODY, Minor(7))
+        first = await chain.transfer(RECEIVER, Minor(7))
         offered = int((await pending_transaction(anvil))["maxFeePerGas"], 16)
         confirmed = []
 
@@ -85,16 +85,16 @@ async def test_stuck_transaction_is_replaced_with_higher_fee(anvil, tmp_path):
         (receipt,) = confirmed
         assert receipt.tx_hash != first
         assert int(second["maxFeePerGas"], 16) >= offered * 5 // 4
-        assert await chain.balance(NOBODY) == 7
+        assert await chain.balance(RECEIVER) == 7
 
 
 async def test_dropped_transfer_is_reported_and_resent(anvil, tmp_path):
     key = await trio.to_thread.run_sync(next, anvil.keys)
     async with open_chain(config(anvil.url, tmp_path / "sender"), key) as chain:
-        first = await chain.transfer(NOBODY, Minor(7))
+        first = await chain.transfer(RECEIVER, Minor(7))
         await chain.confirm(first)
         await drop(anvil, 1)
-        assert await chain.balance(NOBODY) == 0
+        assert await chain.balance(RECEIVER) == 0
         with pytest.raises(ReorganisedError):
             await chain.confirm(first)
         assert (await chain.confirm(first)).succeeded
@@ -102,7 +102,7 @@ async def test_dropped_transfer_is_reported_and_resent(anvil, tmp_path):
         assert await chain.vanished() == (first,)
         assert (await chain.confirm(first)).succeeded
         assert await chain.vanished() == ()
-        assert await chain.balance(NOBODY) == 7
+        assert await chain.balance(RECEIVER) == 7
 
 
 async def test_dropped_challenge_is_resent_after_each_reorg(accounts):

@@ -12,7 +12,7 @@ from zerostate.payment.chain._web3.node import Web3Node
 from zerostate.payment.chain.account import open_chain
 from zerostate.payment.chain.node import SendOutcome
 
-SOMEBODY = EthAddress("0x" + "44" * 20)
+ADDRESS = EthAddress("0x" + "44" * 20)
 UNKNOWN = TxHash("0x" + "55" * 32)
 
 
@@ -58,7 +58,7 @@ def node(provider, tmp_path):
 async def test_transient_error_is_retried(provider, node, rpc_error):
     provider.queued_errors.append(rpc_error)
 
-    assert await node.call(SOMEBODY, b"", None) == b""
+    assert await node.call(ADDRESS, b"", None) == b""
 
     assert provider.requests["eth_call"] == 2
 
@@ -72,7 +72,7 @@ async def test_revert_is_not_retried(provider, node, rpc_error):
     provider.queued_errors.append(rpc_error)
 
     with pytest.raises(TransactionRevertedError):
-        await node.call(SOMEBODY, b"", None)
+        await node.call(ADDRESS, b"", None)
 
     assert provider.requests["eth_call"] == 1
 
@@ -82,7 +82,7 @@ async def test_oversized_log_query_is_not_retried(provider, node, rpc_error):
     provider.queued_errors.append(rpc_error)
 
     with pytest.raises(ChainError) as caught:
-        await node.logs(SOMEBODY, 0, 1)
+        await node.logs(ADDRESS, 0, 1)
 
     assert not isinstance(caught.value, ChainUnreachableError)
     assert provider.requests["eth_getLogs"] == 1
@@ -119,7 +119,7 @@ async def test_node_error_is_not_mistaken_for_revert(provider, node):
     provider.queued_errors.append(error(-32000, "missing trie node", data=None))
 
     with pytest.raises(ChainError, match="missing trie node") as caught:
-        await node.call(SOMEBODY, b"", None)
+        await node.call(ADDRESS, b"", None)
 
     assert not isinstance(caught.value, TransactionRevertedError)
 

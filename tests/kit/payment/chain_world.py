@@ -152,7 +152,7 @@ class World:
         }
 
     async def shares(self) -> tuple[int, int]:
-        """Return what payer and payee can claim."""
+        """Return the claimable balances of the payer and the payee."""
         claimable = self.payer.chain.claimable
         return await claimable(self.payer.address), await claimable(self.payee.address)
 

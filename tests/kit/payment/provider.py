@@ -38,11 +38,11 @@ class Provider:
 
     Attributes:
         log_blocks: Maximum block range of a log query.
-        refuses_every: Reject every nth request of each method; 0 disables this.
-        lacks_blocks: Number of upcoming block lookups that return null.
-        says: Errors for the next requests, in the format of `TRANSIENT_ERRORS`.
-        asked: Request counts by method.
-        refused: Rejection counts by method.
+        rejects_every: Reject every nth request of each method; 0 disables this.
+        missing_blocks: Number of upcoming block lookups that return null.
+        queued_errors: Errors for the next requests, in the format of `TRANSIENT_ERRORS`.
+        requests: Request counts by method.
+        rejected: Rejection counts by method.
     """
 
     upstream: str

@@ -59,7 +59,7 @@ class Follower:
         losses: Number of reorgs that dropped every checkpoint, and so may have changed
             earlier events too.
         block: The latest block read.
-        looked_ns: Monotonic time at which the follower last caught up with the chain
+        caught_up_ns: Monotonic time at which the follower last caught up with the chain
             head, or None.
     """
 

@@ -191,8 +191,10 @@ class Settler:
     ) -> ChainEvent:
         def is_match(event: ChainEvent) -> bool:
             fact = event.fact
-            is_ours = not isinstance(fact, Claimed) and fact.channel_id == channel_id
-            return is_ours and matches(fact)
+            is_same_channel = (
+                not isinstance(fact, Claimed) and fact.channel_id == channel_id
+            )
+            return is_same_channel and matches(fact)
 
         return await find_event(self._ctx.chain, is_match)
 

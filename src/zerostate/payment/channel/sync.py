@@ -55,7 +55,7 @@ async def adopt(
 
     Raises:
         EvidenceError: The counterparty's state is not signed by both parties.
-        StaleStateError: `theirs` belongs to another channel, or ours is not open yet.
+        StaleStateError: `theirs` belongs to another channel, or `state` is not open yet.
     """
     if not state.is_open:
         raise StaleStateError(
@@ -132,9 +132,9 @@ def _can_adopt(state: ChannelState) -> bool:
 
 def _verified(state: ChannelState, theirs: bytes) -> bytes:
     evidence = verify_cosigned(theirs)
-    ours = state.terms
-    same = evidence.terms == ours or (
-        open_terms(decode_state(theirs).terms).payee_address == ours.payee_address
+    expected = state.terms
+    same = evidence.terms == expected or (
+        open_terms(decode_state(theirs).terms).payee_address == expected.payee_address
     )
     if evidence.channel_id != state.channel_id or not same:
         raise EvidenceError(

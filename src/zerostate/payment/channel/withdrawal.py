@@ -336,9 +336,9 @@ class Withdrawer:
             self._requested.pop(channel_id, None)
             raise
         with trio.move_on_after(self._ctx.confirm_timeout_s):
-            while (
+            while (  # noqa: ASYNC110  # no event signals this write
                 await self._ctx.load_channel(channel_id)
-            ).life.withdrawn_payee < total:  # noqa: ASYNC110  # no event signals this write
+            ).life.withdrawn_payee < total:
                 await trio.sleep(self._ctx.poll_s)
             return
         raise NotConfirmedError(f"{channel.peer_id} has not signed the withdrawal yet")

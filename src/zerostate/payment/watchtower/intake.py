@@ -112,11 +112,11 @@ class Intake:
     """Validator that stores submitted states.
 
     Args:
-        on_kept: Called with each channel that has a newer state; must not block.
+        on_accepted: Called with each channel that has a newer state; must not block.
 
     Attributes:
-        kept: Number of newer states accepted.
-        refused: Number of rejected states, by reason.
+        accepted: Number of newer states accepted.
+        rejected: Number of rejected states, by reason.
     """
 
     def __init__(

@@ -150,7 +150,7 @@ def test_the_channels_are_backed_up_and_put_back_marked(place, key):
     keep("identity.key", STRANGER.seed.hex(), place / "other")
     code, output, errors = key(*words, *passphrase, node="other")
     assert code == 2
-    assert "put that peer's identity.key back first" in errors
+    assert "restore that peer's identity.key first" in errors
     assert not (place / "other" / "payments.db").exists()
 
 
@@ -197,17 +197,17 @@ def test_what_others_can_read_is_no_passphrase_file(place, key):
 @pytest.mark.parametrize(
     ("words", "says"),
     [
-        (["backup", "alice.json"], "alice.json: exists already"),
+        (["backup", "alice.json"], "alice.json: already exists"),
         (
             ["backup", "new.json", "--channels", "alice.json"],
             "alice.json: is there already",
         ),
         (
             ["backup", "new.json", "--channels", "new.db"],
-            "data/payments.db: there is no channel store",
+            "data/payments.db: channel store does not exist",
         ),
-        (["restore", "none.json"], "none.json: there is no such file"),
-        (["restore", "alice.json"], "alice.json: not a keystore of version 3"),
+        (["restore", "none.json"], "none.json: no such file"),
+        (["restore", "alice.json"], "alice.json: not a version 3 keystore"),
     ],
 )
 def test_what_cannot_be_is_refused_with_exit_code_2(place, key, words, says):

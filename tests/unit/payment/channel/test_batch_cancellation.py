@@ -2,9 +2,9 @@
 
 import pytest
 import trio
-from kit.payment.waiting_line import queued_payments
 
 from kit.payment.parties import PAYEE, open_pair
+from kit.payment.queued_payments import queued_payments
 from zerostate.evidence.channel import decode_state
 from zerostate.payment import wire
 from zerostate.units import Minor
@@ -53,9 +53,9 @@ async def pay_with_one_cancelled(directory, index, step):
                 receipt=queued.receipts[task_id],
             )
             assert queued.payments.get(task_id, payment) == payment
-        ours = await pair.payer.get(channel_id)
-        assert ours == await pair.payee.get(channel_id)
-        assert ours.balance_payee == 1 + 2 + 3 + 4
+        payer_state = await pair.payer.get(channel_id)
+        assert payer_state == await pair.payee.get(channel_id)
+        assert payer_state.balance_payee == 1 + 2 + 3 + 4
         updates = {
             decode_state(wire.decode_payment_update(body)).update
             for kind, body in pair.network.sent

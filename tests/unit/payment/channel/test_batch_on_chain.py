@@ -1,10 +1,10 @@
 """Closing, syncing and withdrawing while a batched state is in flight."""
 
 import pytest
-from kit.payment.waiting_line import queued_payments
 
 from kit.payment.chain_parties import MemoryWorld
 from kit.payment.parties import PAYEE, PAYER, Pair, open_pair
+from kit.payment.queued_payments import queued_payments
 from zerostate.errors import PeerUnreachableError, RemoteError
 from zerostate.evidence.channel import decode_state
 from zerostate.evidence.receipt import receipt_sha256

@@ -4,9 +4,9 @@ from collections import Counter
 
 import pytest
 import trio
-from kit.payment.waiting_line import TIMEOUT_S, QueuedPayments, queued_payments
 
 from kit.payment.parties import PAYEE, open_pair
+from kit.payment.queued_payments import TIMEOUT_S, QueuedPayments, queued_payments
 from zerostate.errors import RemoteError
 from zerostate.units import Minor
 

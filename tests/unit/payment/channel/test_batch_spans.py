@@ -2,9 +2,9 @@
 
 import pytest
 import trio
-from kit.payment.waiting_line import queued_payments
 
 from kit.payment.chain_parties import MemoryWorld
+from kit.payment.queued_payments import queued_payments
 from zerostate.errors import PeerUnreachableError
 from zerostate.evidence.channel import verify_cosigned
 from zerostate.evidence.receipt import receipt_sha256

@@ -6,9 +6,9 @@ from dataclasses import replace
 import pytest
 import trio
 import trio.testing
-from kit.payment.waiting_line import QueuedPayments, queued_payments
 
 from kit.payment.parties import PAYEE, PAYER, open_pair
+from kit.payment.queued_payments import QueuedPayments, queued_payments
 from zerostate.errors import (
     InsufficientBalanceError,
     PaymentError,
@@ -60,10 +60,13 @@ async def require_paid(pair, queued, prices):
 
 
 async def require_balance(pair, channel_id, paid):
-    ours, theirs = await pair.payer.get(channel_id), await pair.payee.get(channel_id)
-    assert ours == theirs
-    assert ours.proposed is None
-    assert (ours.balance_payer, ours.balance_payee) == (1000 - paid, paid)
+    payer_state, payee_state = (
+        await pair.payer.get(channel_id),
+        await pair.payee.get(channel_id),
+    )
+    assert payer_state == payee_state
+    assert payer_state.proposed is None
+    assert (payer_state.balance_payer, payer_state.balance_payee) == (1000 - paid, paid)
 
 
 async def test_queued_payments_share_next_state_in_order(pair, channel_id):

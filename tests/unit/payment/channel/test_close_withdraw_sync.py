@@ -185,8 +185,8 @@ async def test_sync_recovers_lost_response(world):
         pair.reconnect()
         assert (await pair.payer.get(channel_id)).nonce == 0
         await pair.payer.synchronise(PAYEE.peer_id)
-        ours = await pair.payer.get(channel_id)
-        assert (ours.nonce, ours.proposed) == (1, None)
+        payer_state = await pair.payer.get(channel_id)
+        assert (payer_state.nonce, payer_state.proposed) == (1, None)
         assert [kind for kind, _ in pair.there.sent].count("payment_update") == 1
 
 

@@ -51,9 +51,16 @@ async def test_payment_produces_expected_trace_and_equal_states(pair):
             payment.signature.verify
         """,
     )
-    ours, theirs = await pair.payer.get(channel_id), await pair.payee.get(channel_id)
-    assert ours == theirs
-    assert (ours.nonce, ours.balance_payer, ours.balance_payee) == (1, 750, 250)
+    payer_state, payee_state = (
+        await pair.payer.get(channel_id),
+        await pair.payee.get(channel_id),
+    )
+    assert payer_state == payee_state
+    assert (
+        payer_state.nonce,
+        payer_state.balance_payer,
+        payer_state.balance_payee,
+    ) == (1, 750, 250)
     evidence = verify_cosigned(payment.state)
     assert (evidence.terms.payer, evidence.terms.payee) == (
         PAYER.peer_id,

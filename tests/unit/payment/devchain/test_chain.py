@@ -18,7 +18,7 @@ from zerostate.units import NS_PER_S
 
 KEY, OTHER = EthKey(b"\x05" * 32), EthKey(b"\x06" * 32)
 GENESIS = Genesis(balances={KEY.address: 10**19})
-NOBODY = EthAddress("0x" + "99" * 20)
+RECEIVER = EthAddress("0x" + "99" * 20)
 START_S = 1_800_000_000
 WINDOW_S = 60
 ABI = ContractAbi()
@@ -88,13 +88,13 @@ def time_of(chain):
 
 def test_each_transaction_is_mined_in_separate_block(chain):
     for nonce in range(3):
-        receipt = send(chain, nonce, NOBODY, 5)
+        receipt = send(chain, nonce, RECEIVER, 5)
         assert receipt["blockNumber"] == hex(nonce + 1)
         assert (receipt["gasUsed"], receipt["status"]) == (hex(21_000), "0x1")
 
-    assert rpc(chain, "eth_getBalance", NOBODY) == hex(15)
-    assert rpc(chain, "eth_getBalance", NOBODY, "0x1") == hex(5)
-    assert rpc(chain, "eth_getBalance", NOBODY, "earliest") == hex(0)
+    assert rpc(chain, "eth_getBalance", RECEIVER) == hex(15)
+    assert rpc(chain, "eth_getBalance", RECEIVER, "0x1") == hex(5)
+    assert rpc(chain, "eth_getBalance", RECEIVER, "earliest") == hex(0)
 
 
 def test_block_timestamps_increase_and_follow_clock(chain, clock):
@@ -109,7 +109,7 @@ def test_block_timestamps_increase_and_follow_clock(chain, clock):
 
 def test_chain_persists_across_reopen(tmp_path, chain, clock):
     contract = deploy(chain)
-    send(chain, 1, NOBODY, 5)
+    send(chain, 1, RECEIVER, 5)
     head = chain.head()
     chain.close()
 
@@ -119,18 +119,18 @@ def test_chain_persists_across_reopen(tmp_path, chain, clock):
     code = channel_contract().runtime_bytecode
     assert rpc(again, "eth_getCode", contract) == "0x" + code.hex()
     assert rpc(again, "eth_getTransactionCount", KEY.address) == "0x2"
-    assert send(again, 2, NOBODY, 5)["blockNumber"] == "0x3"
+    assert send(again, 2, RECEIVER, 5)["blockNumber"] == "0x3"
     again.close()
 
 
 def test_failed_block_is_rolled_back(chain):
     head = chain.head()
 
-    underpriced = signed(KEY, 0, NOBODY, 1, fees=Fees(1, 0))
+    underpriced = signed(KEY, 0, RECEIVER, 1, fees=Fees(1, 0))
     assert "fee" in str(rpc_error(chain, "eth_sendRawTransaction", underpriced))
 
     assert chain.head() == head
-    assert send(chain, 0, NOBODY, 1)["blockNumber"] == "0x1"
+    assert send(chain, 0, RECEIVER, 1)["blockNumber"] == "0x1"
 
 
 def test_empty_blocks_are_mined_until_window_ends(tmp_path, chain, clock):
@@ -160,7 +160,7 @@ def test_no_empty_blocks_after_settlement(chain):
 
 
 def test_no_empty_blocks_without_window(chain):
-    send(chain, 0, NOBODY, 1)
+    send(chain, 0, RECEIVER, 1)
 
     assert chain.keep_awake() is None
     assert chain.head().block_number == 1
@@ -203,7 +203,7 @@ def test_invalid_transaction_is_rejected_with_geth_message(
     chain, nonce, options, message
 ):
     exc = rpc_error(
-        chain, "eth_sendRawTransaction", signed(KEY, nonce, NOBODY, 1, **options)
+        chain, "eth_sendRawTransaction", signed(KEY, nonce, RECEIVER, 1, **options)
     )
 
     assert message in str(exc)
@@ -211,11 +211,11 @@ def test_invalid_transaction_is_rejected_with_geth_message(
 
 
 def test_duplicate_transaction_is_already_known(chain):
-    raw = signed(KEY, 0, NOBODY, 1)
+    raw = signed(KEY, 0, RECEIVER, 1)
     rpc(chain, "eth_sendRawTransaction", raw)
 
     assert str(rpc_error(chain, "eth_sendRawTransaction", raw)) == "already known"
-    other = signed(KEY, 0, NOBODY, 2)
+    other = signed(KEY, 0, RECEIVER, 2)
     assert "nonce too low" in str(rpc_error(chain, "eth_sendRawTransaction", other))
 
 
@@ -253,7 +253,7 @@ def test_get_logs_filters_by_address_topic_and_block(chain):
         everything | {"address": contract, "topics": ["0x" + CLOSING_TOPIC.hex(), cid]},
     )
     assert closing["blockNumber"] == "0x3"
-    assert rpc(chain, "eth_getLogs", everything | {"address": NOBODY}) == []
+    assert rpc(chain, "eth_getLogs", everything | {"address": RECEIVER}) == []
     assert rpc(chain, "eth_getLogs", everything | {"topics": [None, [cid]]}) != []
     assert rpc(chain, "eth_getLogs", everything | {"toBlock": "0x1"}) == []
     assert rpc(chain, "eth_getLogs", {"fromBlock": "0x9", "toBlock": "0xa"}) == []
@@ -264,16 +264,16 @@ def test_get_logs_filters_by_address_topic_and_block(chain):
     [
         ("eth_getBalance", []),
         ("eth_getBalance", ["0x12"]),
-        ("eth_getBalance", [NOBODY, "0x99"]),
-        ("eth_getBalance", [NOBODY, "soon"]),
-        ("eth_getBalance", [NOBODY, {}]),
+        ("eth_getBalance", [RECEIVER, "0x99"]),
+        ("eth_getBalance", [RECEIVER, "soon"]),
+        ("eth_getBalance", [RECEIVER, {}]),
         ("eth_call", ["not an object"]),
         ("eth_call", [{"value": -1}]),
         ("eth_call", [{"data": "0xabc"}]),
         ("eth_getTransactionReceipt", ["0x00"]),
         ("eth_getLogs", ["nothing"]),
         ("eth_getLogs", [{"topics": [None] * 5}]),
-        ("eth_getLogs", [{"address": [NOBODY] * 101}]),
+        ("eth_getLogs", [{"address": [RECEIVER] * 101}]),
         ("evm_increaseTime", [-1]),
         ("evm_increaseTime", [True]),
         ("eth_sendRawTransaction", ["0x" + "00" * 300_000]),
@@ -289,11 +289,11 @@ def test_missing_objects_are_null(chain):
     assert rpc(chain, "eth_getBlockByNumber", "0x99", False) is None
     assert rpc(chain, "eth_getBlockByHash", nothing, False) is None
     assert rpc(chain, "eth_getTransactionReceipt", nothing) is None
-    assert rpc(chain, "eth_getCode", NOBODY) == "0x"
+    assert rpc(chain, "eth_getCode", RECEIVER) == "0x"
 
 
 def test_effective_gas_price_is_base_fee_plus_tip(chain):
-    receipt = send(chain, 0, NOBODY, 1)
+    receipt = send(chain, 0, RECEIVER, 1)
     block = rpc(chain, "eth_getBlockByHash", receipt["blockHash"], False)
     price = int(block["baseFeePerGas"], 16) + FEES.tip_wei
 
@@ -304,12 +304,12 @@ def test_effective_gas_price_is_base_fee_plus_tip(chain):
 
 def test_genesis_contract_behaves_like_deployed_one(tmp_path, clock):
     code = channel_contract().runtime_bytecode
-    genesis = Genesis(balances=GENESIS.balances, code={NOBODY: code})
+    genesis = Genesis(balances=GENESIS.balances, code={RECEIVER: code})
     chain = DevChain(KeyValueFile.open(tmp_path / "other.db"), genesis, clock)
 
-    assert rpc(chain, "eth_getCode", NOBODY, "latest") == "0x" + code.hex()
+    assert rpc(chain, "eth_getCode", RECEIVER, "latest") == "0x" + code.hex()
     send(chain, 0, OTHER.address)
-    start_close(chain, NOBODY)
+    start_close(chain, RECEIVER)
     assert chain.keep_awake() is not None
     chain.close()
 
@@ -320,7 +320,7 @@ def test_reopening_with_different_genesis_fails(tmp_path, chain, clock):
     for other in (
         Genesis(),
         Genesis(chain_id=5, balances=GENESIS.balances),
-        Genesis(balances=GENESIS.balances, code={NOBODY: b"\x00"}),
+        Genesis(balances=GENESIS.balances, code={RECEIVER: b"\x00"}),
     ):
         file = KeyValueFile.open(tmp_path / "chain.db")
         with pytest.raises(ConfigError, match="different genesis"):

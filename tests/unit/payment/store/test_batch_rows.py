@@ -4,9 +4,9 @@ from contextlib import closing
 from dataclasses import replace
 
 import pytest
-from kit.payment.waiting_line import queued_payments
 
 from kit.payment.parties import PAYEE, open_pair
+from kit.payment.queued_payments import queued_payments
 from zerostate._base.sqlite import Schema, open_database
 from zerostate.errors import InternalError
 from zerostate.evidence.receipt import receipt_sha256

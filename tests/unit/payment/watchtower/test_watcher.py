@@ -224,7 +224,7 @@ async def test_settled_channel_is_deleted_after_confirmation(tmp_path, tower_wor
 
 
 @pytest.mark.parametrize(
-    ("limits", "refusal"),
+    ("limits", "rejection"),
     [
         ({"max_channels": 2}, Rejection.FULL),
         ({"max_channels_per_owner": 2}, Rejection.OWNER_FULL),
