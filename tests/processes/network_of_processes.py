@@ -139,9 +139,9 @@ class ProcessNetwork:
         def late_s() -> list[float]:
             return [peer.stats().get("ping.late_ms", 0) / 1000 for peer in peers]
 
-        before_s, began_s = late_s(), time.monotonic()
+        before_s, started_s = late_s(), time.monotonic()
         yield
-        took_s = time.monotonic() - began_s
+        took_s = time.monotonic() - started_s
         assert took_s - max(map(operator.sub, late_s(), before_s)) <= within_s
 
     def connect(self, topology: Topology) -> None:

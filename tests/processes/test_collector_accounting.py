@@ -300,7 +300,7 @@ def disturb_and_settle(
             disturb(server)
             wait_until(
                 lambda before=before: outcomes.total() >= before + 3,
-                "work goes on",
+                "further tasks",
                 timeout_s=SETTLE_S,
             )
     sys.stdout.write(f"{dict(outcomes)}\n")
@@ -311,14 +311,14 @@ def disturb_and_settle(
         sys.stdout.write(f"{sent} spans sent, {len(traces.spans)} stored\n")
         return traces if sent == len(traces.spans) == exported(network) else None
 
-    traces = settled(stored, "all are stored")
+    traces = settled(stored, "all spans stored")
     wanted = {item.span_id for item in traces.spans if item.name != FILTERED_SPAN}
 
     def returned_ids() -> set[str]:
         bodies = [item.payload for item in end.requests]
         return {item.span_id.hex() for body in bodies for *_, item in spans_of(body)}
 
-    settled(lambda: wanted <= returned_ids(), "all came back")
+    settled(lambda: wanted <= returned_ids(), "all spans forwarded")
     assert returned_ids() == wanted
     sys.stdout.write(f"{len(traces.spans)} spans stored, {len(wanted)} sent back\n")
 
@@ -368,7 +368,7 @@ def compare_counts(
         sys.stdout.write(f"{actual} {wanted}\n")
         return actual == wanted and filtered > 0
 
-    settled(as_expected, "everybody counts the same")
+    settled(as_expected, "matching counters")
     ledger = stack.process.get("/api/zs/ledger")
     assert ledger["balanced"]
     assert ledger["queuedSpans"] == 0

@@ -61,12 +61,12 @@ MiB for the third of the tasks that one requester submits.
 
 def test_twelve_peers_run_two_hundred_tasks_with_complete_traces(tmp_path):
     with network_of(PLANS, tmp_path) as network:
-        began_s = time.monotonic()
+        started_s = time.monotonic()
         results = run_tasks(network)
         # Read now, before further tasks make the stack evict the oldest spans.
         stored = network.stored_traces()
         stats = network.stats()
-        assert_memory_is_flat(network, began_s + STEADY_STATE_AFTER_S)
+        assert_memory_is_flat(network, started_s + STEADY_STATE_AFTER_S)
         assert_no_peer_lost(network.stats())
 
     assert_all_succeeded(results)
@@ -102,9 +102,11 @@ def test_stranger_spans_form_separate_traces_linked_both_ways(tmp_path):
             # A peer is not a stranger if it has a channel with the requester, or has
             # not yet learned that its previous guild was dissolved.
             for service in together - paid[requester_of(trace)]:
-                began_us = min(s.start_us for s in trace.spans if s.service == service)
+                started_us = min(
+                    s.start_us for s in trace.spans if s.service == service
+                )
                 assert any(
-                    began_us <= member_until_us(stored, other).get(service, 0)
+                    started_us <= member_until_us(stored, other).get(service, 0)
                     for other in results
                     if other.requester == result.requester and other is not result
                 ), trace.format_tree()

@@ -262,7 +262,7 @@ async def open_layers(
             channels.expects_stream = executor.streams
         if WITNESSES in config.capabilities:
             Witness(peers, guilds, identity, clock)
-        payments.begin()
+        payments.start()
         peers.discovery.advertise(config.capabilities)
         history = await stack.enter_async_context(
             open_history(config.data_dir / HISTORY_NAME)

@@ -142,7 +142,7 @@ class Payments:
             **{f"channels.failed.{code}": count for code, count in failed.items()},
         }
 
-    def begin(self) -> None:
+    def start(self) -> None:
         """Start responding to channel requests, which block until this is called.
 
         Call this after setting `ChannelManager.expects`. Otherwise valid payments would

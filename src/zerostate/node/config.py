@@ -76,11 +76,11 @@ class NodeConfig(BaseModel):
 
     bootstrap: tuple[str, ...] = ()
     """Addresses (``/ip4/…/tcp/…/p2p/<peer id>``) of peers to dial at startup and to
-    redial after a disconnect.
-    """
+    redial after a disconnect."""
 
     relays: tuple[str, ...] = ()
-    """Addresses of relays through which this peer is reachable. It stays connected to each."""
+    """Addresses of relays through which this peer is reachable. It stays connected to
+    each."""
 
     relay_service: bool = False
     """Whether this peer acts as a relay for other peers."""
@@ -92,66 +92,55 @@ class NodeConfig(BaseModel):
     """Denylist of peer ids."""
 
     max_connections: Annotated[int, Field(ge=1, le=4096)] = 128
-    """Maximum number of inbound and outbound connections. Excess connections are refused and counted.
-    """
+    """Maximum number of inbound and outbound connections. Excess connections are refused
+    and counted."""
 
     p2p: dict[str, object] = {}
     """Additional peer-to-peer settings: the numeric and boolean fields of
-    `zerostate.p2p.config.P2PConfig` that have no top-level setting.
-    """
+    `zerostate.p2p.config.P2PConfig` that have no top-level setting."""
 
     known: tuple[str, ...] = ()
     """Peer ids whose traces this peer continues."""
 
     trust: dict[str, object] = {}
     """Trust policy for trace context from guild members, known peers and strangers: the
-    fields of `zerostate.telemetry.trust.TrustPolicy`.
-    """
+    fields of `zerostate.telemetry.trust.TrustPolicy`."""
 
     dht: bool = True
     """Whether to join the distributed hash table, which lets other peers discover this
-    one by capability.
-    """
+    one by capability."""
 
     capabilities: tuple[str, ...] = ()
     """Capabilities that this peer offers to guilds. ``wasm`` enables task execution."""
 
     price_base: Annotated[int, Field(ge=0)] | None = None
-    """Base price of a successful task, in minor units; set it together with `price_per_gigafuel`.
-
-    By default, the peer accepts the price that each task offers.
-    """
+    """Base price of a successful task, in minor units; set it together with
+    `price_per_gigafuel`. By default, the peer accepts the price that each task offers."""
 
     price_per_gigafuel: Annotated[int, Field(ge=0)] | None = None
     """Price per billion units of fuel, in minor units."""
 
     workers: Annotated[int, Field(ge=1, le=MAX_WORKERS)] = 1
-    """Number of tasks to run concurrently, each in a separate process.
-
-    Further tasks queue at their requesters, which are served round-robin.
-    """
+    """Number of tasks to run concurrently, each in a separate process. Further tasks
+    queue at their requesters, which are served round-robin."""
 
     compile_timeout_s: Annotated[
         float, Field(ge=MIN_TIMEOUT_S, le=MAX_COMPILE_TIMEOUT_S, allow_inf_nan=False)
     ] = 180.0
-    """Timeout for compiling a module, in seconds.
-
-    Modules are compiled one at a time, so this also limits how long one uncached module
-    can delay the next.
-    """
+    """Timeout for compiling a module, in seconds. Modules are compiled one at a time, so
+    this also limits how long one uncached module can delay the next."""
 
     max_task_wall_s: Annotated[
         float, Field(ge=MIN_TASK_WALL_S, le=MAX_WALL_S, allow_inf_nan=False)
     ] = MAX_WALL_S
-    """Maximum wall time that a task may request, in seconds.
-
-    The peer neither bids on nor accepts tasks that request more.
-    """
+    """Maximum wall time that a task may request, in seconds. The peer neither bids on nor
+    accepts tasks that request more."""
 
     max_task_memory_bytes: Annotated[
         int, Field(ge=MIN_MEMORY_BYTES, le=MAX_MEMORY_BYTES)
     ] = MAX_MEMORY_BYTES
-    """Maximum memory that a task may request, in bytes. Each of the `workers` may use this much."""
+    """Maximum memory that a task may request, in bytes. Each of the `workers` may use
+    this much."""
 
     max_module_bytes: Annotated[int, Field(ge=8, le=MAX_MODULE_BYTES)] = (
         MAX_MODULE_BYTES
@@ -165,15 +154,15 @@ class NodeConfig(BaseModel):
     """Credit limit per requester: the number of tasks that are in progress, or were
     completed in the last week and are unpaid. Further tasks are rejected until the
     requester pays. Peer ids are free to create, so this limits only honest peers; use
-    `allow` against malicious ones.
-    """
+    `allow` against malicious ones."""
 
     observes: bool = False
-    """Join guilds as an observer, which offers no capabilities and only receives broadcasts."""
+    """Join guilds as an observer, which offers no capabilities and only receives
+    broadcasts."""
 
     otlp_endpoint: str | None = None
-    """OTLP endpoint for spans. Defaults to OTEL_EXPORTER_OTLP_ENDPOINT, then to the OTLP default.
-    """
+    """OTLP endpoint for spans. Defaults to OTEL_EXPORTER_OTLP_ENDPOINT, then to the OTLP
+    default."""
 
     send_logs: bool = False
     """Also export the peer's logs to the OTLP endpoint."""
@@ -188,10 +177,9 @@ class NodeConfig(BaseModel):
     """Fraction of the traces started by this peer to sample."""
 
     background_sampling_rate: Annotated[float, Field(ge=0, le=1)] = 0.05
-    """Fraction of background traces to sample: heartbeats, periodic health checks and DHT maintenance.
-
-    Capped at `sampling_rate`. Failures are logged and counted at any rate.
-    """
+    """Fraction of background traces to sample: heartbeats, periodic health checks and DHT
+    maintenance. Capped at `sampling_rate`. Failures are logged and counted at any
+    rate."""
 
     export_delay_s: Annotated[
         float, Field(gt=0, le=MAX_EXPORT_DELAY_S, allow_inf_nan=False)
@@ -201,16 +189,13 @@ class NodeConfig(BaseModel):
     ops_listen: str | None = None
     """IP address and port on which to serve ``/healthz``, ``/readyz``, ``/health`` and
     ``/metrics``, such as ``127.0.0.1:8470``. Disabled by default. The server has no
-    authentication, so bind it to loopback unless the network is trusted.
-    """
+    authentication, so bind it to loopback unless the network is trusted."""
 
     loop_stuck_after_s: Annotated[
         float, Field(gt=0, le=MAX_LOOP_STUCK_S, allow_inf_nan=False)
     ] = 5.0
-    """``/healthz`` returns 503 when the event loop has been blocked for this many seconds.
-
-    The loop ticks every half second.
-    """
+    """``/healthz`` returns 503 when the event loop has been blocked for this many
+    seconds. The loop ticks every half second."""
 
     health_interval_s: Annotated[float, Field(ge=0, le=86_400)] = 30.0
     """Interval between health checks of each connected peer, in seconds. 0 disables them."""
@@ -221,50 +206,39 @@ class NodeConfig(BaseModel):
     """Interval between heartbeats to a guild's creator, in seconds."""
 
     channel_deposit: Annotated[int, Field(gt=0)] = 1_000_000_000
-    """Deposit that a requester puts into a new channel, in minor units.
-
-    With a chain this is real money; without one it is only a spending limit.
-    """
+    """Deposit that a requester puts into a new channel, in minor units. With a chain this
+    is real money; without one it is only a spending limit."""
 
     chain: Annotated[dict[str, object] | None, Field(repr=False)] = None
-    """The chain on which channels are funded: the ``url`` of a chain node,
-    ``contract``, ``chain_id`` (default 31337) and the numeric fields of
-    `zerostate.payment.chain.config.ChainConfig`. Without it, channels are unfunded.
-    """
+    """The chain on which channels are funded: the ``url`` of a chain node, ``contract``,
+    ``chain_id`` (default 31337) and the numeric fields of
+    `zerostate.payment.chain.config.ChainConfig`. Without it, channels are unfunded."""
 
     channel_window_s: Annotated[int, Field(ge=MIN_WINDOW_S, le=MAX_WINDOW_S)] = 86_400
-    """Challenge window after a unilateral close, in seconds, for channels that this peer opens.
-
-    Incoming channels are rejected if their window is shorter, or longer than both this
-    value and one week.
-    """
+    """Challenge window after a unilateral close, in seconds, for channels that this peer
+    opens. Incoming channels are rejected if their window is shorter, or longer than both
+    this value and one week."""
 
     channel_ttl_s: Annotated[int, Field(ge=MIN_TTL_S, le=MAX_TTL_S)] = 30 * 86_400
-    """Lifetime of an on-chain channel that this peer opens, in seconds. The channel is then closed.
-    """
+    """Lifetime of an on-chain channel that this peer opens, in seconds. The channel is
+    then closed."""
 
     max_exposure: Annotated[int, Field(gt=0, le=MAX_AMOUNT)] | None = None
-    """Maximum amount that one channel may owe this peer, in minor units.
-
-    Further payments are rejected until funds are withdrawn. Defaults to the deposit.
-    """
+    """Maximum amount that one channel may owe this peer, in minor units. Further payments
+    are rejected until funds are withdrawn. Defaults to the deposit."""
 
     max_own_deposit: Annotated[int, Field(ge=0, le=MAX_AMOUNT)] = 0
-    """Maximum amount that this peer deposits into a channel opened by another peer, in minor units.
-    """
+    """Maximum amount that this peer deposits into a channel opened by another peer, in
+    minor units."""
 
     watchtowers: tuple[str, ...] = ()
-    """Watchtower URLs, such as ``http://127.0.0.1:8480``; requires `chain`.
-
-    The latest state of every channel is sent to each watchtower in the background.
-    """
+    """Watchtower URLs, such as ``http://127.0.0.1:8480``; requires `chain`. The latest
+    state of every channel is sent to each watchtower in the background."""
 
     payment_passphrase_file: Path | None = None
-    """File containing the passphrase of the payment key; it must be readable only by its owner.
-
-    Defaults to ``ZEROSTATE_PAYMENT_PASSPHRASE``. If neither is set, the key is stored
-    unencrypted.
-    """
+    """File containing the passphrase of the payment key; it must be readable only by its
+    owner. Defaults to ``ZEROSTATE_PAYMENT_PASSPHRASE``. If neither is set, the key is
+    stored unencrypted."""
 
     die_with_parent: bool = False
     """Exit when the parent process exits (Linux only)."""

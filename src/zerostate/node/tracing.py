@@ -86,7 +86,7 @@ class TaskSpanRecorder:
         """Record the number of bids within the task's terms."""
         self._span.set_attribute(attr.TASK_BIDS, count)
 
-    def asked(self, count: int) -> None:
+    def attempts(self, count: int) -> None:
         """Record the number of bidders tried so far."""
         self._span.set_attribute(attr.TASK_ASKED, count)
 

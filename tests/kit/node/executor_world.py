@@ -201,7 +201,7 @@ class ExecutorHarness:
         self.on_result = []
         """Hooks for the first results; later results are simply acknowledged."""
         self.accepted = trio.Event()
-        self.answered = trio.Event()
+        self.responded = trio.Event()
         requester.node.handle("task_accept", self._accept)
         requester.node.handle("task_result", self._result)
         requester.node.handle("task_bid", self._bid)
@@ -212,13 +212,13 @@ class ExecutorHarness:
 
     async def _accept(self, message):
         self.accepted.set()
-        self.answered.set()
+        self.responded.set()
         return pb.TaskInput(module=b"module", input=self.input).SerializeToString()
 
     async def _result(self, message):
         result = pb.TaskResult.FromString(message.body)
         self.results.append((trio.current_time(), result))
-        self.answered.set()
+        self.responded.set()
         if self.on_result:
             await self.on_result.pop(0)()
         return pb.Ack().SerializeToString()
@@ -250,7 +250,7 @@ class ExecutorHarness:
                 self.peers.peer_id,
                 "task_request",
                 request.SerializeToString(),
-                confirmed=self.answered,
+                confirmed=self.responded,
             )
         await trio.sleep(100)
 
@@ -279,7 +279,7 @@ class ExecutorHarness:
 
     async def send_refused(self, **fields):
         """Send a request that gets no response; return the executor's handler error counters."""
-        self.answered.set()
+        self.responded.set()
         await self.send(**fields)
         assert not self.runner.orders
         assert not self.results

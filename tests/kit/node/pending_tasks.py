@@ -10,10 +10,10 @@ REQUESTER, EXECUTOR = Identity.generate(), Identity.generate()
 PENDING = PendingTask(7, "ab" * 16, f"00-{'ab' * 16}-{'cd' * 8}-01")
 
 
-def asked(task_id):
+def assigned(task_id):
     return replace(
         PENDING,
-        asked=ExpectedTask(
+        expected=ExpectedTask(
             task_id=task_id,
             trace_id=PENDING.trace_id,
             guild_id=new_guild_id(),

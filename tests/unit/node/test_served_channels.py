@@ -80,7 +80,7 @@ def message(message_type):
 async def test_each_message_type_is_dispatched_to_its_handler(autojump_clock, payments):
     peers = Peers()
     payments.serve(peers)
-    payments.begin()
+    payments.start()
 
     assert list(peers.handlers) == TYPES
     for message_type, handle in peers.handlers.items():
@@ -100,14 +100,14 @@ async def test_requests_block_until_node_is_ready(autojump_clock, payments):
         nursery.start_soon(request)
         await trio.sleep(1)
         assert responses == []
-        payments.begin()
+        payments.start()
     assert responses == [b"on_payment_update peer body"]
 
 
 async def test_handler_error_is_propagated(autojump_clock, channels, payments):
     peers = Peers()
     payments.serve(peers)
-    payments.begin()
+    payments.start()
     channels.failure = PaymentError("no")
 
     with pytest.raises(PaymentError, match="no"):

@@ -117,5 +117,7 @@ async def test_oversized_module_is_rejected(tmp_path):
     builder = SubmissionBuilder(tmp_path)
     with builder.module.open("r+b") as file:
         file.truncate(MAX_MODULE_BYTES + 1)
-    with pytest.raises(InputFileError, match=f"the limit of {MAX_MODULE_BYTES:,} bytes"):
+    with pytest.raises(
+        InputFileError, match=f"the limit of {MAX_MODULE_BYTES:,} bytes"
+    ):
         await builder.read()

@@ -145,7 +145,7 @@ class TaskRecords:
         """Return the number of unfinished tasks."""
         return sum(task.result is None for task in self._tasks.values())
 
-    def begin(self, task_id: TaskId) -> TaskRecord:
+    def start(self, task_id: TaskId) -> TaskRecord:
         """Create the record of a new task."""
         task = self._tasks[task_id] = TaskRecord()
         ended = [

@@ -53,14 +53,14 @@ class TaskRecovery:
         """
         async with trio.open_nursery() as nursery:
             for task_id, pending in self._unresolved.items():
-                if pending.asked is None:
+                if pending.expected is None:
                     await self._tasks.run_again(task_id, pending)
                 else:
-                    resume = partial(self._resume, task_id, pending.asked, pending)
+                    resume = partial(self._resume, task_id, pending.expected, pending)
                     nursery.start_soon(self._layers.upkeep.run, task_id, resume)
 
     async def _resume(
-        self, task_id: TaskId, asked: ExpectedTask, pending: PendingTask
+        self, task_id: TaskId, expected: ExpectedTask, pending: PendingTask
     ) -> None:
         async with self._limiter:
             try:
@@ -68,19 +68,19 @@ class TaskRecovery:
                     return
             except StoreError as exc:
                 _logger.warning("cannot read the stored result of %s: %s", task_id, exc)
-            await try_connect(self._layers.peers, asked.executor)
+            await try_connect(self._layers.peers, expected.executor)
         if await self._tasks.has_ended(task_id, RESULT_WAIT_S):
             return
         report = TaskReport(
             task_id,
             pending.trace_id,
-            executor=asked.executor,
-            program=manifest_of(asked).name,
+            executor=expected.executor,
+            program=manifest_of(expected).name,
             is_outstanding=True,
         )
         report.fail(
             TaskInterruptedError(
-                f"the node stopped while {asked.executor} was running the task, and no result"
+                f"the node stopped while {expected.executor} was running the task, and no result"
                 " has arrived since; a late result will still be stored and paid"
             )
         )

@@ -116,7 +116,7 @@ class TaskCommands:
                 f"limit of {MAX_IN_PROGRESS} running or queued tasks reached; retry later"
             )
         report = TaskReport(new_task_id())
-        task = self._records.begin(report.task_id)
+        task = self._records.start(report.task_id)
         run = partial(self._requester.run, submission)
         start_clean(self._nursery, self._run, run, report, task)
         await task.wait_stage()
@@ -166,7 +166,7 @@ class TaskCommands:
     async def list_newest(
         self, params: Params, _progress: Progress
     ) -> Mapping[str, object]:
-        """Return the latest ``limit`` tasks, newest first, including those from before a restart."""
+        """Return the latest ``limit`` tasks, newest first, including those from earlier runs."""
         limit = integer(params, "limit", DEFAULT_LISTED, MAX_CACHED_RECORDS)
         records = await self._records.all()
         newest = sorted(
@@ -217,12 +217,12 @@ class TaskCommands:
             stored = await self._records.find(task_id)
             if stored is not None and stored.result is not None:
                 has_receipt = stored.result.get("receipt") is not None
-                return not has_receipt and pending.asked is not None
-        task = self._records.begin(task_id)
+                return not has_receipt and pending.expected is not None
+        task = self._records.start(task_id)
         ids = {"trace_id": pending.trace_id, "task_id": task_id}
         text = f"{task_id} started"
         task.add_stage(Stage("task.started", text, ids, pending.since_unix_ns))
-        if pending.asked is not None:
+        if pending.expected is not None:
             text = "node restarted; waiting for the result"
             task.add_stage(Stage("task.resumed", text, None, self._clock.wall_ns()))
         return True

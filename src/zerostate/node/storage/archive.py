@@ -66,7 +66,7 @@ RECORD_NAME: Final = "record"
 """File with the task's serialised `TaskRecord`."""
 
 MAX_FILE_BYTES: Final = 1 << 20
-"""Default read limit. A record with 100 stages is about 20 KB; manifests and receipts are no larger.
+"""Default read limit. A record with 100 stages is about 20 KB; evidence is no larger.
 """
 
 _BACKUP_SUFFIX: Final = ".old"

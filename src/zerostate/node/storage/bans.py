@@ -82,7 +82,7 @@ class Bans:
         return await self._persist()
 
     async def unban(self, peer_id: PeerId) -> tuple[bool, str | None]:
-        """Lift a ban; return whether it existed, and the error from persisting the change, if any."""
+        """Lift a ban; return whether it existed, and any error from persisting the change."""
         return self._access.unban(peer_id), await self._persist()
 
     def ends(self) -> dict[PeerId, int | None]:

@@ -78,7 +78,7 @@ class PendingTask:
     traceparent: str
     """Context of the task's root span; empty if there is none."""
 
-    asked: ExpectedTask | None = None
+    expected: ExpectedTask | None = None
     """Expected values of the receipt; None until an executor has accepted the task."""
 
     @property
@@ -89,11 +89,17 @@ class PendingTask:
 
     def as_bytes(self) -> bytes:
         """Serialise the task to JSON."""
-        asked = None
-        if self.asked is not None:
-            manifest = base64.b64encode(self.asked.manifest).decode()
-            asked = asdict(self.asked) | {"manifest": manifest}
-        document = {"version": _VERSION, **asdict(self), "asked": asked}
+        expected = None
+        if self.expected is not None:
+            manifest = base64.b64encode(self.expected.manifest).decode()
+            expected = asdict(self.expected) | {"manifest": manifest}
+        document = {
+            "version": _VERSION,
+            "since_unix_ns": self.since_unix_ns,
+            "trace_id": self.trace_id,
+            "traceparent": self.traceparent,
+            "asked": expected,
+        }
         return json.dumps(document).encode()
 
     @classmethod
@@ -105,9 +111,11 @@ class PendingTask:
                 "since_unix_ns": int(since_unix_ns),
                 "trace_id": str(trace_id),
                 "traceparent": str(traceparent),
-                "asked": None | dict() as asked,
+                "asked": None | dict() as expected,
             }:
-                return cls(since_unix_ns, trace_id, traceparent, _parse_expected(asked))
+                return cls(
+                    since_unix_ns, trace_id, traceparent, _parse_expected(expected)
+                )
         raise StoreCorruptError("corrupt pending task: expected a version 1 document")
 
 
@@ -185,7 +193,7 @@ class PendingTaskStore:
         """Clear a task's executor assignment, in memory only."""
         pending = self._tasks.get(task_id)
         if pending is not None:
-            self._tasks[task_id] = replace(pending, asked=None)
+            self._tasks[task_id] = replace(pending, expected=None)
 
     async def end(self, task_id: TaskId) -> None:
         """Remove a task whose outcome has been persisted elsewhere."""
@@ -210,7 +218,7 @@ class PendingTaskStore:
             raise StoreUnavailableError(
                 f"{self._directory}: {exc.strerror}; cannot start tasks"
             ) from exc
-        if pending.asked is not None:
+        if pending.expected is not None:
             self._submissions.drop(task_id)
 
     def _remove(self, task_id: TaskId) -> None:

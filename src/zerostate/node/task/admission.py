@@ -91,14 +91,14 @@ class ExecutorTerms:
 
     def check_price(self, manifest: Manifest) -> BidTerms:
         """Return the asking price for a task, or raise `PriceError` if the task offers less."""
-        asked, offered = BidTerms.asked(self.price, manifest), manifest.price
-        if not asked.is_within(offered):
+        asking, offered = BidTerms.asking(self.price, manifest), manifest.price
+        if not asking.is_within(offered):
             raise PriceError(
-                f"the executor charges {asked.base} plus {asked.per_gigafuel} per gigafuel,"
-                f" up to {asked.max_total}; the task offers {offered.base} plus"
+                f"the executor charges {asking.base} plus {asking.per_gigafuel} per gigafuel,"
+                f" up to {asking.max_total}; the task offers {offered.base} plus"
                 f" {offered.per_gigafuel}, up to {offered.max_total}"
             )
-        return asked
+        return asking
 
 
 @final
@@ -195,7 +195,7 @@ class RequesterQueue:
             ahead += 1
         return ahead
 
-    def begin(self, requester: PeerId) -> None:
+    def start(self, requester: PeerId) -> None:
         """Dequeue a requester whose task is starting; its next task joins the back."""
         self._queue.pop(requester, None)
 

@@ -64,7 +64,7 @@ class Assignment:
     files: TaskFiles
     """The task, with the agreed price in its manifest."""
 
-    asked: ExpectedTask
+    expected: ExpectedTask
     """The values that the receipt must match."""
 
     is_accepted: bool = False
@@ -93,12 +93,12 @@ class Assignment:
 
     @property
     def executor(self) -> PeerId:
-        return self.asked.executor
+        return self.expected.executor
 
     @property
     def manifest(self) -> bytes:
         """The signed manifest, as sent to the executor."""
-        return self.asked.manifest
+        return self.expected.manifest
 
     output: OutputAssembler = field(init=False)
     """Output chunks received so far."""
@@ -182,7 +182,7 @@ class Assignments:
                 await progress("task.declined", text)
             attempts += 1
             report.executor = bid.executor
-            notes.asked(attempts)
+            notes.attempts(attempts)
             try:
                 return await self._send_request(guild_id, files, bid, report)
             except (
@@ -200,7 +200,7 @@ class Assignments:
     def release(self, task_id: TaskId, guild_id: GuildId) -> PeerId | None:
         """End the task's assignment in a guild; return its executor if it may still be working."""
         assignment = self._assigned.get(task_id)
-        if assignment is None or assignment.asked.guild_id != guild_id:
+        if assignment is None or assignment.expected.guild_id != guild_id:
             return None
         del self._assigned[task_id]
         assignment.taken.set()
@@ -212,14 +212,14 @@ class Assignments:
         Returns:
             An assignment whose `returned` event is set when the result starts to arrive.
         """
-        resumed = Assignment(lost.files, lost.asked, is_accepted=True)
-        self._lost_assignments[lost.asked.task_id] = resumed
+        resumed = Assignment(lost.files, lost.expected, is_accepted=True)
+        self._lost_assignments[lost.expected.task_id] = resumed
         return resumed
 
     def stop_expecting(self, resumed: Assignment) -> None:
         """Undo `expect_return`. An executor that has already returned stays assigned."""
-        if self._lost_assignments.get(resumed.asked.task_id) is resumed:
-            del self._lost_assignments[resumed.asked.task_id]
+        if self._lost_assignments.get(resumed.expected.task_id) is resumed:
+            del self._lost_assignments[resumed.expected.task_id]
 
     def transfer(self, task_id: TaskId) -> str | None:
         """Describe the progress of a task's chunked transfer, if there is one."""
@@ -278,7 +278,7 @@ class Assignments:
         if previous is not None and previous.returned.is_set():
             raise NoExecutorError(f"{previous.executor} reconnected with the result")
         priced_files = replace(files, manifest=agreed(bid, files.manifest))
-        asked = ExpectedTask(
+        expected = ExpectedTask(
             task_id=report.task_id,
             trace_id=report.trace_id,
             guild_id=guild_id,
@@ -288,7 +288,7 @@ class Assignments:
             input_sha256=files.input_sha256.hex(),
             input_bytes=len(files.input),
         )
-        assignment = Assignment(priced_files, asked)
+        assignment = Assignment(priced_files, expected)
         self._assigned[report.task_id] = assignment
         request = _request(guild_id, assignment, report)
         try:
@@ -323,14 +323,15 @@ class Assignments:
         accept = parse(pb.TaskAccept, message.body)
         assignment = self._assignment_for(accept.task_id, message.author)
         # Stop accepting the lost executor's result, or the two would race for payment.
-        self._lost_assignments.pop(assignment.asked.task_id, None)
+        self._lost_assignments.pop(assignment.expected.task_id, None)
         assignment.is_being_accepted = True
-        pending = self._parts.pending.get(assignment.asked.task_id)
+        pending = self._parts.pending.get(assignment.expected.task_id)
         if pending is not None and not assignment.is_accepted:
             try:
                 # Persist before sending the input, so that the debt survives a restart.
                 await self._parts.pending.save(
-                    assignment.asked.task_id, replace(pending, asked=assignment.asked)
+                    assignment.expected.task_id,
+                    replace(pending, expected=assignment.expected),
                 )
             except StoreUnavailableError as exc:
                 assignment.persist_error = exc
@@ -366,9 +367,9 @@ class Assignments:
             assignment.result = result
             assignment.responded.set()
             assignment.ended.set()
-        if self._lost_assignments.get(assignment.asked.task_id) is assignment:
+        if self._lost_assignments.get(assignment.expected.task_id) is assignment:
             # No other executor can accept the task now; this one will be paid.
-            self._assigned[assignment.asked.task_id] = assignment
+            self._assigned[assignment.expected.task_id] = assignment
             self.stop_expecting(assignment)
             assignment.returned.set()
         if assignment.is_accepted and not result.is_piece:

@@ -48,7 +48,7 @@ class BidTerms:
     """Price cap, regardless of the fuel used."""
 
     @classmethod
-    def asked(cls, price: Price | None, manifest: Manifest) -> Self:
+    def asking(cls, price: Price | None, manifest: Manifest) -> Self:
         """Return the terms that `price` implies for a task; None accepts the task's own offer."""
         if price is None:
             offered = manifest.price
@@ -114,7 +114,7 @@ def standing_bid(member: Member, manifest: Manifest) -> Bid:
     A member without a price accepts the task's offer.
     """
     price = Price.if_set(member.price_base, member.price_per_gigafuel)
-    terms = BidTerms.asked(price, manifest)
+    terms = BidTerms.asking(price, manifest)
     return Bid(member.peer_id, terms, member.capabilities)
 
 

@@ -252,7 +252,7 @@ class Executor:
         task_id = TaskId(request.task_id)
         _logger.info("accepted task from %s", requester, extra={attr.TASK_ID: task_id})
         self._in_progress[task_id] = stream
-        self._turns.begin(requester)
+        self._turns.start(requester)
         try:
             files = await fetch_input(self._parts.peers, requester, request)
             return await self._run(request, guild_id, requester, files)

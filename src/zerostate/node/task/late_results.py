@@ -67,7 +67,7 @@ class LateResults:
         debts: Debts,
     ) -> None:
         self.on_late_result: LateResultCallback = _ignore_report
-        self._begun: Final = pending
+        self._pending: Final = pending
         self._archive: Final = archive
         self._proofs: Final = proofs
         self._debts: Final = debts
@@ -88,11 +88,11 @@ class LateResults:
         """
         task_id = TaskId(result.task_id)
         async with self._lock:
-            pending = self._begun.get(task_id)
-            asked = pending.asked if pending else None
+            pending = self._pending.get(task_id)
+            expected = pending.expected if pending else None
             if pending is None and await self._has_receipt(task_id, author):
                 return False
-            if pending is None or asked is None or asked.executor != author:
+            if pending is None or expected is None or expected.executor != author:
                 raise NotAMemberError(
                     f"{author} is not the executor of {task_id[:80]!r}"
                 )
@@ -110,7 +110,7 @@ class LateResults:
             report = _report_of(task_id, pending)
             within = TraceCarrier(pending.traceparent)
             try:
-                await self._proofs.take(result, asked, report, within=within)
+                await self._proofs.take(result, expected, report, within=within)
             except ZeroStateError as exc:
                 report.fail(exc)
             if result.receipt and report.kept_in is None:
@@ -134,12 +134,12 @@ class LateResults:
             StoreError: The archived result is unreadable.
         """
         async with self._lock:
-            pending = self._begun.get(task_id)
+            pending = self._pending.get(task_id)
             return pending is not None and await self._recover(task_id, pending)
 
     async def _recover(self, task_id: TaskId, pending: PendingTask) -> bool:
         receipt = await self._archive.read(task_id, RECEIPT_NAME)
-        if pending.asked is None or receipt is None:
+        if pending.expected is None or receipt is None:
             return False
         report = _report_of(task_id, pending)
         report.kept_in = self._archive.directory_of(task_id)
@@ -152,7 +152,7 @@ class LateResults:
             stdout=await self._read_archived(task_id, STDOUT_NAME),
         )
         try:
-            verify_result(result, pending.asked, report)
+            verify_result(result, pending.expected, report)
         except ZeroStateError as exc:
             report.fail(exc)
         if report.owed is not None:
@@ -167,12 +167,12 @@ class LateResults:
 
     async def _end(self, report: TaskReport) -> None:
         if await self.on_late_result(report):
-            await self._begun.end(report.task_id)
+            await self._pending.end(report.task_id)
         await self._debts.pay_soon(report.task_id)
 
 
 def _report_of(task_id: TaskId, pending: PendingTask) -> TaskReport:
-    executor = pending.asked.executor if pending.asked else None
+    executor = pending.expected.executor if pending.expected else None
     return TaskReport(
         task_id, pending.trace_id, is_recorded=pending.is_recorded, executor=executor
     )

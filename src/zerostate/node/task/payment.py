@@ -128,7 +128,7 @@ class TaskPayments:
             verdict = await self._channels.verify_payment(
                 payment,
                 receipt=owed.receipt,
-                said=owed.said,
+                said=owed.parsed_receipt,
                 max_total=owed.max_total,
                 price=owed.due,
             )

@@ -242,7 +242,7 @@ class Witness:
             raise NotAMemberError(f"{author} is not a member of {guild_id}")
 
 
-async def ask_witnesses(
+async def request_witness(
     peers: PeerNode, guild: Membership, receipt: bytes, opened: Receipt
 ) -> tuple[bytes, ReceiptWitness] | None:
     """Obtain a statement about the sealed `receipt` from a witness in `guild`.

@@ -57,7 +57,7 @@ class AmountDue:
     receipt: bytes
     """The sealed receipt, as received."""
 
-    said: Receipt
+    parsed_receipt: Receipt
     """The parsed receipt."""
 
     due: Minor
@@ -67,7 +67,9 @@ class AmountDue:
     """The task's price cap."""
 
     @classmethod
-    def by(cls, receipt: bytes, terms: PriceTerms, said: Receipt | None = None) -> Self:
+    def by(
+        cls, receipt: bytes, terms: PriceTerms, parsed_receipt: Receipt | None = None
+    ) -> Self:
         """Compute the amount due for an already verified sealed `receipt` under `terms`.
 
         Pass the parsed receipt, if available, to avoid opening it again.
@@ -75,10 +77,17 @@ class AmountDue:
         Raises:
             EvidenceError: The receipt is malformed or unsigned.
         """
-        said = said or open_receipt(receipt)
-        due = terms.price(said.fuel_used, said.outcome)
+        parsed_receipt = parsed_receipt or open_receipt(receipt)
+        due = terms.price(parsed_receipt.fuel_used, parsed_receipt.outcome)
         max_total = Minor(terms.max_total)
-        return cls(said.task_id, said.executor, receipt, said, due, max_total)
+        return cls(
+            parsed_receipt.task_id,
+            parsed_receipt.executor,
+            receipt,
+            parsed_receipt,
+            due,
+            max_total,
+        )
 
 
 @dataclass(slots=True)

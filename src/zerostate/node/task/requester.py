@@ -23,7 +23,7 @@ from zerostate.node.task.assignment import Assignment, Assignments
 from zerostate.node.task.context import RequesterContext
 from zerostate.node.task.executor_selection import AcceptedTask, ExecutorSelector, Task
 from zerostate.node.task.late_results import LateResults
-from zerostate.node.task.proof import TaskProofs, ask_witnesses
+from zerostate.node.task.proof import TaskProofs, request_witness
 from zerostate.node.task.report import (
     PaymentReport,
     TaskReport,
@@ -98,7 +98,7 @@ class Requester:
         """
         report = report or TaskReport(new_task_id())
 
-        async def begin() -> tuple[TaskSubmission, TaskFiles]:
+        async def load() -> tuple[TaskSubmission, TaskFiles]:
             # Read the files before publishing the id; the client may then modify them.
             files = await read_files(submission)
             carrier = TraceCarrier.inject()
@@ -110,7 +110,7 @@ class Requester:
             await progress("task.started", f"{report.task_id} started", ids)
             return submission, files
 
-        await self._run_traced(begin, progress, report, keep)
+        await self._run_traced(load, progress, report, keep)
         return report
 
     async def run_again(
@@ -139,7 +139,7 @@ class Requester:
 
     async def _run_traced(
         self,
-        begin: Callable[[], Awaitable[tuple[TaskSubmission, TaskFiles]]],
+        load: Callable[[], Awaitable[tuple[TaskSubmission, TaskFiles]]],
         progress: Progress,
         report: TaskReport,
         keep: SaveReport,
@@ -156,7 +156,7 @@ class Requester:
                 report.trace_id = trace_id or "0" * 32
                 notes = TaskSpanRecorder(span)
                 report.is_recorded = notes.is_recorded
-                submission, files = await begin()
+                submission, files = await load()
                 report.program = files.manifest.name
                 task = Task(submission, files, progress, report, notes, grace_s)
                 with self.queue.holding(files.size_bytes):
@@ -226,7 +226,7 @@ class Requester:
                 again = {MODULE_NAME: files.module, INPUT_NAME: files.input}
                 try:
                     await self._proofs.take(
-                        result, assignment.asked, report, within=within, again=again
+                        result, assignment.expected, report, within=within, again=again
                     )
                 finally:
                     is_persisted = report.kept_in is not None or not result.receipt
@@ -294,8 +294,8 @@ class Requester:
         report = task.report
         if report.owed is None:
             return
-        witnessed = await ask_witnesses(
-            self._parts.peers, guild, report.owed.receipt, report.owed.said
+        witnessed = await request_witness(
+            self._parts.peers, guild, report.owed.receipt, report.owed.parsed_receipt
         )
         if witnessed is None:
             return

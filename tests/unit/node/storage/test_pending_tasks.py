@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from kit.node.pending_tasks import PENDING, asked
+from kit.node.pending_tasks import PENDING, assigned
 from zerostate.errors import ConfigError, StoreCorruptError, StoreUnavailableError
 from zerostate.ids import new_task_id
 from zerostate.node.storage import pending_tasks
@@ -13,14 +13,14 @@ from zerostate.node.storage.pending_tasks import PendingTask, PendingTaskStore
 
 async def test_pending_tasks_survive_restart(tmp_path):
     tasks, first, second = PendingTaskStore(tmp_path), new_task_id(), new_task_id()
-    await tasks.save(second, replace(asked(second), since_unix_ns=8))
+    await tasks.save(second, replace(assigned(second), since_unix_ns=8))
     await tasks.save(first, PENDING)
-    await tasks.save(first, asked(first))
+    await tasks.save(first, assigned(first))
 
     again = PendingTaskStore(tmp_path)
     assert again.all() == tasks.all()
     assert list(again.all()) == [first, second]
-    assert again.get(first).asked.manifest == b"\x00\xff signed"
+    assert again.get(first).expected.manifest == b"\x00\xff signed"
 
     await again.end(first)
     assert list(PendingTaskStore(tmp_path).all()) == [second]
@@ -35,7 +35,7 @@ async def test_failed_write_raises_and_preserves_previous_state(tmp_path, monkey
 
     monkeypatch.setattr(pending_tasks, "write_over", full)
     with pytest.raises(StoreUnavailableError, match="No space left"):
-        await tasks.save(task_id, asked(task_id))
+        await tasks.save(task_id, assigned(task_id))
     assert tasks.get(task_id) == PendingTaskStore(tmp_path).get(task_id) == PENDING
 
 
@@ -77,5 +77,5 @@ async def test_low_disk_space_rejects_new_tasks_only(tmp_path):
     tasks = PendingTaskStore(tmp_path, min_free_bytes=1 << 62)
     with pytest.raises(StoreUnavailableError, match="MiB of disk space is free"):
         await tasks.save(new_task_id(), PENDING)
-    await tasks.save(task_id, asked(task_id))
+    await tasks.save(task_id, assigned(task_id))
     assert list(PendingTaskStore(tmp_path).all()) == [task_id]

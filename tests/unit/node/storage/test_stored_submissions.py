@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from kit.node.pending_tasks import PENDING, asked
+from kit.node.pending_tasks import PENDING, assigned
 from zerostate.errors import StoreCorruptError
 from zerostate.execution.manifest import Manifest, PriceTerms
 from zerostate.ids import new_task_id
@@ -55,7 +55,7 @@ async def test_submission_is_deleted_when_no_longer_needed(tmp_path, end):
     # Two submission files, plus one shared module and one shared input.
     assert len({path.stat().st_ino for path in files_in(tmp_path)}) == 4
     if end == "asked":
-        await tasks.save(task_id, asked(task_id))
+        await tasks.save(task_id, assigned(task_id))
     elif end == "ended":
         await tasks.end(task_id)
     else:

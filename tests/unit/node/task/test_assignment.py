@@ -52,10 +52,10 @@ async def test_best_bidder_is_requested_at_its_price(autojump_clock):
 async def test_unresponsive_bidder_is_marked_lost_and_skipped(autojump_clock):
     async with open_assignments() as harness:
         harness.does("c", harness.accept)
-        began_s = trio.current_time()
+        started_s = trio.current_time()
         assignment = await harness.assign("b", "c")
 
-        assert trio.current_time() - began_s == NO_RESPONSE_S
+        assert trio.current_time() - started_s == NO_RESPONSE_S
         assert assignment.executor == harness.report.executor == id_of("c")
         assert len(harness.requests["b"]) == 1
         assert harness.history.of(id_of("b")) == Record(lost=1)
@@ -77,10 +77,10 @@ async def test_disconnected_bidder_is_skipped_immediately(autojump_clock):
     async with open_assignments() as harness:
         harness.does("c", harness.accept)
         await harness.world.host("b").vanish()
-        began_s = trio.current_time()
+        started_s = trio.current_time()
         assignment = await harness.assign("b", "c")
 
-        assert trio.current_time() == began_s
+        assert trio.current_time() == started_s
         assert assignment.executor == id_of("c")
         assert harness.history.of(id_of("b")) == Record(lost=1)
 
@@ -93,10 +93,10 @@ async def test_declining_bidder_is_not_marked_lost(autojump_clock, outcome):
     async with open_assignments() as harness:
         harness.does("b", decline)
         harness.does("c", harness.accept)
-        began_s = trio.current_time()
+        started_s = trio.current_time()
         assignment = await harness.assign("b", "c")
 
-        assert trio.current_time() == began_s
+        assert trio.current_time() == started_s
         assert assignment.executor == id_of("c")
         assert len(harness.history) == 0
         (event,) = harness.root.events
@@ -145,13 +145,13 @@ async def test_slow_declines_consume_time_budget(
     async with open_assignments() as harness:
         for name in "bcde":
             harness.does(name, decline_late)
-        began_s = trio.current_time()
+        started_s = trio.current_time()
 
         with pytest.raises(ExecutorBusyError):
             await harness.assign("b", "c", "d", "e", "b")
         assert (
             ASSIGNMENT_BUDGET_S
-            < trio.current_time() - began_s
+            < trio.current_time() - started_s
             < ASSIGNMENT_BUDGET_S + NO_RESPONSE_S
         )
         assert [len(harness.requests[name]) for name in "bcde"] == [1, 1, 1, 1]
@@ -166,8 +166,8 @@ async def test_unresponsive_bidders_are_limited(autojump_clock):
             await harness.assign("b", "c", "d", "e")
         assert [len(harness.requests[name]) for name in "bcde"] == [1, 1, 1, 0]
         declined = [e for e in harness.root.events if e.name == "task.declined"]
-        asked = [event.attributes["peer.id"] for event in declined]
-        assert asked == [id_of(name) for name in "bcd"]
+        assigned = [event.attributes["peer.id"] for event in declined]
+        assert assigned == [id_of(name) for name in "bcd"]
 
 
 async def test_late_acceptance_is_rejected(autojump_clock):
@@ -367,7 +367,7 @@ async def test_disconnect_during_acceptance_counts_as_accepted(autojump_clock):
             return PENDING
 
         async def save(self, _task_id, pending):
-            assert pending.asked.executor == id_of("b")
+            assert pending.expected.executor == id_of("b")
             await harness.world.host("b").vanish()
             await trio.sleep(1)
 

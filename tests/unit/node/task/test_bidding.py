@@ -88,12 +88,12 @@ class AuctionHarness:
     async def choose(self, *names, files=FILES):
         """Return the ranked bidder names and the elapsed seconds."""
         candidates = tuple(self.guild.find(id_of(name)) for name in names)
-        began_s = trio.current_time()
+        started_s = trio.current_time()
         self.choice = await self.auction.choose(
             self.guild, candidates, files, task_id=self.task_id
         )
         names = {id_of(name): name for name in self.world.offers}
-        took_s = trio.current_time() - began_s
+        took_s = trio.current_time() - started_s
         return [names[bid.executor] for bid in self.choice.ranked], took_s
 
 
@@ -151,11 +151,11 @@ async def test_unresponsive_candidate_delays_until_window_closes(autojump_clock)
 
 async def test_bidding_times_out_without_responses(autojump_clock):
     async with open_auction() as auction:
-        began_s = trio.current_time()
+        started_s = trio.current_time()
 
         with pytest.raises(NoExecutorError, match=r"none of 2 .* no response \(2\)"):
             await auction.choose("b", "c")
-        assert trio.current_time() - began_s == FIRST_BID_TIMEOUT_S
+        assert trio.current_time() - started_s == FIRST_BID_TIMEOUT_S
 
 
 async def test_error_summarises_rejection_reasons(autojump_clock):

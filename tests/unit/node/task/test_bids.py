@@ -160,7 +160,7 @@ def test_standing_bid_without_price_accepts_offer():
 def test_fuel_price_is_prorated_and_rounded_up():
     little = MANIFEST.model_copy(update={"limits": Limits(fuel=1)})
 
-    assert BidTerms.asked(Price(5, 7), little) == BidTerms(5, 7, 6)
+    assert BidTerms.asking(Price(5, 7), little) == BidTerms(5, 7, 6)
     assert (
         MANIFEST.price.model_copy(update={"base": 5, "per_gigafuel": 7}).price(1) == 6
     )

@@ -174,24 +174,24 @@ async def test_error_includes_rejections_from_earlier_guilds(autojump_clock):
 
 async def test_sole_peer_rejection_is_raised_immediately(autojump_clock):
     async with open_network(only=priced_at(101)) as network:
-        began_s = trio.current_time()
+        started_s = trio.current_time()
 
         with pytest.raises(NoExecutorError, match=r"the only executor .*: price;"):
             await network.find()
 
-        assert trio.current_time() == began_s
+        assert trio.current_time() == started_s
 
 
 async def test_rejection_is_raised_if_no_other_executor_joins(autojump_clock):
     async with open_network(only=ANY_PRICE, w=WITNESS) as network:
         network.refusals["only"] = ["manifest"]
-        began_s = trio.current_time()
+        started_s = trio.current_time()
 
         with pytest.raises(ManifestError):
             await network.find()
 
         assert (
-            trio.current_time() - began_s
+            trio.current_time() - started_s
             == executor_selection.RETRY_FORMATION_TIMEOUT_S
         )
 

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from kit.node.pending_tasks import EXECUTOR, PENDING, asked
+from kit.node.pending_tasks import EXECUTOR, PENDING, assigned
 from kit.payment.parties import sealed_receipt
 from zerostate.errors import NotAMemberError, WireError
 from zerostate.evidence.identity import Identity
@@ -23,7 +23,7 @@ async def test_oldest_chunked_output_is_evicted(tmp_path):
     pending = PendingTaskStore(tmp_path)
     tasks = [new_task_id() for _ in range(MAX_BUFFERED_OUTPUTS + 1)]
     for task_id in tasks:
-        await pending.save(task_id, asked(task_id))
+        await pending.save(task_id, assigned(task_id))
     late = LateResults(pending, archive=None, proofs=None, debts=None)
     for task_id in tasks:
         await late.take(piece(task_id), EXECUTOR.peer_id)
@@ -37,7 +37,7 @@ async def test_result_from_unassigned_peer_is_rejected(tmp_path):
     pending, task_id = PendingTaskStore(tmp_path), new_task_id()
     archive = TaskArchive(tmp_path / "tasks")
     late = LateResults(pending, archive, proofs=None, debts=None)
-    for known in (None, replace(PENDING), asked(task_id)):
+    for known in (None, replace(PENDING), assigned(task_id)):
         if known is not None:
             await pending.save(task_id, known)
         with pytest.raises(NotAMemberError):
@@ -48,7 +48,7 @@ async def test_only_final_executor_is_acknowledged_after_restart(tmp_path):
     """A replaced executor must learn that its work will not be paid."""
     task_id, first = new_task_id(), Identity.generate()
     pending = PendingTaskStore(tmp_path / "begun")
-    await pending.save(task_id, asked(task_id))
+    await pending.save(task_id, assigned(task_id))
     receipt = sealed_receipt(task_id, 7, executor=EXECUTOR)
     for has_ended in (False, True):
         if has_ended:

@@ -21,7 +21,7 @@ from zerostate.node.task.queue import (
     TaskQueue,
 )
 
-BUSY = ExecutorBusyError("1 task is under way")
+BUSY = ExecutorBusyError("1 task is in progress")
 
 
 class ExecutorPool:
@@ -72,11 +72,11 @@ async def submit(pool, count):
 
 async def test_fifty_tasks_share_three_executors(autojump_clock):
     pool = ExecutorPool(3)
-    began_s = trio.current_time()
+    started_s = trio.current_time()
     await submit(pool, 50)
 
     assert sorted(pool.assigned) == list(range(50))
-    assert trio.current_time() - began_s < 17 * (pool.takes_s + 0.5)
+    assert trio.current_time() - started_s < 17 * (pool.takes_s + 0.5)
     # While all executors are busy, only the head of the line retries, with backoff.
     assert pool.attempts < 50 * 4
     assert len(pool.updates) >= 46
@@ -96,15 +96,15 @@ async def test_head_of_line_retries_with_exponential_backoff(autojump_clock):
     with pool.enqueue() as entry:
         pauses_s = []
         for _ in range(5):
-            began_s = trio.current_time()
+            started_s = trio.current_time()
             await entry.decline(BUSY)
-            pauses_s.append(trio.current_time() - began_s)
+            pauses_s.append(trio.current_time() - started_s)
 
     growing_s = [INITIAL_BACKOFF_S * 2**number for number in range(5)]
     assert pauses_s == pytest.approx(
         [MIN_RETRY_DELAY_S + backoff_s for backoff_s in growing_s]
     )
-    text = "next in the queue: 1 task is under way"
+    text = "next in the queue: 1 task is in progress"
     assert pool.updates == [("task.queued", text)]
 
 
@@ -114,14 +114,14 @@ async def test_wake_up_skips_backoff(autojump_clock):
     with pool.queue.enqueue(
         task_id, (), timeout_s=100, progress=pool.progress
     ) as entry:
-        began_s = trio.current_time()
+        started_s = trio.current_time()
         for _ in range(5):
             await entry.turn()
             # The wake-up arrives during an attempt that then fails.
             pool.queue.call_for(task_id)
             pool.queue.call_for(new_task_id())
             await entry.decline(BUSY)
-    took_s = trio.current_time() - began_s
+    took_s = trio.current_time() - started_s
     assert took_s == pytest.approx(5 * MIN_RETRY_DELAY_S)
 
 
@@ -168,7 +168,7 @@ async def test_only_transient_errors_are_retried(
 async def test_queue_timeout_raises_last_rejection(autojump_clock):
     pool = ExecutorPool(1)
     with pool.enqueue(timeout_s=5) as first, pool.enqueue(timeout_s=5) as second:
-        with pytest.raises(ExecutorBusyError, match="1 task is under way"):
+        with pytest.raises(ExecutorBusyError, match="1 task is in progress"):
             while True:
                 await first.decline(BUSY)
         assert trio.current_time() == 5

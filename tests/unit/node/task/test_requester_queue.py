@@ -19,7 +19,7 @@ async def test_requesters_are_queued_in_arrival_order(autojump_clock):
     turns = RequesterQueue()
     assert positions(turns, ANN, BEN, CLO, ANN) == [0, 1, 2, 0]
 
-    turns.begin(ANN)
+    turns.start(ANN)
     assert positions(turns, ANN, BEN, CLO, free=1) == [2, 0, 1]
 
 

@@ -13,7 +13,7 @@ from zerostate.evidence.witness import open_witness, seal_witness
 from zerostate.guild import GuildConfig, GuildTracer, open_guilds
 from zerostate.ids import new_guild_id, new_task_id
 from zerostate.node import messages_pb2 as pb
-from zerostate.node.task.proof import WITNESS_TIMEOUT_S, Witness, ask_witnesses
+from zerostate.node.task.proof import WITNESS_TIMEOUT_S, Witness, request_witness
 from zerostate.testing import FakeClock
 from zerostate.testing.peers import open_memory_peers
 
@@ -71,7 +71,7 @@ class Case:
         return None
 
     async def request_statement(self, receipt):
-        return await ask_witnesses(
+        return await request_witness(
             self.requester.node, self.guild, receipt, open_receipt(receipt)
         )
 
@@ -157,11 +157,11 @@ async def test_next_witness_is_tried_after_timeout(case, autojump_clock):
     first, second = [m.peer_id for m in case.guild.offering("witness")]
     by_id = {peer.peer_id: peer for peer in case.witnesses}
     by_id[first].host.freeze()
-    began_s = trio.current_time()
+    started_s = trio.current_time()
     _, parsed = await case.request_statement(case.receipt())
 
     assert parsed.witness == second
-    assert trio.current_time() - began_s == pytest.approx(WITNESS_TIMEOUT_S, abs=0.5)
+    assert trio.current_time() - started_s == pytest.approx(WITNESS_TIMEOUT_S, abs=0.5)
 
 
 async def test_statement_signed_by_other_peer_is_rejected(case, autojump_clock):
@@ -184,4 +184,4 @@ async def test_guild_without_witness_yields_no_statement(case, autojump_clock):
 
     receipt = case.receipt()
     opened = open_receipt(receipt)
-    assert await ask_witnesses(case.requester.node, guild, receipt, opened) is None
+    assert await request_witness(case.requester.node, guild, receipt, opened) is None
