@@ -1,7 +1,7 @@
 """ZeroState: distributed tracing for a peer-to-peer task network.
 
-The front door: what a first-time user needs to trace a service. Everything is loaded
-on first use, so that ``import zerostate`` costs next to nothing.
+This module exports the entry points for tracing a service. They are imported lazily to
+keep ``import zerostate`` fast.
 """
 
 from typing import TYPE_CHECKING

@@ -1,27 +1,27 @@
-"""Wall and monotonic time behind one small protocol, so that tests can own time."""
+"""Injectable wall and monotonic clocks."""
 
 import time
 from typing import Protocol, final
 
 
 class Clock(Protocol):
-    """Tells the time. Both readings are integers in nanoseconds."""
+    """A source of wall and monotonic time in integer nanoseconds."""
 
     def wall_ns(self) -> int:
         """Return nanoseconds since the Unix epoch."""
 
     def monotonic_ns(self) -> int:
-        """Return nanoseconds of a clock that never goes back."""
+        """Return the monotonic time in nanoseconds."""
 
 
 @final
 class SystemClock:
-    """The machine's clocks."""
+    """A `Clock` backed by the operating system's clocks."""
 
     def wall_ns(self) -> int:
         """Return nanoseconds since the Unix epoch."""
         return time.time_ns()
 
     def monotonic_ns(self) -> int:
-        """Return nanoseconds of a clock that never goes back."""
+        """Return the monotonic time in nanoseconds."""
         return time.monotonic_ns()

@@ -1,4 +1,4 @@
-"""Identifiers, as distinct types, with the parsers that let them in."""
+"""Identifier types, with their generators and parsers."""
 
 import re
 import secrets
@@ -17,7 +17,7 @@ ChannelId = NewType("ChannelId", str)
 """``0x`` and 64 lower-case hex digits: the channel's bytes32 in EIP-712."""
 
 MessageId = NewType("MessageId", bytes)
-"""16 random bytes, unique for an author."""
+"""16 random bytes, unique per author."""
 
 TraceIdHex = NewType("TraceIdHex", str)
 """A W3C trace id, 32 lower-case hex digits, not all zero."""
@@ -32,22 +32,18 @@ MESSAGE_ID_BYTES: Final = 16
 
 
 def new_guild_id() -> GuildId:
-    """Return a fresh random guild id."""
     return GuildId(f"guild-{secrets.token_hex(16)}")
 
 
 def new_task_id() -> TaskId:
-    """Return a fresh random task id."""
     return TaskId(f"task-{secrets.token_hex(16)}")
 
 
 def new_channel_id() -> ChannelId:
-    """Return a fresh random channel id."""
     return ChannelId(f"0x{secrets.token_hex(32)}")
 
 
 def new_message_id() -> MessageId:
-    """Return a fresh random message id."""
     return MessageId(secrets.token_bytes(MESSAGE_ID_BYTES))
 
 
@@ -85,10 +81,10 @@ def parse_channel_id(text: str) -> ChannelId:
 
 
 def parse_trace_prefix(text: str) -> str:
-    """Return the first digits of a trace id, or all, in lower case.
+    """Return a trace id or a prefix of one, in lower case.
 
     Raises:
-        ValueError: `text` is not 1 to 32 hex digits, or a whole id that is all zero.
+        ValueError: `text` is not 1 to 32 hex digits, or is the all-zero id.
     """
     lower = text.strip().lower()
     if _TRACE.fullmatch(lower) is None or lower == "0" * 32:

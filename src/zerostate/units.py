@@ -1,4 +1,4 @@
-"""Integer money and durations, and the parsers for numbers that users type."""
+"""Units of money and time, and parsers for user-supplied numbers."""
 
 import math
 import re
@@ -6,16 +6,13 @@ from collections.abc import Mapping
 from typing import Final, NewType
 
 Minor = NewType("Minor", int)
-"""Money in the smallest unit (wei, were the channel on an Ethereum chain)."""
+"""An amount in the smallest currency unit, such as wei on Ethereum."""
 
 NS_PER_S: Final = 1_000_000_000
-"""Nanoseconds in a second."""
 
 NS_PER_US: Final = 1_000
-"""Nanoseconds in a microsecond."""
 
 NS_PER_MS: Final = 1_000_000
-"""Nanoseconds in a millisecond."""
 
 _DAY_NS: Final = 86_400 * NS_PER_S
 
@@ -176,7 +173,7 @@ def _quote(text: str) -> str:
 
 
 def format_duration(duration_ns: int) -> str:
-    """Return `duration_ns` for people: three digits and the unit that fits."""
+    """Format a duration in µs, ms or s with up to three significant digits."""
     if duration_ns < NS_PER_MS:
         return f"{duration_ns / NS_PER_US:.0f} µs"
     if duration_ns < NS_PER_S:

@@ -1,5 +1,5 @@
-"""Modules that mypyc compiles where that is possible, and that are plain Python elsewhere.
+"""Optional mypyc builds of performance-critical modules.
 
-``setup.py`` puts what it compiled into this folder, and `finder` lets the modules be
-imported from there.
+``setup.py`` writes the extension modules to this directory and `finder` imports them.
+Without them, the modules run as pure Python.
 """

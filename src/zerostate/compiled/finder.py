@@ -1,4 +1,4 @@
-"""Imports the compiled form of a module, if there is one of exactly its source."""
+"""Import hook that loads a compiled module if it was built from the current source."""
 
 import os
 import sys
@@ -18,28 +18,28 @@ MODULES: Final = (
     "zerostate.telemetry.recorder.encode",
     "zerostate.stack.otlp.span_extents",
 )
-"""What is compiled, all together: these know each other's types, but no others."""
+"""The modules compiled as one mypyc group; they share native types only with each other."""
 
 VARIABLE: Final = "ZEROSTATE_COMPILED"
-"""The environment variable that turns compiled modules off, if it is 0."""
+"""Environment variable that disables the compiled modules when set to 0."""
 
 FOLDER: Final = Path(__file__).parent
-"""Where compiled modules are."""
+"""Directory of the compiled modules."""
 
 WHY_NOT: Final = "why_not.txt"
-"""The file there that says why nothing could be compiled."""
+"""File in `FOLDER` that records why compilation failed."""
 
 _SUFFIX: Final = EXTENSION_SUFFIXES[0]
 
 
 def install() -> None:
-    """Let `MODULES` be imported compiled from now on."""
+    """Install the import hook for `MODULES`."""
     if _Finder not in sys.meta_path:
         sys.meta_path.insert(0, _Finder)
 
 
 def sources() -> list[Path]:
-    """Return the source of each of `MODULES`."""
+    """Return the source paths of `MODULES`."""
     root = FOLDER.parent.parent
     return [root.joinpath(*name.split(".")).with_suffix(".py") for name in MODULES]
 
@@ -47,23 +47,23 @@ def sources() -> list[Path]:
 def library_name() -> str:
     """Return the name of the library that `MODULES` are compiled into.
 
-    It changes with each source, so that a library of other sources is never used.
+    The name includes a hash of the sources, so a stale library is never loaded.
     """
     digest = source_hash(b"\0".join(source.read_bytes() for source in sources()))
     return f"modules_{digest.hex()}"
 
 
 def file_name(module: str) -> str:
-    """Return the file of a compiled module.
+    """Return the file name of a compiled module.
 
-    No other import than ours finds it, for that would prefer it to any newer source.
+    The name is hidden from the default finders, which would prefer it to newer source.
     """
     return f"{module}{_SUFFIX}"
 
 
 @cache
 def why_plain() -> str:
-    """Return why `MODULES` run as plain Python; an empty text if they run compiled."""
+    """Return why `MODULES` run as pure Python, or an empty string if they are compiled."""
     if os.environ.get(VARIABLE) == "0":
         return f"{VARIABLE} is 0"
     try:
@@ -76,7 +76,7 @@ def why_plain() -> str:
         except OSError:
             return "it was not compiled for this Python"
     except (ImportError, OSError) as error:
-        return f"what was compiled cannot be loaded: {error}"
+        return f"cannot load the compiled library: {error}"
     return ""
 
 

@@ -1,94 +1,94 @@
-"""Every error ZeroState raises on purpose, in one tree.
+"""The ZeroState exception hierarchy.
 
 * ZeroStateError
-  - ConfigError                 what the operator wrote cannot be started with
-  - UnsupportedPlatformError    this part does not run on this operating system
-  - WireError                   bytes from outside that we refuse
-    . EnvelopeError             not a signed envelope, or a wrong signature
-    . MessageRefusedError       well signed, but not to be acted on (expired, replayed …)
-    . RecordRefusedError        not a record that belongs under its key in the DHT
-    . OtlpDecodeError           not an OTLP export request
-    . BundleError               not a bundle of a task's files
+  - ConfigError                 invalid configuration
+  - UnsupportedPlatformError    not supported on this operating system
+  - WireError                   invalid external input
+    . EnvelopeError             malformed envelope or invalid signature
+    . MessageRefusedError       validly signed but rejected (expired, replayed …)
+    . RecordRefusedError        invalid DHT record
+    . OtlpDecodeError           malformed OTLP export request
+    . BundleError               malformed bundle of task files
   - P2PError
     . PeerUnreachableError*     dial failed or timed out
-      + ProtocolNotSpokenError  connected, but it does not speak what we asked for
-      + RelayRefusedError*      a relay has no room, or no way to the peer
-    . PeerDeniedError           our own allow, deny or ban list is against the peer
-    . PeerLostError             a peer we were waiting for went away
-    . RequestTimeoutError*      no reply in time
-    . RemoteError               the other peer answered with an error
-    . OverloadedError*          no room for one more right now, here or at the other peer
+      + ProtocolNotSpokenError  the peer does not support the protocol
+      + RelayRefusedError*      the relay is full or cannot reach the peer
+    . PeerDeniedError           blocked by the local allow, deny or ban list
+    . PeerLostError             the peer disconnected during an operation
+    . RequestTimeoutError*      the request timed out
+    . RemoteError               the peer responded with an error
+    . OverloadedError*          the local or the remote peer is at capacity
     . MessageTooLargeError
-    . UnknownMessageTypeError   not in the registry of message types
+    . UnknownMessageTypeError   unregistered message type
   - GuildError
     . GuildNotFormedError*      too few members joined in time
     . GuildNotFoundError
     . GuildFullError
     . NotAMemberError
-    . GuildEndedError           it was dissolved, expired, or lost its creator
-    . GuildRoleError            the member's role does not allow that
-    . NoExecutorError           no member offers what the task needs
-    . GuildExpiredError         the guild's time is over
-    . GuildKeyError             a key or a sealed message that does not open
-    . OldEpochError             sealed with a key that was rotated away
-    . UnknownEpochError*        sealed with a key that has not come yet
-    . GuildLogError             an entry that does not continue the guild's log
-  - ExecutionError              each carries the signed receipt, when there is one
-    . ManifestError             carries every problem at once
-    . ModuleError               not WebAssembly, or asks for what we do not give
+    . GuildEndedError           the guild was dissolved, expired, or lost its creator
+    . GuildRoleError            not permitted for the member's role
+    . NoExecutorError           no member meets the task's requirements
+    . GuildExpiredError         the guild's lifetime has elapsed
+    . GuildKeyError             a key or sealed message cannot be decrypted
+    . OldEpochError             sealed with a retired key
+    . UnknownEpochError*        sealed with a key not yet received
+    . GuildLogError             the entry does not extend the guild log
+  - ExecutionError              carries the signed receipt, if any
+    . ManifestError             carries all validation problems
+    . ModuleError               invalid WebAssembly or unsupported imports
     . TrapError                 the module trapped
-    . ExitCodeError             the module ended with another exit code than 0
+    . ExitCodeError             non-zero exit code
     . OutOfFuelError
     . MemoryLimitError
-    . DeadlineError             wall clock used up
+    . DeadlineError             wall-clock limit exceeded
     . OutputLimitError
     . WorkerLostError*          the worker process died
-    . ExecutorBusyError*        too many tasks wait already
+    . ExecutorBusyError*        the task queue is full
   - PaymentError
     . ChannelNotFoundError
     . InsufficientBalanceError
-    . StaleStateError           a nonce that is not the next one
-    . ChannelFrozenError        it is being closed or is closed; nothing more is signed
-    . ChannelNotFundedError*    its deposit is not on the chain, or not deep enough yet
-    . ExposureError             more than one channel may owe us; withdraw a part first
+    . StaleStateError           out-of-sequence nonce
+    . ChannelFrozenError        the channel is closing or closed
+    . ChannelNotFundedError*    the deposit is missing or unconfirmed
+    . ExposureError             per-channel exposure limit exceeded; withdraw first
     . SignatureError
-    . PriceError                asks for more than was agreed
-    . UnpaidTasksError          a requester is to pay for earlier tasks first
-    . ChainError                the chain, or the node that we ask, says no
-      + ChainUnreachableError*  the chain's node did not answer
-      + TransactionRevertedError  the contract refused it
+    . PriceError                the amount exceeds the agreed price
+    . UnpaidTasksError          the requester must first pay for earlier tasks
+    . ChainError                rejected by the chain or the RPC node
+      + ChainUnreachableError*  the RPC node did not respond
+      + TransactionRevertedError  the contract reverted
       + InsufficientGasError    the account cannot pay the fee
-      + NotConfirmedError*      sent, but not yet deep enough in the chain
-      + ReorganisedError        the chain has dropped what it had confirmed
-  - EvidenceError               a receipt or state that does not prove what it should
-  - TaskDeadlineError           no result in the time the requester gave
+      + NotConfirmedError*      sent, but with too few confirmations
+      + ReorganisedError        a reorganisation dropped a confirmed block
+  - EvidenceError               invalid receipt or channel state
+  - TaskDeadlineError           no result before the requester's deadline
   - TaskEndedError              too late to cancel the task
-  - TaskInterruptedError        the node ended during the task; no result has come since
-  - TaskNotFoundError           the node does not know such a task
+  - TaskInterruptedError        the node stopped during the task; no result since
+  - TaskNotFoundError           unknown task
   - StoreError
-    . StoreUnavailableError*    the disk refused a write
+    . StoreUnavailableError*    a disk write failed
     . StoreLockedError          another process holds the data directory
     . StoreCorruptError
   - QueryError
     . InvalidQueryError
-      + QuerySyntaxError        in a query language
-    . QueryDeadlineError        it took too long
+      + QuerySyntaxError        syntax error in a query language
+    . QueryDeadlineError        the query timed out
     . TraceNotFoundError
-    . TraceIncompleteError      spans of a trace that should be whole never arrived
-  - InputFileError              a file the user named cannot be used
-    . TraceFileError            no traces in it that we can read
-  - OutputError                 standard output does not take the result
-  - ProcessError                a process that we started did not do its part
+    . TraceIncompleteError      expected spans never arrived
+  - InputFileError              unreadable or invalid input file
+    . TraceFileError            the file has no readable traces
+  - OutputError                 writing to standard output failed
+  - ProcessError                a child process failed
     . PortInUseError
-    . NodeNotRunningError       no node answers where we were told to ask
-  - InternalError               a bug of ours; please report it
+    . NodeNotRunningError       no node responds on the control socket
+  - InternalError               a bug in ZeroState; please report it
 
 (* retryable)
 
-Two facts hang on each class, so that no caller has to match on text: ``code``, a
-stable, low-cardinality slug (span attribute ``error.type``, JSON error bodies, the
-command line's messages), and ``retryable``, whether the same call may succeed if made
-again unchanged. `ERROR_CODES` is the closed list of codes.
+Each class has two attributes, so that callers never match on message text. ``code`` is
+a stable, low-cardinality slug used in the ``error.type`` span attribute, JSON error
+bodies and CLI messages. ``retryable`` indicates whether the same call may succeed when
+repeated. `ERROR_CODES` is the set of all codes.
 """
 
 from zerostate.errors.base import ConfigError as ConfigError

@@ -1,10 +1,10 @@
-"""What every error has, and those that any package may raise."""
+"""The base exception and the errors shared by all packages."""
 
 from typing import ClassVar, Self
 
 
 class ZeroStateError(Exception):
-    """Base of every error that ZeroState raises on purpose."""
+    """Base class of all ZeroState exceptions."""
 
     code: ClassVar[str] = "zerostate"
     retryable: ClassVar[bool] = False
@@ -19,10 +19,10 @@ class ZeroStateError(Exception):
 
 
 class ConfigError(ZeroStateError):
-    """What the operator wrote cannot be started with.
+    """The configuration is invalid.
 
     Attributes:
-        problems: Each problem, as ``where: what is wrong, and what to do``.
+        problems: Every problem, formatted as ``location: problem and remedy``.
     """
 
     code = "config"
@@ -33,36 +33,36 @@ class ConfigError(ZeroStateError):
 
 
 class UnsupportedPlatformError(ZeroStateError):
-    """This part does not run on this operating system."""
+    """The feature is not supported on this operating system."""
 
     code = "unsupported_platform"
 
 
 class WireError(ZeroStateError):
-    """Bytes from outside that we refuse."""
+    """External input is malformed or was rejected."""
 
     code = "wire"
 
 
 class EnvelopeError(WireError):
-    """Not a signed envelope, or its signature is wrong."""
+    """A signed envelope is malformed or has an invalid signature."""
 
     code = "envelope"
 
 
 class EvidenceError(ZeroStateError):
-    """A receipt or channel state does not prove what it should."""
+    """A receipt or channel state failed verification."""
 
     code = "evidence"
 
 
 class InputFileError(ZeroStateError):
-    """A file that the user named cannot be used."""
+    """An input file is unreadable or invalid."""
 
     code = "input_file"
 
 
 class InternalError(ZeroStateError):
-    """A bug of ours; please report it."""
+    """A bug in ZeroState; please report it."""
 
     code = "internal"

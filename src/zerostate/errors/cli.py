@@ -1,27 +1,27 @@
-"""Errors of commands: their output, and the processes that they start."""
+"""Errors in CLI output and child processes."""
 
 from zerostate.errors.base import ZeroStateError
 
 
 class OutputError(ZeroStateError):
-    """Standard output does not take the result; some of it may have been written."""
+    """Writing to standard output failed; the output may be partial."""
 
     code = "output"
 
 
 class ProcessError(ZeroStateError):
-    """A process that we started did not do its part."""
+    """A child process failed."""
 
     code = "process"
 
 
 class PortInUseError(ProcessError):
-    """A port that we were told to listen on is taken."""
+    """The listen port is already in use."""
 
     code = "port_in_use"
 
 
 class NodeNotRunningError(ProcessError):
-    """No node answers at the control socket that we were told to ask."""
+    """No node responds on the control socket."""
 
     code = "node_not_running"

@@ -1,4 +1,4 @@
-"""The codes of all errors."""
+"""The set of error codes, collected from the exception classes."""
 
 from typing import Final
 
@@ -7,15 +7,15 @@ from zerostate.errors import base, cli, execution, guild, node, p2p, payment, st
 _MODULES: Final = (base, cli, execution, guild, node, p2p, payment, stack)
 
 _CLASSES: Final = [
-    one
+    cls
     for module in _MODULES
-    for one in vars(module).values()
-    if isinstance(one, type) and issubclass(one, base.ZeroStateError)
+    for cls in vars(module).values()
+    if isinstance(cls, type) and issubclass(cls, base.ZeroStateError)
 ]
 
-ERROR_CODES: Final = frozenset(one.code for one in _CLASSES)
-"""The closed list of codes; what ``error.type`` may be for an error of ours."""
+ERROR_CODES: Final = frozenset(cls.code for cls in _CLASSES)
+"""All values of ``error.type`` for ZeroState exceptions."""
 
 for _class in _CLASSES:
-    # Logs, pickles and tracebacks name the path that callers import.
+    # Show the public import path in logs, pickles and tracebacks.
     _class.__module__ = __package__

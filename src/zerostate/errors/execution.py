@@ -1,22 +1,22 @@
-"""Errors of tasks that are run."""
+"""Task execution errors."""
 
 from zerostate.errors.base import WireError, ZeroStateError
 
 
 class BundleError(WireError):
-    """Not a bundle of a task's files, or contents that no bundle can hold."""
+    """A bundle of task files is malformed, or the contents cannot be bundled."""
 
     code = "bundle"
 
 
 class ExecutionError(ZeroStateError):
-    """A task did not run to a good end.
+    """A task failed to execute.
 
     Attributes:
-        receipt: The executor's signed receipt of the failure, as an envelope's bytes;
-            None when nothing was run.
-        stdout: What the module had written to standard output.
-        stderr: The end of what it had written to standard error.
+        receipt: The executor's signed receipt for the failure, as a serialised
+            envelope; None if the task never ran.
+        stdout: The module's standard output up to the failure.
+        stderr: The tail of its standard error.
     """
 
     code = "execution"
@@ -32,7 +32,7 @@ class ManifestError(ExecutionError):
     """The manifest is not valid.
 
     Attributes:
-        problems: Every problem, as ``field: what is wrong``.
+        problems: Every problem, as ``field: problem``.
     """
 
     code = "manifest"
@@ -43,7 +43,7 @@ class ManifestError(ExecutionError):
 
 
 class ModuleError(ExecutionError):
-    """The bytes are not WebAssembly, or ask for what we do not give."""
+    """The module is not valid WebAssembly or requires unsupported imports or features."""
 
     code = "invalid_module"
 
@@ -55,44 +55,44 @@ class TrapError(ExecutionError):
 
 
 class ExitCodeError(ExecutionError):
-    """The module ended with another exit code than 0."""
+    """The module exited with a non-zero code."""
 
     code = "exit_code"
 
 
 class OutOfFuelError(ExecutionError):
-    """The module used up its fuel."""
+    """The module exhausted its fuel."""
 
     code = "out_of_fuel"
 
 
 class MemoryLimitError(ExecutionError):
-    """The module asked for more memory than it was allowed."""
+    """The module exceeded its memory limit."""
 
     code = "memory_limit"
 
 
 class DeadlineError(ExecutionError):
-    """The module used up its wall clock."""
+    """The module exceeded its wall-clock limit."""
 
     code = "deadline"
 
 
 class OutputLimitError(ExecutionError):
-    """The module wrote more than it was allowed."""
+    """The module exceeded its output limit."""
 
     code = "output_limit"
 
 
 class WorkerLostError(ExecutionError):
-    """The worker process died under the task."""
+    """The worker process died while running the task."""
 
     code = "worker_lost"
     retryable = True
 
 
 class ExecutorBusyError(ExecutionError):
-    """Too many tasks wait for a worker already; nothing was run."""
+    """The task queue is full; the task was not run."""
 
     code = "executor_busy"
     retryable = True

@@ -1,10 +1,10 @@
-"""Errors between the members of a guild."""
+"""Guild errors."""
 
 from zerostate.errors.base import ZeroStateError
 
 
 class GuildError(ZeroStateError):
-    """Something between the members of a guild went wrong."""
+    """Base class of guild errors."""
 
     code = "guild"
 
@@ -17,13 +17,13 @@ class GuildNotFormedError(GuildError):
 
 
 class GuildNotFoundError(GuildError):
-    """No such guild here."""
+    """The guild is unknown to this peer."""
 
     code = "guild_not_found"
 
 
 class GuildFullError(GuildError):
-    """The guild has as many members as it takes."""
+    """The guild has reached its member limit."""
 
     code = "guild_full"
 
@@ -35,10 +35,10 @@ class NotAMemberError(GuildError):
 
 
 class GuildEndedError(GuildError):
-    """The guild has come to its end while something was under way in it.
+    """The guild ended while an operation was in progress.
 
     Attributes:
-        reason: Why, one of `zerostate.guild.registry.END_REASONS`.
+        reason: One of `zerostate.guild.registry.END_REASONS`.
     """
 
     code = "guild_ended"
@@ -49,25 +49,25 @@ class GuildEndedError(GuildError):
 
 
 class GuildRoleError(GuildError):
-    """The member's role in the guild does not allow that."""
+    """The member's role does not permit the operation."""
 
     code = "guild_role"
 
 
 class NoExecutorError(GuildError):
-    """No member offers what the task needs."""
+    """No member meets the task's requirements."""
 
     code = "no_executor"
 
 
 class GuildExpiredError(GuildError):
-    """The guild's time is over."""
+    """The guild's lifetime has elapsed."""
 
     code = "guild_expired"
 
 
 class GuildKeyError(GuildError):
-    """A guild's key, or what was sealed with it, does not open; no key was changed.
+    """A guild key or sealed message cannot be decrypted; the keys are unchanged.
 
     Attributes:
         reason: Stable slug (``malformed``, ``authentication``, ``public_key`` …).
@@ -81,7 +81,7 @@ class GuildKeyError(GuildError):
 
 
 class OldEpochError(GuildError):
-    """Sealed with a key that was rotated away longer ago than the grace.
+    """A message was sealed with a rotated key whose grace period has expired.
 
     Attributes:
         epoch: The epoch of that key.
@@ -95,7 +95,7 @@ class OldEpochError(GuildError):
 
 
 class UnknownEpochError(GuildError):
-    """Sealed with a key newer than any that this peer holds; it may be on its way.
+    """A message was sealed with a key that this peer has not received yet.
 
     Attributes:
         epoch: The epoch of that key.
@@ -105,12 +105,12 @@ class UnknownEpochError(GuildError):
     retryable = True
 
     def __init__(self, epoch: int) -> None:
-        super().__init__(f"the key of epoch {epoch} has not come yet")
+        super().__init__(f"the key of epoch {epoch} has not been received yet")
         self.epoch = epoch
 
 
 class GuildLogError(GuildError):
-    """An entry does not continue the guild's log; the log was not changed.
+    """An entry does not extend the guild log; the log is unchanged.
 
     Attributes:
         reason: Stable slug (``gap``, ``known``, ``fork``, ``signer`` …).

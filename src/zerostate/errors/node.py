@@ -1,27 +1,27 @@
-"""Errors of tasks that were submitted to a node."""
+"""Errors for tasks submitted to a node."""
 
 from zerostate.errors.base import ZeroStateError
 
 
 class TaskDeadlineError(ZeroStateError):
-    """No result came in the time that the requester gave."""
+    """No result arrived before the requester's deadline."""
 
     code = "task_deadline"
 
 
 class TaskEndedError(ZeroStateError):
-    """The task cannot be cancelled any more: its result has come."""
+    """The task cannot be cancelled because its result has already arrived."""
 
     code = "task_ended"
 
 
 class TaskInterruptedError(ZeroStateError):
-    """The requester's node ended during the task, and no result has come since."""
+    """The requester's node stopped during the task, and no result has arrived since."""
 
     code = "task_interrupted"
 
 
 class TaskNotFoundError(ZeroStateError):
-    """No such task was submitted to this node, or it has ended too long ago."""
+    """The task was never submitted to this node, or its record has expired."""
 
     code = "task_not_found"

@@ -1,13 +1,13 @@
-"""Errors between two peers."""
+"""Peer-to-peer errors."""
 
 from zerostate.errors.base import WireError, ZeroStateError
 
 
 class MessageRefusedError(WireError):
-    """A well-signed message that must not be acted on.
+    """A validly signed message was rejected.
 
     Attributes:
-        reason: One of the counted reasons (``expired``, ``replayed`` …).
+        reason: The rejection reason used in metrics (``expired``, ``replayed`` …).
     """
 
     code = "message_refused"
@@ -18,10 +18,10 @@ class MessageRefusedError(WireError):
 
 
 class RecordRefusedError(WireError):
-    """A record of the DHT that must not be kept or believed.
+    """A DHT record was rejected.
 
     Attributes:
-        reason: One of the counted reasons (``expired``, ``wrong_author`` …).
+        reason: The rejection reason used in metrics (``expired``, ``wrong_author`` …).
     """
 
     code = "record_refused"
@@ -32,7 +32,7 @@ class RecordRefusedError(WireError):
 
 
 class P2PError(ZeroStateError):
-    """Something between two peers went wrong."""
+    """Base class of peer-to-peer errors."""
 
     code = "p2p"
 
@@ -45,42 +45,42 @@ class PeerUnreachableError(P2PError):
 
 
 class ProtocolNotSpokenError(PeerUnreachableError):
-    """The peer is connected and answers, but does not speak the protocol."""
+    """The peer is connected but does not support the protocol."""
 
     code = "protocol_not_spoken"
     retryable = False
 
 
 class RelayRefusedError(PeerUnreachableError):
-    """A relay answers, but has no room for us, or no way to the peer."""
+    """The relay is at capacity or cannot reach the peer."""
 
     code = "relay_refused"
 
 
 class PeerDeniedError(P2PError):
-    """Our own allow, deny or ban list is against the peer; nothing was sent."""
+    """The local allow, deny or ban list blocks the peer; nothing was sent."""
 
     code = "peer_denied"
 
 
 class PeerLostError(P2PError):
-    """A peer that we were waiting for went away."""
+    """The peer disconnected while an operation was waiting for it."""
 
     code = "peer_lost"
 
 
 class RequestTimeoutError(P2PError):
-    """The peer did not reply in time; it may or may not have acted."""
+    """The request timed out; the peer may or may not have processed it."""
 
     code = "request_timeout"
     retryable = True
 
 
 class RemoteError(P2PError):
-    """The other peer answered with an error.
+    """The remote peer responded with an error.
 
     Attributes:
-        remote_code: The code that the peer gave, one of `ERROR_CODES`.
+        remote_code: The peer's error code, one of `ERROR_CODES`.
     """
 
     code = "remote"
@@ -91,19 +91,19 @@ class RemoteError(P2PError):
 
 
 class OverloadedError(P2PError):
-    """No room for one more right now, here or at the other peer; nothing was done."""
+    """The local or the remote peer is at capacity; the request was not processed."""
 
     code = "overloaded"
     retryable = True
 
 
 class MessageTooLargeError(P2PError):
-    """A message is larger than its carrier takes; nothing was sent."""
+    """A message exceeds the transport's size limit; nothing was sent."""
 
     code = "message_too_large"
 
 
 class UnknownMessageTypeError(P2PError):
-    """A message type that is not in the registry."""
+    """The message type is not registered."""
 
     code = "unknown_message_type"

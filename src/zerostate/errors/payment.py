@@ -1,16 +1,16 @@
-"""Errors of payments, channels and the blockchain."""
+"""Payment, channel and blockchain errors."""
 
 from zerostate.errors.base import ZeroStateError
 
 
 class PaymentError(ZeroStateError):
-    """A payment or channel operation was refused; no state was changed."""
+    """A payment or channel operation was rejected; no state was changed."""
 
     code = "payment"
 
 
 class ChannelNotFoundError(PaymentError):
-    """No such channel here."""
+    """The channel is unknown to this peer."""
 
     code = "channel_not_found"
 
@@ -22,66 +22,66 @@ class InsufficientBalanceError(PaymentError):
 
 
 class StaleStateError(PaymentError):
-    """The state's nonce is not the next one."""
+    """The state's nonce is out of sequence."""
 
     code = "stale_state"
 
 
 class ChannelFrozenError(PaymentError):
-    """No state of the channel is signed now: it is closed, being closed, or restored."""
+    """The channel accepts no new states because it is closing, closed or restored."""
 
     code = "channel_frozen"
 
 
 class ChannelNotFundedError(PaymentError):
-    """The channel's deposit is not on the chain, or not deep enough in it yet."""
+    """The channel's deposit is not on chain or has too few confirmations."""
 
     code = "channel_not_funded"
     retryable = True
 
 
 class ExposureError(PaymentError):
-    """One channel would owe this peer more than it allows; a part is to be withdrawn."""
+    """The channel would exceed this peer's exposure limit; a partial withdrawal is required."""
 
     code = "exposure"
 
 
 class SignatureError(PaymentError):
-    """A signature is not by whom it should be."""
+    """A signature is not from the expected signer."""
 
     code = "signature"
 
 
 class PriceError(PaymentError):
-    """The amount is not what the receipt and the terms allow."""
+    """The amount does not match the receipt and the price terms."""
 
     code = "price"
 
 
 class UnpaidTasksError(PaymentError):
-    """A requester has left too many tasks unpaid to be given another one."""
+    """The requester has too many unpaid tasks to submit another."""
 
     code = "unpaid_tasks"
 
 
 class ChainError(PaymentError):
-    """The chain, or the node through which we reach it, refuses."""
+    """The chain or its RPC node rejected the request."""
 
     code = "chain"
 
 
 class ChainUnreachableError(ChainError):
-    """The chain's node did not answer in time, or not as a node should."""
+    """The RPC node timed out or sent an invalid response."""
 
     code = "chain_unreachable"
     retryable = True
 
 
 class TransactionRevertedError(ChainError):
-    """The contract refused a call or a transaction; its state was not changed.
+    """The contract reverted a call or transaction; its state is unchanged.
 
     Attributes:
-        reason: The contract's own word (``stale``, ``window over`` …); may be empty.
+        reason: The revert reason (``stale``, ``window over`` …); may be empty.
     """
 
     code = "transaction_reverted"
@@ -98,13 +98,13 @@ class InsufficientGasError(ChainError):
 
 
 class NotConfirmedError(ChainError):
-    """A transaction was sent, but is not deep enough in the chain; it may come yet."""
+    """A transaction was sent but has too few confirmations; it may still confirm."""
 
     code = "not_confirmed"
     retryable = True
 
 
 class ReorganisedError(ChainError):
-    """The chain has dropped a block or transaction that counted as confirmed."""
+    """A chain reorganisation dropped a confirmed block or transaction."""
 
     code = "reorganised"

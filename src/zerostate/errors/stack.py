@@ -1,22 +1,22 @@
-"""Errors of the tracing stack: what it receives, stores and is asked."""
+"""Ingestion, storage and query errors of the tracing stack."""
 
 from zerostate.errors.base import InputFileError, WireError, ZeroStateError
 
 
 class OtlpDecodeError(WireError):
-    """Not an OTLP export request."""
+    """The payload is not a valid OTLP export request."""
 
     code = "otlp_decode"
 
 
 class StoreError(ZeroStateError):
-    """The trace store could not do it."""
+    """A trace store operation failed."""
 
     code = "store"
 
 
 class StoreUnavailableError(StoreError):
-    """The disk refused; nothing was acknowledged."""
+    """A disk write failed; nothing was acknowledged."""
 
     code = "store_unavailable"
     retryable = True
@@ -29,13 +29,13 @@ class StoreLockedError(StoreError):
 
 
 class StoreCorruptError(StoreError):
-    """Stored bytes are not what was written."""
+    """Stored data is corrupt."""
 
     code = "store_corrupt"
 
 
 class QueryError(ZeroStateError):
-    """A query could not be answered."""
+    """A query failed."""
 
     code = "query"
 
@@ -50,10 +50,11 @@ class InvalidQueryError(QueryError):
 
 
 class QuerySyntaxError(InvalidQueryError):
-    """A query in a query language cannot be understood.
+    """A query has a syntax error.
 
     Attributes:
-        start: The place of what is wrong, in characters from 0; 0 if that is all of it.
+        start: Zero-based character offset of the error; 0 if it concerns the entire
+            query.
     """
 
     code = "query_syntax"
@@ -64,7 +65,7 @@ class QuerySyntaxError(InvalidQueryError):
 
 
 class QueryDeadlineError(QueryError):
-    """A query was ended because it took too long."""
+    """A query timed out."""
 
     code = "query_deadline"
 
@@ -76,12 +77,12 @@ class TraceNotFoundError(QueryError):
 
 
 class TraceIncompleteError(QueryError):
-    """Spans of a trace that should be whole never arrived."""
+    """Expected spans of a trace never arrived."""
 
     code = "trace_incomplete"
 
 
 class TraceFileError(InputFileError):
-    """A file in which there should be traces has none that can be read."""
+    """A trace file contains no readable traces."""
 
     code = "trace_file"

@@ -1,6 +1,5 @@
-"""Our words: the names of every span, attribute, event and metric that ZeroState emits.
+"""Semantic conventions: the names of ZeroState's spans, attributes, events and metrics.
 
-Written in ``registry/*.yaml``, from which the modules of constants are generated. A
-name enters in the change that first emits it; an end-to-end test holds what is emitted
-and what is registered equal.
+The constants are generated from ``registry/*.yaml``. Register a name in the change that
+first emits it; an end-to-end test checks that emitted and registered names match.
 """

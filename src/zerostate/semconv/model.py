@@ -1,4 +1,4 @@
-"""What an entry of the registry is made of."""
+"""Data model of the semantic convention registry."""
 
 from dataclasses import dataclass
 from typing import Literal
@@ -10,9 +10,10 @@ Instrument = Literal["counter", "updowncounter", "gauge", "histogram"]
 """OpenTelemetry's instruments."""
 
 Sensitivity = Literal["public", "guild", "private", "secret", "evidence"]
-"""Who may read an attribute's value: anybody; the guild's members; only the operator of
-the peer; nobody. ``evidence`` is a signed record, readable by whoever gets the span and
-worthless when altered."""
+"""Who may read an attribute's value: everyone (``public``), guild members (``guild``),
+the peer's operator (``private``) or no one (``secret``). ``evidence`` is a signed
+record that any recipient of the span may read and that is invalid if altered.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,7 +27,7 @@ class SpanSpec:
     """OpenTelemetry span kind."""
 
     brief: str
-    """What the span covers, in one line; shown in the span reference."""
+    """One-line description, shown in the span reference."""
 
 
 @dataclass(frozen=True, slots=True)

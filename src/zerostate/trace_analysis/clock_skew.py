@@ -1,4 +1,4 @@
-"""How far the clocks of a trace's hosts are apart, as its spans tell."""
+"""Estimation of the clock skew between the hosts of a trace."""
 
 from collections import defaultdict
 from collections.abc import Hashable, Mapping, Sequence
@@ -6,31 +6,31 @@ from dataclasses import dataclass
 from typing import Final
 
 _HOST_KEYS: Final = ("host.id", "host.ip", "host.name")
-"""Resource attributes that tell whose clock a span was timed by, best first."""
+"""Resource attributes that identify a span's host, in order of preference."""
 
 
 @dataclass(frozen=True, slots=True)
 class TimedSpan:
-    """A span without anything but its place in the trace."""
+    """The timing and the parent of a span."""
 
     span_id: Hashable
     parent_id: Hashable
-    """Any id that no span has, for a root."""
+    """For a root span, any id that is not in the trace."""
     start_ns: int
     end_ns: int
     clock: Hashable
-    """What all spans timed by the same clock share."""
+    """A key shared by all spans that were timed by the same clock."""
     is_consumer: bool = False
-    """Whether it handles a message, which may have waited after its sender ended."""
+    """Whether the span consumes a message, and so may start after its parent ends."""
 
     @property
     def duration_ns(self) -> int:
-        """Nanoseconds from start to end, 0 when the end lies before the start."""
+        """The duration, or 0 if the end precedes the start."""
         return max(0, self.end_ns - self.start_ns)
 
 
 def host_of(resource: Mapping[str, object]) -> str | None:
-    """Return what names the host in a resource's attributes; None if nothing does."""
+    """Return the host identifier from resource attributes, or None."""
     for key in _HOST_KEYS:
         value = resource.get(key)
         first = value[0] if isinstance(value, (tuple, list)) and value else value
@@ -40,9 +40,9 @@ def host_of(resource: Mapping[str, object]) -> str | None:
 
 
 def parents_first(spans: Sequence[TimedSpan]) -> dict[int, int | None]:
-    """Return the position of each span with its parent's, parents before children.
+    """Map each span's index to its parent's index, in topological order.
 
-    Left out are spans that repeat an id, and those whose parents form a ring.
+    Spans with a duplicate id and spans in a parent cycle are omitted.
     """
     by_id: dict[Hashable, int] = {}
     for index, span in enumerate(spans):
@@ -50,45 +50,44 @@ def parents_first(spans: Sequence[TimedSpan]) -> dict[int, int | None]:
     children: defaultdict[int | None, list[int]] = defaultdict(list)
     for index in by_id.values():
         children[by_id.get(spans[index].parent_id)].append(index)
-    placed: dict[int, int | None] = dict.fromkeys(children[None])
-    waiting = children[None]
-    # The list grows while it is gone through.
-    for parent in waiting:
-        below = children.get(parent, [])
-        placed |= dict.fromkeys(below, parent)
-        waiting += below
-    return placed
+    parents: dict[int, int | None] = dict.fromkeys(children[None])
+    queue = children[None]
+    # Breadth-first traversal: the queue grows during iteration.
+    for parent in queue:
+        child_indexes = children.get(parent, [])
+        parents |= dict.fromkeys(child_indexes, parent)
+        queue += child_indexes
+    return parents
 
 
 def clock_offsets(
     spans: Sequence[TimedSpan], parents: Mapping[int, int | None]
 ) -> dict[int, int]:
-    """Return what to add to each span's times so that all tell those of one clock.
+    """Return the offset that aligns each span with the clock of the first root span.
 
-    That is the clock of the first root. Others are taken to be right unless a span says
-    what cannot be: that it began before its parent, or, unless it handles a message,
-    that it went on after a parent that took longer.
+    A clock is assumed correct unless a span is inconsistent with its parent: it starts
+    before the parent, or it is not a consumer and ends after a longer parent.
 
     Args:
         spans: The spans of one trace.
-        parents: What `parents_first` says of them.
+        parents: The result of `parents_first`.
     """
     offsets: dict[int, int] = {}
-    known: dict[Hashable, int] = {}
+    offset_by_clock: dict[Hashable, int] = {}
     for index, parent in parents.items():
         span = spans[index]
-        if not known:
-            known[span.clock] = 0
+        if not offset_by_clock:
+            offset_by_clock[span.clock] = 0
         if parent is None:
             offsets[index] = 0
         elif span.clock == spans[parent].clock:
             offsets[index] = offsets[parent]
-        elif span.clock in known:
-            offsets[index] = known[span.clock]
+        elif span.clock in offset_by_clock:
+            offsets[index] = offset_by_clock[span.clock]
         else:
             offsets[index] = _offset_ns(span, spans[parent], offsets[parent])
             if offsets[index]:
-                known[span.clock] = offsets[index]
+                offset_by_clock[span.clock] = offsets[index]
     return offsets
 
 
@@ -96,9 +95,9 @@ def _offset_ns(child: TimedSpan, parent: TimedSpan, parent_offset_ns: int) -> in
     early_ns = parent.start_ns + parent_offset_ns - child.start_ns
     spare_ns = parent.duration_ns - child.duration_ns
     if spare_ns < 0 or child.is_consumer:
-        # It went on without its parent, so that only an early start is suspicious.
+        # The child is asynchronous, so only an early start indicates skew.
         return max(0, early_ns)
     if -spare_ns <= early_ns <= 0:
         return 0
-    # The way there is taken to be as long as the way back.
+    # Assume that network latency is symmetric.
     return early_ns + spare_ns // 2

@@ -1,4 +1,4 @@
-"""What a task's trace claims, against what was signed and paid. No I/O and no clock.
+"""Verification of a task's trace against its signed receipt and payments.
 
-The command line and the stack both judge traces by it.
+Shared by the CLI and the stack. The package performs no I/O and reads no clock.
 """

@@ -1,7 +1,8 @@
-"""Leaves out what came before the attempt that a task ended with. Pure.
+"""Filter that reduces a retried task's trace to its final attempt.
 
-If an executor goes away, another one runs the task, in another guild. What the first one
-did is no contradiction, even if it finished and signed a receipt, too.
+When an executor is lost, another executor runs the task in a new guild. The spans of
+the first attempt do not contradict the result, even if that attempt also signed a
+receipt.
 """
 
 from dataclasses import replace
@@ -12,50 +13,56 @@ from zerostate.semconv import spans
 from zerostate.verification.evidence import Evidence
 from zerostate.verification.traces import Trace, TraceSpan
 
-_EXECUTION = spans.EXECUTION_TASK.name.partition(".")[0] + "."
+_EXECUTION_PREFIX = spans.EXECUTION_TASK.name.partition(".")[0] + "."
 
 
 def last_attempt(trace: Trace, evidence: Evidence) -> tuple[Trace, Evidence]:
-    """Return the trace and its evidence without earlier attempts, if there was another.
+    """Return the trace and its evidence without earlier attempts.
 
-    Left out are what the requester's spans ``task.result`` say that an executor was given
-    up, that executor's own spans of the task and its receipt, and guilds of which no
-    receipt speaks, where one speaks of another.
+    Drops the ``task.result`` spans that report a lost executor, and that executor's
+    execution spans and receipt. If a receipt names one of the created guilds, the
+    creation spans of guilds without a receipt are dropped too.
     """
-    given_up = _given_up(trace)
+    abandoned = _abandoned_executors(trace)
     receipts = tuple(
-        one for one in evidence.receipts if one.receipt.executor not in given_up
+        proven
+        for proven in evidence.receipts
+        if proven.receipt.executor not in abandoned
     )
-    guilds = {one.receipt.guild_id for one in receipts}
+    guilds = {proven.receipt.guild_id for proven in receipts}
     created = {_guild_of(span) for span in trace.spans if _creates_guild(span)}
-    others = created - guilds if created & guilds else set()
-    kept = (
+    unused_guilds = created - guilds if created & guilds else set()
+    remaining = (
         span
         for span in trace.spans
-        if not _is_of(given_up, span)
-        and not (_creates_guild(span) and _guild_of(span) in others)
+        if not _is_abandoned(abandoned, span)
+        and not (_creates_guild(span) and _guild_of(span) in unused_guilds)
     )
-    return Trace(trace.trace_id, tuple(kept)), replace(evidence, receipts=receipts)
+    return Trace(trace.trace_id, tuple(remaining)), replace(evidence, receipts=receipts)
 
 
-def _given_up(trace: Trace) -> frozenset[object]:
-    """Return the executors that were given up for one that was not."""
+def _abandoned_executors(trace: Trace) -> frozenset[object]:
+    """Return the lost executors, or an empty set if every executor was lost."""
     results = [span for span in trace.spans if span.name == spans.TASK_RESULT.name]
-    ends = {span.attributes.get(attr.PEER_ID): _is_lost(span) for span in results}
-    if all(ends.values()):
+    lost_by_executor = {
+        span.attributes.get(attr.PEER_ID): _is_lost(span) for span in results
+    }
+    if all(lost_by_executor.values()):
         return frozenset()
-    return frozenset(executor for executor, is_lost in ends.items() if is_lost)
+    return frozenset(
+        executor for executor, is_lost in lost_by_executor.items() if is_lost
+    )
 
 
 def _is_lost(span: TraceSpan) -> bool:
     return span.attributes.get(attr.ERROR_TYPE) == PeerLostError.code
 
 
-def _is_of(given_up: frozenset[object], span: TraceSpan) -> bool:
+def _is_abandoned(abandoned: frozenset[object], span: TraceSpan) -> bool:
     if span.name == spans.TASK_RESULT.name:
         return _is_lost(span)
-    by = span.resource.get(attr.PEER_ID)
-    return span.name.startswith(_EXECUTION) and by in given_up
+    peer_id = span.resource.get(attr.PEER_ID)
+    return span.name.startswith(_EXECUTION_PREFIX) and peer_id in abandoned
 
 
 def _creates_guild(span: TraceSpan) -> bool:

@@ -1,4 +1,4 @@
-"""What the spans of a trace claim about its task. Nothing of it is proven. Pure."""
+"""Extraction of the unverified claims that spans make about a task."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -10,11 +10,10 @@ from zerostate.semconv.model import SpanSpec
 from zerostate.verification.traces import AttributeValue, Trace, TraceSpan
 
 MAX_VALUES: Final = 8
-"""Different values of one claim that are kept: one is right, so that more than one are
-wrong whatever they are."""
+"""Maximum distinct values retained per claim; two already prove a mismatch."""
 
-_PAID: Final = (spans.PAYMENT_TRANSACTION, spans.PAYMENT_CHANNEL_UPDATE)
-_OF_TASK: Final = (
+_PAYMENT_SPANS: Final = (spans.PAYMENT_TRANSACTION, spans.PAYMENT_CHANNEL_UPDATE)
+_TASK_SPANS: Final = (
     spans.TASK_RUN,
     spans.TASK_RESULT,
     spans.EXECUTION_TASK,
@@ -23,7 +22,7 @@ _OF_TASK: Final = (
     spans.PAYMENT_VERIFY,
 )
 _ATTRIBUTES: Final[Mapping[str, tuple[tuple[SpanSpec, ...], str]]] = {
-    "task_id": (_OF_TASK, attr.TASK_ID),
+    "task_id": (_TASK_SPANS, attr.TASK_ID),
     "guild_id": ((spans.GUILD_CREATE, spans.EXECUTION_TASK), attr.GUILD_ID),
     "executor": ((spans.TASK_RESULT, spans.PAYMENT_FLOW), attr.PEER_ID),
     "outcome": ((spans.EXECUTION_TASK, spans.EXECUTION_RECEIPT), attr.OUTCOME),
@@ -44,27 +43,26 @@ _ATTRIBUTES: Final[Mapping[str, tuple[tuple[SpanSpec, ...], str]]] = {
     "engine_version": ((spans.EXECUTION_COMPILE,), attr.ENGINE_VERSION),
     "receipt_sha256": ((spans.EXECUTION_RECEIPT,), attr.RECEIPT_SHA256),
     "receipt_verified": ((spans.PAYMENT_VERIFY,), attr.RECEIPT_VERIFIED),
-    "channel_id": ((*_PAID, spans.PAYMENT_VERIFY), attr.CHANNEL_ID),
+    "channel_id": ((*_PAYMENT_SPANS, spans.PAYMENT_VERIFY), attr.CHANNEL_ID),
     "payment_verified": ((spans.PAYMENT_VERIFY,), attr.PAYMENT_VERIFIED),
 }
-"""Which attribute of which spans claims what; names are those of a receipt's fields
-where it has such a field."""
+"""The spans and the attribute that carry each claim. Names match receipt fields where possible."""
 
 _RESOURCES: Final[Mapping[str, tuple[SpanSpec, ...]]] = {
     "requester": (spans.TASK_RUN, spans.TASK_RESULT),
     "executor": (spans.EXECUTION_TASK, spans.EXECUTION_RECEIPT),
 }
-"""Whose spans they say to be."""
+"""Claims read from the peer id in the resource of these spans."""
 
 
 @dataclass(frozen=True, slots=True)
 class PaidClaim:
-    """What one span says of a payment that did not fail."""
+    """A successful payment as reported by one span."""
 
     span: TraceSpan
     nonce: str | None
     amount: str | None
-    """None on the payee's span, which does not say it."""
+    """None on the payee's span, which does not record the amount."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,20 +70,19 @@ class Claims:
     """All claims of one trace."""
 
     values: Mapping[str, tuple[str, ...]]
-    """Each different value once, as text."""
+    """The distinct values of each claim, as strings."""
 
     payments: tuple[PaidClaim, ...]
 
     executions: tuple[TraceSpan, ...]
-    """The spans that say when the task ran."""
+    """The spans that time the task's execution."""
 
     def of(self, name: str) -> tuple[str, ...]:
-        """Return what is claimed; empty if nothing is."""
+        """Return the distinct values claimed for `name`."""
         return self.values.get(name, ())
 
 
 def read_claims(trace: Trace) -> Claims:
-    """Return what the spans of `trace` claim."""
     by_name: dict[str, list[TraceSpan]] = {}
     for span in trace.spans:
         by_name.setdefault(span.name, []).append(span)
@@ -105,16 +102,16 @@ def _values(
     by_name: Mapping[str, list[TraceSpan]],
 ) -> Iterator[tuple[str, AttributeValue]]:
     for name, (specs, key) in _ATTRIBUTES.items():
-        for span in _named(by_name, specs):
-            if not _is_given_up(name, span):
+        for span in _matching_spans(by_name, specs):
+            if not _is_ignored(name, span):
                 yield name, span.attributes.get(key)
     for name, specs in _RESOURCES.items():
-        for span in _named(by_name, specs):
+        for span in _matching_spans(by_name, specs):
             yield name, span.resource.get(attr.PEER_ID)
 
 
 def _payments(by_name: Mapping[str, list[TraceSpan]]) -> Iterator[PaidClaim]:
-    for span in _named(by_name, _PAID):
+    for span in _matching_spans(by_name, _PAYMENT_SPANS):
         if not _has_failed(span):
             nonce = span.attributes.get(attr.PAYMENT_NONCE)
             amount = span.attributes.get(attr.PAYMENT_AMOUNT)
@@ -126,14 +123,14 @@ def _payments(by_name: Mapping[str, list[TraceSpan]]) -> Iterator[PaidClaim]:
 
 
 def _has_failed(span: TraceSpan) -> bool:
-    """Whether it may be without evidence: nobody has to sign what was given up."""
+    """Return whether the span failed or was cancelled, and so needs no evidence."""
     return span.status == "ERROR" or span.attributes.get(attr.CANCELLED) is True
 
 
-def _is_given_up(name: str, span: TraceSpan) -> bool:
+def _is_ignored(name: str, span: TraceSpan) -> bool:
     if name == "payment_verified":
-        # The payee may refuse a payment that it takes when it is sent again. The payer,
-        # who looks at the receipt, too, has paid by then: what it says is said for good.
+        # The payee may reject a payment and accept its retry. The payer, whose span
+        # also checks the receipt, has already paid, so its claim is final.
         return _has_failed(span) and attr.RECEIPT_VERIFIED not in span.attributes
     return name == "channel_id" and _has_failed(span)
 
@@ -142,7 +139,7 @@ def _text(value: AttributeValue) -> str:
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
-def _named(
+def _matching_spans(
     by_name: Mapping[str, list[TraceSpan]], specs: tuple[SpanSpec, ...]
 ) -> Iterator[TraceSpan]:
     for spec in specs:

@@ -1,4 +1,4 @@
-"""Signed evidence in a trace: taken from its events, verified on its bytes. Pure."""
+"""Extraction and signature verification of the evidence in span events."""
 
 import base64
 import binascii
@@ -25,12 +25,15 @@ from zerostate.evidence.receipt import (
 from zerostate.semconv import attributes as attr
 from zerostate.verification.traces import AttributeValue, SpanEvent, Trace, TraceSpan
 
-MAX_PIECES: Final = 20_000
-"""Different pieces of evidence verified in one trace: half a millisecond each, and more
-than an answer of the query API has room for, so that only a hostile trace has them."""
+MAX_ITEMS: Final = 20_000
+"""Maximum distinct receipts, or channel states, verified per trace.
+
+Each takes about 0.5 ms. The limit exceeds what fits in a query API response, so only a
+hostile trace reaches it.
+"""
 
 MAX_TOLD: Final = 20
-"""Pieces that are no evidence and are told one by one; the others are counted."""
+"""Maximum invalid items reported individually; the rest are only counted."""
 
 _MAX_BYTES: Final = max(MAX_RECEIPT_BYTES, MAX_STATE_BYTES)
 
@@ -40,16 +43,16 @@ U = TypeVar("U")
 
 @dataclass(frozen=True, slots=True)
 class ProvenReceipt:
-    """A receipt that its executor is proven to have signed."""
+    """A receipt with a valid executor signature."""
 
     receipt: Receipt
     sha256: str
-    """Of the bytes as they stood in the trace."""
+    """SHA-256 of the receipt's bytes as they appear in the trace."""
 
 
 @dataclass(frozen=True, slots=True)
 class StateHolder:
-    """A span that carries a co-signed state, and what the event says beside it."""
+    """A co-signed channel state with the span and the event that carry it."""
 
     span: TraceSpan
     event: SpanEvent
@@ -61,33 +64,33 @@ class Evidence:
     """All evidence in one trace."""
 
     receipts: tuple[ProvenReceipt, ...]
-    """Each once, in order of appearance."""
+    """Deduplicated, in order of appearance."""
 
     states: tuple[ChannelStateEvidence, ...]
-    """Channel states that both parties are proven to have signed, each once."""
+    """Channel states with valid signatures from both parties, deduplicated."""
 
     holders: tuple[StateHolder, ...]
-    """Where those states stand; payer and payee both record a payment."""
+    """Every occurrence of those states; payer and payee both record a payment."""
 
     forged: tuple[str, ...]
-    """What stands where evidence should and is none, in words."""
+    """Descriptions of the items that failed verification."""
 
     forged_receipt: Receipt | None = None
-    """What the first receipt says that its executor did not sign so; proves nothing."""
+    """Unverified contents of the first receipt that failed verification."""
 
     forged_update: ChannelUpdate | None = None
-    """What the first channel state says that its parties did not sign so."""
+    """Unverified contents of the first channel state that failed verification."""
 
 
-def take_evidence(trace: Trace) -> Evidence:
-    """Verify every receipt and channel state that the events of `trace` carry.
+def extract_evidence(trace: Trace) -> Evidence:
+    """Verify every receipt and channel state in the events of `trace`.
 
-    An event whose bytes are missing is passed over: it proves nothing.
+    Events without a payload are skipped.
 
     Raises:
-        QueryError: More than `MAX_PIECES` different pieces.
+        QueryError: The trace has more than `MAX_ITEMS` distinct items.
     """
-    forged = _Forged()
+    forged = _Failures()
     receipts = _Verifier(_receipt, read_unproven, forged)
     states = _Verifier(verify_cosigned, _read_update, forged)
     holders = []
@@ -98,48 +101,50 @@ def take_evidence(trace: Trace) -> Evidence:
             state = states.verify(span, event, attr.PAYMENT_STATE_BYTES)
             if state is not None:
                 holders.append(StateHolder(span, event, state))
-    # By their hash: one value of an event can be written as text in several ways.
-    distinct = {one.sha256: one for one in receipts.proven()}
+    # Deduplicate by hash, because the same bytes have several base64 encodings.
+    distinct = {proven.sha256: proven for proven in receipts.proven()}
     return Evidence(
         tuple(distinct.values()),
         states.proven(),
         tuple(holders),
-        forged.told(),
+        forged.messages(),
         receipts.unproven,
         states.unproven,
     )
 
 
-class _Forged:
-    """What is no evidence, in a bounded number of lines."""
+class _Failures:
+    """A bounded list of verification failures."""
 
     def __init__(self) -> None:
-        self._told: list[str] = []
-        self._untold = 0
+        self._messages: list[str] = []
+        self._omitted = 0
 
     def add(self, problem: str) -> None:
-        if len(self._told) < MAX_TOLD:
-            self._told.append(problem)
+        if len(self._messages) < MAX_TOLD:
+            self._messages.append(problem)
         else:
-            self._untold += 1
+            self._omitted += 1
 
-    def told(self) -> tuple[str, ...]:
-        more = [f"and {self._untold} more of such kind"] if self._untold else []
-        return (*self._told, *more)
+    def messages(self) -> tuple[str, ...]:
+        more = (
+            [f"and {self._omitted} more verification failures"] if self._omitted else []
+        )
+        return (*self._messages, *more)
 
 
 class _Verifier(Generic[T, U]):
-    """Verifies each piece once, however often it stands in the trace.
+    """A verifier that caches its result for each distinct payload.
 
     Attributes:
-        unproven: What the first piece says that is no evidence, if it says anything.
+        unproven: Contents of the first invalid payload that could be decoded.
     """
 
     def __init__(
         self,
         verify: Callable[[bytes], T],
         read: Callable[[bytes], U],
-        forged: _Forged,
+        forged: _Failures,
     ) -> None:
         self.unproven: U | None = None
         self._verify = verify
@@ -151,19 +156,19 @@ class _Verifier(Generic[T, U]):
         value = event.attributes.get(key)
         if value is None:
             return None
-        # What is cut off here is refused for its length anyway.
-        known_by = str(value)[: 2 * _MAX_BYTES + 1]
-        if known_by not in self._seen:
-            if len(self._seen) >= MAX_PIECES:
-                raise QueryError(f"over {MAX_PIECES} pieces of evidence in one trace")
-            self._seen[known_by] = self._verified(span, event, value)
-        return self._seen[known_by]
+        # Truncation is safe: a longer value is rejected for its length.
+        cache_key = str(value)[: 2 * _MAX_BYTES + 1]
+        if cache_key not in self._seen:
+            if len(self._seen) >= MAX_ITEMS:
+                raise QueryError(f"trace has more than {MAX_ITEMS} pieces of evidence")
+            self._seen[cache_key] = self._verify_uncached(span, event, value)
+        return self._seen[cache_key]
 
     def proven(self) -> tuple[T, ...]:
-        """Return each proven piece once, in order of appearance."""
-        return tuple(one for one in self._seen.values() if one is not None)
+        """Return the distinct valid items in order of appearance."""
+        return tuple(item for item in self._seen.values() if item is not None)
 
-    def _verified(
+    def _verify_uncached(
         self, span: TraceSpan, event: SpanEvent, value: AttributeValue
     ) -> T | None:
         try:
@@ -190,10 +195,10 @@ def _read_update(data: bytes) -> ChannelUpdate:
 
 def _bytes(value: AttributeValue) -> bytes:
     if not isinstance(value, str):
-        raise EvidenceError(f"not bytes but {type(value).__name__}")
+        raise EvidenceError(f"expected a base64 string, got {type(value).__name__}")
     if len(value) > 2 * _MAX_BYTES:
-        raise EvidenceError(f"more than the {_MAX_BYTES} bytes that evidence may have")
+        raise EvidenceError(f"evidence exceeds the limit of {_MAX_BYTES} bytes")
     try:
         return base64.b64decode(value, validate=True)
     except (binascii.Error, ValueError) as exc:
-        raise EvidenceError(f"not bytes: {exc}") from exc
+        raise EvidenceError(f"invalid base64: {exc}") from exc

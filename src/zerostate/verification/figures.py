@@ -1,4 +1,4 @@
-"""A task's numbers for people: claimed, signed and paid, each with a verdict. Pure."""
+"""Display form of a task's claimed, signed and paid values, each with a judgement."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -8,9 +8,9 @@ from zerostate.verification.rows import Row
 from zerostate.verification.verdict import TraceVerdict, Verdict
 
 Judgement = Literal["confirmed", "contradicts", "unchecked"]
-"""Signed evidence bears it out; something says otherwise; nothing proves it."""
+"""Backed by signed evidence, contradicted by another source, or without proof."""
 
-_OF_TRACE: Final[Mapping[Verdict, Judgement]] = {
+_JUDGEMENT_BY_VERDICT: Final[Mapping[Verdict, Judgement]] = {
     "verified": "confirmed",
     "unpaid": "unchecked",
     "no evidence": "unchecked",
@@ -20,49 +20,49 @@ _OF_TRACE: Final[Mapping[Verdict, Judgement]] = {
 }
 
 _NOT_IN_RECEIPTS: Final = {
-    "input_bytes": "the executor is an older peer, which signs the hash of the input only",
-    "output_bytes": "the executor is an older peer, which signs the output's hash only",
+    "input_bytes": "the executor runs an older version that signs only the input hash",
+    "output_bytes": "the executor runs an older version that signs only the output hash",
 }
-"""Why nobody signs for some claims, though the task has a receipt."""
+"""Reasons why a claim can be unsigned although the task has a receipt."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Figure:
-    """One number of a task, and who says what about it; None: says nothing."""
+    """One field of a task and its value in each source; None if a source omits it."""
 
     name: str
     claimed: tuple[str, ...]
-    """By the spans; each different value."""
+    """The distinct values in the spans."""
 
     signed: str | None
-    """In the receipt."""
+    """The value in the receipt."""
 
     paid: str | None
-    """In the channel state that pays for it."""
+    """The value in the channel state that pays for the task."""
 
     settled: str | None
-    """By the chain, if it was asked."""
+    """The on-chain value, if the chain was queried."""
 
     judgement: Judgement
     why: str
-    """In words; empty where it is confirmed."""
+    """Explanation of the judgement; empty if confirmed."""
 
 
-def judgement_of(found: TraceVerdict) -> Judgement:
-    """Return what the verdict on a whole trace comes to."""
-    return _OF_TRACE[found.verdict]
+def judgement_of(result: TraceVerdict) -> Judgement:
+    """Map the verdict on a trace to a judgement."""
+    return _JUDGEMENT_BY_VERDICT[result.verdict]
 
 
-def figures_of(found: TraceVerdict) -> Iterator[Figure]:
-    """Yield each number that anybody says anything about.
+def figures_of(result: TraceVerdict) -> Iterator[Figure]:
+    """Yield a figure for each row of the verdict.
 
-    What a forged receipt or payment says is among it, and never confirms anything: so
-    the number that was tampered with can be seen.
+    Values from a forged receipt or payment are included so that the tampered field is
+    visible, but they never confirm a claim.
     """
-    forged = _Forged(found)
-    for row in found.rows:
+    forged = _ForgedValues(result)
+    for row in result.rows:
         signed, paid = forged.signed(row), forged.paid(row)
-        judgement, why = _judged(row, found, signed, paid)
+        judgement, why = _judge_row(row, result, signed, paid)
         yield Figure(
             name=row.name,
             claimed=row.claimed,
@@ -74,14 +74,14 @@ def figures_of(found: TraceVerdict) -> Iterator[Figure]:
         )
 
 
-class _Forged:
-    """What receipt and payment say that are none."""
+class _ForgedValues:
+    """Unverified values from a forged receipt or payment."""
 
-    def __init__(self, found: TraceVerdict) -> None:
-        self._receipt = None if found.receipt else found.evidence.forged_receipt
+    def __init__(self, result: TraceVerdict) -> None:
+        self._receipt = None if result.receipt else result.evidence.forged_receipt
         self._paid: dict[str, object] = {}
-        update = found.evidence.forged_update
-        if found.payment is None and update is not None:
+        update = result.evidence.forged_update
+        if result.payment is None and update is not None:
             self._paid = {
                 "task_id": update.task_id,
                 "receipt_sha256": update.receipt_sha256,
@@ -96,32 +96,32 @@ class _Forged:
         return _text(self._paid.get(row.name))
 
 
-def _judged(
-    row: Row, found: TraceVerdict, signed: str | None, paid: str | None
+def _judge_row(
+    row: Row, result: TraceVerdict, signed: str | None, paid: str | None
 ) -> tuple[Judgement, str]:
     if row.verdict == "differs":
         return "contradicts", row.difference()
     proven = {*row.claimed, *filter(None, (row.signed, row.paid))}
-    for said, where in ((signed, "receipt"), (paid, "payment")):
-        if said is not None and proven - {said}:
-            others = ", ".join(sorted(proven - {said}))
+    for value, source in ((signed, "receipt"), (paid, "payment")):
+        if value is not None and proven - {value}:
+            others = ", ".join(sorted(proven - {value}))
             return (
                 "contradicts",
-                f"the {where} says {said} without a valid signature; others say {others}",
+                f"the {source} has {value} but no valid signature; other sources have {others}",
             )
     if row.verdict == "not signed":
-        return "unchecked", _why_unsigned(row, found, paid)
+        return "unchecked", _why_unsigned(row, result, paid)
     return "confirmed", ""
 
 
-def _why_unsigned(row: Row, found: TraceVerdict, paid: str | None) -> str:
-    if found.receipt is None and found.evidence.forged_receipt:
-        return "the receipt is not validly signed"
+def _why_unsigned(row: Row, result: TraceVerdict, paid: str | None) -> str:
+    if result.receipt is None and result.evidence.forged_receipt:
+        return "the receipt has an invalid signature"
     if paid is not None:
-        return "the payment is not validly signed"
-    if found.receipt is None:
-        return "no signed receipt is in the trace"
-    return _NOT_IN_RECEIPTS.get(row.name, "only spans say it")
+        return "the payment has an invalid signature"
+    if result.receipt is None:
+        return "the trace contains no signed receipt"
+    return _NOT_IN_RECEIPTS.get(row.name, "reported only by spans")
 
 
 def _text(value: object) -> str | None:

@@ -1,4 +1,4 @@
-"""A task's trace together with those that settle what it paid. Pure."""
+"""Verification of a task's trace together with its linked settlement traces."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from zerostate.evidence.channel import ChannelStateEvidence
 from zerostate.verification.attempts import last_attempt
 from zerostate.verification.claims import read_claims
-from zerostate.verification.evidence import take_evidence
+from zerostate.verification.evidence import extract_evidence
 from zerostate.verification.settlement import Settlement, settlement_of
 from zerostate.verification.traces import Trace
 from zerostate.verification.verdict import TraceVerdict, judge
@@ -14,32 +14,32 @@ from zerostate.verification.verdict import TraceVerdict, judge
 
 @dataclass(frozen=True, slots=True)
 class StoredStory:
-    """A task's trace and those that settle what it paid, as a stack has them."""
+    """A task's stored trace and the traces that settle its payment channel."""
 
     trace: Trace
     settlements: tuple[Trace, ...] = ()
 
 
 def judge_story(
-    story: StoredStory,
+    traces: StoredStory,
     ask_chain: Callable[[ChannelStateEvidence, Settlement], Settlement] | None = None,
 ) -> TraceVerdict:
-    """Return the verdict on a trace by the evidence that it carries.
+    """Verify a task's trace against the evidence that it carries.
 
     Args:
-        story: The trace. What its spans say of signatures is a claim like any other.
-        ask_chain: Adds what the chain says about the channel that a state is of.
+        story: The traces. Verification results recorded in spans are treated as claims.
+        ask_chain: Callback that adds the channel's on-chain state to the settlement.
 
     Raises:
-        QueryError: The trace has more evidence than is looked at.
+        QueryError: The trace exceeds the evidence limit.
     """
-    trace, evidence = last_attempt(story.trace, take_evidence(story.trace))
+    trace, evidence = last_attempt(traces.trace, extract_evidence(traces.trace))
     claims = read_claims(trace)
-    found = judge(trace.trace_id, claims, evidence)
-    payment = found.payment
+    preliminary = judge(trace.trace_id, claims, evidence)
+    payment = preliminary.payment
     claimed = next(iter(claims.of("channel_id")), None)
     channel_id = payment.channel_id if payment else claimed
-    settlement = settlement_of(channel_id, story.settlements)
+    settlement = settlement_of(channel_id, traces.settlements)
     if ask_chain is not None and payment is not None:
         settlement = ask_chain(payment, settlement)
     return judge(trace.trace_id, claims, evidence, settlement)

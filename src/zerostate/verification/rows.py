@@ -1,4 +1,4 @@
-"""One row for each number of a task: who says what about it. Pure."""
+"""Field-by-field comparison of a task's claimed, signed, paid and settled values."""
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
@@ -12,14 +12,15 @@ from zerostate.verification.evidence import ProvenReceipt
 from zerostate.verification.settlement import Settlement, is_at_least
 
 RowVerdict = Literal["agrees", "differs", "not claimed", "not signed"]
-"""Of one number: everybody who says it says the same; not so; no span says it; only
-spans say it."""
+"""All sources match; the sources differ; no span has the field; only spans have it."""
 
 CLOCK_TOLERANCE_NS: Final = NS_PER_S
-"""How far a receipt's times may lie outside of the span that it was issued in, in
-nanoseconds. Both are of one clock, which may have been set in between."""
+"""How far a receipt's timestamps may lie outside the span that issued it.
 
-_OF_RECEIPT: Final = (
+Both come from the same clock, but it may have been adjusted in between.
+"""
+
+_RECEIPT_FIELDS: Final = (
     "outcome",
     "exit_code",
     "fuel_used",
@@ -31,40 +32,40 @@ _OF_RECEIPT: Final = (
     "manifest_sha256",
     "engine_version",
 )
-"""Fields of a receipt that no payment tells."""
+"""Receipt fields that have no counterpart in a payment."""
 
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """One number and who says what about it; None: says nothing."""
+    """One field and its value in each source; None if a source omits it."""
 
     name: str
     claimed: tuple[str, ...] = ()
-    """By the spans; each different value."""
+    """The distinct values in the spans."""
 
     signed: str | None = None
-    """By the executor, in the receipt."""
+    """The value in the executor's receipt."""
 
     paid: str | None = None
-    """By payer and payee, in the channel state."""
+    """The value in the co-signed channel state."""
 
     settled: str | None = None
-    """By the chain; None unless it was asked."""
+    """The on-chain value; None unless the chain was queried."""
 
     verdict: RowVerdict = "not signed"
 
     def difference(self) -> str:
-        """Return who says what, in words."""
-        said = [f"spans claim {', '.join(self.claimed)}"] if self.claimed else []
-        said += [f"the receipt signs {self.signed}"] if self.signed else []
-        said += [f"the channel says {self.paid}"] if self.paid else []
-        said += [f"the chain says {self.settled}"] if self.settled else []
-        return f"{self.name}: {'; '.join(said)}"
+        """Describe the value in each source, for a mismatch message."""
+        parts = [f"spans claim {', '.join(self.claimed)}"] if self.claimed else []
+        parts += [f"the receipt signs {self.signed}"] if self.signed else []
+        parts += [f"the channel says {self.paid}"] if self.paid else []
+        parts += [f"the chain says {self.settled}"] if self.settled else []
+        return f"{self.name}: {'; '.join(parts)}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Proven:
-    """What claims are held against."""
+    """The verified evidence that claims are compared with."""
 
     receipt: ProvenReceipt | None
     payment: ChannelStateEvidence | None
@@ -72,12 +73,14 @@ class Proven:
 
     settlement: Settlement | None
     interim_nonces: frozenset[str]
-    """Of signed states that paid while the task ran. What spans claim of those is no
-    claim about the price."""
+    """Nonces of the interim payments signed while the task ran.
+
+    Their amounts are not claims about the final price.
+    """
 
 
 def rows_of(trace_id: str, claims: Claims, proven: Proven) -> Iterator[Row]:
-    """Yield a row for each number that anybody says anything about."""
+    """Yield a comparison row for each field of the task."""
     receipt = proven.receipt.receipt if proven.receipt else None
     payment = proven.payment
     update = payment.update if payment else None
@@ -89,7 +92,7 @@ def rows_of(trace_id: str, claims: Claims, proven: Proven) -> Iterator[Row]:
         "receipt_sha256": update and update.receipt_sha256,
     }
     yield row("trace_id", (trace_id,), receipt and receipt.trace_id)
-    for name in ("task_id", "guild_id", "requester", "executor", *_OF_RECEIPT):
+    for name in ("task_id", "guild_id", "requester", "executor", *_RECEIPT_FIELDS):
         signed = None if receipt is None else getattr(receipt, name)
         yield row(name, claims.of(name), signed, paid.get(name))
     if claims.of("trap") or (receipt and receipt.trap):
@@ -117,7 +120,7 @@ def row(
     signed: object = None,
     paid: object = None,
 ) -> Row:
-    """Return a row of values that must all be the same; None says nothing."""
+    """Build a row whose values must all be equal; None values are ignored."""
     proofs = [str(value) for value in (signed, paid) if value is not None]
     verdict: RowVerdict = "agrees"
     if len({*claimed, *proofs}) > 1:
@@ -130,7 +133,7 @@ def row(
 
 
 def distinct(values: Iterable[str | None]) -> tuple[str, ...]:
-    """Return each value once, in order."""
+    """Return the distinct values other than None, in order."""
     return tuple(dict.fromkeys(value for value in values if value is not None))
 
 
@@ -143,42 +146,42 @@ def _payment_rows(
     if not (price or payment or channel_ids or last):
         return
     update = payment.update if payment else None
-    amounts = distinct(one.amount for one in last)
+    amounts = distinct(claim.amount for claim in last)
     yield row("price", amounts, price, update and update.amount)
     yield row("channel_id", channel_ids, None, payment and payment.channel_id)
-    nonces = distinct(one.nonce for one in last)
+    nonces = distinct(claim.nonce for claim in last)
     yield row("nonce", nonces, None, update and update.nonce)
 
 
 def _verified_rows(claims: Claims, proven: Proven) -> Iterator[Row]:
-    """Yield what spans say they have found right, against what is."""
+    """Yield rows that compare the verification results in spans with the actual ones."""
     for name, signed, paid in (
         ("receipt_verified", proven.receipt, None),
         ("payment_verified", None, proven.payment),
     ):
         if claims.of(name):
-            found = ("true" if proof else None for proof in (signed, paid))
-            yield row(name, claims.of(name), *found)
+            actual = ("true" if proof else None for proof in (signed, paid))
+            yield row(name, claims.of(name), *actual)
 
 
 def _settlement_rows(
     settlement: Settlement, payment: ChannelStateEvidence | None
 ) -> Iterator[Row]:
-    """Yield rows of the channel's end, which may be by a newer state than the task's."""
+    """Yield the settlement rows. The settled state may be newer than the task's."""
     nonce = payment.update.nonce if payment else None
-    answer = settlement.answer
-    if answer is None or not settlement.is_settled:
+    on_chain = settlement.answer
+    if on_chain is None or not settlement.is_settled:
         if settlement.nonces:
-            yield _at_least("settled_nonce", settlement.nonces, nonce, None)
+            yield _lower_bound_row("settled_nonce", settlement.nonces, nonce, None)
         yield from _transaction_rows(settlement, None, None)
         return
     net = payment.update.net if payment else None
-    yield _at_least("settled_nonce", settlement.nonces, nonce, answer.nonce)
-    yield _at_least("settled_net", (), net, answer.net)
-    tx_hash = answer.settling_tx
-    if tx_hash is None and answer.has_transaction:
+    yield _lower_bound_row("settled_nonce", settlement.nonces, nonce, on_chain.nonce)
+    yield _lower_bound_row("settled_net", (), net, on_chain.net)
+    tx_hash = on_chain.settling_tx
+    if tx_hash is None and on_chain.has_transaction:
         (tx_hash,) = settlement.tx_hashes
-    yield from _transaction_rows(settlement, tx_hash, answer.block_number)
+    yield from _transaction_rows(settlement, tx_hash, on_chain.block_number)
 
 
 def _transaction_rows(
@@ -193,38 +196,38 @@ def _transaction_rows(
             yield Row(name, claimed, settled=_text(settled), verdict=verdict)
 
 
-def _at_least(
+def _lower_bound_row(
     name: str, claimed: tuple[str, ...], paid: int | None, settled: int | None
 ) -> Row:
     later = [*claimed] if settled is None else [*claimed, str(settled)]
     verdict: RowVerdict = "not signed" if settled is None else "agrees"
-    if paid is not None and not all(is_at_least(one, paid) for one in later):
+    if paid is not None and not all(is_at_least(value, paid) for value in later):
         verdict = "differs"
     return Row(name, claimed, None, _text(paid), _text(settled), verdict)
 
 
 def _last_claims(claims: Claims, proven: Proven) -> list[PaidClaim]:
-    """Return what is claimed of the task's last payment."""
+    """Return the claims about the task's final payment."""
     if proven.payment is None:
         interim = proven.interim_nonces
-        return [one for one in claims.payments if one.nonce not in interim]
+        return [claim for claim in claims.payments if claim.nonce not in interim]
     nonce = str(proven.payment.update.nonce)
-    return [one for one in claims.payments if one.nonce == nonce]
+    return [claim for claim in claims.payments if claim.nonce == nonce]
 
 
 def _time_row(claims: Claims, receipt: Receipt | None) -> Row:
-    """Return when the task ran: the receipt's times lie within the span's."""
+    """Build the row that checks that the receipt's interval lies within the span's."""
     spans = claims.executions
     claimed = distinct(
-        f"{one.start_ns}..{one.start_ns + one.duration_ns}" for one in spans
+        f"{span.start_ns}..{span.start_ns + span.duration_ns}" for span in spans
     )
     if receipt is None:
         return Row("run_unix_ns", claimed)
     started, ended = receipt.started_unix_ns, receipt.ended_unix_ns
     verdict: RowVerdict = "agrees" if spans else "not claimed"
-    for one in spans:
-        earliest = one.start_ns - CLOCK_TOLERANCE_NS
-        latest = one.start_ns + one.duration_ns + CLOCK_TOLERANCE_NS
+    for span in spans:
+        earliest = span.start_ns - CLOCK_TOLERANCE_NS
+        latest = span.start_ns + span.duration_ns + CLOCK_TOLERANCE_NS
         if not earliest <= started <= ended <= latest:
             verdict = "differs"
     return Row("run_unix_ns", claimed, f"{started}..{ended}", verdict=verdict)

@@ -1,4 +1,4 @@
-"""How a channel ended: what linked traces claim of it, and what its chain says. Pure."""
+"""Comparison of a channel's settlement traces with its on-chain state."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -10,21 +10,21 @@ from zerostate.semconv import spans
 from zerostate.verification.traces import Trace, TraceSpan
 
 SETTLED: Final = "settled"
-"""A channel's status after its end, as `ChainAnswer` has it."""
+"""The `ChainAnswer` status of a settled channel."""
 
 UNKNOWN: Final = "unknown"
-"""The status of a channel that the contract does not know."""
+"""The status of a channel that does not exist in the contract."""
 
 _CHAIN_PREFIX: Final = spans.PAYMENT_CHAIN.name.partition("{")[0]
 _SETTLING: Final = tuple(_CHAIN_PREFIX + name for name in ("close", "settle"))
-"""The transactions that end a channel."""
+"""Span names of the transactions that end a channel."""
 
 _MAX_DIGITS: Final = 20
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChainAnswer:
-    """What the chain says of a channel, at its newest block."""
+    """A channel's on-chain state at the latest block."""
 
     status: str
     """``open``, ``closing``, ``settled`` or ``unknown``."""
@@ -32,79 +32,79 @@ class ChainAnswer:
     payer: str
     payee: str
     deposit: int
-    """The payer's."""
+    """The payer's deposit."""
 
     nonce: int
-    """Of the newest state that the contract has seen."""
+    """Nonce of the latest state submitted to the contract."""
 
     net: int
-    """What that state pays in all."""
+    """Cumulative amount paid by that state."""
 
     has_transaction: bool | None
-    """Whether the claimed settlement is in a block, and succeeded; None: none is."""
+    """Whether the claimed transaction was mined and succeeded; None if none is claimed."""
 
     block_number: int | None
-    """Its block."""
+    """The block that contains the claimed transaction."""
 
     settling_tx: str | None
-    """Which transaction settled the channel; None: not found within bounds."""
+    """Hash of the settling transaction; None if the bounded search did not find it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settlement:
-    """The end of the channel that a task was paid on."""
+    """The settlement of the channel on which a task was paid."""
 
     trace_ids: tuple[str, ...] = ()
-    """The settlement's own traces: payer and payee may record one each."""
+    """Ids of the settlement traces; payer and payee may each record one."""
 
     tx_hashes: tuple[str, ...] = ()
-    """Claimed; each different value."""
+    """The distinct transaction hashes claimed by spans."""
 
     block_numbers: tuple[str, ...] = ()
     nonces: tuple[str, ...] = ()
     other_channels: tuple[str, ...] = ()
-    """Other channels whose settlement is linked with the task's trace."""
+    """Other channels whose settlement traces link to the task's trace."""
 
     answer: ChainAnswer | None = None
-    """None: the chain was not asked."""
+    """The on-chain state; None if the chain was not queried."""
 
     @property
     def is_settled(self) -> bool:
-        """Whether the chain says so."""
+        """Whether the channel is settled on chain."""
         return self.answer is not None and self.answer.status == SETTLED
 
 
 def settlement_of(channel_id: str | None, traces: Sequence[Trace]) -> Settlement:
-    """Return what settlement traces claim of the channel.
+    """Collect the claims that settlement traces make about a channel.
 
     Args:
-        channel_id: By the signed state, else as claimed; None takes any.
-        traces: Those linked with the task's, whose root is ``payment.channel.settle``.
+        channel_id: The id from the signed state, or else from the spans; None matches any.
+        traces: The linked traces whose root span is ``payment.channel.settle``.
     """
-    ours: list[TraceSpan] = []
+    channel_spans: list[TraceSpan] = []
     trace_ids, others = [], []
     for trace in traces:
         for root in trace.spans:
             if root.name != spans.PAYMENT_CHANNEL_SETTLE.name:
                 continue
-            named = root.attributes.get(attr.CHANNEL_ID)
-            if channel_id in {None, named}:
+            root_channel_id = root.attributes.get(attr.CHANNEL_ID)
+            if channel_id in {None, root_channel_id}:
                 trace_ids.append(trace.trace_id)
-                ours += [root, *_endings(trace)]
+                channel_spans += [root, *_settling_spans(trace)]
             else:
-                others.append(str(named))
+                others.append(str(root_channel_id))
     return Settlement(
         trace_ids=tuple(dict.fromkeys(trace_ids)),
-        tx_hashes=_claimed(ours, attr.PAYMENT_TX_HASH),
-        block_numbers=_claimed(ours, attr.PAYMENT_BLOCK_NUMBER),
-        nonces=_claimed(ours, attr.PAYMENT_NONCE),
+        tx_hashes=_claimed(channel_spans, attr.PAYMENT_TX_HASH),
+        block_numbers=_claimed(channel_spans, attr.PAYMENT_BLOCK_NUMBER),
+        nonces=_claimed(channel_spans, attr.PAYMENT_NONCE),
         other_channels=tuple(dict.fromkeys(others)),
     )
 
 
 def is_at_least(claimed: str, least: int) -> bool:
-    """Whether a claimed number is one, and not below `least`."""
-    # Python refuses to read numbers of thousands of digits; ours have twenty.
+    """Return whether `claimed` is a decimal integer that is at least `least`."""
+    # int() rejects strings with thousands of digits; valid values have at most 20.
     is_number = claimed.isdecimal() and len(claimed) <= _MAX_DIGITS
     return is_number and int(claimed) >= least
 
@@ -112,7 +112,7 @@ def is_at_least(claimed: str, least: int) -> bool:
 def contradictions(
     settlement: Settlement, payment: ChannelStateEvidence | None
 ) -> Iterator[str]:
-    """Yield what of the settlement cannot be true together with the payment."""
+    """Yield a message for each inconsistency between the settlement and the payment."""
     for other in settlement.other_channels:
         yield f"a settlement of another channel, {other}, is linked with the trace"
     for name, values in (
@@ -127,56 +127,58 @@ def contradictions(
     for nonce in settlement.nonces:
         if not is_at_least(nonce, payment.update.nonce):
             yield (
-                f"spans claim that the channel was settled by nonce {nonce}, and the "
-                f"payment's is {payment.update.nonce}"
+                f"spans claim that the channel was settled at nonce {nonce}, but the "
+                f"payment has nonce {payment.update.nonce}"
             )
     if settlement.answer is not None:
-        yield from _denials(settlement, settlement.answer, payment)
+        yield from _chain_mismatches(settlement, settlement.answer, payment)
 
 
-def _denials(
-    settlement: Settlement, answer: ChainAnswer, payment: ChannelStateEvidence
+def _chain_mismatches(
+    settlement: Settlement, on_chain: ChainAnswer, payment: ChannelStateEvidence
 ) -> Iterator[str]:
     terms, update = payment.terms, payment.update
-    if answer.status == UNKNOWN:
-        yield f"the chain knows no channel {payment.channel_id}: nothing is locked"
+    if on_chain.status == UNKNOWN:
+        yield f"channel {payment.channel_id} does not exist on chain; no deposit is locked"
         return
-    if (answer.payer, answer.payee) != (terms.payer_address, terms.payee_address):
-        yield f"on the chain, {answer.payer} pays {answer.payee}, who are others"
-    if answer.deposit < terms.deposit:
-        yield f"deposit: {answer.deposit} on the chain, {terms.deposit} signed"
-    if settlement.tx_hashes and answer.status != SETTLED:
-        yield f"the channel is not settled, but {answer.status}"
-    if answer.status == SETTLED and answer.nonce < update.nonce:
+    if (on_chain.payer, on_chain.payee) != (terms.payer_address, terms.payee_address):
+        yield f"on-chain payer {on_chain.payer} and payee {on_chain.payee} do not match the terms"
+    if on_chain.deposit < terms.deposit:
+        yield f"deposit: {on_chain.deposit} on the chain, {terms.deposit} signed"
+    if settlement.tx_hashes and on_chain.status != SETTLED:
+        yield f"spans claim a settlement, but the channel is {on_chain.status}"
+    if on_chain.status == SETTLED and on_chain.nonce < update.nonce:
         yield (
-            f"the chain settled nonce {answer.nonce}, which is older than the "
+            f"the chain settled nonce {on_chain.nonce}, which is older than the "
             f"payment's, {update.nonce}"
         )
-    elif answer.status == SETTLED and answer.net < update.net:
-        yield f"the chain settled {answer.net}, less than the {update.net} co-signed"
-    yield from _missing_transaction(settlement, answer)
+    elif on_chain.status == SETTLED and on_chain.net < update.net:
+        yield f"the chain settled {on_chain.net}, less than the {update.net} co-signed"
+    yield from _transaction_mismatches(settlement, on_chain)
 
 
-def _missing_transaction(settlement: Settlement, answer: ChainAnswer) -> Iterator[str]:
+def _transaction_mismatches(
+    settlement: Settlement, on_chain: ChainAnswer
+) -> Iterator[str]:
     claimed = ", ".join(settlement.tx_hashes)
-    if answer.has_transaction is False:
-        yield f"settlement_tx: the chain has no such transaction as {claimed}"
+    if on_chain.has_transaction is False:
+        yield f"settlement_tx: transaction {claimed} not found on chain"
     known = {None, *settlement.tx_hashes}
-    if settlement.tx_hashes and answer.settling_tx not in known:
+    if settlement.tx_hashes and on_chain.settling_tx not in known:
         yield (
             f"settlement_tx: spans claim {claimed}; the chain settled in "
-            f"{answer.settling_tx}"
+            f"{on_chain.settling_tx}"
         )
-    block = str(answer.block_number)
-    if answer.has_transaction and settlement.block_numbers not in {(), (block,)}:
+    block = str(on_chain.block_number)
+    if on_chain.has_transaction and settlement.block_numbers not in {(), (block,)}:
         yield (
-            f"settlement_block: spans claim {', '.join(settlement.block_numbers)}; it "
-            f"is in {block}"
+            f"settlement_block: spans claim {', '.join(settlement.block_numbers)}; the transaction "
+            f"is in block {block}"
         )
 
 
-def _endings(trace: Trace) -> Iterator[TraceSpan]:
-    """Yield the transactions that ended the channel, as far as they are told of."""
+def _settling_spans(trace: Trace) -> Iterator[TraceSpan]:
+    """Yield the spans of successful close and settle transactions."""
     return (
         span
         for span in trace.spans
@@ -184,6 +186,6 @@ def _endings(trace: Trace) -> Iterator[TraceSpan]:
     )
 
 
-def _claimed(ours: Sequence[TraceSpan], key: str) -> tuple[str, ...]:
-    values = (span.attributes.get(key) for span in ours)
+def _claimed(channel_spans: Sequence[TraceSpan], key: str) -> tuple[str, ...]:
+    values = (span.attributes.get(key) for span in channel_spans)
     return tuple(dict.fromkeys(str(value) for value in values if value is not None))

@@ -1,4 +1,4 @@
-"""A trace as the command line sees it, read from the query API's OTLP-JSON."""
+"""A trace model and its parser for the query API's OTLP/JSON responses."""
 
 import math
 from collections import Counter
@@ -17,7 +17,7 @@ AttributeValue = (
     | list["AttributeValue"]
     | dict[str, "AttributeValue"]
 )
-"""A typed attribute value; bytes come as base64 text."""
+"""A typed attribute value; bytes are represented as base64 strings."""
 
 KINDS: Final = ("UNSPECIFIED", "INTERNAL", "SERVER", "CLIENT", "PRODUCER", "CONSUMER")
 """Span kinds by number (opentelemetry/proto/trace/v1/trace.proto, Span.SpanKind)."""
@@ -28,8 +28,6 @@ STATUSES: Final = ("UNSET", "OK", "ERROR")
 
 @dataclass(frozen=True, slots=True)
 class SpanEvent:
-    """Something that happened during a span."""
-
     name: str
     time_ns: int
     attributes: Mapping[str, AttributeValue]
@@ -37,8 +35,6 @@ class SpanEvent:
 
 @dataclass(frozen=True, slots=True)
 class SpanLink:
-    """A span of this or another trace that this one points to."""
-
     trace_id: str
     span_id: str
     attributes: Mapping[str, AttributeValue]
@@ -46,8 +42,6 @@ class SpanLink:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TraceSpan:
-    """One span."""
-
     span_id: str
     parent_span_id: str | None = None
     name: str
@@ -66,17 +60,17 @@ class TraceSpan:
 
 @dataclass(frozen=True, slots=True)
 class Trace:
-    """All stored spans of one trace, by start."""
+    """All stored spans of one trace, sorted by start time."""
 
     trace_id: str
     spans: tuple[TraceSpan, ...]
 
     def roots(self) -> list[TraceSpan]:
-        """Return the spans that say they have no parent."""
+        """Return the spans that have no parent span id."""
         return [span for span in self.spans if span.parent_span_id is None]
 
     def missing_parents(self) -> Counter[str]:
-        """Return the ids of parents that never arrived, and how many miss each."""
+        """Return the number of children of each parent span that is missing."""
         present = {span.span_id for span in self.spans}
         return Counter(
             span.parent_span_id
@@ -85,31 +79,31 @@ class Trace:
         )
 
     def services(self) -> list[str]:
-        """Return the names of the services in it, in order of appearance."""
+        """Return the distinct service names in order of appearance."""
         return list(dict.fromkeys(span.service for span in self.spans))
 
 
 def parse_trace(document: object, trace_id: str) -> Trace:
-    """Return the trace in an answer of ``/api/v3/traces/{id}``.
+    """Parse a response from ``/api/v3/traces/{id}``.
 
     Args:
-        document: The answer.
-        trace_id: What was asked for; the answer's own id stands above it.
+        document: The decoded JSON body.
+        trace_id: The requested id; an id in the response takes precedence.
 
     Raises:
         QueryError: `document` is not ``{"result": {"resourceSpans": [...]}}`` with
-            spans as in the OTLP specification, "JSON Protobuf Encoding".
+            spans in OTLP's "JSON Protobuf Encoding".
     """
     try:
         resource_spans = _dict(_dict(document)["result"]).get("resourceSpans", [])
-        found = list(_raw_spans(resource_spans))
-        spans = [_span(raw, resource) for raw, resource in found]
+        raw_spans = list(_raw_spans(resource_spans))
+        spans = [_span(raw, resource) for raw, resource in raw_spans]
         trace_id = next(
-            (str(raw["traceId"]).lower() for raw, _ in found if raw.get("traceId")),
+            (str(raw["traceId"]).lower() for raw, _ in raw_spans if raw.get("traceId")),
             trace_id,
         )
     except (KeyError, TypeError, ValueError, IndexError) as exc:
-        raise QueryError(f"the answer is not a trace: {exc!r}") from exc
+        raise QueryError(f"the response is not a valid trace: {exc!r}") from exc
     spans.sort(key=lambda span: (span.start_ns, -span.duration_ns))
     return Trace(trace_id, tuple(spans))
 
@@ -143,13 +137,15 @@ def _span(
         duration_ns=max(0, _int(raw.get("endTimeUnixNano", 0)) - start_ns),
         attributes=_attributes(raw),
         resource=resource,
-        events=tuple(_event(each) for each in map(_dict, _list(raw.get("events", [])))),
-        links=tuple(_link(each) for each in map(_dict, _list(raw.get("links", [])))),
+        events=tuple(
+            _event(event) for event in map(_dict, _list(raw.get("events", [])))
+        ),
+        links=tuple(_link(link) for link in map(_dict, _list(raw.get("links", [])))),
     )
 
 
 def _service(resource: Mapping[str, AttributeValue]) -> str:
-    """Return the service's name, as the stack's own lists have it."""
+    """Return the service name, with the same fallback as the stack's service list."""
     name = resource.get("service.name")
     return name if isinstance(name, str) and name else "unknown_service"
 
@@ -181,7 +177,7 @@ def _value(raw: object) -> AttributeValue:
         case {"doubleValue": number}:
             value = _float(number)
         case {"arrayValue": dict(array)}:
-            value = [_value(each) for each in _list(array.get("values", []))]
+            value = [_value(item) for item in _list(array.get("values", []))]
         case {"kvlistValue": dict(pairs)}:
             value = dict(_attributes({"attributes": pairs.get("values", [])}))
         case _:
@@ -191,14 +187,14 @@ def _value(raw: object) -> AttributeValue:
 
 def _float(raw: object) -> float | str:
     number = float(raw) if isinstance(raw, (int, float, str)) else math.nan
-    # JSON has no NaN and no infinity; OTLP-JSON writes them as text, and so do we.
+    # JSON has no NaN or infinity, so they stay strings, as in OTLP/JSON.
     return number if math.isfinite(number) else str(raw)
 
 
 def _int(raw: object) -> int:
     if isinstance(raw, (int, str)):
         return int(raw)
-    raise TypeError(f"not a number: {str(raw)[:80]!r}")
+    raise TypeError(f"expected a number, got {str(raw)[:80]!r}")
 
 
 def _enum(raw: object, prefix: str, names: tuple[str, ...]) -> str:
@@ -209,11 +205,11 @@ def _enum(raw: object, prefix: str, names: tuple[str, ...]) -> str:
 
 def _dict(raw: object) -> dict[str, object]:
     if not isinstance(raw, dict):
-        raise TypeError(f"not an object: {str(raw)[:80]!r}")
+        raise TypeError(f"expected an object, got {str(raw)[:80]!r}")
     return raw
 
 
 def _list(raw: object) -> list[object]:
     if not isinstance(raw, list):
-        raise TypeError(f"not an array: {str(raw)[:80]!r}")
+        raise TypeError(f"expected an array, got {str(raw)[:80]!r}")
     return raw

@@ -1,4 +1,4 @@
-"""Holds what spans claim against what was signed and paid. Pure."""
+"""The overall verdict on a trace, from its claims and its signed evidence."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -15,42 +15,42 @@ from zerostate.verification.settlement import Settlement, contradictions
 Verdict = Literal[
     "verified", "unpaid", "no evidence", "differs", "conflicting", "forged"
 ]
-"""What can be said of a trace:
+"""The result of verifying a trace.
 
-* verified: a receipt proves the task, a state that both parties signed pays its price
-  (or it costs nothing), and no span says anything else;
-* unpaid: the same, but for the payment, of which there is no proof, or not of all;
-* no evidence: no receipt;
-* differs: something claimed, signed or paid is not what something else says;
-* conflicting: two receipts or states, all rightly signed, that cannot both be true;
-* forged: something stands as evidence that is none, or is not signed as it says.
+- verified: a receipt proves the task, a co-signed state pays its price (or the price is
+  zero), and no span contradicts them.
+- unpaid: as above, but proof of payment is missing or covers only part of the price.
+- no evidence: the trace has no receipt.
+- differs: a claimed, signed or paid value does not match another source.
+- conflicting: two validly signed receipts or states are mutually inconsistent.
+- forged: a receipt or state is malformed or has an invalid signature.
 """
 
 MAX_REASONS: Final = 50
-"""Reasons told; a task that more speaks against needs no more."""
+"""Maximum number of reasons reported per trace."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TraceVerdict:
-    """All that can be said of a trace."""
+    """A verdict with its reasons and the underlying evidence."""
 
     trace_id: str
     verdict: Verdict
     reasons: tuple[str, ...]
-    """Why it is not verified; empty if it is."""
+    """Why the trace is not verified; empty if it is."""
 
     rows: tuple[Row, ...]
     receipt: ProvenReceipt | None
-    """The task's; None if there is none that is proven."""
+    """The task's verified receipt, if any."""
 
     payment: ChannelStateEvidence | None
-    """The state that pays for the task; None if there is none that is proven."""
+    """The verified channel state that pays for the task, if any."""
 
     settlement: Settlement | None
-    """What the linked traces, and the chain if it was asked, say of the channel's end."""
+    """Settlement data from the linked traces and, if it was queried, from the chain."""
 
     evidence: Evidence
-    """All that stands in the trace as evidence, with what is none."""
+    """All evidence in the trace, including items that failed verification."""
 
 
 def judge(
@@ -59,7 +59,7 @@ def judge(
     evidence: Evidence,
     settlement: Settlement | None = None,
 ) -> TraceVerdict:
-    """Return what `evidence` proves of the trace, and whether `claims` agree."""
+    """Compare `claims` with `evidence` and return the verdict."""
     receipt = _receipt_of(trace_id, evidence)
     task_id = _task_of(receipt, claims, evidence)
     payment = _payment_of(task_id, receipt, evidence)
@@ -72,20 +72,20 @@ def judge(
     rows = tuple(rows_of(trace_id, claims, proven))
     differs = [
         *(row.difference() for row in rows if row.verdict == "differs"),
-        *_strangers(task_id, receipt, evidence),
-        *_wrong_holders(task_id, evidence),
-        *_wrong_payments(claims, evidence),
-        *_wrong_purposes(receipt, evidence),
+        *_unrelated_evidence(task_id, receipt, evidence),
+        *_span_mismatches(task_id, evidence),
+        *_unsigned_payments(claims, evidence),
+        *_receipt_mismatches(receipt, evidence),
         *(contradictions(settlement, payment) if settlement else ()),
     ]
-    missing = [] if receipt else ["no signed receipt is in the trace"]
-    verdict, reasons = _worst(
+    missing = [] if receipt else ["the trace contains no signed receipt"]
+    verdict, reasons = _most_severe(
         {
             "forged": evidence.forged,
             "conflicting": tuple(_conflicts(task_id, evidence)),
             "differs": differs,
             "no evidence": missing,
-            "unpaid": tuple(_debts(receipt, payment, evidence)),
+            "unpaid": tuple(_unpaid_amounts(receipt, payment, evidence)),
         }
     )
     return TraceVerdict(
@@ -100,27 +100,29 @@ def judge(
     )
 
 
-def _worst(
-    found: Mapping[Verdict, Sequence[str]],
+def _most_severe(
+    reasons_by_verdict: Mapping[Verdict, Sequence[str]],
 ) -> tuple[Verdict, tuple[str, ...]]:
-    """Return the first verdict with a reason, and all reasons of all of them."""
-    reasons = tuple(reason for each in found.values() for reason in each)
-    for verdict, speaking in found.items():
-        if speaking:
+    """Return the first verdict that has a reason, with the reasons of all verdicts."""
+    reasons = tuple(reason for group in reasons_by_verdict.values() for reason in group)
+    for verdict, verdict_reasons in reasons_by_verdict.items():
+        if verdict_reasons:
             return verdict, reasons[:MAX_REASONS]
     return "verified", ()
 
 
 def _receipt_of(trace_id: str, evidence: Evidence) -> ProvenReceipt | None:
     """Return the receipt that names this trace, else the first."""
-    named = [one for one in evidence.receipts if one.receipt.trace_id == trace_id]
+    named = [
+        proven for proven in evidence.receipts if proven.receipt.trace_id == trace_id
+    ]
     return next(iter([*named, *evidence.receipts]), None)
 
 
 def _task_of(
     receipt: ProvenReceipt | None, claims: Claims, evidence: Evidence
 ) -> TaskId | None:
-    paid = [one.update.task_id for one in evidence.states if one.update.task_id]
+    paid = [state.update.task_id for state in evidence.states if state.update.task_id]
     signed = [receipt.receipt.task_id] if receipt else []
     claimed = map(TaskId, claims.of("task_id"))
     return next(iter([*signed, *claimed, *paid]), None)
@@ -129,17 +131,19 @@ def _task_of(
 def _payment_of(
     task_id: TaskId | None, receipt: ProvenReceipt | None, evidence: Evidence
 ) -> ChannelStateEvidence | None:
-    """Return the state that pays for the receipt, or claims to; the newest of them."""
-    own = _states_of(task_id, evidence)
+    """Return the latest state that pays for the task, preferring those that name the receipt."""
+    states = _states_of(task_id, evidence)
     if receipt is not None:
-        own = [one for one in own if not _is_interim(one, receipt)]
-        named = [one for one in own if one.update.receipt_sha256 == receipt.sha256]
-        own = named or own
-    return max(own, key=lambda one: one.update.nonce, default=None)
+        states = [state for state in states if not _is_interim(state, receipt)]
+        named = [
+            state for state in states if state.update.receipt_sha256 == receipt.sha256
+        ]
+        states = named or states
+    return max(states, key=lambda state: state.update.nonce, default=None)
 
 
 def _is_interim(state: ChannelStateEvidence, receipt: ProvenReceipt) -> bool:
-    """Whether it pays while the task runs: then it names the manifest instead."""
+    """Return whether `state` is an interim payment, which names the manifest hash."""
     return state.update.receipt_sha256 == receipt.receipt.manifest_sha256
 
 
@@ -147,32 +151,36 @@ def _interim_nonces(
     task_id: TaskId | None, receipt: ProvenReceipt | None, evidence: Evidence
 ) -> frozenset[str]:
     return frozenset(
-        str(one.update.nonce)
-        for one in _states_of(task_id, evidence)
-        if receipt is not None and _is_interim(one, receipt)
+        str(state.update.nonce)
+        for state in _states_of(task_id, evidence)
+        if receipt is not None and _is_interim(state, receipt)
     )
 
 
 def _states_of(
     task_id: TaskId | None, evidence: Evidence
 ) -> list[ChannelStateEvidence]:
-    """Return the states that pay for the task, each as far as it does."""
+    """Return the states that pay for the task, each narrowed to the task's share."""
     if task_id is None:
         return []
-    return [one.for_task(task_id) for one in evidence.states if _pays_for(task_id, one)]
+    return [
+        state.for_task(task_id)
+        for state in evidence.states
+        if _pays_for(task_id, state)
+    ]
 
 
 def _pays_for(task_id: TaskId | None, state: ChannelStateEvidence) -> bool:
     return task_id is not None and state.update.payment_of(task_id) is not None
 
 
-def _strangers(
+def _unrelated_evidence(
     task_id: TaskId | None, receipt: ProvenReceipt | None, evidence: Evidence
 ) -> Iterator[str]:
-    """Yield evidence of other tasks than the trace's."""
-    for one in evidence.receipts:
-        if one is not receipt and one.receipt.task_id != task_id:
-            yield f"a receipt of another task, {one.receipt.task_id}, is in the trace"
+    """Yield a message for each receipt or state that belongs to another task."""
+    for proven in evidence.receipts:
+        if proven is not receipt and proven.receipt.task_id != task_id:
+            yield f"a receipt of another task, {proven.receipt.task_id}, is in the trace"
     for state in evidence.states:
         update = state.update
         if update.payments and not _pays_for(task_id, state):
@@ -183,70 +191,72 @@ def _strangers(
             )
 
 
-def _wrong_holders(task_id: TaskId | None, evidence: Evidence) -> Iterator[str]:
-    """Yield spans that say something else than the state that they carry.
+def _span_mismatches(task_id: TaskId | None, evidence: Evidence) -> Iterator[str]:
+    """Yield a message for each span that contradicts the state it carries.
 
-    Of a state that pays for several tasks, what it says of the trace's task counts.
+    If a state pays for several tasks, only the share of the trace's task is compared.
     """
     for holder in evidence.holders:
         state = holder.state if task_id is None else holder.state.for_task(task_id)
         span, update = holder.span, state.update
-        for where, name, said, proven in (
+        for source, name, attributes, proven in (
             (span, "channel.id", span.attributes, state.channel_id),
             (span, "task.id", span.attributes, update.task_id),
             (span, "payment.amount", span.attributes, update.amount),
             (span, "payment.nonce", span.attributes, update.nonce),
             (span, "payment.nonce", holder.event.attributes, update.nonce),
         ):
-            claimed = said.get(name)
+            claimed = attributes.get(name)
             if claimed is not None and str(claimed) != str(proven):
                 yield (
-                    f"{name}: {where.name} ({where.span_id}) claims {claimed}; the "
-                    f"state that it carries says {proven}"
+                    f"{name}: {source.name} ({source.span_id}) claims {claimed}; the "
+                    f"attached state has {proven}"
                 )
 
 
-def _wrong_payments(claims: Claims, evidence: Evidence) -> Iterator[str]:
-    """Yield payments that spans claim and no state bears out, if any state is there."""
-    proven = {str(one.update.nonce) for one in evidence.states}
-    for one in claims.payments:
-        if proven and one.nonce is not None and one.nonce not in proven:
+def _unsigned_payments(claims: Claims, evidence: Evidence) -> Iterator[str]:
+    """Yield a message for each claimed payment without a signed state, if any state exists."""
+    proven = {str(state.update.nonce) for state in evidence.states}
+    for claim in claims.payments:
+        if proven and claim.nonce is not None and claim.nonce not in proven:
             yield (
-                f"payment.nonce: {one.span.name} ({one.span.span_id}) claims "
-                f"{one.nonce}, and no signed state has it"
+                f"payment.nonce: {claim.span.name} ({claim.span.span_id}) claims "
+                f"{claim.nonce}, but no signed state has that nonce"
             )
 
 
-def _wrong_purposes(receipt: ProvenReceipt | None, evidence: Evidence) -> Iterator[str]:
-    """Yield states that pay for neither the task's receipt nor its manifest."""
+def _receipt_mismatches(
+    receipt: ProvenReceipt | None, evidence: Evidence
+) -> Iterator[str]:
+    """Yield a message for each state that pays for another receipt or exceeds the price."""
     if receipt is None:
         return
-    for one in _states_of(receipt.receipt.task_id, evidence):
-        update = one.update
-        if update.receipt_sha256 != receipt.sha256 and not _is_interim(one, receipt):
+    for state in _states_of(receipt.receipt.task_id, evidence):
+        update = state.update
+        if update.receipt_sha256 != receipt.sha256 and not _is_interim(state, receipt):
             yield (
-                f"nonce {update.nonce} on {one.channel_id} pays for another receipt, "
+                f"nonce {update.nonce} on {state.channel_id} pays for another receipt, "
                 f"{update.receipt_sha256}"
             )
         elif update.amount > receipt.receipt.price:
             yield (
-                f"nonce {update.nonce} on {one.channel_id} pays {update.amount}; the "
+                f"nonce {update.nonce} on {state.channel_id} pays {update.amount}; the "
                 f"receipt's price is {receipt.receipt.price}"
             )
 
 
 def _conflicts(task_id: TaskId | None, evidence: Evidence) -> Iterator[str]:
-    own = [one for one in evidence.receipts if one.receipt.task_id == task_id]
+    own = [proven for proven in evidence.receipts if proven.receipt.task_id == task_id]
     if len(own) > 1:
-        yield f"{len(own)} different receipts of one task, each rightly signed"
+        yield f"{len(own)} different receipts for one task, each validly signed"
     channels: dict[str, list[ChannelStateEvidence]] = {}
     for state in evidence.states:
         channels.setdefault(state.channel_id, []).append(state)
     for channel_id, states in channels.items():
-        states.sort(key=lambda one: one.update.nonce)
+        states.sort(key=lambda state: state.update.nonce)
         for before, after in pairwise(states):
             yield from _conflict(channel_id, before, after)
-    paying = distinct(one.channel_id for one in _states_of(task_id, evidence))
+    paying = distinct(state.channel_id for state in _states_of(task_id, evidence))
     if len(paying) > 1:
         yield f"the task is paid on {len(paying)} channels: {', '.join(paying)}"
 
@@ -254,29 +264,31 @@ def _conflicts(task_id: TaskId | None, evidence: Evidence) -> Iterator[str]:
 def _conflict(
     channel_id: str, before: ChannelStateEvidence, after: ChannelStateEvidence
 ) -> Iterator[str]:
-    """Yield what cannot be true of both, whichever tasks they pay for."""
+    """Yield the inconsistencies between two successive states of a channel."""
     older, newer = before.update, after.update
     if older.nonce == newer.nonce:
-        # The same state signed anew by both says the same.
+        # An identical state that was signed again is not a conflict.
         if older != newer:
             yield f"two states with nonce {older.nonce} on {channel_id}, both co-signed"
     elif newer.net < older.net:
         yield (
-            f"nonce {newer.nonce} on {channel_id} takes back what nonce "
-            f"{older.nonce} had paid"
+            f"nonce {newer.nonce} on {channel_id} has a lower net amount than nonce "
+            f"{older.nonce}"
         )
     elif newer.nonce == older.nonce + 1:
-        # Of a task that goes on, each state says what was paid for it so far.
-        so_far = {one.task_id: one.amount for one in older.payments}
-        paid = newer.total - sum(so_far.get(one.task_id, 0) for one in newer.payments)
+        # For a running task, each state holds the cumulative amount paid.
+        already_paid = {payment.task_id: payment.amount for payment in older.payments}
+        paid = newer.total - sum(
+            already_paid.get(payment.task_id, 0) for payment in newer.payments
+        )
         if newer.net - older.net != paid:
             yield (
-                f"nonce {newer.nonce} on {channel_id} says that it pays {paid} and "
-                f"moves {newer.net - older.net}"
+                f"nonce {newer.nonce} on {channel_id} declares payments of {paid} but "
+                f"transfers {newer.net - older.net}"
             )
 
 
-def _debts(
+def _unpaid_amounts(
     receipt: ProvenReceipt | None,
     payment: ChannelStateEvidence | None,
     evidence: Evidence,
@@ -284,6 +296,6 @@ def _debts(
     if receipt is None or receipt.receipt.price == 0 or payment is not None:
         return
     price = receipt.receipt.price
-    so_far = [one.update for one in _states_of(receipt.receipt.task_id, evidence)]
-    paid = max((one.amount for one in so_far), default=0)
-    yield f"of the price of {price}, signed states pay {paid}"
+    so_far = [state.update for state in _states_of(receipt.receipt.task_id, evidence)]
+    paid = max((update.amount for update in so_far), default=0)
+    yield f"signed states pay {paid} of the price of {price}"
