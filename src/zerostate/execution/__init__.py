@@ -1,9 +1,9 @@
-"""Run a task's WebAssembly module in a worker process, within limits, and sign for it.
+"""Sandboxed execution of WebAssembly tasks in worker processes.
 
-Receives a `~zerostate.execution.runner.TaskOrder` from the node and hands back the
-output, what it used and a signed receipt.
+The node submits a `~zerostate.execution.runner.TaskOrder` and receives the output, the
+resource usage and a signed receipt.
 
-Nothing is re-exported here: a worker process imports this package too, and must start
-fast, without trio, pydantic and OpenTelemetry. Import from the modules: ``runner``,
-``manifest``, ``config``, ``tracing``, ``usage``, ``examples``.
+Nothing is re-exported here, because worker processes import this package and must start
+quickly, without trio, pydantic or OpenTelemetry. Import from the submodules:
+``runner``, ``manifest``, ``config``, ``tracing`` and ``examples``.
 """

@@ -1,30 +1,30 @@
-"""What a module printed beside its output; no receipt speaks of it."""
+"""A module's captured stdout and stderr, which receipts do not cover."""
 
 from dataclasses import dataclass
 from typing import Final, final
 
 MAX_SHOWN_BYTES: Final = 16 << 10
-"""How much of the end is shown, some two hundred lines; files have all that is kept."""
+"""Size of the displayed tail, about 200 lines. Saved files contain all captured output."""
 
 
 @final
 @dataclass(frozen=True, slots=True)
 class Printed:
-    """The standard streams beside the output."""
+    """Diagnostic output captured separately from the task's result."""
 
     stderr: bytes = b""
-    """The end of standard error."""
+    """The tail of standard error."""
 
     stdout: bytes = b""
-    """What a module that failed had written to standard output."""
+    """Standard output of a failed module."""
 
     def files(self) -> dict[str, bytes]:
-        """Return each that is not empty, by its name."""
+        """Return the non-empty streams by name."""
         streams = {"stderr": self.stderr, "stdout": self.stdout}
-        return {name: printed for name, printed in streams.items() if printed}
+        return {name: data for name, data in streams.items() if data}
 
     def as_json(self) -> dict[str, object]:
-        """Return the end of each stream for the control API; None if it is empty."""
+        """Return the size and tail of each stream for the control API; None if empty."""
         return {
             "stderr_bytes": len(self.stderr) or None,
             "stderr_preview": shown_end(self.stderr) or None,
@@ -36,15 +36,15 @@ class Printed:
 NOTHING_PRINTED: Final = Printed()
 
 
-def shown_end(printed: bytes) -> str:
-    """Return `end_of` what was printed as text; control characters are still in it."""
-    return end_of(printed).decode(errors="replace")
+def shown_end(data: bytes) -> str:
+    """Decode the tail of `data`. Control characters are not escaped."""
+    return end_of(data).decode(errors="replace")
 
 
-def end_of(printed: bytes) -> bytes:
-    """Return the end of `printed`, from the beginning of a line if some is left out."""
-    end = printed[-MAX_SHOWN_BYTES:]
-    if len(end) < len(printed):
-        _, newline, whole_lines = end.partition(b"\n")
-        end = whole_lines if newline else end
-    return end
+def end_of(data: bytes) -> bytes:
+    """Return the tail of `data`, starting at a line boundary if it is truncated."""
+    tail = data[-MAX_SHOWN_BYTES:]
+    if len(tail) < len(data):
+        _, newline, whole_lines = tail.partition(b"\n")
+        tail = whole_lines if newline else tail
+    return tail

@@ -1,4 +1,4 @@
-"""How this node runs tasks."""
+"""Task execution settings of a node."""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -13,78 +13,84 @@ from zerostate.execution.manifest import (
 )
 
 MAX_WORKERS: Final = 64
-"""Most worker processes of one node."""
+"""Maximum number of worker processes per node."""
 
 MIN_TIMEOUT_S: Final = 0.1
-"""Lower bound of the waits for a worker process, in seconds: it could not answer."""
+"""Minimum for the worker timeouts; a worker cannot respond faster."""
 
 MAX_COMPILE_TIMEOUT_S: Final = 600.0
-"""Upper bound of `ExecutionConfig.compile_timeout_s`, in seconds: the largest module
-takes some minutes on a slow machine."""
+"""Maximum `ExecutionConfig.compile_timeout_s`.
+
+The largest module takes several minutes to compile on a slow machine.
+"""
 
 MIN_TASK_WALL_S: Final = 0.1
-"""Lower bound of `ExecutionConfig.max_task_wall_s`, in seconds."""
+"""Minimum `ExecutionConfig.max_task_wall_s`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ExecutionConfig:
-    """How many tasks run at once, and what a task may bring.
+    """Concurrency and size limits for task execution.
 
-    What a task may use stands in its manifest, within the bounds of
-    `zerostate.execution.manifest` and those set here.
+    Each task sets its resource limits in its manifest, capped by these settings and by
+    `zerostate.execution.manifest`.
 
     Raises:
-        ConfigError: Lists every field that cannot be used.
+        ConfigError: Lists every invalid field.
     """
 
     workers: int = 1
-    """Worker processes, and so tasks at once (1 to 64)."""
+    """Number of worker processes, and therefore of concurrent tasks (1 to 64)."""
 
     max_waiting: int = 16
-    """Tasks that may wait, for a worker or to be compiled; one more is refused."""
+    """Maximum tasks queued for a worker or for compilation; further tasks are rejected."""
 
     max_module_bytes: int = MAX_MODULE_BYTES
-    """Largest module. Compiling takes about 2 s of CPU a MB."""
+    """Maximum module size. Compilation takes about 2 s of CPU time per MB."""
 
     max_input_bytes: int = MAX_INPUT_BYTES
-    """Largest input, files included."""
+    """Maximum input size, including files."""
 
     max_task_wall_s: float = MAX_WALL_S
-    """Longest run that a manifest may allow its module, in seconds (0.1 to 600)."""
+    """Maximum wall-clock limit that a manifest may request, in seconds (0.1 to 600)."""
 
     max_task_memory_bytes: int = MAX_MEMORY_BYTES
-    """Most memory that a manifest may allow its module (64 KiB to 1 GiB)."""
+    """Maximum memory limit that a manifest may request (64 KiB to 1 GiB)."""
 
     start_timeout_s: float = 10.0
-    """Longest wait for a worker process to be ready; it takes about 0.2 s."""
+    """Timeout for starting a worker process, which takes about 0.2 s."""
 
     compile_timeout_s: float = 180.0
-    """Longest compilation; fuel does not bound it. The largest module takes 50 s of
-    CPU."""
+    """Timeout for compilation, which fuel does not limit. The largest module takes 50 s of CPU time.
+    """
 
     kill_grace_s: float = 1.0
-    """How long after its own deadline a worker that does not answer is killed."""
+    """Grace period after a task's deadline before an unresponsive worker is killed."""
 
     capabilities: tuple[str, ...] = ("wasm",)
-    """What a manifest may ask for."""
+    """Capabilities that a manifest may require."""
 
     requires_signed_manifest: bool = False
-    """Whether a manifest must come in an envelope that its requester signed; if not, it
-    may also come as plain JSON in a message that was signed."""
+    """Whether a manifest must be in an envelope signed by its requester.
+
+    Otherwise plain JSON inside a signed message is also accepted.
+    """
 
     cache_dir: Path | None = None
-    """Where compiled modules are kept, in a directory of this user alone; None keeps
-    them in a temporary one, for as long as the node runs."""
+    """Directory for compiled modules, which must be private to this user.
+
+    By default, a temporary directory that is deleted when the node stops.
+    """
 
     max_cache_entries: int = 64
-    """Most modules that are kept compiled; the one used longest ago goes first."""
+    """Maximum number of cached modules; the least recently used is evicted first."""
 
     max_cache_bytes: int = 256 << 20
-    """Most that the compiled modules take on disk."""
+    """Maximum total size of the cached modules on disk."""
 
     def __post_init__(self) -> None:
         problems = [
-            f"execution.{name}: {value} is not within {low} to {high}"
+            f"execution.{name}: must be between {low} and {high}, got {value}"
             for name, value, low, high in (
                 ("workers", self.workers, 1, MAX_WORKERS),
                 ("max_waiting", self.max_waiting, 0, 10_000),
@@ -116,6 +122,8 @@ class ExecutionConfig:
             if not low <= value <= high
         ]
         if not self.capabilities:
-            problems.append('execution.capabilities: empty; at least "wasm"')
+            problems.append(
+                'execution.capabilities: must not be empty; use at least "wasm"'
+            )
         if problems:
             raise ConfigError(*problems)

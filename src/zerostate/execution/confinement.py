@@ -1,6 +1,6 @@
-"""What a worker process gives up before it touches a stranger's module.
+"""Process-level restrictions that a worker applies before it loads untrusted code.
 
-WebAssembly is the wall; this is the fence behind it. Linux only.
+These are a second line of defence behind the WebAssembly sandbox. Linux only.
 """
 
 import ctypes
@@ -13,52 +13,53 @@ import time
 from typing import Final
 
 MAX_OPEN_FILES: Final = 64
-"""Most file descriptors: pipes, and what the engine opens at start."""
+"""File descriptor limit, which covers the pipes and the files the engine opens at startup."""
 
 MAX_FILE_BYTES: Final = 64 << 10
-"""Largest file: the worker writes none but its error text."""
+"""File size limit. The only file that a worker writes is its standard error."""
 
 MAX_DATA_BYTES: Final = 3 << 30
-"""Most writable private memory, in bytes: a module's memory at its largest (1 GiB) and
-room to compile (14 MB of code took 436 MB). Not RLIMIT_AS: the engine reserves 4 GiB
-of address space a memory."""
+"""Limit on private writable memory: the largest linear memory (1 GiB) plus headroom for
+compilation (14 MB of code needed 436 MB). RLIMIT_AS is unsuitable because the engine
+reserves 4 GiB of address space per memory.
+"""
 
 _PR_SET_PDEATHSIG: Final = 1
 _PR_SET_NO_NEW_PRIVS: Final = 38
 
 
 def die_with_parent(parent_pid: int) -> None:
-    """Let the kernel kill this process when the thread that started it ends.
+    """Have the kernel kill this process when its parent thread exits.
 
-    Ends the process when the parent is gone already.
+    Exits immediately if the parent has already exited.
     """
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
     if os.getppid() != parent_pid:
-        sys.exit("the parent has gone")
+        sys.exit("the parent process has exited")
 
 
 def confine(parent_pid: int) -> None:
-    """Die with the parent, and give up what a worker does not need.
+    """Tie this process to its parent, forbid new privileges and set resource limits.
 
-    Must run before anything else in the worker.
+    Must be the first step in a worker.
     """
     die_with_parent(parent_pid)
     ctypes.CDLL(None).prctl(_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
-    for which, limit in (
+    for rlimit, limit in (
         (resource.RLIMIT_CORE, 0),
         (resource.RLIMIT_NOFILE, MAX_OPEN_FILES),
         (resource.RLIMIT_FSIZE, MAX_FILE_BYTES),
         (resource.RLIMIT_DATA, MAX_DATA_BYTES),
     ):
-        _, hard = resource.getrlimit(which)
-        bound = limit if hard == resource.RLIM_INFINITY else min(limit, hard)
-        resource.setrlimit(which, (bound, bound))
+        _, hard = resource.getrlimit(rlimit)
+        effective = limit if hard == resource.RLIM_INFINITY else min(limit, hard)
+        resource.setrlimit(rlimit, (effective, effective))
 
 
 def allow_cpu_s(seconds: float) -> None:
-    """Let this process use `seconds` more of CPU; the kernel ends it beyond that."""
+    """Allow `seconds` more of CPU time, after which the kernel kills this process."""
     _, hard = resource.getrlimit(resource.RLIMIT_CPU)
-    bound = math.ceil(time.process_time() + seconds)
+    soft = math.ceil(time.process_time() + seconds)
     if hard != resource.RLIM_INFINITY:
-        bound = min(bound, hard)
-    resource.setrlimit(resource.RLIMIT_CPU, (bound, hard))
+        soft = min(soft, hard)
+    resource.setrlimit(resource.RLIMIT_CPU, (soft, hard))

@@ -1,8 +1,8 @@
-"""What keeps a worker in on this machine, found out by trying.
+"""Self-test of the worker sandbox on this host.
 
-`confinement_report` starts a process that confines itself as a worker does and then
-tries what a worker must not be able to do. ``python -I -m
-zerostate.execution.confinement_report PARENT_PID`` is that process.
+`confinement_report` runs ``python -I -m zerostate.execution.confinement_report
+PARENT_PID``. That probe process confines itself like a worker and then attempts the
+forbidden operations.
 """
 
 import json
@@ -30,31 +30,31 @@ from zerostate.execution.confinement import (
 from zerostate.execution.seccomp import install
 
 TIMEOUT_S: Final = 20.0
-"""Longest wait for the process; it takes about 0.1 s."""
+"""Timeout for the probe process, which takes about 0.1 s."""
 
 MAX_REPORT_BYTES: Final = 16 << 10
-"""Longest report that is read."""
+"""Maximum number of bytes read from the probe's output."""
 
 
 @dataclass(frozen=True, slots=True)
 class Measure:
-    """One thing that should keep a worker in."""
+    """The status of one sandbox restriction."""
 
     name: str
     is_in_force: bool
     finding: str
-    """For people."""
+    """Human-readable detail."""
 
 
 def confinement_report() -> tuple[Measure, ...]:
-    """Return what keeps workers in on this machine, and what does not.
+    """Return the status of each sandbox restriction on this host.
 
-    Blocks for about 0.1 s. Never raises for what it finds: a process that cannot be
-    started or says nothing is one measure that is not in force.
+    Blocks for about 0.1 s. A probe that fails to start or to report does not raise; it
+    yields a single measure that is not in force.
     """
     with tempfile.TemporaryDirectory(prefix="zerostate-confinement-") as directory:
         try:
-            ended = subprocess.run(  # noqa: S603  # our own module, no shell
+            probe = subprocess.run(  # noqa: S603  # our own module, no shell
                 [sys.executable, "-I", "-m", __name__, str(os.getpid())],
                 cwd=directory,
                 env={},
@@ -63,10 +63,10 @@ def confinement_report() -> tuple[Measure, ...]:
                 timeout=TIMEOUT_S,
                 check=True,
             )
-            found = json.loads(ended.stdout[:MAX_REPORT_BYTES])
-            return tuple(Measure(*one) for one in found)
+            rows = json.loads(probe.stdout[:MAX_REPORT_BYTES])
+            return tuple(Measure(*row) for row in rows)
         except (OSError, subprocess.SubprocessError, ValueError, TypeError) as exc:
-            text = f"could not be tried: {type(exc).__name__}"
+            text = f"probe failed: {type(exc).__name__}"
             return (Measure("a confined process", is_in_force=False, finding=text),)
 
 
@@ -77,34 +77,34 @@ def _measures(unfiltered: str) -> list[Measure]:
             is_in_force=not unfiltered,
             finding=unfiltered or "seccomp, an allow list",
         ),
-        _refused("open a file", lambda: os.close(os.open("/", os.O_RDONLY))),
-        _refused("make a socket", lambda: socket.socket().close()),
-        _refused("start a process", _fork),
-        _refused("run a program", lambda: os.execv("/", ["/"])),  # noqa: S606  # it must fail
-        _refused("signal another process", lambda: os.kill(os.getppid(), 0)),
-        _limited("open files", resource.RLIMIT_NOFILE, MAX_OPEN_FILES),
-        _limited("memory", resource.RLIMIT_DATA, MAX_DATA_BYTES),
-        _limited("file size", resource.RLIMIT_FSIZE, MAX_FILE_BYTES),
-        _cpu_limited(),
-        _limited("core file", resource.RLIMIT_CORE, 0),
+        _probe_denied("open a file", lambda: os.close(os.open("/", os.O_RDONLY))),
+        _probe_denied("create a socket", lambda: socket.socket().close()),
+        _probe_denied("start a process", _fork),
+        _probe_denied("run a program", lambda: os.execv("/", ["/"])),  # noqa: S606  # it must fail
+        _probe_denied("signal another process", lambda: os.kill(os.getppid(), 0)),
+        _probe_rlimit("open files", resource.RLIMIT_NOFILE, MAX_OPEN_FILES),
+        _probe_rlimit("memory", resource.RLIMIT_DATA, MAX_DATA_BYTES),
+        _probe_rlimit("file size", resource.RLIMIT_FSIZE, MAX_FILE_BYTES),
+        _probe_cpu_limit(),
+        _probe_rlimit("core file", resource.RLIMIT_CORE, 0),
         _empty_environment(),
     ]
 
 
 def _empty_environment() -> Measure:
-    # Python sets this one itself where there is no locale (PEP 538).
-    given = sorted(os.environ.keys() - {"LC_CTYPE"})
-    return Measure("empty environment", not given, f"{len(given)} variables")
+    # Python sets LC_CTYPE itself when no locale is configured (PEP 538).
+    names = sorted(os.environ.keys() - {"LC_CTYPE"})
+    return Measure("empty environment", not names, f"{len(names)} variables")
 
 
-def _refused(what: str, act: Callable[[], object]) -> Measure:
+def _probe_denied(operation: str, attempt: Callable[[], object]) -> Measure:
     try:
-        act()
+        attempt()
     except PermissionError:
-        return Measure(f"cannot {what}", is_in_force=True, finding="refused")
+        return Measure(f"cannot {operation}", is_in_force=True, finding="denied")
     except OSError as exc:
-        return Measure(f"cannot {what}", is_in_force=False, finding=str(exc))
-    return Measure(f"cannot {what}", is_in_force=False, finding="it can")
+        return Measure(f"cannot {operation}", is_in_force=False, finding=str(exc))
+    return Measure(f"cannot {operation}", is_in_force=False, finding="allowed")
 
 
 def _fork() -> None:
@@ -114,29 +114,31 @@ def _fork() -> None:
     os.waitpid(pid, 0)
 
 
-def _limited(what: str, which: int, limit: int) -> Measure:
-    soft, _ = resource.getrlimit(which)
+def _probe_rlimit(name: str, rlimit: int, limit: int) -> Measure:
+    soft, _ = resource.getrlimit(rlimit)
     is_in_force = 0 <= soft <= limit
-    return Measure(f"limit on {what}", is_in_force, f"{soft}")
+    return Measure(f"limit on {name}", is_in_force, f"{soft}")
 
 
-def _cpu_limited() -> Measure:
+def _probe_cpu_limit() -> Measure:
     try:
         allow_cpu_s(TIMEOUT_S)
     except (OSError, ValueError) as exc:
         return Measure("limit on CPU time", is_in_force=False, finding=str(exc))
-    # What this process has used so far is allowed too.
-    most_s = math.ceil(time.process_time() + TIMEOUT_S)
-    return _limited("CPU time", resource.RLIMIT_CPU, most_s)
+    # The limit includes the CPU time already used.
+    limit_s = math.ceil(time.process_time() + TIMEOUT_S)
+    return _probe_rlimit("CPU time", resource.RLIMIT_CPU, limit_s)
 
 
 def main() -> None:
-    """Confine this process, try everything, and print what was found as JSON."""
+    """Confine this process, run the probes and print the results as JSON."""
     confine(int(sys.argv[1]))
     Path.cwd().rmdir()
     signal.alarm(int(TIMEOUT_S))
-    found = _measures(install())
-    rows = [(one.name, one.is_in_force, one.finding) for one in found]
+    measures = _measures(install())
+    rows = [
+        (measure.name, measure.is_in_force, measure.finding) for measure in measures
+    ]
     sys.stdout.write(json.dumps(rows))
 
 

@@ -1,4 +1,4 @@
-"""The example tasks that come with the package; sources in ``examples/tasks/``."""
+"""Bundled example tasks. Their sources are in ``examples/tasks/``."""
 
 from importlib import resources
 
@@ -9,7 +9,7 @@ def sha256_module() -> bytes:
 
 
 def word_count_module() -> bytes:
-    """Return a module that writes lines, words and bytes of its input, as ``wc``."""
+    """Return a module that counts the lines, words and bytes of its input, like ``wc``."""
     return _module("word_count")
 
 

@@ -1,7 +1,7 @@
-"""The node's end of the process that forks workers.
+"""Client of the fork server that creates worker processes.
 
-Loading what a worker needs takes 0.15 s of a core. What is forked has it at once, and
-shares the memory that it takes.
+Importing a worker's dependencies takes 0.15 s of CPU time. Forked workers skip that
+cost and share the memory.
 """
 
 import os
@@ -16,10 +16,10 @@ from typing import final
 
 @final
 class WorkerNursery:
-    """Forks workers, in a process that starts when it is first needed.
+    """A handle to the fork server process, which starts on first use.
 
-    If that process is lost, its workers end with it, and the next request starts another.
-    So does the kernel end it with the thread that started it.
+    If the server dies, its workers die with it and the next request starts a new
+    server. The kernel kills the server when the thread that started it exits.
     """
 
     def __init__(self) -> None:
@@ -27,22 +27,20 @@ class WorkerNursery:
         self._requests: socket.socket | None = None
 
     def start(self) -> socket.socket:
-        """Start the process, and return at once what takes requests.
+        """Start the server and return its request socket, without waiting for readiness.
 
         Raises:
-            OSError: The system has no room for a process.
+            OSError: The process cannot be created.
         """
         self.close()
-        requests, its_requests = socket.socketpair(
-            socket.AF_UNIX, socket.SOCK_SEQPACKET
-        )
+        requests, server_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         module = "zerostate.execution.fork_server_main"
         try:
-            # In a directory that is gone no worker can make a file.
-            with its_requests, tempfile.TemporaryDirectory() as directory:
+            # The working directory is deleted, so workers cannot create files in it.
+            with server_end, tempfile.TemporaryDirectory() as directory:
                 self._process = subprocess.Popen(  # noqa: S603  # our own module, no shell
                     [sys.executable, "-I", "-m", module, str(os.getpid())],
-                    stdin=its_requests.fileno(),
+                    stdin=server_end.fileno(),
                     stdout=subprocess.DEVNULL,
                     cwd=directory,
                     env={},
@@ -55,29 +53,29 @@ class WorkerNursery:
         return requests
 
     def fork(self, role: str, streams: Sequence[int]) -> socket.socket:
-        """Ask for a worker with these standard streams; see `nursery_process`.
+        """Request a worker with the given standard streams; see `fork_server_main`.
 
         Args:
             role: ``run`` or ``compile``; see `zerostate.execution.worker`.
-            streams: File descriptors; may be closed afterwards.
+            streams: File descriptors, which the caller may close afterwards.
 
         Returns:
-            The line on which its id comes, once it is there, and its end.
+            The control socket, which delivers the worker's pid and later its exit status.
 
         Raises:
-            OSError: The system has no room for a process.
+            OSError: The process cannot be created.
         """
-        line, its_line = socket.socketpair()
-        with its_line:
-            files = [*streams, its_line.fileno()]
+        control, server_end = socket.socketpair()
+        with server_end:
+            files = [*streams, server_end.fileno()]
             try:
-                self._ask(role.encode(), files)
+                self._send_request(role.encode(), files)
             except OSError:
-                line.close()
+                control.close()
                 raise
-        return line
+        return control
 
-    def _ask(self, request: bytes, files: Sequence[int]) -> None:
+    def _send_request(self, request: bytes, files: Sequence[int]) -> None:
         if self._requests is not None:
             with suppress(ConnectionError):
                 socket.send_fds(self._requests, [request], files)
@@ -85,7 +83,7 @@ class WorkerNursery:
         socket.send_fds(self.start(), [request], files)
 
     def close(self) -> None:
-        """End the process, and the workers that are left."""
+        """Kill the server and its remaining workers."""
         if self._requests is not None:
             self._requests.close()
             self._requests = None
@@ -99,23 +97,23 @@ _shared: WorkerNursery | None = None
 
 
 def share_nursery() -> None:
-    """Let all runners of this process, and of those that it forks, have one nursery.
+    """Start one fork server for all runners in this process and in its forked children.
 
-    It starts now, and ends with this thread.
+    The server exits with the calling thread.
     """
-    global _shared  # noqa: PLW0603  # what forked processes find
+    global _shared  # noqa: PLW0603  # inherited by forked processes
     _shared = WorkerNursery()
     _shared.start()
 
 
 @contextmanager
 def worker_nursery() -> Iterator[WorkerNursery]:
-    """Give the shared nursery, or one that ends with the block if there is none."""
+    """Yield the shared fork server, or else a private one that is closed on exit."""
     if _shared is not None:
         yield _shared
         return
-    nursery = WorkerNursery()
+    server = WorkerNursery()
     try:
-        yield nursery
+        yield server
     finally:
-        nursery.close()
+        server.close()

@@ -1,12 +1,13 @@
-"""The process that loads what workers need, once, and forks them.
+"""The fork server: preloads the workers' dependencies and forks workers on request.
 
-``python -I -m zerostate.execution.fork_server_main PARENT_PID``, with a socket as standard
-input. Each request is the role of a worker; with it come the worker's standard streams and
-a line, on which this process writes the worker's id. When the other end of the line is shut
-down, the worker is killed, and the line says how it ended: exit code and CPU time in ns.
+Run as ``python -I -m zerostate.execution.fork_server_main PARENT_PID`` with a socket as
+standard input. Each request names a role and passes the worker's standard streams and a
+control socket, to which the server writes the worker's pid. When the client shuts down
+the control socket, the server kills the worker and writes its exit code and CPU time in
+nanoseconds.
 
-No stranger's code ever runs here, and nothing of a task arrives: a worker finds nothing of
-others in the memory that it begins with.
+The server never runs untrusted code or receives task data, so a new worker inherits
+nothing from other tasks.
 """
 
 import gc
@@ -26,64 +27,64 @@ from zerostate.execution.worker import work
 from zerostate.units import NS_PER_S
 
 MAX_REQUEST_BYTES: Final = 64
-"""Longest request, in bytes: the name of a role."""
+"""Maximum size of a request, which is the name of a role."""
 
 STREAMS: Final = 3
-"""Standard streams of a worker."""
+"""Number of standard streams."""
 
 _MAX_DESCRIPTORS: Final = 1 << 20
-"""More file descriptors than Linux gives a process, unless an administrator allows it."""
+"""Upper bound on file descriptor numbers under the default Linux limit."""
 
 
 def main() -> None:
-    """Load everything, and fork workers until nobody can ask for one any more."""
+    """Preload the engine, then fork workers until the request socket is closed."""
     die_with_parent(int(sys.argv[1]))
     artefact = prepare()
-    # Looking for garbage here would copy what the workers share.
+    # Garbage collection would touch shared pages and defeat copy-on-write.
     gc.freeze()
-    nursery_pid = os.getpid()
-    role = _Forking(socket.socket(fileno=0)).next_role()
-    work(role, parent_pid=nursery_pid, artefact=artefact)
+    server_pid = os.getpid()
+    role = _ForkLoop(socket.socket(fileno=0)).next_role()
+    work(role, parent_pid=server_pid, artefact=artefact)
 
 
 @final
-class _Forking:
-    """Forks workers, ends them, and tells how they ended."""
+class _ForkLoop:
+    """Event loop that forks, kills and reaps workers."""
 
     def __init__(self, requests: socket.socket) -> None:
         self._requests = requests
-        self._acts: dict[int, Callable[[], None]] = {}
-        # Unlike other ways to wait, this one has no file that workers would inherit.
-        self._events = select.poll()
-        self._events.register(requests, select.POLLIN)
+        self._callbacks: dict[int, Callable[[], None]] = {}
+        # Unlike epoll, poll has no descriptor that workers would inherit.
+        self._poller = select.poll()
+        self._poller.register(requests, select.POLLIN)
 
     def next_role(self) -> str:
-        """Serve; return in each worker, with its role."""
+        """Serve requests. Returns only in a forked worker, with its role."""
         while True:
-            for file, _ in self._events.poll():
-                if act := self._acts.pop(file, None):
-                    self._events.unregister(file)
-                    act()
+            for fd, _ in self._poller.poll():
+                if callback := self._callbacks.pop(fd, None):
+                    self._poller.unregister(fd)
+                    callback()
                 elif role := self._fork():
                     return role
 
-    def _when_readable(self, file: int, act: Callable[[], None]) -> None:
-        self._acts[file] = act
-        self._events.register(file, select.POLLIN)
+    def _when_readable(self, fd: int, callback: Callable[[], None]) -> None:
+        self._callbacks[fd] = callback
+        self._poller.register(fd, select.POLLIN)
 
     def _fork(self) -> str | None:
-        request, files, _, _ = socket.recv_fds(
+        request, fds, _, _ = socket.recv_fds(
             self._requests, MAX_REQUEST_BYTES, STREAMS + 1
         )
         if not request:
-            # The kernel ends the workers with this process.
+            # The kernel kills the workers when this process exits.
             sys.exit()
-        *streams, line = files
+        *streams, control_fd = fds
         try:
             pid = os.fork()
         except OSError:
-            # Whoever asked learns it from the end of the line.
-            os.close(line)
+            # The client sees EOF on the control socket.
+            os.close(control_fd)
         else:
             if not pid:
                 self._requests.detach()
@@ -91,32 +92,33 @@ class _Forking:
                     os.dup2(stream, number)
                 os.closerange(STREAMS, _MAX_DESCRIPTORS)
                 return request.decode()
-            self._when_readable(line, partial(self._kill, pid, line))
-            _tell(line, pid)
+            self._when_readable(control_fd, partial(self._kill, pid, control_fd))
+            _report(control_fd, pid)
         for stream in streams:
             os.close(stream)
         return None
 
-    def _kill(self, pid: int, line: int) -> None:
+    def _kill(self, pid: int, control_fd: int) -> None:
         for kill in (os.killpg, os.kill):
-            # It may not have a group of its own yet, in which nobody else can be then.
+            # The worker may not have created its process group yet; it has no children
+            # then.
             with suppress(ProcessLookupError):
                 kill(pid, signal.SIGKILL)
-        ended = os.pidfd_open(pid)
-        self._when_readable(ended, partial(self._reap, pid, ended, line))
+        pidfd = os.pidfd_open(pid)
+        self._when_readable(pidfd, partial(self._reap, pid, pidfd, control_fd))
 
-    def _reap(self, pid: int, ended: int, line: int) -> None:
-        os.close(ended)
-        _, status, used = os.wait4(pid, 0)
-        cpu_s = used.ru_utime + used.ru_stime
-        _tell(line, os.waitstatus_to_exitcode(status), round(cpu_s * NS_PER_S))
-        os.close(line)
+    def _reap(self, pid: int, pidfd: int, control_fd: int) -> None:
+        os.close(pidfd)
+        _, status, rusage = os.wait4(pid, 0)
+        cpu_s = rusage.ru_utime + rusage.ru_stime
+        _report(control_fd, os.waitstatus_to_exitcode(status), round(cpu_s * NS_PER_S))
+        os.close(control_fd)
 
 
-def _tell(line: int, *numbers: int) -> None:
-    # Nobody may want to know any more.
+def _report(control_fd: int, *numbers: int) -> None:
+    # The client may have disconnected.
     with suppress(ConnectionError):
-        os.write(line, " ".join(map(str, numbers)).encode())
+        os.write(control_fd, " ".join(map(str, numbers)).encode())
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
-"""Frames between a node and its worker process: a JSON header and raw bytes.
+"""Framing of the messages between a node and its workers.
 
-``header length, body length`` (little-endian, 32 bits each), header, body. No pickle:
-neither side runs what the other sends.
+A frame is the header length and the body length (little-endian u32 each), a JSON header
+and a raw body. Pickle is avoided so that neither side executes what the other sends.
 """
 
 import json
@@ -9,38 +9,39 @@ import struct
 from typing import Any, Final
 
 MAX_STDERR_BYTES: Final = 64 << 10
-"""How much of the end of a module's standard error is kept: some hundred lines, enough
-for a stack trace."""
+"""Size of the retained tail of a module's standard error, enough for a stack trace."""
 
 MAX_HEADER_BYTES: Final = 128 << 10
-"""Largest header: standard error as Base64, or a manifest's arguments, escaped."""
+"""Maximum header size, enough for base64 standard error or escaped manifest arguments."""
 
 MAX_MODULE_BYTES: Final = 32 << 20
-"""Largest module: an interpreter, or a program with many libraries, has 20 to 30 MiB."""
+"""Maximum module size. Interpreters and programs with many libraries are 20 to 30 MiB."""
 
 MAX_INPUT_BYTES: Final = 64 << 20
-"""Largest input, files included."""
+"""Maximum input size, including files."""
 
 MAX_BODY_BYTES: Final = 160 << 20
-"""Largest body: what a module compiles to, 2 to 5 times its size. An output of 64 MiB with
-the names of its files is smaller."""
+"""Maximum body size.
+
+Native code is 2 to 5 times the size of its module; a 64 MiB output bundle is smaller.
+"""
 
 PREFIX_BYTES: Final = 8
-"""Length of the two lengths."""
+"""Size of the two length fields."""
 
 _LONG_BODY_BYTES: Final = 32 << 10
 _PREFIX: Final = struct.Struct("<II")
 
 
 class FrameError(Exception):
-    """The other side does not speak frames, or sent one that is too large."""
+    """A frame is malformed or too large."""
 
 
 def encode_frame(header: dict[str, Any], body: bytes = b"") -> tuple[bytes, ...]:
-    """Return one frame in parts, so that a long body is not copied.
+    """Encode a frame as chunks, to avoid copying a large body.
 
     Raises:
-        FrameError: It would be too large.
+        FrameError: The frame is too large.
     """
     encoded = json.dumps(header, separators=(",", ":")).encode()
     _check(len(encoded), len(body))
@@ -52,7 +53,7 @@ def decode_prefix(prefix: bytes) -> tuple[int, int]:
     """Return the lengths of header and body.
 
     Raises:
-        FrameError: Either is over its bound.
+        FrameError: A length exceeds its limit.
     """
     header_bytes, body_bytes = _PREFIX.unpack(prefix)
     _check(header_bytes, body_bytes)
@@ -60,7 +61,7 @@ def decode_prefix(prefix: bytes) -> tuple[int, int]:
 
 
 def decode_header(data: bytes) -> dict[str, Any]:
-    """Return the header.
+    """Decode a frame header.
 
     Raises:
         FrameError: It is not a JSON object.

@@ -1,4 +1,4 @@
-"""Manifests: what a requester asks for, within which limits, at which terms."""
+"""The task manifest: module, arguments, resource limits and price terms."""
 
 import hashlib
 import json
@@ -21,50 +21,50 @@ from zerostate.evidence.receipt import OUTCOME_OK
 from zerostate.units import Minor
 
 MAX_MANIFEST_BYTES: Final = 16 << 10
-"""Largest manifest: it travels in a gossip message."""
+"""Maximum manifest size; a manifest must fit in a gossip message."""
 
 MAX_PROBLEMS: Final = 20
-"""Most problems that one error lists."""
+"""Maximum number of problems listed in one error."""
 
 COMMAND: Final = "_start"
-"""Entry point of a WASI command: input and output are its standard streams."""
+"""Entry point of a WASI command, which uses the standard streams for input and output."""
 
 ALLOCATOR: Final = "alloc"
-"""What a module exports beside a function on bytes, to be told where its input goes."""
+"""The export that allocates the input buffer for a byte function."""
 
 RESERVED_EXPORTS: Final = frozenset({ALLOCATOR, "memory", "_initialize"})
-"""Exports that mean something else already, so that none is an entry point."""
+"""Exports with a reserved meaning, which cannot be entry points."""
 
 LATER_FIELDS: Final = ("env", "files")
-"""Fields that the first peers did not know."""
+"""Fields that the earliest peer versions do not support."""
 
 GIGAFUEL: Final = 1_000_000_000
-"""Units of fuel that `PriceTerms.per_gigafuel` pays for; about a second of one core."""
+"""The amount of fuel that `PriceTerms.per_gigafuel` prices; about one CPU second."""
 
 MAX_AMOUNT: Final = 2**63 - 1
-"""Largest amount in terms, in the smallest unit: what a receipt can hold."""
+"""The largest amount that fits in a receipt, in the smallest currency unit."""
 
 Rate = Literal["none", "base", "metered"]
-"""What a failure costs:
+"""The charge for a failed task.
 
-* ``none``: nothing;
-* ``base``: the base price alone;
-* ``metered``: as much as a good result that used the fuel which the receipt bills.
+- ``none``: no charge.
+- ``base``: the base price only.
+- ``metered``: the price of a successful run with the fuel billed in the receipt.
 """
 
 _MIB: Final = 1 << 20
 
 MAX_OUTPUT_BYTES: Final = 64 * _MIB
-"""Most that a module may put out."""
+"""Maximum output size."""
 
 MIN_MEMORY_BYTES: Final = 64 << 10
-"""Least memory of a module: one page of WebAssembly."""
+"""Minimum memory limit: one WebAssembly page."""
 
 MAX_MEMORY_BYTES: Final = 1 << 30
-"""Most memory of a module, for which a worker process has room."""
+"""Maximum memory limit; it fits within a worker's own limit."""
 
 MAX_WALL_S: Final = 600
-"""Longest run of a module, in seconds."""
+"""Maximum wall-clock limit."""
 
 _Name = Annotated[str, StringConstraints(pattern=r"^[a-z0-9][a-z0-9._-]{0,63}$")]
 _Version = Annotated[
@@ -104,7 +104,7 @@ _Amount = Annotated[int, Field(ge=0, le=MAX_AMOUNT)]
 
 
 class _Strict(BaseModel):
-    """Refuses unknown fields and never converts one type into another."""
+    """Base model that rejects unknown fields and never coerces types."""
 
     model_config = ConfigDict(
         frozen=True,
@@ -117,57 +117,62 @@ class _Strict(BaseModel):
 
 @final
 class Limits(_Strict):
-    """What the module may use before it is stopped."""
+    """Resource limits at which the module is stopped."""
 
     fuel: int = Field(default=10 * GIGAFUEL, ge=1, le=100_000 * GIGAFUEL)
-    """Fuel: about one unit an instruction."""
+    """Fuel budget; one unit is about one instruction."""
 
     memory_bytes: int = Field(
         default=64 * _MIB, ge=MIN_MEMORY_BYTES, le=MAX_MEMORY_BYTES
     )
-    """Linear memory."""
+    """Maximum size of linear memory."""
 
     wall_s: float = Field(default=30.0, gt=0, le=MAX_WALL_S)
-    """Seconds of running."""
+    """Maximum wall-clock run time in seconds."""
 
     output_bytes: int = Field(default=_MIB, ge=0, le=MAX_OUTPUT_BYTES)
-    """Standard output, or what a function on bytes returns and prints; with files, also
-    all that the module makes or changes, at any time."""
+    """Maximum size of standard output, plus the return value of a byte function.
+
+    With files, all created or modified files also count, at any point during the run.
+    """
 
     stack_bytes: int = Field(default=512 << 10, ge=16 << 10, le=_MIB)
-    """The engine's stack; C programs also have one in their memory."""
+    """Size of the engine's call stack. C programs have a second stack in linear memory."""
 
 
 @final
 class FailureTerms(_Strict):
-    """What a task costs that failed by its module's own doing; nothing, unless said.
+    """Charges for failures caused by the module; by default they are free.
 
-    Each field is an outcome. What is none of them costs nothing, whatever is agreed: a
-    module that cannot be run, and what is the executor's fault.
+    Each field names an outcome. Other failures, such as an invalid module or an
+    executor fault, are always free.
     """
 
     exit_code: Rate = "none"
-    """The module ended with another exit code than 0."""
+    """The module exited with a non-zero code."""
 
     trap: Rate = "none"
-    """The module trapped. What it used is not known then: metered is the whole fuel."""
+    """The module trapped. Its usage is unknown, so metered bills the full fuel budget."""
 
     out_of_fuel: Rate = "none"
-    """The module used up its fuel."""
+    """The module exhausted its fuel."""
 
     memory_limit: Rate = "none"
-    """The module wanted more memory. After a trap, metered is the whole fuel."""
+    """The module exceeded its memory limit. After a trap, metered bills the full budget."""
 
     output_limit: Rate = "none"
-    """The module put out too much; metered is the whole fuel."""
+    """The module exceeded its output limit. Metered bills the full fuel budget."""
 
     deadline: Rate = "none"
-    """The wall clock ran out; metered is the whole fuel if the module ran at all. It
-    depends on how fast the executor is, and nobody can check that later."""
+    """The module exceeded its wall-clock limit.
+
+    Metered bills the full fuel budget if the module started. This outcome depends on
+    the executor's speed and cannot be verified later.
+    """
 
     def rate(self, outcome: str) -> Rate:
-        """Return what the failure `outcome` costs, be it a field or not."""
-        # Only a field's name is looked up: an outcome is what somebody else says.
+        """Return the rate for `outcome`; ``none`` if it is not a billable outcome."""
+        # `outcome` is untrusted, so only field names may reach getattr().
         rate: Rate = getattr(self, outcome) if outcome in _PAYABLE else "none"
         return rate
 
@@ -177,37 +182,37 @@ _PAYABLE: Final = frozenset(FailureTerms.model_fields)
 
 @final
 class PriceTerms(_Strict):
-    """What a task costs, in the smallest unit."""
+    """The price of a task, in the smallest currency unit."""
 
     base: _Amount
-    """For any good result."""
+    """Fixed price of a successful run."""
 
     per_gigafuel: _Amount
-    """For each thousand million units of fuel, and pro rata."""
+    """Price per billion units of fuel, charged pro rata."""
 
     max_total: _Amount
-    """Most that is paid, whatever comes of the task."""
+    """Cap on the total price, for any outcome."""
 
     on_failure: FailureTerms = FailureTerms()
-    """What a failed task costs."""
+    """Charges for a failed task."""
 
     @model_validator(mode="after")
     def _base_is_within_the_cap(self) -> Self:
         if self.base > self.max_total:
             raise ValueError(
-                f"base is more than max_total ({self.base:,} and {self.max_total:,})"
+                f"base ({self.base:,}) exceeds max_total ({self.max_total:,})"
             )
         return self
 
     def price(self, fuel_used: int, outcome: str = OUTCOME_OK) -> Minor:
-        """Return what is owed for `fuel_used` after `outcome`.
+        """Return the price of a run that used `fuel_used` and ended with `outcome`.
 
-        Integers only. The share for fuel is rounded up to the next unit, then the sum
-        is capped at `max_total`. Executor, requester and whoever has manifest and
-        receipt come to the same.
+        The fuel charge is rounded up and the sum is capped at `max_total`. Only integer
+        arithmetic is used, so anyone with the manifest and the receipt gets the same
+        result.
 
         Args:
-            fuel_used: As the receipt bills it.
+            fuel_used: The fuel billed in the receipt.
             outcome: ``ok``, or the code of the failure.
 
         Raises:
@@ -228,52 +233,55 @@ class Manifest(_Strict):
     """One task's module, arguments, limits and terms."""
 
     name: _Name
-    """Name for people and traces; also the module's first argument."""
+    """Display name, also passed to the module as ``argv[0]``."""
 
     version: _Version
-    """Version of the module, for people."""
+    """Version of the module; informational only."""
 
     module_sha256: _Sha256
-    """Which module, in hex."""
+    """SHA-256 of the module, in hex."""
 
     entry_point: _EntryPoint = COMMAND
-    """The function to call: a WASI command's ``_start``, or another one that the module
-    exports, on bytes (docs/tasks.md)."""
+    """The function to call: a WASI command's ``_start``, or an exported byte function (docs/tasks.md).
+    """
 
     args: tuple[_Argument, ...] = Field(default=(), max_length=64)
-    """Arguments after the first."""
+    """Command-line arguments after ``argv[0]``."""
 
     env: _Environment = {}
     """Environment variables."""
 
     files: bool = False
-    """Whether the module has files. Input and output are then bundles of files and
-    standard input or output (docs/tasks.md)."""
+    """Whether the module has a file system.
+
+    Input and output are then bundles of files plus standard input or output
+    (docs/tasks.md).
+    """
 
     limits: Limits = Limits()
-    """What the module may use."""
+    """Resource limits."""
 
     price: PriceTerms
-    """What the requester pays."""
+    """Price terms."""
 
     capabilities: tuple[_Name, ...] = Field(
         default=("wasm",), min_length=1, max_length=16
     )
-    """What an executor must offer."""
+    """Capabilities that the executor must offer."""
 
     @field_validator("entry_point")
     @classmethod
-    def _entry_point_is_free(cls, name: str) -> str:
+    def _entry_point_is_not_reserved(cls, name: str) -> str:
         if name in RESERVED_EXPORTS:
-            raise ValueError(f"{name} has a meaning of its own; name another export")
+            raise ValueError(f"{name} is a reserved export; choose another entry point")
         return name
 
     @classmethod
     def parse(cls, data: bytes) -> Self:
-        """Return the manifest in the JSON document `data`.
+        """Parse and validate a JSON manifest.
 
         Raises:
-            ManifestError: Lists every problem, each as ``field: what is wrong``.
+            ManifestError: Lists every problem, each as ``field: problem``.
         """
         if len(data) > MAX_MANIFEST_BYTES:
             raise ManifestError(
@@ -285,10 +293,10 @@ class Manifest(_Strict):
             raise ManifestError(*_problems(exc)) from exc
 
     def canonical_bytes(self) -> bytes:
-        """Return the manifest as JSON, written in the one way that we hash.
+        """Serialise the manifest as canonical JSON for hashing.
 
-        Sorted keys, no blanks, ASCII. Only the defaults of `LATER_FIELDS` are left out:
-        peers that do not know these refuse them.
+        The encoding has sorted keys and no whitespace, and is ASCII. `LATER_FIELDS` are
+        omitted when they have their default, because older peers reject them.
         """
         document = self.model_dump(mode="json")
         for name in LATER_FIELDS:
@@ -301,8 +309,8 @@ class Manifest(_Strict):
     def sha256(self) -> str:
         """Return the hash of `canonical_bytes`, in hex.
 
-        A receipt names the hash of the bytes that the executor was sent: the same, for
-        a manifest that travels as `canonical_bytes`.
+        A receipt records the hash of the bytes that the executor received. The two
+        match if the manifest was sent as `canonical_bytes`.
         """
         return hashlib.sha256(self.canonical_bytes()).hexdigest()
 
@@ -317,9 +325,9 @@ def load_manifest(data: bytes) -> Manifest:
 
 
 def manifest_schema() -> dict[str, Any]:
-    """Return the JSON Schema (draft 2020-12) of a manifest, as docs publish it.
+    """Return the published JSON Schema (draft 2020-12) of a manifest.
 
-    One rule it cannot say: ``price.base`` is at most ``price.max_total``.
+    The schema cannot express that ``price.base`` must not exceed ``price.max_total``.
     """
     return {
         "$schema": "https://json-schema.org/draft/2020-12/schema",
@@ -328,25 +336,25 @@ def manifest_schema() -> dict[str, Any]:
 
 
 def _problems(exc: ValidationError) -> list[str]:
-    found = exc.errors(include_url=False, include_context=False, include_input=False)
-    return [_problem(error) for error in found[:MAX_PROBLEMS]]
+    details = exc.errors(include_url=False, include_context=False, include_input=False)
+    return [_problem(error) for error in details[:MAX_PROBLEMS]]
 
 
 def _problem(error: Any) -> str:  # noqa: ANN401  # pydantic_core.ErrorDetails is not exported by pydantic
-    place = ".".join(str(part)[:64] for part in error["loc"]) or "manifest"
+    location = ".".join(str(part)[:64] for part in error["loc"]) or "manifest"
     match error["type"]:
         case "extra_forbidden":
-            text = _no_such_field(*error["loc"])
+            text = _unknown_field(*error["loc"])
         case "missing":
             text = "is missing"
         case _:
             text = str(error["msg"]).removeprefix("Value error, ")
-    return f"{place}: {text}"
+    return f"{location}: {text}"
 
 
-def _no_such_field(*place: str) -> str:
-    *parents, name = place
+def _unknown_field(*location: str) -> str:
+    *parents, name = location
     model: Any = Manifest
     for parent in parents:
         model = model.model_fields[parent].annotation
-    return f"there is no such field{did_you_mean(name[:64], model.model_fields)}"
+    return f"unknown field{did_you_mean(name[:64], model.model_fields)}"

@@ -1,18 +1,19 @@
-"""Whether a module can be run as a task, before anybody is asked to run it."""
+"""Local validation of a module before it is submitted."""
 
 from zerostate.errors import ModuleError
 
 
 def check_module(wasm: bytes) -> None:
-    """Check that `wasm` is a WebAssembly command that a worker takes.
+    """Check that `wasm` is a WASI command that a worker would accept.
 
-    Compiles it here, which takes about 2 s of CPU a MB, and runs none of it. For one's
-    own modules: a stranger's is compiled in a confined process.
+    The module is compiled in this process (about 2 s of CPU time per MB) but not run.
+    Use this only for trusted modules; untrusted ones must be compiled in a confined
+    process.
 
     Raises:
-        ModuleError: Says what is wrong with it, as an executor would.
+        ModuleError: The module is invalid; the message matches an executor's.
     """
-    # An engine, which nobody else in this process needs.
+    # Imported lazily: nothing else in this process needs the engine.
     from zerostate.execution._wasmtime.engine import (  # noqa: PLC0415  # see above
         NotRunnableError,
     )

@@ -1,9 +1,8 @@
-"""From a module's bytes to its native code: out of the cache on disk, or compiled now.
+"""Module compilation and the on-disk cache of native code.
 
-An entry of the cache is native code, and one flipped bit in it is run without a question. So each
-carries a MAC under a key that only this node has, and is read back only if it holds;
-nothing compiled ever comes from a peer. The directory must be private to the node's
-user.
+Cached native code is executed without validation, so each entry carries a MAC under a
+node-specific key and is discarded if the MAC does not match. Compiled code is never
+accepted from a peer. The cache directory must be private to the node's user.
 """
 
 import hashlib
@@ -31,45 +30,43 @@ from zerostate.execution.pool import WorkerPool
 from zerostate.execution.worker_process import failure_of
 
 MAC_BYTES: Final = 32
-"""Length of an entry's HMAC-SHA-256, which stands before the code."""
+"""Length of the HMAC-SHA-256 that precedes the code in each entry."""
 
 SUFFIX: Final = ".native"
-"""Ending of an entry's file name; others in the directory are left alone."""
+"""File name suffix of cache entries; other files in the directory are ignored."""
 
 MAX_FAILED_MODULES: Final = 1_024
-"""Modules that are remembered, some 500 bytes each; the oldest goes first."""
+"""Maximum number of cached failures, about 500 bytes each; the oldest is evicted first."""
 
 SLOW_FOR_S: Final = 600.0
-"""How long a module counts as too slow to compile, in seconds: the machine may have been
-busy with other things."""
+"""How long a compile timeout is cached. It expires because the host may have been busy."""
 
 CPU_GRACE_S: Final = 1.0
-"""CPU time that a compiling process may use beyond its deadline, in seconds, so that the
-deadline ends it and not the kernel."""
+"""CPU time allowed beyond the compile timeout, so that the timeout fires before RLIMIT_CPU."""
 
 _KEY_PURPOSE: Final = b"zerostate-module-cache/1"
-_PRIVATE: Final = stat.S_IRWXG | stat.S_IRWXO
+_GROUP_OTHER_BITS: Final = stat.S_IRWXG | stat.S_IRWXO
 _log: Final = logging.getLogger(__name__)
 
 
 @dataclass(slots=True)
 class CacheCounts:
-    """What became of what was asked of a cache, since the node started."""
+    """Module cache counters since the node started."""
 
     hits: int = 0
     misses: int = 0
     refused: int = 0
-    """Entries that were not what was written; they are deleted and count as misses."""
+    """Entries that failed the MAC check. They are deleted and also count as misses."""
 
     evicted: int = 0
     failed_writes: int = 0
-    """Entries that the disk did not take; tasks go on without."""
+    """Entries that could not be written; tasks continue without caching."""
 
 
 def cache_key(module_sha256: str, stack_bytes: int) -> str:
-    """Return what a module's native code is filed under, in hex.
+    """Return the hex cache key of a module's native code.
 
-    It names all that the code depends on: module, engine, its settings, the machine.
+    The key covers the module, the engine version, its settings and the CPU architecture.
     """
     parts = (
         module_sha256,
@@ -81,28 +78,27 @@ def cache_key(module_sha256: str, stack_bytes: int) -> str:
 
 
 def mac_key(identity: Identity) -> bytes:
-    """Return a key that belongs to `identity` alone and is the same at every start.
+    """Derive a stable secret key from `identity`.
 
-    A hash of its signature of a text that is signed nowhere else and never shown.
+    The key is the hash of a signature over a dedicated message; the signature is never
+    disclosed.
     """
     return hashlib.sha256(identity.sign(_KEY_PURPOSE)).digest()
 
 
 @final
 class ModuleCache:
-    """Native code in files, bounded in bytes and entries; the oldest use goes first.
+    """An on-disk LRU cache of native code, limited by entry count and total size.
 
-    Not for use by two tasks of one node at once, but two nodes may share a directory:
-    files are replaced whole, and another node's count as damaged.
+    Not safe for concurrent use within a node. Two nodes may share a directory: files
+    are replaced atomically, and each node treats the other's entries as corrupt.
 
     Args:
-        directory: Made if missing, mode 0700.
-        key: For the MACs; see `mac_key`.
-        max_entries: Most entries.
-        max_bytes: Most bytes of all entries together.
+        directory: Created with mode 0700 if it is missing.
+        key: The MAC key; see `mac_key`.
 
     Raises:
-        ConfigError: `directory` cannot be used, or others have rights to it.
+        ConfigError: `directory` cannot be created or is accessible to other users.
     """
 
     def __init__(
@@ -114,17 +110,17 @@ class ModuleCache:
         self._max_bytes = max_bytes
         self.counts: Final = CacheCounts()
         _make_private(directory)
-        self._sizes: OrderedDict[str, int] = OrderedDict(_found(directory))
+        self._sizes: OrderedDict[str, int] = OrderedDict(_scan_entries(directory))
         self._evict()
 
     def holds(self, key: str) -> bool:
-        """Whether something is filed under `key`; it may still be damaged or gone."""
+        """Return whether `key` is indexed; its file may still be corrupt or missing."""
         return key in self._sizes
 
     def read(self, key: str) -> bytes | None:
-        """Return the code filed under `key`, or None.
+        """Return the cached code for `key`, or None.
 
-        Blocks for the disk, and for about 0.6 ms a MB to check the MAC.
+        Blocks on disk I/O and on the MAC check (about 0.6 ms per MB).
         """
         try:
             data = self._path(key).read_bytes()
@@ -134,7 +130,7 @@ class ModuleCache:
             return None
         code = data[MAC_BYTES:]
         if not hmac.compare_digest(data[:MAC_BYTES], self._mac(key, code)):
-            _log.warning("module cache: %s is not what was written; deleted", key)
+            _log.warning("module cache: deleted corrupt entry %s", key)
             self._drop(key)
             self.counts.refused += 1
             self.counts.misses += 1
@@ -147,10 +143,10 @@ class ModuleCache:
         return code
 
     def write(self, key: str, code: bytes) -> None:
-        """File `code` under `key`; what does not fit or fails is not kept.
+        """Cache `code` under `key`, unless it is too large or the write fails.
 
-        Blocks for the disk. A crash leaves the old entry, none, or one whose MAC does
-        not hold.
+        Blocks on disk I/O. A crash leaves the old entry, no entry, or one with an
+        invalid MAC.
         """
         size = MAC_BYTES + len(code)
         if size > self._max_bytes:
@@ -159,7 +155,7 @@ class ModuleCache:
             self._replace(key, self._mac(key, code) + code)
         except OSError:
             self.counts.failed_writes += 1
-            _log.warning("module cache: %s is not kept", key, exc_info=True)
+            _log.warning("module cache: cannot write entry %s", key, exc_info=True)
             return
         self._sizes[key] = size
         self._sizes.move_to_end(key)
@@ -177,7 +173,7 @@ class ModuleCache:
             raise
 
     def _mac(self, key: str, code: bytes) -> bytes:
-        # With the key of the entry: a file renamed to another one's place is refused.
+        # The MAC covers the cache key, so a renamed file is rejected.
         mac = hmac.new(self._key, bytes.fromhex(key), "sha256")
         mac.update(code)
         return mac.digest()
@@ -202,18 +198,18 @@ class ModuleCache:
 def _make_private(directory: Path) -> None:
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        found = directory.stat()
+        status = directory.stat()
     except OSError as exc:
         raise ConfigError(f"execution.cache_dir: {directory}: {exc.strerror}") from exc
-    if found.st_uid != os.geteuid() or found.st_mode & _PRIVATE:
+    if status.st_uid != os.geteuid() or status.st_mode & _GROUP_OTHER_BITS:
         raise ConfigError(
-            f"execution.cache_dir: {directory} must belong to this user alone; it holds"
-            " native code (chmod 700, or name another directory)"
+            f"execution.cache_dir: {directory} must be private to this user because it holds"
+            " native code; run chmod 700 or choose another directory"
         )
 
 
-def _found(directory: Path) -> Iterator[tuple[str, int]]:
-    """Yield key and size of each entry, the one used longest ago first."""
+def _scan_entries(directory: Path) -> Iterator[tuple[str, int]]:
+    """Yield the key and size of each entry, least recently used first."""
     entries = []
     for path in directory.glob(f"*{SUFFIX}"):
         with suppress(OSError):
@@ -225,7 +221,7 @@ def _found(directory: Path) -> Iterator[tuple[str, int]]:
 
 @final
 class FailedModules:
-    """Why modules could not be compiled on this node, since it was started."""
+    """In-memory negative cache of compilation failures."""
 
     def __init__(self) -> None:
         self._failures: OrderedDict[str, tuple[ModuleError | DeadlineError, float]] = (
@@ -233,61 +229,57 @@ class FailedModules:
         )
 
     def note(self, key: str, failure: ModuleError | DeadlineError) -> None:
-        """Remember `failure` for the module with the cache key `key`."""
         slow = isinstance(failure, DeadlineError)
-        until = trio.current_time() + SLOW_FOR_S if slow else math.inf
-        self._failures[key] = failure, until
+        expires_at = trio.current_time() + SLOW_FOR_S if slow else math.inf
+        self._failures[key] = failure, expires_at
         self._failures.move_to_end(key)
         if len(self._failures) > MAX_FAILED_MODULES:
             self._failures.popitem(last=False)
 
     def check(self, key: str) -> None:
-        """Raise again what is remembered for `key`, if anything is.
+        """Raise the cached failure for `key`, if there is one.
 
         Raises:
-            ModuleError: It is not a valid module, and never will be.
-            DeadlineError: It took too long a short while ago.
+            ModuleError: The module is invalid.
+            DeadlineError: Compilation timed out recently.
         """
-        failure, until = self._failures.get(key, (None, 0.0))
-        left_s = until - trio.current_time()
-        if failure is None or left_s <= 0:
+        failure, expires_at = self._failures.get(key, (None, 0.0))
+        remaining_s = expires_at - trio.current_time()
+        if failure is None or remaining_s <= 0:
             self._failures.pop(key, None)
             return
-        # A new one: each gets the receipt of its own task.
+        # Raise a new instance, because each task attaches its own receipt.
         if isinstance(failure, ModuleError):
             raise ModuleError(str(failure))
-        raise DeadlineError(f"{failure}; it is tried again in {math.ceil(left_s)} s")
+        raise DeadlineError(
+            f"{failure}; it can be retried in {math.ceil(remaining_s)} s"
+        )
 
 
 @dataclass(frozen=True, slots=True)
 class NativeCode:
-    """A module, compiled."""
+    """A compiled module."""
 
     code: bytes
     was_kept: bool
-    """Whether another task had it compiled meanwhile."""
+    """Whether a concurrent task had already compiled the module."""
 
 
 @dataclass(slots=True)
 class CompileCost:
-    """What a module took to compile, also if that failed; 0 where nothing was."""
+    """The cost of compiling a module, even if that failed; 0 if nothing was compiled."""
 
     cpu_time_ns: int = 0
     busy_ns: int = 0
-    """By the compiling process's own clock."""
+    """Duration measured in the compiler process."""
 
 
 @final
 class ModuleStore:
-    """Compiles modules, one at a time, each once.
+    """Compiles modules one at a time and caches the results.
 
-    The compiling process never runs a module: what a stranger's code could do to the
-    process that it runs in can never reach what is kept.
-
-    Args:
-        config: For the deadline.
-        cache: Where native code is kept.
-        compilers: Lends the process that compiles.
+    The compiler process never runs a module, so untrusted code cannot tamper with the
+    cache.
     """
 
     def __init__(
@@ -297,27 +289,23 @@ class ModuleStore:
         self._cache = cache
         self._compilers = compilers
         self._failed = FailedModules()
-        self._compiling = trio.Lock()
-        self._disk = trio.Lock()
+        self._compile_lock = trio.Lock()
+        self._cache_lock = trio.Lock()
 
     @property
     def counts(self) -> CacheCounts:
-        """What became of what was asked of the cache."""
         return self._cache.counts
 
     def holds(self, key: str) -> bool:
-        """Whether something is kept under `key`; it may still be damaged or gone."""
+        """Return whether `key` is indexed; its file may still be corrupt or missing."""
         return self._cache.holds(key)
 
-    async def kept(self, key: str) -> bytes | None:
-        """Return the native code that is kept under `key`, or None.
-
-        Waits for no compilation.
-        """
-        async with self._disk:
+    async def read_cached(self, key: str) -> bytes | None:
+        """Return the cached native code for `key`, or None, without waiting for compilation."""
+        async with self._cache_lock:
             return await trio.to_thread.run_sync(self._cache.read, key)
 
-    async def compiled(
+    async def compile(
         self,
         key: str,
         module: bytes,
@@ -326,30 +314,29 @@ class ModuleStore:
         traceparent: str,
         cost: CompileCost,
     ) -> NativeCode:
-        """Compile `module`, keep it under its cache key `key`, and add to `cost`.
+        """Compile `module`, cache it under `key` and add the time spent to `cost`.
 
-        Waits its turn behind other modules, each within the deadline. What has failed
-        before does not wait, and is not tried again soon.
-
-        Cancellation: the compiling process is killed and replaced.
+        Requests are serialised, and each has its own timeout. A cached failure is
+        raised immediately. On cancellation, the compiler process is killed and
+        replaced.
 
         Raises:
-            ModuleError: Not a valid module.
-            DeadlineError: It takes too long to compile; the process is replaced.
-            WorkerLostError: The compiling process died, perhaps of the module.
+            ModuleError: The module is invalid.
+            DeadlineError: Compilation timed out; the process is replaced.
+            WorkerLostError: The compiler process died, possibly because of the module.
         """
         self._failed.check(key)
-        async with self._compiling:
-            # Perhaps compiled for another task, while this one waited.
-            if self._cache.holds(key) and (kept := await self.kept(key)):
-                return NativeCode(kept, was_kept=True)
+        async with self._compile_lock:
+            # Another task may have compiled it while this one waited for the lock.
+            if self._cache.holds(key) and (cached := await self.read_cached(key)):
+                return NativeCode(cached, was_kept=True)
             self._failed.check(key)
             try:
                 code = await self._compile(module, stack_bytes, traceparent, cost)
             except (ModuleError, DeadlineError) as exc:
                 self._failed.note(key, exc)
                 raise
-            async with self._disk:
+            async with self._cache_lock:
                 await trio.to_thread.run_sync(self._cache.write, key, code)
         return NativeCode(code, was_kept=False)
 
@@ -371,8 +358,8 @@ class ModuleStore:
             except trio.TooSlowError as exc:
                 await compiler.kill()
                 raise DeadlineError(
-                    f"still compiling after the {timeout_s:g} s that this executor allows"
-                    " (its setting compile_timeout_s)"
+                    f"compilation timed out after {timeout_s:g} s"
+                    " (executor setting compile_timeout_s)"
                 ) from exc
             finally:
                 cost.cpu_time_ns += max(0, compiler.cpu_time_ns - before_ns)

@@ -1,4 +1,4 @@
-"""What a runner is asked for, whether it can do that, and what it returns."""
+"""Task orders, their validation, and execution results."""
 
 import hashlib
 import json
@@ -16,38 +16,37 @@ from zerostate.ids import GuildId, PeerId, TaskId, TraceIdHex
 from zerostate.units import NS_PER_S, Minor
 
 NEAR_RATIO: Final = 0.8
-"""Share of a limit from which on it is worth a word (the guide's 80 %)."""
+"""Fraction of a limit at which a warning event is recorded."""
 
 LimitName = Literal["fuel", "memory", "wall", "output"]
-"""The limits that a task can come near."""
+"""The limits that have warning events."""
 
 NAME: Final = "own"
-"""Name that the manifest has, for people and traces."""
+"""Manifest name of a task that the node submits to itself."""
 
 _FREE_OF_CHARGE: Final = {"base": 0, "per_gigafuel": 0, "max_total": 0}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Usage:
-    """What a task used, as billed and as signed in its receipt."""
+    """A task's resource usage, as billed and signed in its receipt."""
 
     fuel_used: int
-    """The whole budget where the true figure is unknown (a trap, a lost worker)."""
+    """The full budget if the actual usage is unknown (after a trap or a lost worker)."""
 
     memory_peak_bytes: int
-    """Largest linear memory; its limit if the worker was lost."""
+    """Peak size of linear memory; the limit if the worker was lost."""
 
     cpu_time_ns: int
-    """CPU time of the worker process for this task, compiling included."""
+    """Worker CPU time for this task, including compilation."""
 
     wall_time_ns: int
-    """From the start of compiling to the end of running, by the node's clock."""
+    """Time from the start of compilation to the end of the run, measured by the node."""
 
     input_bytes: int = 0
-    """What the module was given."""
 
     output_bytes: int = 0
-    """What it put out, without standard error; its limit if the worker was lost."""
+    """Output size, excluding standard error; the limit if the worker was lost."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,9 +60,9 @@ class NearLimit:
 def near_limits(
     limits: Limits, *, fuel_used: int, memory_bytes: int, output_bytes: int
 ) -> tuple[NearLimit, ...]:
-    """Return the limits that a run came near, or passed.
+    """Return the limits that a run approached or exceeded.
 
-    Not of the wall clock: that is told while the module runs (see `seconds_to_near`).
+    The wall-clock limit is checked separately during the run; see `seconds_to_near`.
     """
     used: tuple[tuple[LimitName, int, int], ...] = (
         ("fuel", fuel_used, limits.fuel),
@@ -78,101 +77,100 @@ def near_limits(
 
 
 def seconds_to_near(limits: Limits, *, wall_ns: int) -> float:
-    """Return after how long a run that took `wall_ns` comes near its wall clock's end.
-
-    0 if it is near already.
-    """
+    """Return the seconds until a run that has used `wall_ns` nears its limit, at least 0."""
     return max(0.0, NEAR_RATIO * limits.wall_s - wall_ns / NS_PER_S)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TaskOrder:
-    """One task, as asked for."""
+    """A request to execute one task."""
 
     task_id: TaskId
     guild_id: GuildId
     requester: PeerId
 
     manifest: bytes
-    """As received: the receipt names the hash of these bytes. An envelope signed by
-    `requester`, or the JSON document itself where the node lets that pass."""
+    """The manifest as received; the receipt records the hash of these bytes.
+
+    An envelope signed by `requester`, or plain JSON if the node allows it.
+    """
 
     module: bytes
-    """The WebAssembly module; never a compiled artefact, which is native code."""
+    """The WebAssembly binary, never precompiled native code."""
 
     input: bytes
-    """What the module reads from standard input, or is called with."""
+    """The module's standard input, or the argument of a byte function."""
 
     trace_id: TraceIdHex
-    """The trace that the receipt will name."""
+    """The trace id to record in the receipt."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TaskExecution:
-    """A task that ended well."""
+    """The result of a successful task."""
 
     output: bytes
     usage: Usage
     receipt: bytes
-    """Sealed; see `zerostate.evidence.receipt`."""
+    """The signed envelope; see `zerostate.evidence.receipt`."""
 
     price: Minor
     stderr: bytes = b""
-    """The end of what the module wrote to standard error."""
+    """The tail of the module's standard error."""
 
 
 def check_order(order: TaskOrder, config: ExecutionConfig) -> Manifest:
-    """Return the order's manifest, after every check of what came with it.
+    """Validate an order and return its manifest.
 
     Raises:
-        ManifestError: Lists every problem of the manifest; if it has none, every way in
-            which manifest, module, input and this node do not fit together.
+        ManifestError: Lists every problem in the manifest or, if it is valid, every
+            mismatch between the manifest, the module, the input and this node.
     """
     if config.requires_signed_manifest or is_sealed(order.manifest):
         manifest = open_manifest(order.manifest, requester=order.requester)
     else:
         manifest = load_manifest(order.manifest)
-    if problems := tuple(_misfits(order, manifest, config)):
+    if problems := tuple(_order_problems(order, manifest, config)):
         raise ManifestError(*problems)
     return manifest
 
 
-def _misfits(
+def _order_problems(
     order: TaskOrder, manifest: Manifest, config: ExecutionConfig
 ) -> Iterator[str]:
-    are_small = True
+    within_limits = True
     for name, data, limit in (
         ("module", order.module, config.max_module_bytes),
         ("input", order.input, config.max_input_bytes),
     ):
         if len(data) > limit:
-            are_small = False
+            within_limits = False
             yield f"{name}: {len(data):,} bytes; this executor's max_{name}_bytes is {limit:,}"
-    if are_small:
-        found = hashlib.sha256(order.module).hexdigest()
-        if found != manifest.module_sha256:
-            yield f"module_sha256: the module that came has {found}"
+    if within_limits:
+        actual_sha256 = hashlib.sha256(order.module).hexdigest()
+        if actual_sha256 != manifest.module_sha256:
+            yield f"module_sha256: the received module has hash {actual_sha256}"
         if manifest.files:
-            yield from _problems_of_bundle(order.input)
+            yield from _bundle_problems(order.input)
     limits = manifest.limits
-    for name, asked, most in (
+    for name, requested, maximum in (
         ("wall_s", limits.wall_s, config.max_task_wall_s),
         ("memory_bytes", limits.memory_bytes, config.max_task_memory_bytes),
     ):
-        if asked > most:
+        if requested > maximum:
             yield (
-                f"limits.{name}: {asked:,}; this executor's max_task_{name} is {most:,}"
+                f"limits.{name}: {requested:,}; this executor's max_task_{name} is {maximum:,}"
             )
-    for wanted in manifest.capabilities:
-        if wanted not in config.capabilities:
-            yield f"capabilities: this executor does not offer {wanted!r}"
+    for capability in manifest.capabilities:
+        if capability not in config.capabilities:
+            yield f"capabilities: this executor does not offer {capability!r}"
 
 
-def _problems_of_bundle(data: bytes) -> Iterator[str]:
+def _bundle_problems(data: bytes) -> Iterator[str]:
     try:
         unpack(data)
     except BundleError as exc:
-        yield f"input: {exc}; a task with files takes a bundle"
+        yield f"input: {exc}; a task with files requires a bundle"
 
 
 def own_order(
@@ -185,9 +183,9 @@ def own_order(
     task_input: bytes,
     trace_id: TraceIdHex,
 ) -> TaskOrder:
-    """Return an order of `identity` to itself, with limits as they are by default.
+    """Build an order from `identity` to itself, with the default limits.
 
-    Nothing is checked here: a wrong `entry_point` is a problem of the manifest.
+    The order is not validated; an invalid `entry_point` fails manifest validation later.
     """
     document = {
         "name": NAME,

@@ -1,4 +1,4 @@
-"""A fixed number of worker processes, replaced when they are lost, and lent to tasks."""
+"""A fixed-size pool of worker processes."""
 
 import logging
 from collections.abc import AsyncIterator
@@ -19,42 +19,44 @@ _log: Final = logging.getLogger(__name__)
 
 @final
 class WorkerPool:
-    """Hands out workers, one to a task. `start` before use, `aclose` after.
+    """Leases workers to tasks and replaces lost ones. Call `start` first and `aclose` last.
 
-    How many tasks wait for one is bounded by whoever lets them in.
+    The pool does not limit the number of waiters; the caller does.
 
     Args:
-        config: For its waits and bounds.
-        nursery: What forks them.
-        role: What they do, ``run`` or ``compile``; see `zerostate.execution.worker`.
-        size: How many there are.
+        role: ``run`` or ``compile``; see `zerostate.execution.worker`.
     """
 
     def __init__(
-        self, config: ExecutionConfig, nursery: WorkerNursery, *, role: str, size: int
+        self,
+        config: ExecutionConfig,
+        fork_server: WorkerNursery,
+        *,
+        role: str,
+        size: int,
     ) -> None:
         self._config = config
-        self._nursery = nursery
+        self._fork_server = fork_server
         self._role = role
         self._size = size
-        self._give_back, self._take = trio.open_memory_channel[WorkerProcess | None](
-            size
-        )
+        self._idle_send, self._idle_receive = trio.open_memory_channel[
+            WorkerProcess | None
+        ](size)
         self._workers: set[WorkerProcess] = set()
         self._is_closed = False
         self.replaced: int = 0
-        """Workers that were lost or killed and replaced, since the start."""
+        """Number of workers replaced after being lost or killed."""
 
     async def start(self) -> None:
-        """Start all workers, without waiting until they can be used; see `wait_ready`."""
+        """Start all workers without waiting for readiness; see `wait_ready`."""
         for _ in range(self._size):
-            self._give_back.send_nowait(await self._start_worker())
+            self._idle_send.send_nowait(await self._start_worker())
 
     async def wait_ready(self) -> None:
-        """Wait until each worker that was started is ready.
+        """Wait until all workers are ready.
 
         Raises:
-            WorkerLostError: One did not start. `aclose` ends the others.
+            WorkerLostError: A worker failed to start. Call `aclose` to stop the others.
         """
         if len(self._workers) < self._size:
             raise WorkerLostError("no worker process could be started")
@@ -63,49 +65,50 @@ class WorkerPool:
 
     @property
     def unfiltered(self) -> str:
-        """Why some worker's system calls are not filtered; empty if all are."""
-        return next((one.unfiltered for one in self._workers if one.unfiltered), "")
+        """Why the seccomp filter is inactive in any worker; empty if it is active in all."""
+        return next(
+            (worker.unfiltered for worker in self._workers if worker.unfiltered), ""
+        )
 
     def may_have(self, key: str) -> bool:
-        """Whether a worker was given the module `key` of late."""
-        return any(one.has_loaded(key) for one in self._workers)
+        """Return whether any worker loaded the module `key` recently."""
+        return any(worker.has_loaded(key) for worker in self._workers)
 
     @asynccontextmanager
     async def worker(self) -> AsyncIterator[WorkerProcess]:
-        """Wait for a worker and lend it.
+        """Wait for a free worker and lease it.
 
-        A worker that does not come back idle is killed, and another one is started.
+        A worker that is not idle when it is released is killed and replaced.
 
         Raises:
             WorkerLostError: No worker could be started, or the pool is closed.
         """
-        lent = await self._take.receive()
+        worker = await self._idle_receive.receive()
         try:
-            lent = await self._usable(lent)
-            yield lent
+            worker = await self._ensure_ready(worker)
+            yield worker
         finally:
-            if lent is None or not lent.is_idle:
-                lent = await self._replace(lent)
-            self._give_back.send_nowait(lent)
+            if worker is None or not worker.is_idle:
+                worker = await self._replace(worker)
+            self._idle_send.send_nowait(worker)
 
     async def aclose(self) -> None:
-        """End every worker process; none is started any more.
+        """Kill all workers and stop replacing them.
 
-        A task under way loses its worker, and whoever waits for one gets none.
-
-        Cancellation: waits to the end all the same, within `REAP_TIMEOUT_S` a worker.
+        Running and waiting tasks fail with `WorkerLostError`. Shielded from
+        cancellation, for at most `REAP_TIMEOUT_S` per worker.
         """
         self._is_closed = True
         while self._workers:
             await self._workers.pop().kill()
 
-    async def _usable(self, worker: WorkerProcess | None) -> WorkerProcess:
-        """Return `worker`, or another one if it died while nobody used it."""
+    async def _ensure_ready(self, worker: WorkerProcess | None) -> WorkerProcess:
+        """Return `worker` once it is ready, or a replacement if it died while idle."""
         if worker is None or not worker.is_running:
             worker = await self._replace(worker)
         if worker is None:
             raise WorkerLostError(
-                "the workers have ended with their runner"
+                "the worker pool is closed"
                 if self._is_closed
                 else "no worker process could be started"
             )
@@ -116,7 +119,7 @@ class WorkerPool:
         if worker is not None:
             await worker.kill()
             self._workers.discard(worker)
-        # Asked after the wait above, in which the pool may have been closed.
+        # The pool may have been closed during the await above.
         if self._is_closed:
             return None
         if worker is not None:
@@ -124,11 +127,11 @@ class WorkerPool:
         return await self._start_worker()
 
     async def _start_worker(self) -> WorkerProcess | None:
-        # Also on cancellation: whoever comes next needs it.
+        # Shielded, because the next task needs this worker.
         with trio.CancelScope(shield=True):
             try:
                 with trio.fail_after(self._config.start_timeout_s):
-                    worker = await WorkerProcess.start(self._nursery, self._role)
+                    worker = await WorkerProcess.start(self._fork_server, self._role)
             except (OSError, trio.TooSlowError):
                 _log.warning("no worker process could be started", exc_info=True)
                 return None
@@ -141,24 +144,20 @@ class WorkerPool:
 
 @final
 class WorkerLoan:
-    """Takes a worker of a pool when it is wanted, and gives it back at the end.
+    """Acquires a worker on demand and releases it on exit.
 
-    What it tells of time covers every worker that it ever had.
-
-    Args:
-        pool: Lends the workers.
-        clock: For the time that is waited.
+    The time counters accumulate over all workers acquired through this object.
     """
 
     def __init__(self, pool: WorkerPool, clock: Clock) -> None:
         self._pool = pool
         self._clock = clock
-        self._lending = AsyncExitStack()
+        self._exit_stack = AsyncExitStack()
         self._worker: WorkerProcess | None = None
         self._cpu_started_ns = 0
         self._cpu_before_ns = 0
         self.waited_ns: int = 0
-        """What the waits for a worker took."""
+        """Total time spent waiting for a worker."""
 
     async def __aenter__(self) -> Self:
         return self
@@ -173,31 +172,31 @@ class WorkerLoan:
 
     @property
     def worker(self) -> WorkerProcess:
-        """The worker that is lent now.
+        """The currently leased worker.
 
         Raises:
-            RuntimeError: There is none.
+            RuntimeError: No worker is leased.
         """
         if self._worker is None:
-            raise RuntimeError("no worker is lent")
+            raise RuntimeError("no worker is leased")
         return self._worker
 
     @property
     def is_lent(self) -> bool:
-        """Whether there is a worker, be it alive or lost."""
+        """Whether a worker is leased, even if it has died."""
         return self._worker is not None
 
     @property
     def cpu_time_ns(self) -> int:
-        """CPU time of the workers while they were lent, up to the last reply."""
+        """CPU time used by the leased workers, up to their last reply."""
         return self._cpu_before_ns + self._cpu_now_ns()
 
     def may_have(self, key: str) -> bool:
-        """Whether the pool has a worker that may hold the module `key`."""
+        """Return whether any worker in the pool may have the module `key` loaded."""
         return self._pool.may_have(key)
 
-    async def take(self) -> None:
-        """Wait for a worker, unless there is one already.
+    async def acquire(self) -> None:
+        """Wait for a worker, unless one is already leased.
 
         Raises:
             WorkerLostError: No worker could be started, or the pool is closed.
@@ -206,19 +205,19 @@ class WorkerLoan:
             return
         started_ns = self._clock.monotonic_ns()
         try:
-            worker = await self._lending.enter_async_context(self._pool.worker())
+            worker = await self._exit_stack.enter_async_context(self._pool.worker())
         finally:
             self.waited_ns += self._clock.monotonic_ns() - started_ns
         self._worker, self._cpu_started_ns = worker, worker.cpu_time_ns
 
     async def give_back(self) -> None:
-        """Give the worker back, if there is one; `take` may get another one.
+        """Release the worker, if any; `acquire` may acquire another.
 
-        Cancellation: one that is not idle is killed and replaced all the same.
+        A worker that is not idle is killed and replaced, even on cancellation.
         """
         self._cpu_before_ns += self._cpu_now_ns()
         self._worker = None
-        await self._lending.aclose()
+        await self._exit_stack.aclose()
 
     def _cpu_now_ns(self) -> int:
         if self._worker is None:

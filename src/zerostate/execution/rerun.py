@@ -1,4 +1,4 @@
-"""Whether a task, run again here, ends as its receipt says."""
+"""Verification of a receipt by re-executing its task."""
 
 import hashlib
 from collections.abc import Iterator
@@ -12,7 +12,7 @@ from zerostate.execution.receipt_check import check_receipt
 from zerostate.execution.runner import TaskRun, TaskRunner
 
 Verdict = Literal["confirmed", "contradicted", "undecided"]
-"""What a second run says: the same, another thing, or nothing for certain."""
+"""Whether the rerun matches the receipt, differs from it, or is inconclusive."""
 
 DETERMINISTIC: Final = frozenset(
     {
@@ -25,24 +25,29 @@ DETERMINISTIC: Final = frozenset(
         "invalid_module",
     }
 )
-"""Outcomes that depend on module, input and limits alone. Not a deadline and not a lost
-worker: those depend on the machine."""
+"""Outcomes that depend only on the module, the input and the limits.
+
+Deadlines and lost workers depend on the host.
+"""
 
 ENGINE_DEPENDENT_TRAPS: Final = frozenset({"stack_overflow"})
-"""Traps that depend on how the engine lays out its stack. An interrupt is none: it is how
-a module over its output limit is stopped, and beyond its deadline is not compared."""
+"""Traps that depend on the engine's stack layout.
+
+Interrupts are not included: they enforce the output limit, which is deterministic, and
+the deadline, which is never compared.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class RerunVerdict:
-    """What came of running a task again."""
+    """The result of re-executing a task."""
 
     verdict: Verdict
     reasons: tuple[str, ...]
-    """Why it is not confirmed, each as ``field: what is wrong``; else empty."""
+    """Why the receipt is not confirmed, each formatted as ``field: problem``."""
 
     run: TaskRun | None
-    """How the task ended here; None if it was not run."""
+    """The local run; None if the task was not run."""
 
 
 async def verify_by_rerun(
@@ -53,17 +58,17 @@ async def verify_by_rerun(
     module: bytes,
     task_input: bytes,
 ) -> RerunVerdict:
-    """Check a receipt as `check_receipt` does, then run its task again and compare.
+    """Check a receipt with `check_receipt`, then rerun its task and compare the results.
 
-    Compared are outcome, exit code, trap and output; with the same engine in the same
-    configuration, also memory and the fuel that is billed. Another engine can confirm,
-    but what it does differently decides nothing. What speaks against the receipt before
-    anything is run contradicts it.
+    The outcome, exit code, trap and output are always compared; peak memory and billed
+    fuel only if the engine and its configuration match. With a different engine, a
+    match confirms the receipt and a mismatch is undecided. A receipt that fails
+    `check_receipt` is contradicted without a run.
 
     Raises:
-        EnvelopeError: `receipt` is not a signed receipt, or its signature is wrong.
-        EvidenceError: It is malformed inside, or not signed by its executor.
-        ExecutorBusyError: Too many tasks wait. Nothing was run.
+        EnvelopeError: `receipt` is not a receipt envelope, or its signature is invalid.
+        EvidenceError: The payload is malformed, or the signer is not its executor.
+        ExecutorBusyError: The task queue is full.
         WorkerLostError: No worker could be started.
     """
     check = check_receipt(
@@ -74,19 +79,19 @@ async def verify_by_rerun(
     if reason := _why_undecidable(check.receipt.outcome, check.receipt.trap):
         return RerunVerdict("undecided", (reason,), None)
     run = await runner.run_again(check.manifest, module, task_input)
-    return _compared(check.receipt, check.manifest, run)
+    return _compare(check.receipt, check.manifest, run)
 
 
-def _compared(receipt: Receipt, manifest: Manifest, run: TaskRun) -> RerunVerdict:
+def _compare(receipt: Receipt, manifest: Manifest, run: TaskRun) -> RerunVerdict:
     if reason := _why_undecidable(run.outcome, run.trap):
-        return RerunVerdict("undecided", (f"here, {reason}",), run)
+        return RerunVerdict("undecided", (f"in the rerun, {reason}",), run)
     is_same_engine = _is_same_engine(receipt, manifest)
     differences = tuple(_differences(receipt, run, is_same_engine=is_same_engine))
     if not differences:
         return RerunVerdict("confirmed", (), run)
     if is_same_engine:
         return RerunVerdict("contradicted", differences, run)
-    engine = f"engine_version: {receipt.engine_version} there, {engine_version()} here"
+    engine = f"engine_version: {receipt.engine_version} in the receipt, {engine_version()} in the rerun"
     return RerunVerdict("undecided", (engine, *differences), run)
 
 
@@ -99,8 +104,8 @@ def _why_undecidable(outcome: str, trap: str) -> str:
 
 
 def _is_same_engine(receipt: Receipt, manifest: Manifest) -> bool:
-    here = (engine_version(), engine_config_sha256(manifest.limits.stack_bytes))
-    return (receipt.engine_version, receipt.engine_config_sha256) == here
+    local = (engine_version(), engine_config_sha256(manifest.limits.stack_bytes))
+    return (receipt.engine_version, receipt.engine_config_sha256) == local
 
 
 def _differences(
@@ -115,11 +120,12 @@ def _differences(
     if is_same_engine:
         memory = run.usage.memory_peak_bytes
         pairs.append(("memory_peak_bytes", receipt.memory_peak_bytes, memory))
-        # Billed alike: where the engine does not know it, both say the whole limit.
+        # Comparable even if usage is unknown, because both runs then bill the full
+        # budget.
         pairs.append(("fuel_used", receipt.fuel_used, run.usage.fuel_used))
-    for name, there, here in pairs:
-        if there != here:
-            yield f"{name}: {there} in the receipt, {here} here"
+    for name, signed, local in pairs:
+        if signed != local:
+            yield f"{name}: {signed} in the receipt, {local} in the rerun"
 
 
 def _sha256(data: bytes) -> str:

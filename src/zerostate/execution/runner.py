@@ -1,4 +1,4 @@
-"""Run a task: validate, compile, instantiate, execute, measure, sign."""
+"""The task pipeline: validate, compile, instantiate, execute, measure and sign."""
 
 import hashlib
 import tempfile
@@ -47,21 +47,21 @@ __all__ = ["TaskExecution", "TaskOrder", "TaskRun", "TaskRunner", "open_runner"]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TaskRun:
-    """How a module ended, well or badly, and what it used."""
+    """The outcome and resource usage of one run, successful or not."""
 
     started_unix_ns: int
     ended_unix_ns: int
     output: bytes
     stdout: bytes = b""
-    """What a module that failed had written to standard output; else empty."""
+    """Standard output of a failed module; otherwise empty."""
     stderr: bytes = b""
-    """The end of what the module wrote to standard error."""
+    """The tail of the module's standard error."""
     exit_code: int
     trap: str
     usage: Usage
     failure: ExecutionError | None
     run_time_ns: int = 0
-    """How long the module ran, as its limit counts: without compiling."""
+    """Run time counted against the wall-clock limit, which excludes compilation."""
 
     @property
     def outcome(self) -> str:
@@ -89,16 +89,16 @@ class TaskRunner:
         self._modules = modules
         self._tracer = tracer
         self._clock = clock
-        self._under_way = 0
+        self._in_flight = 0
 
     @property
     def cache_counts(self) -> CacheCounts:
-        """What became of what was asked of the module cache."""
+        """Counters of the module cache."""
         return self._modules.counts
 
     @property
     def unfiltered(self) -> str:
-        """Why workers' system calls are not filtered here; empty if they are."""
+        """Why the workers' seccomp filter is inactive; empty if it is active."""
         return self._pool.unfiltered
 
     @overload
@@ -126,25 +126,22 @@ class TaskRunner:
         *,
         task_input: bytes = b"",
     ) -> TaskExecution:
-        """Run a task when a worker is free, and sign for what came of it.
+        """Run a task on the next free worker and sign a receipt for the outcome.
 
-        A module that this node has compiled before waits for a worker only. Others are
-        compiled first, one at a time, and take a worker then.
+        A cached module waits only for a worker. Other modules are compiled first, one
+        at a time. The second overload submits a task from this node to itself, with the
+        default limits and a price of zero.
 
-        In the second form this node asks itself: the manifest is its own, with the
-        limits that are the default, and costs nothing.
-
-        Opens ``execution.task`` with the six phases as siblings beneath. Of a module
-        that did not end well too, the use is measured and a receipt is signed, at
-        the price that the terms give for such a failure; the error carries it.
-
-        Cancellation: nothing is signed; the worker is killed and replaced.
+        Opens an ``execution.task`` span with a child for each of the six phases. A
+        failed run is also measured and signed, at the failure price in the terms, and
+        the exception carries the receipt. On cancellation nothing is signed, and the
+        worker is killed and replaced.
 
         Raises:
-            ManifestError: Manifest, module and input do not fit together or this node;
-                lists every problem. Nothing was run, there is no receipt.
-            ExecutorBusyError: Too many tasks wait. Nothing was run.
-            ExecutionError: The subclass says how the task ended.
+            ManifestError: The order is invalid or exceeds this node's limits; lists
+                every problem. Nothing was run and there is no receipt.
+            ExecutorBusyError: The task queue is full. Nothing was run.
+            ExecutionError: The task failed; the subclass identifies the cause.
             ValueError: `guild_id` is missing.
         """
         if isinstance(order, TaskOrder):
@@ -153,7 +150,7 @@ class TaskRunner:
             ) as span:
                 return await self._execute(order, span)
         if guild_id is None:
-            raise ValueError("guild_id: missing")
+            raise ValueError("guild_id is required")
         with self._tracer.trace_task_execution(
             order, guild_id, input_bytes=len(task_input)
         ) as span:
@@ -171,43 +168,43 @@ class TaskRunner:
     async def run_again(
         self, manifest: Manifest, module: bytes, task_input: bytes
     ) -> TaskRun:
-        """Run a module as its manifest says, without a receipt and without a price.
+        """Run a module under its manifest without pricing it or signing a receipt.
 
-        Opens the spans of the phases, in the current one.
+        The phase spans are children of the current span.
 
         Raises:
-            ExecutorBusyError: Too many tasks wait. Nothing was run.
+            ExecutorBusyError: The task queue is full. Nothing was run.
             WorkerLostError: No worker could be started.
         """
         async with self._session(manifest) as session:
             return await self._run(session, manifest, module, task_input)
 
     async def _execute(self, order: TaskOrder, span: ExecutionSpan) -> TaskExecution:
-        manifest = self._validated(order)
+        manifest = self._validate(order)
         async with self._session(manifest) as session:
-            ended = await self._run(session, manifest, order.module, order.input)
-        price = manifest.price.price(ended.usage.fuel_used, ended.outcome)
-        receipt = self._signed(order, manifest, ended, price)
+            run = await self._run(session, manifest, order.module, order.input)
+        price = manifest.price.price(run.usage.fuel_used, run.outcome)
+        receipt = self._sign_receipt(order, manifest, run, price)
         record_outcome(
             span,
-            outcome=ended.outcome,
-            output_sha256=_sha256(ended.output),
-            size=len(ended.output),
+            outcome=run.outcome,
+            output_sha256=_sha256(run.output),
+            size=len(run.output),
         )
-        if ended.failure is not None:
-            ended.failure.receipt = receipt
-            ended.failure.stdout = ended.stdout
-            ended.failure.stderr = ended.stderr
-            raise ended.failure
+        if run.failure is not None:
+            run.failure.receipt = receipt
+            run.failure.stdout = run.stdout
+            run.failure.stderr = run.stderr
+            raise run.failure
         return TaskExecution(
-            output=ended.output,
-            stderr=ended.stderr,
-            usage=ended.usage,
+            output=run.output,
+            stderr=run.stderr,
+            usage=run.usage,
             receipt=receipt,
             price=price,
         )
 
-    def _validated(self, order: TaskOrder) -> Manifest:
+    def _validate(self, order: TaskOrder) -> Manifest:
         sha256 = _sha256(order.manifest)
         with self._tracer.trace_manifest_validation(manifest_sha256=sha256) as span:
             manifest = check_order(order, self._config)
@@ -218,10 +215,10 @@ class TaskRunner:
 
     @asynccontextmanager
     async def _session(self, manifest: Manifest) -> AsyncIterator[TaskSession]:
-        with self._admitted():
-            async with WorkerLoan(self._pool, self._clock) as loan:
+        with self._admit():
+            async with WorkerLoan(self._pool, self._clock) as lease:
                 yield TaskSession(
-                    loan,
+                    lease,
                     manifest,
                     self._modules,
                     config=self._config,
@@ -230,17 +227,17 @@ class TaskRunner:
                 )
 
     @contextmanager
-    def _admitted(self) -> Iterator[None]:
-        if self._under_way >= self._config.workers + self._config.max_waiting:
+    def _admit(self) -> Iterator[None]:
+        if self._in_flight >= self._config.workers + self._config.max_waiting:
             raise ExecutorBusyError(
-                f"{self._under_way} tasks run or wait here already, and no more may (its"
+                f"{self._in_flight} tasks are already running or queued, which is the limit (executor"
                 " settings workers and max_waiting); try again later"
             )
-        self._under_way += 1
+        self._in_flight += 1
         try:
             yield
         finally:
-            self._under_way -= 1
+            self._in_flight -= 1
 
     async def _run(
         self,
@@ -253,7 +250,7 @@ class TaskRunner:
         started_unix_ns = self._clock.wall_ns()
         output = b""
         failure: ExecutionError | None = None
-        # From the hashes, so that whoever runs it again gets the same random bytes.
+        # Derived from the hashes, so that a rerun gets the same random bytes.
         seed = hashlib.sha256(
             bytes.fromhex(manifest.module_sha256 + _sha256(task_input))
         ).digest()
@@ -279,10 +276,10 @@ class TaskRunner:
             run_time_ns=session.run_time_ns,
         )
 
-    def _signed(
-        self, order: TaskOrder, manifest: Manifest, ended: TaskRun, price: Minor
+    def _sign_receipt(
+        self, order: TaskOrder, manifest: Manifest, run: TaskRun, price: Minor
     ) -> bytes:
-        with self._tracer.trace_receipt_generation(outcome=ended.outcome) as span:
+        with self._tracer.trace_receipt_generation(outcome=run.outcome) as span:
             receipt = Receipt(
                 task_id=order.task_id,
                 trace_id=order.trace_id,
@@ -292,21 +289,21 @@ class TaskRunner:
                 manifest_sha256=_sha256(order.manifest),
                 module_sha256=manifest.module_sha256,
                 input_sha256=_sha256(order.input),
-                output_sha256=_sha256(ended.output),
-                outcome=ended.outcome,
-                exit_code=ended.exit_code,
-                fuel_used=ended.usage.fuel_used,
-                memory_peak_bytes=ended.usage.memory_peak_bytes,
-                cpu_time_ns=ended.usage.cpu_time_ns,
-                wall_time_ns=ended.usage.wall_time_ns,
-                started_unix_ns=ended.started_unix_ns,
-                ended_unix_ns=ended.ended_unix_ns,
+                output_sha256=_sha256(run.output),
+                outcome=run.outcome,
+                exit_code=run.exit_code,
+                fuel_used=run.usage.fuel_used,
+                memory_peak_bytes=run.usage.memory_peak_bytes,
+                cpu_time_ns=run.usage.cpu_time_ns,
+                wall_time_ns=run.usage.wall_time_ns,
+                started_unix_ns=run.started_unix_ns,
+                ended_unix_ns=run.ended_unix_ns,
                 engine_version=engine_version(),
                 engine_config_sha256=engine_config_sha256(manifest.limits.stack_bytes),
                 price=price,
-                trap=ended.trap,
+                trap=run.trap,
                 input_bytes=len(order.input),
-                output_bytes=len(ended.output),
+                output_bytes=len(run.output),
             )
             sealed = seal_receipt(self._identity, receipt)
             record_receipt(span, envelope=sealed, sha256=receipt_sha256(sealed))
@@ -321,25 +318,23 @@ async def open_runner(
     tracer: ExecutionTracer,
     clock: Clock,
 ) -> AsyncIterator[TaskRunner]:
-    """Start the workers and give a runner; end them all when the block is left.
+    """Start the workers and yield a runner; all processes are stopped on exit.
 
-    There are two processes more than workers: the one that compiles, and the one that
-    forks them all.
-
-    Use it in the thread that runs trio for as long as the runner lives: the kernel
-    ends the workers with the thread that started them.
+    Besides the workers, this starts a compiler process and a fork server. Call it from
+    a trio thread that outlives the runner, because the kernel kills the workers when
+    the thread that started them exits.
 
     Raises:
-        ConfigError: The cache's directory cannot be used.
-        WorkerLostError: A worker did not start.
+        ConfigError: The cache directory cannot be created or is not private.
+        WorkerLostError: A worker failed to start.
     """
-    with _open_cache(config, identity) as cache, worker_nursery() as nursery:
-        pool = WorkerPool(config, nursery, role="run", size=config.workers)
-        compilers = WorkerPool(config, nursery, role="compile", size=1)
+    with _open_cache(config, identity) as cache, worker_nursery() as fork_server:
+        pool = WorkerPool(config, fork_server, role="run", size=config.workers)
+        compilers = WorkerPool(config, fork_server, role="compile", size=1)
         try:
             await pool.start()
             await compilers.start()
-            # The compiler gets ready meanwhile; the first module waits for it.
+            # The compiler starts in the background; the first compilation waits for it.
             await pool.wait_ready()
             modules = ModuleStore(config, cache, compilers)
             yield TaskRunner(

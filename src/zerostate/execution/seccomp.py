@@ -1,8 +1,8 @@
-"""The system calls of a worker, cut down to what running a module takes.
+"""The seccomp allow list for worker processes (x86-64 only).
 
-An allow list, as a classic BPF program that the kernel runs at each system call
-(seccomp(2)). What is not on it fails with EPERM, as if forbidden: no file is opened, no
-socket made, no program run, no process started or looked into. x86-64 only.
+The filter is a classic BPF program; see seccomp(2). Other system calls fail with EPERM,
+so a worker cannot open files, create sockets, execute programs, or start or inspect
+processes.
 """
 
 import ctypes
@@ -14,7 +14,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 ARCHITECTURE: Final = "x86_64"
-"""Machine whose system calls are known here."""
+"""The only architecture for which system call numbers are defined here."""
 
 ALLOWED: Final = {
     "read": 0,
@@ -58,8 +58,9 @@ ALLOWED: Final = {
     "membarrier": 324,
     "rseq": 334,
 }
-"""System calls that may be made with any arguments, by their number on x86-64 (the
-kernel's arch/x86/entry/syscalls/syscall_64.tbl)."""
+"""System calls allowed with any arguments, with their x86-64 numbers (from the kernel's
+arch/x86/entry/syscalls/syscall_64.tbl).
+"""
 
 _CLONE: Final = 56
 _TGKILL: Final = 234
@@ -76,9 +77,9 @@ _JUMP_EQUAL: Final = 0x15  # BPF_JMP | BPF_JEQ | BPF_K
 _JUMP_AT_LEAST: Final = 0x35  # BPF_JMP | BPF_JGE | BPF_K
 _JUMP_SET: Final = 0x45  # BPF_JMP | BPF_JSET | BPF_K
 _RETURN: Final = 0x06  # BPF_RET | BPF_K
-_NUMBER_AT: Final = 0
-_ARCH_AT: Final = 4
-_FIRST_ARGUMENT_AT: Final = 16
+_NUMBER_OFFSET: Final = 0
+_ARCH_OFFSET: Final = 4
+_FIRST_ARGUMENT_OFFSET: Final = 16
 _ALLOW: Final = 0x7FFF_0000
 _KILL_PROCESS: Final = 0x8000_0000
 _ERRNO: Final = 0x0005_0000
@@ -89,45 +90,45 @@ _Instruction = tuple[int, int, int, int]
 
 
 def install() -> str:
-    """Give up every system call that is not needed, for all threads and for good.
-
-    ``no_new_privs`` must be set.
+    """Irreversibly install the filter for all threads. Requires ``no_new_privs``.
 
     Returns:
-        Empty when the filter is in force; else why it is not, for people.
+        An empty string on success, or else a human-readable reason.
     """
     machine = platform.machine()
     if machine != ARCHITECTURE:
         return f"no filter for {machine}, only for {ARCHITECTURE}"
-    program = b"".join(struct.pack("=HBBI", *one) for one in _program(os.getpid()))
+    program = b"".join(
+        struct.pack("=HBBI", *instruction) for instruction in _program(os.getpid())
+    )
     code = ctypes.create_string_buffer(program, len(program))
     # struct sock_fprog: the count, then a pointer, aligned.
-    described = struct.pack(
+    fprog = struct.pack(
         "=HxxxxxxQ", len(program) // struct.calcsize("=HBBI"), ctypes.addressof(code)
     )
     libc = ctypes.CDLL(None, use_errno=True)
-    result = libc.syscall(_SECCOMP, _SET_MODE_FILTER, _FLAG_TSYNC, described)
+    result = libc.syscall(_SECCOMP, _SET_MODE_FILTER, _FLAG_TSYNC, fprog)
     if result == 0:
         return ""
     reason = os.strerror(ctypes.get_errno()) if result < 0 else f"thread {result}"
-    return f"the kernel refuses the filter: {reason}"
+    return f"the kernel rejected the filter: {reason}"
 
 
 def _program(pid: int) -> list[_Instruction]:
-    """Return the filter: each test falls through to the next one, the last refuses."""
+    """Build the filter: each test falls through to the next, and the default is to deny."""
     return [
-        _load(_ARCH_AT),
+        _load(_ARCH_OFFSET),
         *_if(_JUMP_EQUAL, _AUDIT_ARCH_X86_64, [], otherwise=_KILL_PROCESS),
-        _load(_NUMBER_AT),
+        _load(_NUMBER_OFFSET),
         *_if(_JUMP_AT_LEAST, _FIRST_X32, [_return(_KILL_PROCESS)]),
         *_allowed(ALLOWED.values()),
-        # Threads, never processes. What clone3 asks for stands in memory, which a
-        # filter cannot see; told that it does not exist, the C library takes clone.
+        # Allow threads but not processes. The flags of clone3 are behind a pointer,
+        # which a filter cannot read; ENOSYS makes libc fall back to clone.
         *_if(_JUMP_EQUAL, _CLONE3, [_return(_ERRNO | errno.ENOSYS)]),
-        *_if(_JUMP_EQUAL, _CLONE, _where(_JUMP_SET, _CLONE_THREAD)),
-        # Limits and signals of this process alone.
-        *_if(_JUMP_EQUAL, _PRLIMIT64, _where(_JUMP_EQUAL, 0)),
-        *_if(_JUMP_EQUAL, _TGKILL, _where(_JUMP_EQUAL, pid)),
+        *_if(_JUMP_EQUAL, _CLONE, _allow_if_argument(_JUMP_SET, _CLONE_THREAD)),
+        # Allow resource limits and signals only for this process.
+        *_if(_JUMP_EQUAL, _PRLIMIT64, _allow_if_argument(_JUMP_EQUAL, 0)),
+        *_if(_JUMP_EQUAL, _TGKILL, _allow_if_argument(_JUMP_EQUAL, pid)),
         _return(_ERRNO | errno.EPERM),
     ]
 
@@ -147,16 +148,16 @@ def _if(
     *,
     otherwise: int | None = None,
 ) -> list[_Instruction]:
-    """Return the instructions for `then` behind a test, or for an end where it fails."""
+    """Return instructions that run `then` if the test passes, or else return `otherwise`."""
     if otherwise is not None:
         return [(test, 1, 0, value), _return(otherwise), *then]
     return [(test, 0, len(then), value), *then]
 
 
-def _where(test: int, value: int) -> list[_Instruction]:
-    """Return what ends the program by a test of the call's first argument."""
+def _allow_if_argument(test: int, value: int) -> list[_Instruction]:
+    """Return instructions that allow the call only if its first argument passes the test."""
     return [
-        _load(_FIRST_ARGUMENT_AT),
+        _load(_FIRST_ARGUMENT_OFFSET),
         (test, 0, 1, value),
         _return(_ALLOW),
         _return(_ERRNO | errno.EPERM),

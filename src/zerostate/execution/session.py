@@ -30,23 +30,23 @@ from zerostate.execution.worker_process import Reply, failure_of
 from zerostate.units import NS_PER_S
 
 MEASURE_TIMEOUT_S: Final = 5.0
-"""Longest wait for a worker to say what was used: it has at most 1 GiB to free."""
+"""Timeout for the ``measure`` command, which frees up to 1 GiB."""
 
 LOAD_TIMEOUT_S: Final = 10.0
-"""Longest wait for a worker to take native code: at most 64 MiB, about 0.2 s."""
+"""Timeout for the ``load`` command; 64 MiB of native code takes about 0.2 s."""
 
 
 @final
 class TaskSession:
-    """One task on one worker: `prepare`, `run`, then `measure`, once each.
+    """One task on one worker. Call `prepare`, `run` and `measure` once each, in order.
 
-    A module that has to be compiled is so before there is a worker: meanwhile the worker
-    serves others.
+    An uncached module is compiled before a worker is acquired, so workers stay
+    available to other tasks.
     """
 
     def __init__(
         self,
-        loan: WorkerLoan,
+        lease: WorkerLoan,
         manifest: Manifest,
         modules: ModuleStore,
         *,
@@ -54,7 +54,7 @@ class TaskSession:
         tracer: ExecutionTracer,
         clock: Clock,
     ) -> None:
-        self._loan = loan
+        self._lease = lease
         self._manifest = manifest
         self._modules = modules
         self._config = config
@@ -66,62 +66,62 @@ class TaskSession:
         self._input_bytes = 0
         self._has_run = False
         self.exit_code = 0
-        """The module's exit code; 0 where it did not end by itself."""
+        """The module's exit code; 0 if it did not exit by itself."""
 
         self.trap = ""
-        """Why the module trapped; empty where it did not, or nobody knows."""
+        """The trap kind; empty if there was no trap or it is unknown."""
 
         self.stdout = b""
-        """What a module that failed had written to standard output."""
+        """Standard output of a failed module."""
 
         self.stderr = b""
-        """The end of what the module wrote to standard error."""
+        """The tail of the module's standard error."""
 
         self.run_time_ns = 0
-        """How long the module ran, and was made ready to, by the node's clock."""
+        """Duration of instantiation and execution, measured by the node."""
 
     async def prepare(self) -> None:
-        """Wait for a worker, if the module needs no compiling as far as is known.
+        """Acquire a worker early if the module appears to be compiled already.
 
         Raises:
             WorkerLostError: No worker could be started.
         """
-        if self._modules.holds(self._key) or self._loan.may_have(self._key):
-            await self._loan.take()
+        if self._modules.holds(self._key) or self._lease.may_have(self._key):
+            await self._lease.acquire()
 
     async def run(self, module: bytes, stdin: bytes, seed: bytes) -> bytes:
-        """Compile, instantiate and execute; return the output.
+        """Compile, instantiate and execute the module, and return its output.
 
-        Cancellation: the worker is left in the middle of its work; the pool kills it.
+        On cancellation the worker is left busy, and the pool kills it.
 
         Raises:
-            ExecutionError: The subclass says how the task ended; the span of the phase
-                in which it did so has ended with it.
+            ExecutionError: The task failed. The span of the failing phase records the
+                error.
         """
         self._input_bytes = len(stdin)
-        started_ns, waited_ns = self._clock.monotonic_ns(), self._loan.waited_ns
+        started_ns, waited_ns = self._clock.monotonic_ns(), self._lease.waited_ns
         try:
             await self._compile(module)
             await self._instantiate(stdin, seed)
             return await self._execute()
         finally:
             ended_ns = self._clock.monotonic_ns()
-            waited_ns = self._loan.waited_ns - waited_ns
+            waited_ns = self._lease.waited_ns - waited_ns
             self._wall_time_ns = ended_ns - started_ns - waited_ns
             if self._has_run:
                 self.run_time_ns = ended_ns - self._run_started_ns
 
     async def measure(self) -> Usage:
-        """Return what was used; upper bounds, if the worker is gone.
+        """Return the resource usage, or upper bounds if the worker is already lost.
 
         Raises:
-            WorkerLostError: It was there until now; `upper_bound` still tells.
+            WorkerLostError: The worker died during measurement; use `upper_bound`.
         """
         with self._tracer.trace_resource_measurement() as span:
-            if not (self._loan.is_lent and self._loan.worker.is_idle):
+            if not (self._lease.is_lent and self._lease.worker.is_idle):
                 usage = self.upper_bound()
             else:
-                reply = await self._ask_ours("measure", timeout_s=MEASURE_TIMEOUT_S)
+                reply = await self._request_host("measure", timeout_s=MEASURE_TIMEOUT_S)
                 usage = self._usage(
                     fuel_used=reply.fuel_used,
                     memory_peak_bytes=reply.memory_peak_bytes,
@@ -131,7 +131,7 @@ class TaskSession:
             return usage
 
     def upper_bound(self) -> Usage:
-        """Return the most that may have been used."""
+        """Return the maximum possible usage."""
         limits = self._manifest.limits
         return self._usage(
             fuel_used=limits.fuel if self._has_run else 0,
@@ -145,7 +145,7 @@ class TaskSession:
         return Usage(
             fuel_used=fuel_used,
             memory_peak_bytes=memory_peak_bytes,
-            cpu_time_ns=self._loan.cpu_time_ns + self._compile_cost.cpu_time_ns,
+            cpu_time_ns=self._lease.cpu_time_ns + self._compile_cost.cpu_time_ns,
             wall_time_ns=self._wall_time_ns,
             input_bytes=self._input_bytes,
             output_bytes=output_bytes,
@@ -158,20 +158,20 @@ class TaskSession:
             engine_version=engine_version(),
         ) as span:
             origin: CodeOrigin = "held"
-            reply = await self._load(b"") if self._loan.is_lent else None
+            reply = await self._load(b"") if self._lease.is_lent else None
             if reply is None or not reply.is_loaded:
                 origin, code = await self._native_code(module)
-                await self._loan.take()
+                await self._lease.acquire()
                 reply = await self._load(code)
             record_code(span, origin)
             record_busy(span, self._compile_cost.busy_ns + reply.busy_ns)
 
     async def _native_code(self, module: bytes) -> tuple[CodeOrigin, bytes]:
-        if kept := await self._modules.kept(self._key):
-            return "kept", kept
-        # Nobody is to wait for a worker that waits for its module.
-        await self._loan.give_back()
-        native = await self._modules.compiled(
+        if cached := await self._modules.read_cached(self._key):
+            return "kept", cached
+        # Do not hold a worker during compilation.
+        await self._lease.give_back()
+        native = await self._modules.compile(
             self._key,
             module,
             stack_bytes=self._manifest.limits.stack_bytes,
@@ -191,10 +191,10 @@ class TaskSession:
             "stack_bytes": self._manifest.limits.stack_bytes,
             "cpu_s": LOAD_TIMEOUT_S + self._run_timeout_s,
         }
-        reply = await self._ask_ours("load", fields, code, timeout_s=LOAD_TIMEOUT_S)
-        _check(reply)
+        reply = await self._request_host("load", fields, code, timeout_s=LOAD_TIMEOUT_S)
+        _raise_on_failure(reply)
         if reply.is_loaded:
-            self._loan.worker.note_loaded(self._key)
+            self._lease.worker.note_loaded(self._key)
         return reply
 
     async def _instantiate(self, stdin: bytes, seed: bytes) -> None:
@@ -204,7 +204,7 @@ class TaskSession:
         ) as span:
             self._has_run = True
             self._run_started_ns = self._clock.monotonic_ns()
-            reply = await self._ask_module(
+            reply = await self._request_guest(
                 "instantiate",
                 {
                     "limits": manifest.limits.model_dump(exclude={"stack_bytes"}),
@@ -218,17 +218,17 @@ class TaskSession:
             )
             record_busy(span, reply.busy_ns)
             if reply.outcome != OUTCOME_OK:
-                self._ended_as(reply, span)
-            _check(reply)
+                self._record_result(reply, span)
+            _raise_on_failure(reply)
 
     async def _execute(self) -> bytes:
         limits = self._manifest.limits
         with self._tracer.trace_wasm_execute(
             entry_point=self._manifest.entry_point, fuel_limit=limits.fuel
         ) as span:
-            reply = await self._run_watched(span)
+            reply = await self._execute_with_warning(span)
             record_busy(span, reply.busy_ns)
-            self._ended_as(reply, span)
+            self._record_result(reply, span)
             record_ending(
                 span,
                 exit_code=None if reply.trap else reply.exit_code,
@@ -236,24 +236,24 @@ class TaskSession:
             )
             for near in near_limits(
                 limits,
-                # After a trap the budget is billed, but was hardly used.
+                # After a trap, fuel_used is the billed budget, not the actual usage.
                 fuel_used=reply.fuel_used if reply.fuel_is_exact else 0,
                 memory_bytes=reply.memory_peak_bytes,
                 output_bytes=reply.output_bytes,
             ):
                 record_near(span, near)
-            _check(reply)
+            _raise_on_failure(reply)
             return reply.body
 
-    async def _run_watched(self, span: ExecutionSpan) -> Reply:
-        """Return the reply to ``execute``; say on the way that time runs short."""
+    async def _execute_with_warning(self, span: ExecutionSpan) -> Reply:
+        """Send ``execute``, and record an event if the run nears its deadline."""
         reply: Reply | None = None
         failure: errors.ExecutionError | None = None
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._tell_of_time, span)
-            # Kept out of the nursery, which would put it into a group.
+            nursery.start_soon(self._warn_near_deadline, span)
+            # Catch it here so that the nursery does not wrap it in an ExceptionGroup.
             try:
-                reply = await self._ask_module("execute")
+                reply = await self._request_guest("execute")
             except errors.ExecutionError as exc:
                 failure = exc
             nursery.cancel_scope.cancel()
@@ -261,7 +261,7 @@ class TaskSession:
             raise failure or errors.WorkerLostError("execute: no reply")
         return reply
 
-    async def _tell_of_time(self, span: ExecutionSpan) -> None:
+    async def _warn_near_deadline(self, span: ExecutionSpan) -> None:
         limits = self._manifest.limits
         used_ns = self._clock.monotonic_ns() - self._run_started_ns
         await trio.sleep(seconds_to_near(limits, wall_ns=used_ns))
@@ -272,23 +272,26 @@ class TaskSession:
     def _run_timeout_s(self) -> float:
         return self._manifest.limits.wall_s + self._config.kill_grace_s
 
-    async def _ask_module(
+    async def _request_guest(
         self, command: str, fields: dict[str, Any] | None = None, body: bytes = b""
     ) -> Reply:
-        """Ask what runs the module's code.
+        """Send a command that runs module code.
 
-        When its time is up, the worker ends the module, but may be lost by that.
+        A worker lost after the deadline is reported as a `DeadlineError`, because
+        stopping a module can kill its worker.
         """
         limits = self._manifest.limits
         try:
-            return await self._ask(command, fields, body, timeout_s=self._run_timeout_s)
+            return await self._request(
+                command, fields, body, timeout_s=self._run_timeout_s
+            )
         except (errors.DeadlineError, errors.WorkerLostError) as exc:
             ran_ns = self._clock.monotonic_ns() - self._run_started_ns
             if ran_ns < limits.wall_s * NS_PER_S:
                 raise
             raise errors.DeadlineError(overdue(limits.wall_s)) from exc
 
-    async def _ask_ours(
+    async def _request_host(
         self,
         command: str,
         fields: dict[str, Any] | None = None,
@@ -296,13 +299,13 @@ class TaskSession:
         *,
         timeout_s: float,
     ) -> Reply:
-        """Ask what takes no module's code, so that being late is the worker's fault."""
+        """Send a command that runs no module code, so that a timeout is a worker fault."""
         try:
-            return await self._ask(command, fields, body, timeout_s=timeout_s)
+            return await self._request(command, fields, body, timeout_s=timeout_s)
         except errors.DeadlineError as exc:
             raise errors.WorkerLostError(str(exc)) from exc
 
-    async def _ask(
+    async def _request(
         self,
         command: str,
         fields: dict[str, Any] | None = None,
@@ -317,14 +320,14 @@ class TaskSession:
         }
         try:
             with trio.fail_after(timeout_s):
-                return await self._loan.worker.ask(header, body)
+                return await self._lease.worker.ask(header, body)
         except trio.TooSlowError as exc:
-            await self._loan.worker.kill()
+            await self._lease.worker.kill()
             raise errors.DeadlineError(
-                f"{command}: not done after {timeout_s:g} s; the worker process was killed"
+                f"{command}: timed out after {timeout_s:g} s; the worker process was killed"
             ) from exc
 
-    def _ended_as(self, reply: Reply, span: ExecutionSpan) -> None:
+    def _record_result(self, reply: Reply, span: ExecutionSpan) -> None:
         self.exit_code = reply.exit_code
         self.trap = reply.trap
         self.stdout = b"" if reply.outcome == OUTCOME_OK else reply.body
@@ -332,6 +335,6 @@ class TaskSession:
         record_stderr(span, reply.stderr)
 
 
-def _check(reply: Reply) -> None:
+def _raise_on_failure(reply: Reply) -> None:
     if failure := failure_of(reply):
         raise failure

@@ -1,7 +1,6 @@
-"""Manifests as they travel: in an envelope that the requester signed.
+"""Manifests in envelopes signed by the requester.
 
-As everywhere in evidence, the signature is checked and the hash is taken on the bytes
-as received.
+As with all evidence, signatures and hashes cover the bytes as received.
 """
 
 import hashlib
@@ -20,17 +19,16 @@ PAYLOAD_TYPE: Final = b"/zerostate/manifest/1"
 """Payload type of a manifest's envelope; the digit is the version."""
 
 MAX_SEALED_BYTES: Final = MAX_MANIFEST_BYTES + 256
-"""Largest sealed manifest: key, payload type, signature and lengths take 137 bytes."""
+"""Maximum size of a sealed manifest; the envelope adds 137 bytes."""
 
 
 def seal_manifest(identity: Identity, manifest: Manifest) -> bytes:
     """Return `manifest` in an envelope signed by `identity`, its requester.
 
-    Deterministic: the same manifest gives the same bytes, and so the same hash in a
-    receipt.
+    The result is deterministic, so equal manifests have equal hashes in receipts.
 
     Raises:
-        ManifestError: It is larger than any executor would take.
+        ManifestError: The manifest exceeds `MAX_MANIFEST_BYTES`.
     """
     payload = manifest.canonical_bytes()
     if len(payload) > MAX_MANIFEST_BYTES:
@@ -41,10 +39,7 @@ def seal_manifest(identity: Identity, manifest: Manifest) -> bytes:
 
 
 def seal_document(identity: Identity, document: bytes) -> bytes:
-    """Return a manifest's JSON `document` in an envelope, whatever is in it.
-
-    For those who write manifests by hand; who opens it checks it.
-    """
+    """Seal a raw JSON manifest without validating it; `open_manifest` validates it."""
     return seal(identity, domain=DOMAIN, payload_type=PAYLOAD_TYPE, payload=document)
 
 
@@ -52,12 +47,12 @@ def open_manifest(data: bytes, *, requester: PeerId) -> Manifest:
     """Return the manifest in the envelope `data`, signed by `requester`.
 
     Raises:
-        ManifestError: Lists every problem: too large, no envelope of a manifest, a
-            wrong signature, another signer, and all that is wrong inside.
+        ManifestError: Lists every problem: the size, a malformed envelope, an invalid
+            signature, a wrong signer, or invalid fields.
     """
     if len(data) > MAX_SEALED_BYTES:
         raise ManifestError(
-            f"manifest: {len(data)} bytes sealed; the limit is {MAX_SEALED_BYTES}"
+            f"manifest: the envelope has {len(data)} bytes; the limit is {MAX_SEALED_BYTES}"
         )
     try:
         envelope = unseal(data, domain=DOMAIN, payload_type=PAYLOAD_TYPE)
@@ -74,19 +69,20 @@ def open_manifest(data: bytes, *, requester: PeerId) -> Manifest:
 
 
 def is_sealed(data: bytes) -> bool:
-    """Whether `data` claims to be an envelope, and not the JSON document itself.
+    """Return whether `data` looks like an envelope rather than plain JSON.
 
-    An envelope's second byte is never JSON: it starts with field 1 and its length, 36.
+    An envelope starts with the tag of field 1 and its length, 36, which is never valid
+    JSON.
     """
     return not data.lstrip(b" \t\r\n").startswith((b"{", b"["))
 
 
 def manifest_sha256(data: bytes) -> str:
-    """Return the hash that a receipt names: of the bytes as received, in hex."""
+    """Return the hex SHA-256 of the manifest as received, which the receipt records."""
     return hashlib.sha256(data).hexdigest()
 
 
 def _signer_problems(envelope: SignedEnvelope, requester: PeerId) -> list[str]:
     if envelope.author == requester:
         return []
-    return [f"signature: {envelope.author} signed, but {requester} asks for the task"]
+    return [f"signature: signed by {envelope.author}, but the requester is {requester}"]

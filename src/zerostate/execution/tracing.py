@@ -1,4 +1,4 @@
-"""The words of the execution layer: one method for each ``execution.*`` span."""
+"""Instrumentation of the execution layer, with one method per ``execution.*`` span."""
 
 from contextlib import AbstractContextManager
 from typing import Final, Literal, final
@@ -13,11 +13,12 @@ from zerostate.telemetry.propagation import TraceCarrier
 from zerostate.telemetry.spans import LayerTracer
 
 ExecutionSpan = Span
-"""A span of OpenTelemetry, for those who only hand it on."""
+"""Alias of the OpenTelemetry span type, for modules that only pass spans through."""
 
 CodeOrigin = Literal["compiled", "kept", "held"]
-"""Where a module's native code came from: compiled now, kept in the node's cache, or
-held by the worker since an earlier task."""
+"""Source of a module's native code: just compiled, read from the node's cache
+(``kept``), or still loaded in the worker (``held``).
+"""
 
 _NEAR_EVENTS: Final[dict[LimitName, str]] = {
     "memory": attr.EVENT_HIGH_MEMORY_USAGE,
@@ -32,7 +33,7 @@ class ExecutionTracer(LayerTracer):
     """Opens the ``execution.*`` spans.
 
     Args:
-        provider: Where spans go; None: the process's provider.
+        provider: The tracer provider; by default, the global one.
     """
 
     def __init__(self, provider: TracerProvider | None = None) -> None:
@@ -41,10 +42,11 @@ class ExecutionTracer(LayerTracer):
     def trace_task_execution(
         self, task_id: str, guild_id: str, *, input_bytes: int | None = None
     ) -> AbstractContextManager[Span]:
-        """Cover one task, from the wait for a worker to the signed receipt.
+        """Trace one task, from waiting for a worker to signing the receipt.
 
-        Opened by hand around `zerostate.execution.runner.TaskRunner.execute`, it is
-        the one span of that call.
+        If this span is opened manually around
+        `zerostate.execution.runner.TaskRunner.execute`, that call reuses it instead of
+        opening another.
         """
         attributes: dict[str, str | int] = {
             attr.TASK_ID: task_id,
@@ -57,7 +59,7 @@ class ExecutionTracer(LayerTracer):
     def trace_manifest_validation(
         self, *, manifest_sha256: str
     ) -> AbstractContextManager[Span]:
-        """Cover the checks of the manifest and of the module and input it comes with."""
+        """Trace the validation of the manifest, the module and the input."""
         return self.span(
             spans.EXECUTION_MANIFEST_VALIDATE, {attr.MANIFEST_SHA256: manifest_sha256}
         )
@@ -65,9 +67,9 @@ class ExecutionTracer(LayerTracer):
     def trace_wasm_compile(
         self, *, module_sha256: str, size_bytes: int, engine_version: str
     ) -> AbstractContextManager[Span]:
-        """Cover getting native code into the worker: compiled now, or from a cache.
+        """Trace compiling or fetching native code and loading it into the worker.
 
-        What is compiled now has no worker yet: the wait for one is within.
+        For an uncached module, the span includes the wait for a worker.
         """
         return self.span(
             spans.EXECUTION_COMPILE,
@@ -81,7 +83,7 @@ class ExecutionTracer(LayerTracer):
     def trace_wasm_instantiate(
         self, *, memory_limit_bytes: int
     ) -> AbstractContextManager[Span]:
-        """Cover linking, and sending the input to where the module will read it."""
+        """Trace linking the module and transferring its input."""
         return self.span(
             spans.EXECUTION_INSTANTIATE, {attr.MEMORY_LIMIT: memory_limit_bytes}
         )
@@ -89,38 +91,35 @@ class ExecutionTracer(LayerTracer):
     def trace_wasm_execute(
         self, *, entry_point: str, fuel_limit: int
     ) -> AbstractContextManager[Span]:
-        """Cover the call of the entry point, until the output is here."""
+        """Trace the call of the entry point, including the transfer of the output."""
         return self.span(
             spans.EXECUTION_EXECUTE,
             {attr.ENTRY_POINT: entry_point, attr.FUEL_LIMIT: fuel_limit},
         )
 
     def trace_resource_measurement(self) -> AbstractContextManager[Span]:
-        """Cover reading what the task used, and freeing it."""
+        """Trace measuring the task's resource usage and freeing its memory."""
         return self.span(spans.EXECUTION_MEASURE, {})
 
     def trace_receipt_generation(self, *, outcome: str) -> AbstractContextManager[Span]:
-        """Cover writing and signing the receipt."""
+        """Trace building and signing the receipt."""
         return self.span(spans.EXECUTION_RECEIPT, {attr.OUTCOME: outcome})
 
 
 def record_manifest(span: Span, *, name: str, module_sha256: str) -> None:
-    """Say which manifest was found valid."""
     span.set_attributes({attr.MANIFEST_NAME: name, attr.MODULE_SHA256: module_sha256})
 
 
 def record_code(span: Span, origin: CodeOrigin) -> None:
-    """Say where the module's native code came from."""
     span.set_attribute(attr.CODE_ORIGIN, origin)
 
 
 def record_busy(span: Span, busy_ns: int) -> None:
-    """Say what the phase took inside worker processes; the rest is waiting and the way."""
+    """Record the time spent inside worker processes; the rest is queueing and IPC."""
     span.set_attribute(attr.WORKER_BUSY_NS, busy_ns)
 
 
 def record_ending(span: Span, *, exit_code: int | None, trap: str) -> None:
-    """Say how the module ended."""
     if exit_code is not None:
         span.set_attribute(attr.EXIT_CODE, exit_code)
     if trap:
@@ -128,28 +127,25 @@ def record_ending(span: Span, *, exit_code: int | None, trap: str) -> None:
 
 
 def record_near(span: Span, near: NearLimit) -> None:
-    """Say that the module came near one of its limits."""
     span.add_event(_NEAR_EVENTS[near.name], {attr.LIMIT_USED_RATIO: near.used_ratio})
 
 
 def record_stderr(span: Span, stderr: bytes) -> None:
-    """Say what the module wrote to standard error, if it wrote anything."""
     if stderr:
         span.add_event(attr.EVENT_STDERR, {attr.STDERR: shown_end(stderr)})
 
 
 def current_traceparent() -> str:
-    """Return the current span's ``traceparent``, to send with a command; or nothing."""
+    """Return the current span's ``traceparent``, or an empty string."""
     return TraceCarrier.inject().traceparent
 
 
 def current_trace_id() -> str:
-    """Return the current trace's id; zeros outside of any trace, as in a receipt."""
+    """Return the current trace id, or all zeros outside a trace."""
     return TraceCarrier.inject().trace_id or "0" * 32
 
 
 def record_usage(span: Span, usage: Usage) -> None:
-    """Say what was used."""
     span.set_attributes(
         {
             attr.FUEL_USED: usage.fuel_used,
@@ -163,7 +159,7 @@ def record_usage(span: Span, usage: Usage) -> None:
 
 
 def record_outcome(span: Span, *, outcome: str, output_sha256: str, size: int) -> None:
-    """Say on the task's span how it ended and what came out, in ``size`` bytes."""
+    """Record the outcome, the output hash and the output size in bytes."""
     span.set_attributes(
         {
             attr.OUTCOME: outcome,
@@ -174,6 +170,6 @@ def record_outcome(span: Span, *, outcome: str, output_sha256: str, size: int) -
 
 
 def record_receipt(span: Span, *, envelope: bytes, sha256: str) -> None:
-    """Put the signed receipt on the span, so that anyone can verify it."""
+    """Attach the signed receipt to the span, so that the trace can be verified."""
     span.set_attribute(attr.RECEIPT_SHA256, sha256)
     span.add_event(attr.EVENT_RECEIPT_ISSUED, {attr.RECEIPT_ENVELOPE: envelope})

@@ -1,13 +1,13 @@
-"""A worker process: compiles modules, or runs them, for the node that asked for it.
+"""The worker process, which either compiles or runs modules.
 
-`zerostate.execution.fork_server_main` forks it. Frames come on standard input and go to
-standard output. Commands come one after another: ``compile`` in the role ``compile``;
-``load``, ``instantiate``, ``execute``, ``measure`` in the role ``run``. One that runs
-strangers' code never compiles: its native code would be kept. A failure of ours ends the
-process; the node then asks for another one.
+Workers are forked by `zerostate.execution.fork_server_main` and exchange frames over
+standard input and output, one command at a time. The ``compile`` role handles
+``compile``; the ``run`` role handles ``load``, ``instantiate``, ``execute`` and
+``measure``. A worker that runs untrusted code never compiles, because its output would
+be cached. An internal error exits the process, and the node starts a replacement.
 
-Each command carries the ``traceparent`` of its span, which goes back with the reply and
-is named by what the process says when it fails.
+Each command carries the ``traceparent`` of its span, which is echoed in the reply and
+printed on a crash.
 """
 
 import ctypes
@@ -42,17 +42,17 @@ from zerostate.execution.frames import (
 )
 from zerostate.execution.seccomp import install
 
-MAX_HELD_MODULES: Final = 8
-"""Compiled modules that a worker keeps ready; the one used longest ago goes first."""
+MAX_LOADED_MODULES: Final = 8
+"""Maximum number of modules that stay loaded; the least recently used is evicted first."""
 
-MAX_HELD_BYTES: Final = 128 << 20
-"""Their native code together, in bytes; one alone has up to 64 MiB."""
+MAX_LOADED_BYTES: Final = 128 << 20
+"""Maximum total size of their native code; a single module has up to 64 MiB."""
 
-COMPILES: Final = "compile"
-"""Role of a worker that compiles and runs nothing."""
+COMPILE_ROLE: Final = "compile"
+"""Role of a worker that only compiles."""
 
 _PR_SET_NAME: Final = 15
-"""``prctl`` option: what ``ps`` and ``top`` call this process (linux/prctl.h)."""
+"""The ``prctl`` option that sets the process name (linux/prctl.h)."""
 
 Reply = tuple[dict[str, Any], bytes]
 """Header and body."""
@@ -60,35 +60,36 @@ Reply = tuple[dict[str, Any], bytes]
 _OK: Final[dict[str, Any]] = {"outcome": "ok"}
 
 
-class Answers(Protocol):
-    """What carries out one role's commands."""
+class CommandHandler(Protocol):
+    """The command handler of a worker role."""
 
-    def answer(self, header: dict[str, Any], body: bytes) -> Reply:
-        """Carry out one command.
+    def handle(self, header: dict[str, Any], body: bytes) -> Reply:
+        """Execute one command.
 
         Raises:
-            NotRunnableError: The module is at fault, and its run has ended.
+            NotRunnableError: The module is invalid, and its run has ended.
         """
 
 
 @final
-class Compiling:
-    """Answers ``compile``, with native code."""
+class CompileHandler:
+    """Handles the ``compile`` command."""
 
-    def answer(self, header: dict[str, Any], body: bytes) -> Reply:
-        """Carry out one command."""
+    def handle(self, header: dict[str, Any], body: bytes) -> Reply:
         if header["command"] != "compile":
-            raise RuntimeError(f"{header['command']} is not for one that compiles")
+            raise RuntimeError(
+                f"unexpected command for a compiler: {header['command']}"
+            )
         allow_cpu_s(header["cpu_s"])
         return _OK, compile_module(body, stack_bytes=header["stack_bytes"])
 
 
 @final
-class Running:
-    """Answers the commands of a run; holds some modules and at most one run."""
+class RunHandler:
+    """Handles the commands of a run, with an LRU cache of modules and at most one run."""
 
     def __init__(self) -> None:
-        self._held: OrderedDict[str, Compiled] = OrderedDict()
+        self._loaded: OrderedDict[str, Compiled] = OrderedDict()
         self._compiled: Compiled | None = None
         self._run: Run | None = None
         self._commands: Final = {
@@ -98,73 +99,72 @@ class Running:
             "measure": self._measure,
         }
 
-    def answer(self, header: dict[str, Any], body: bytes) -> Reply:
-        """Carry out one command."""
+    def handle(self, header: dict[str, Any], body: bytes) -> Reply:
         return self._commands[header["command"]](header, body)
 
     def _load(self, header: dict[str, Any], body: bytes) -> Reply:
-        """Get the module ready; without a body, only if it is held."""
+        """Load the module from `body`, or select an already loaded one if `body` is empty."""
         allow_cpu_s(header["cpu_s"])
-        self._forget()
+        self._reset()
         key = header["key"]
         if body:
-            self._held[key] = Compiled(body, stack_bytes=header["stack_bytes"])
-        elif key not in self._held:
+            self._loaded[key] = Compiled(body, stack_bytes=header["stack_bytes"])
+        elif key not in self._loaded:
             return {**_OK, "is_loaded": False}, b""
-        self._held.move_to_end(key)
-        self._compiled = self._held[key]
-        while self._holds_too_much():
-            self._held.popitem(last=False)
+        self._loaded.move_to_end(key)
+        self._compiled = self._loaded[key]
+        while self._is_over_capacity():
+            self._loaded.popitem(last=False)
         return {**_OK, "is_loaded": True}, b""
 
-    def _holds_too_much(self) -> bool:
-        held_bytes = sum(one.size_bytes for one in self._held.values())
-        return len(self._held) > MAX_HELD_MODULES or held_bytes > MAX_HELD_BYTES
+    def _is_over_capacity(self) -> bool:
+        loaded_bytes = sum(module.size_bytes for module in self._loaded.values())
+        return len(self._loaded) > MAX_LOADED_MODULES or loaded_bytes > MAX_LOADED_BYTES
 
     def _instantiate(self, header: dict[str, Any], body: bytes) -> Reply:
         if self._compiled is None:
             raise RuntimeError("instantiate before load")
-        given = Given(
+        inputs = Given(
             arguments=header["argv"],
             environment=header["env"],
             data=body,
             has_files=header["files"],
             seed=bytes.fromhex(header["seed"]),
         )
-        run = self._run = Run(self._compiled, RunLimits(**header["limits"]), given)
-        return _ending(run, lambda: run.instantiate(header["entry_point"]))
+        run = self._run = Run(self._compiled, RunLimits(**header["limits"]), inputs)
+        return _run_phase(run, lambda: run.instantiate(header["entry_point"]))
 
     def _execute(self, _header: dict[str, Any], _body: bytes) -> Reply:
         if self._run is None:
             raise RuntimeError("execute before instantiate")
-        return _ending(self._run, self._run.execute)
+        return _run_phase(self._run, self._run.execute)
 
     def _measure(self, _header: dict[str, Any], _body: bytes) -> Reply:
-        # A module that could not be linked has a run; one that could not be loaded
-        # has none, and used no fuel and no memory.
+        # A module that failed to link has a run. One that failed to load has none, and
+        # used no fuel or memory.
         used = asdict(self._run.measure()) if self._run is not None else {}
-        self._forget()
+        self._reset()
         return {**_OK, **used}, b""
 
-    def _forget(self) -> None:
+    def _reset(self) -> None:
         if self._run is not None:
             self._run.close()
         self._run = None
         self._compiled = None
 
 
-def serve(source: BinaryIO, sink: BinaryIO, worker: Answers) -> None:
-    """Answer commands until `source` ends."""
+def serve(source: BinaryIO, sink: BinaryIO, handler: CommandHandler) -> None:
+    """Handle commands until `source` reaches EOF."""
     while len(prefix := source.read(PREFIX_BYTES)) == PREFIX_BYTES:
         header_bytes, body_bytes = decode_prefix(prefix)
         header = decode_header(source.read(header_bytes))
         traceparent = header.get("traceparent", "")
         started_ns = time.perf_counter_ns()
         try:
-            reply, body = worker.answer(header, source.read(body_bytes))
+            reply, body = handler.handle(header, source.read(body_bytes))
         except NotRunnableError as exc:
             reply, body = {"outcome": exc.code, "message": str(exc)}, b""
-        except Exception:  # noqa: BLE001  # the process's top: it ends here, and says why
+        except Exception:  # noqa: BLE001  # top-level handler: report and exit
             traceback.print_exc()
             sys.stderr.write(f"in {header.get('command')}, trace {traceparent}\n")
             sys.exit(1)
@@ -173,40 +173,42 @@ def serve(source: BinaryIO, sink: BinaryIO, worker: Answers) -> None:
 
 
 def work(role: str, *, parent_pid: int, artefact: bytes) -> None:
-    """Confine this process, then serve on what are its standard streams.
+    """Confine this process, then serve commands on its standard streams.
 
     Args:
         role: ``run`` or ``compile``.
-        parent_pid: What forked this process.
-        artefact: From `zerostate.execution._wasmtime.warm_up.prepare`, there.
+        parent_pid: The pid of the fork server.
+        artefact: The result of `zerostate.execution._wasmtime.warm_up.prepare`.
     """
     os.setsid()
     confine(parent_pid)
     ctypes.CDLL(None).prctl(_PR_SET_NAME, f"worker {role}".encode())
-    # Nothing that prints may speak into the protocol.
+    # Redirect stdout to stderr, so that stray prints cannot corrupt the protocol.
     sink = os.fdopen(os.dup(1), "wb")
     os.dup2(2, 1)
-    worker: Answers = Compiling() if role == COMPILES else Running()
-    rehearse = (
-        rehearse_compiling if role == COMPILES else partial(rehearse_running, artefact)
+    handler: CommandHandler = CompileHandler() if role == COMPILE_ROLE else RunHandler()
+    warm_up = (
+        rehearse_compiling
+        if role == COMPILE_ROLE
+        else partial(rehearse_running, artefact)
     )
-    # Before the filter to load all that loads late, and behind it to see that it did.
-    rehearse()
+    # Warm up before the filter to trigger lazy loading, and after it as a self-test.
+    warm_up()
     unfiltered = install()
-    rehearse()
+    warm_up()
     _send(sink, {**_OK, "message": unfiltered}, b"")
-    serve(sys.stdin.buffer, sink, worker)
+    serve(sys.stdin.buffer, sink, handler)
 
 
-def _ending(run: Run, phase: Callable[[], Ended]) -> Reply:
-    """Run the module's code, and return how that ended with what the module put out."""
+def _run_phase(run: Run, phase: Callable[[], Ended]) -> Reply:
+    """Run one phase of module code and return its result and output as a reply."""
     try:
-        ended = phase()
+        result = phase()
     except NotRunnableError as exc:
-        ended = Ended(exc.code, message=str(exc))
-    output = run.output if ended.outcome == _OK["outcome"] else run.stdout
+        result = Ended(exc.code, message=str(exc))
+    output = run.output if result.outcome == _OK["outcome"] else run.stdout
     stderr = b64encode(run.stderr).decode()
-    return {**asdict(ended), **asdict(run.measure()), "stderr": stderr}, output
+    return {**asdict(result), **asdict(run.measure()), "stderr": stderr}, output
 
 
 def _send(sink: BinaryIO, header: dict[str, Any], body: bytes) -> None:

@@ -1,4 +1,4 @@
-"""The node's end of one worker process, and what its answers mean."""
+"""The node's client for one worker process."""
 
 import os
 import select
@@ -25,20 +25,20 @@ from zerostate.execution.frames import (
 )
 
 REAP_TIMEOUT_S: Final = 5.0
-"""Longest wait for a killed process to be gone: the kernel has memory to free."""
+"""Timeout for reaping a killed process, whose memory the kernel must free."""
 
 MAX_ERROR_TEXT_CHARS: Final = 300
-"""Longest tail of a lost worker's standard error that its error message holds."""
+"""Maximum length of the standard error tail in a lost worker's error message."""
 
 MAX_LOADED_KNOWN: Final = 8
-"""Modules of which is known that a worker loaded them: as many as it holds at most."""
+"""Number of loaded modules tracked per worker; equal to the worker's capacity."""
 
 MAX_MESSAGE_CHARS: Final = 500
-"""Longest message of a worker that is passed on."""
+"""Maximum length of an error message forwarded from a worker."""
 
 _MAX_NUMBER: Final = 2**63 - 1
 _CHUNK_BYTES: Final = 256 << 10
-_MAX_TOLD_BYTES: Final = 64
+_MAX_CONTROL_BYTES: Final = 64
 _FAILURES: Final = {
     failure.code: failure
     for failure in (
@@ -51,26 +51,26 @@ _FAILURES: Final = {
         errors.OutputLimitError,
     )
 }
-"""How a worker may say that a module failed."""
+"""The module failures that a worker may report, by error code."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Reply:
-    """A worker's answer; what does not belong to the command is empty or 0."""
+    """A worker's reply. Fields that do not apply to the command are empty or 0."""
 
     body: bytes
-    """What the module put out; if it failed, its standard output until then."""
+    """The module's output, or its standard output so far if it failed."""
 
     outcome: str
     """``ok`` or an error code."""
 
     message: str = ""
     traceparent: str = ""
-    """Of the command that is answered."""
+    """Echoed from the command."""
 
     trap: str = ""
     stderr: bytes = b""
-    """The end of the module's standard error; in a frame it is Base64."""
+    """The tail of the module's standard error; base64 on the wire."""
 
     engine_version: str = ""
     exit_code: int = 0
@@ -80,24 +80,26 @@ class Reply:
     output_bytes: int = 0
     is_loaded: bool = False
     busy_ns: int = 0
-    """What the command took in the worker, by its own clock."""
+    """Duration of the command, measured in the worker."""
 
     cpu_ns: int = 0
 
     @classmethod
     def parse(cls, header: dict[str, Any], body: bytes) -> Self:
-        """Return the reply in a frame, trusting its sender with nothing.
+        """Validate and decode a reply from an untrusted worker.
 
         Raises:
-            FrameError: A field is unknown, missing, or not of its type and range.
+            FrameError: A field is unknown, missing, of the wrong type or out of range.
         """
         for name, value in header.items():
             if name not in _REPLY_TYPES or type(value) is not _REPLY_TYPES[name]:
-                raise FrameError(f"reply field {name[:40]!r} is not known or not valid")
+                raise FrameError(
+                    f"reply field {name[:40]!r} is unknown or has the wrong type"
+                )
             if isinstance(value, int) and not -_MAX_NUMBER <= value <= _MAX_NUMBER:
                 raise FrameError(f"reply field {name!r} is out of range")
         if "outcome" not in header:
-            raise FrameError("a reply without outcome")
+            raise FrameError("reply field 'outcome' is missing")
         try:
             stderr = b64decode(header.get("stderr", ""), validate=True)
         except ValueError as exc:
@@ -112,23 +114,23 @@ _REPLY_TYPES: Final = {
 
 @final
 class WorkerProcess:
-    """A running worker, for one task at a time.
+    """A worker process that handles one task at a time.
 
-    In a process group and session of its own, without environment, in a directory that
-    is gone. It ends with the process that forked it, and when this process ends.
+    It runs in its own session and process group, with an empty environment and a
+    deleted working directory. It dies with the fork server and with this process.
     """
 
     def __init__(
         self,
         pid: int,
-        line: trio.SocketStream,
+        control: trio.SocketStream,
         *,
         to_worker: int,
         from_worker: int,
         stderr: IO[bytes],
     ) -> None:
         self.pid: Final = pid
-        self._line = line
+        self._control = control
         self._pidfd = os.pidfd_open(pid)
         self._to_worker = trio.lowlevel.FdStream(to_worker)
         self._from_worker = trio.lowlevel.FdStream(from_worker)
@@ -136,90 +138,85 @@ class WorkerProcess:
         self._awaits_reply = True
         self._is_ready = False
         self._is_closed = False
-        self._gone = trio.Event()
+        self._reaped = trio.Event()
         self._exit_code: int | None = None
         self._cpu_time_ns = 0
         self._error_text = ""
         self._loaded: deque[str] = deque(maxlen=MAX_LOADED_KNOWN)
         self.unfiltered: str = ""
-        """Why its system calls are not filtered; empty if they are, or until ready."""
+        """Why the seccomp filter is inactive; empty if it is active or the worker is not ready."""
 
     @classmethod
-    async def start(cls, nursery: WorkerNursery, role: str) -> Self:
-        """Have a worker forked, and return once it is there.
-
-        `wait_ready` tells when it can be used.
+    async def start(cls, fork_server: WorkerNursery, role: str) -> Self:
+        """Fork a worker and return as soon as it exists; see `wait_ready`.
 
         Args:
-            nursery: What forks it.
             role: ``run`` or ``compile``; see `zerostate.execution.worker`.
 
         Raises:
-            OSError: The system has no room for a process.
+            OSError: The process cannot be created.
         """
-        with ExitStack() as held:
-            stderr = held.enter_context(tempfile.TemporaryFile(buffering=0))
+        with ExitStack() as cleanup:
+            stderr = cleanup.enter_context(tempfile.TemporaryFile(buffering=0))
             worker_in, to_worker = os.pipe()
-            held.callback(os.close, to_worker)
+            cleanup.callback(os.close, to_worker)
             from_worker, worker_out = os.pipe()
-            held.callback(os.close, from_worker)
+            cleanup.callback(os.close, from_worker)
             try:
-                socket = nursery.fork(role, (worker_in, worker_out, stderr.fileno()))
+                socket = fork_server.fork(
+                    role, (worker_in, worker_out, stderr.fileno())
+                )
             finally:
                 os.close(worker_in)
                 os.close(worker_out)
-            line = trio.SocketStream(trio.socket.from_stdlib_socket(socket))
-            held.callback(line.socket.close)
-            told = await line.receive_some(_MAX_TOLD_BYTES)
-            if not told:
+            control = trio.SocketStream(trio.socket.from_stdlib_socket(socket))
+            cleanup.callback(control.socket.close)
+            message = await control.receive_some(_MAX_CONTROL_BYTES)
+            if not message:
                 raise ProcessLookupError("no worker process could be forked")
             worker = cls(
-                int(told),
-                line,
+                int(message),
+                control,
                 to_worker=to_worker,
                 from_worker=from_worker,
                 stderr=stderr,
             )
-            held.pop_all()
+            cleanup.pop_all()
             return worker
 
     @property
     def is_idle(self) -> bool:
-        """Whether it lives and owes no reply."""
+        """Whether the process is alive and has no command in flight."""
         return self.is_running and not self._awaits_reply
 
     @property
     def is_running(self) -> bool:
-        """Whether the process has not ended, as far as the kernel says now."""
         if self._is_closed:
             return False
-        end = select.poll()
-        end.register(self._pidfd, select.POLLIN)
-        return not end.poll(0)
+        poller = select.poll()
+        poller.register(self._pidfd, select.POLLIN)
+        return not poller.poll(0)
 
     @property
     def cpu_time_ns(self) -> int:
-        """CPU time of the process up to its last reply, or to its end if it is lost."""
+        """CPU time of the process up to its last reply, or up to its exit if it was lost."""
         return self._cpu_time_ns
 
     def note_loaded(self, key: str) -> None:
-        """Remember that the worker has loaded the module `key`, the newest one last."""
+        """Record `key` as the most recently loaded module."""
         if key in self._loaded:
             self._loaded.remove(key)
         self._loaded.append(key)
 
     def has_loaded(self, key: str) -> bool:
-        """Whether `key` is among the last modules that it has loaded.
-
-        It may have dropped it since, for room.
-        """
+        """Return whether the worker loaded `key` recently; it may since have evicted it."""
         return key in self._loaded
 
     async def wait_ready(self, timeout_s: float) -> None:
-        """Return once the worker can take a command.
+        """Wait until the worker accepts commands.
 
         Raises:
-            WorkerLostError: It ended, or was not ready in time; it is killed.
+            WorkerLostError: The worker exited or timed out, and has been killed.
         """
         if self._is_ready:
             return
@@ -232,13 +229,13 @@ class WorkerProcess:
         self._is_ready = True
 
     async def ask(self, header: dict[str, Any], body: bytes = b"") -> Reply:
-        """Send one command and return its reply.
+        """Send one command and return the reply.
 
-        Cancellation: the worker still works on the command and must be killed;
-        `is_idle` is false.
+        After cancellation the worker is still busy (`is_idle` is false) and must be killed.
 
         Raises:
-            WorkerLostError: It ended, or sent what is no reply; it is killed.
+            WorkerLostError: The worker exited or sent an invalid reply, and has been
+                killed.
         """
         self._awaits_reply = True
         frame = encode_frame(header, body)
@@ -246,51 +243,51 @@ class WorkerProcess:
             for part in frame:
                 await self._to_worker.send_all(part)
         except (trio.BrokenResourceError, trio.ClosedResourceError) as exc:
-            raise await self.lost("it takes no commands") from exc
+            raise await self.lost("cannot send the command") from exc
         reply = await self._receive()
         if reply.traceparent != header.get("traceparent", ""):
-            raise await self.lost("it answers what was not asked")
+            raise await self.lost("the reply does not match the command")
         return reply
 
     async def kill(self) -> None:
-        """End the process and everything it started, and free what was held for it.
+        """Kill the process group and release its resources.
 
-        Cancellation: waits to the end all the same, for at most `REAP_TIMEOUT_S`. Safe
-        to repeat; a call that comes while another one waits ends with it.
+        Shielded from cancellation for at most `REAP_TIMEOUT_S`. Idempotent; a
+        concurrent call waits for the first to finish.
         """
         if self._is_closed:
             with trio.CancelScope(shield=True):
-                await self._gone.wait()
+                await self._reaped.wait()
             return
         self._is_closed = True
         try:
-            await self._end()
+            await self._terminate()
         finally:
-            self._gone.set()
+            self._reaped.set()
 
-    async def _end(self) -> None:
-        until = trio.current_time() + REAP_TIMEOUT_S
+    async def _terminate(self) -> None:
+        deadline = trio.current_time() + REAP_TIMEOUT_S
         with (
-            trio.CancelScope(deadline=until, shield=True),
+            trio.CancelScope(deadline=deadline, shield=True),
             suppress(trio.BrokenResourceError),
         ):
-            # Who forked it kills it now, and says how it ended.
-            await self._line.send_eof()
-            if told := await self._line.receive_some(_MAX_TOLD_BYTES):
-                self._exit_code, self._cpu_time_ns = map(int, told.split())
+            # EOF makes the fork server kill the worker and report its exit status.
+            await self._control.send_eof()
+            if message := await self._control.receive_some(_MAX_CONTROL_BYTES):
+                self._exit_code, self._cpu_time_ns = map(int, message.split())
         with trio.CancelScope(shield=True):
             await trio.aclose_forcefully(self._to_worker)
             await trio.aclose_forcefully(self._from_worker)
-            await trio.aclose_forcefully(self._line)
+            await trio.aclose_forcefully(self._control)
         os.close(self._pidfd)
         self._error_text = self._read_error_text()
         self._stderr.close()
 
-    async def lost(self, what: str) -> WorkerLostError:
+    async def lost(self, reason: str) -> WorkerLostError:
         """Kill the worker and return the error to raise for it."""
         await self.kill()
-        ending = _ending(self._exit_code)
-        text = f"worker process {self.pid} is gone, {ending} ({what})"
+        status = _describe_exit(self._exit_code)
+        text = f"worker process {self.pid} exited with {status} ({reason})"
         if self._error_text:
             text = f"{text}: {self._error_text}"
         return WorkerLostError(text)
@@ -317,7 +314,7 @@ class WorkerProcess:
         while count:
             chunk = await self._from_worker.receive_some(min(count, _CHUNK_BYTES))
             if not chunk:
-                raise EOFError("it closed its pipe")
+                raise EOFError("pipe closed")
             chunks.append(chunk)
             count -= len(chunk)
         return b"".join(chunks)
@@ -329,7 +326,7 @@ class WorkerProcess:
         return " ".join(text.split())[-MAX_ERROR_TEXT_CHARS:]
 
 
-def _ending(exit_code: int | None) -> str:
+def _describe_exit(exit_code: int | None) -> str:
     if exit_code is None:
         return "an unknown status"
     if exit_code < 0:
@@ -338,9 +335,9 @@ def _ending(exit_code: int | None) -> str:
 
 
 def failure_of(reply: Reply) -> errors.ExecutionError | None:
-    """Return the error that a worker speaks of; None if it speaks of none.
+    """Return the error reported in `reply`, or None on success.
 
-    An outcome that no worker of ours sends makes the worker a lost one.
+    An unknown outcome is treated as a lost worker.
     """
     if reply.outcome == OUTCOME_OK:
         return None

@@ -1,6 +1,6 @@
-"""Everything that knows wasmtime; imported by worker processes only.
+"""The wasmtime integration, imported only by worker processes.
 
-The one exception is `~zerostate.execution.module_check`, for whoever calls it.
-``settings`` alone is free of wasmtime, so that a node can name the engine and the hash
-of its configuration without loading it.
+The exception is `~zerostate.execution.module_check`, which imports it on demand. The
+``settings`` module does not import wasmtime, so a node can report the engine version
+and configuration hash without loading the engine.
 """

@@ -1,4 +1,4 @@
-"""One thread that stops whatever runs too long, instead of one for each run."""
+"""A single watchdog thread that enforces the deadlines of all runs."""
 
 import math
 import time
@@ -10,56 +10,58 @@ from typing import Final, final
 
 @final
 class Watchdog:
-    """Calls back when a block takes too long; one block at a time.
+    """Invokes a callback when a guarded block times out. Guards one block at a time.
 
-    The thread starts with the first block and lives as long as the process. It is woken
-    only for a block that ends sooner than it would look up anyway, so that blocks which
-    end in time cost a lock each.
+    The thread starts on first use and lives as long as the process. It is notified only
+    if a deadline precedes its next wake-up, so a block that finishes in time costs only
+    a lock.
     """
 
     def __init__(self) -> None:
         self._condition = Condition()
         self._is_started = False
-        self._looks_up_at = math.inf
+        self._wakes_at = math.inf
         self._deadline = math.inf
-        self._on_passed: Callable[[], None] | None = None
+        self._on_timeout: Callable[[], None] | None = None
 
     @contextmanager
-    def guard(self, seconds: float, on_passed: Callable[[], None]) -> Iterator[None]:
-        """Call `on_passed`, from the thread, if the block takes more than `seconds`.
+    def guard(self, seconds: float, on_timeout: Callable[[], None]) -> Iterator[None]:
+        """Call `on_timeout` from the watchdog thread if the block exceeds `seconds`.
 
-        Once the block is left, it is not called any more.
+        The callback is never called after the block exits.
         """
-        self._arm(time.monotonic() + seconds, on_passed)
+        self._arm(time.monotonic() + seconds, on_timeout)
         try:
             yield
         finally:
             with self._condition:
                 self._deadline = math.inf
-                self._on_passed = None
+                self._on_timeout = None
 
-    def _arm(self, deadline: float, on_passed: Callable[[], None]) -> None:
+    def _arm(self, deadline: float, on_timeout: Callable[[], None]) -> None:
         with self._condition:
             if not self._is_started:
                 self._is_started = True
                 Thread(target=self._watch, name="deadline", daemon=True).start()
             self._deadline = deadline
-            self._on_passed = on_passed
-            if deadline < self._looks_up_at:
+            self._on_timeout = on_timeout
+            if deadline < self._wakes_at:
                 self._condition.notify()
 
     def _watch(self) -> None:
         with self._condition:
             while True:
-                self._looks_up_at = self._deadline
-                left_s = self._deadline - time.monotonic()
-                if left_s > 0:
-                    self._condition.wait(None if left_s == math.inf else left_s)
+                self._wakes_at = self._deadline
+                remaining_s = self._deadline - time.monotonic()
+                if remaining_s > 0:
+                    self._condition.wait(
+                        None if remaining_s == math.inf else remaining_s
+                    )
                     continue
                 self._deadline = math.inf
-                if self._on_passed is not None:
-                    self._on_passed()
+                if self._on_timeout is not None:
+                    self._on_timeout()
 
 
 WATCHDOG: Final = Watchdog()
-"""The one of this process, which runs one module at a time."""
+"""The process-wide watchdog; a worker runs one module at a time."""

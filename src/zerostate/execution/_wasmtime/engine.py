@@ -1,7 +1,7 @@
-"""Engines, and modules from WebAssembly to native code and back.
+"""Compilation of WebAssembly to native code, and loading of that code.
 
-Compiling and running happen in different processes: what was compiled is kept for
-later, so it must come from where no stranger's code has ever run.
+Compilation and execution happen in different processes, because cached code must come
+from a process that has never run untrusted code.
 """
 
 from typing import Final, final
@@ -18,15 +18,15 @@ from zerostate.execution._wasmtime.segments import merge_segments
 from zerostate.execution.frames import MAX_BODY_BYTES
 
 MAX_TEXT_CHARS: Final = 400
-"""Longest part of an engine message that is passed on."""
+"""Maximum length of a forwarded engine error message."""
 
 
 class NotRunnableError(Exception):
     """The module cannot be compiled or linked.
 
     Args:
-        code: Code of the `zerostate.errors` class for it.
-        message: What is wrong, for people.
+        code: The code of the matching `zerostate.errors` class.
+        message: A human-readable description.
     """
 
     def __init__(self, code: str, message: str) -> None:
@@ -36,15 +36,14 @@ class NotRunnableError(Exception):
 
 @final
 class Compiled:
-    """A compiled module with the engine that it belongs to.
+    """A compiled module and its engine.
 
     Args:
-        artefact: What `compile_module` returned for the same `stack_bytes` and engine;
-            anything else would be run as native code all the same.
-        stack_bytes: The engine's stack.
+        artefact: The output of `compile_module` for the same engine and `stack_bytes`.
+            It is executed as native code without validation, so it must be trusted.
 
     Raises:
-        WasmtimeError: It was compiled by another engine or for another machine.
+        WasmtimeError: The artefact was compiled by another engine or for another CPU.
     """
 
     def __init__(self, artefact: bytes, *, stack_bytes: int) -> None:
@@ -57,13 +56,13 @@ class Compiled:
 
 
 def compile_module(wasm: bytes, *, stack_bytes: int) -> bytes:
-    """Return `wasm` as native code, for `Compiled`.
+    """Compile `wasm` to native code for `Compiled`.
 
     Raises:
         NotRunnableError: It is not a valid WebAssembly module, or compiles to more
             than `MAX_BODY_BYTES`.
     """
-    # The wasmtime package would also take the text format.
+    # Check the preamble, because wasmtime would also accept the text format.
     if not wasm.startswith(PREAMBLE):
         raise NotRunnableError(
             errors.ModuleError.code, f"not a WebAssembly module: {described(wasm)}"
@@ -71,8 +70,8 @@ def compile_module(wasm: bytes, *, stack_bytes: int) -> bytes:
     strict = Host(stack_bytes, is_strict=True).engine
     try:
         Module.validate(strict, wasm)
-        ready = import_memory(merge_segments(strict, wasm))
-        artefact = bytes(Module(Host(stack_bytes).engine, ready).serialize())
+        rewritten = import_memory(merge_segments(strict, wasm))
+        artefact = bytes(Module(Host(stack_bytes).engine, rewritten).serialize())
     except WasmtimeError as exc:
         raise NotRunnableError(
             errors.ModuleError.code, f"not a valid module: {brief(exc)}"
@@ -80,11 +79,11 @@ def compile_module(wasm: bytes, *, stack_bytes: int) -> bytes:
     if len(artefact) > MAX_BODY_BYTES:
         raise NotRunnableError(
             errors.ModuleError.code,
-            f"compiles to {len(artefact):,} bytes of code, and may to {MAX_BODY_BYTES:,}",
+            f"compiles to {len(artefact):,} bytes of native code; the limit is {MAX_BODY_BYTES:,}",
         )
     return artefact
 
 
 def brief(exc: WasmtimeError) -> str:
-    """Return an engine's message on one line, cut to `MAX_TEXT_CHARS`."""
+    """Return an engine error as one line, truncated to `MAX_TEXT_CHARS`."""
     return " ".join(str(exc).split())[:MAX_TEXT_CHARS]

@@ -1,4 +1,4 @@
-"""How a module is called: as a WASI command, or as a function on bytes."""
+"""Calling conventions: WASI commands and byte functions."""
 
 from collections.abc import Callable
 from typing import Final
@@ -11,13 +11,13 @@ from zerostate.execution._wasmtime.errnos import RefusedError
 from zerostate.execution._wasmtime.guest import Guest
 
 COMMAND: Final = "_start"
-"""Entry point of a WASI command; equal to the manifest's, which loads too much here."""
+"""Entry point of a WASI command. Duplicated from `manifest`, which is slow to import."""
 
 ALLOCATOR: Final = "alloc"
-"""``alloc(size: i32) -> i32``: where a function's input may be written."""
+"""``alloc(size: i32) -> i32`` returns the address of a buffer for the input."""
 
 INITIALIZE: Final = "_initialize"
-"""What a WASI reactor wants called before anything else."""
+"""The initialiser of a WASI reactor, which must be called first."""
 
 _I32: Final = ValType.i32()
 _I64: Final = ValType.i64()
@@ -28,34 +28,34 @@ _BITS_32: Final = 32
 def bind_entry(
     store: Store, instance: Instance, name: str, guest: Guest
 ) -> Callable[[], None]:
-    """Return what calls the entry point `name` and leaves its output in `guest`.
+    """Return a callable that invokes the entry point and stores its output in `guest`.
 
     Raises:
-        NotRunnableError: The module does not export what such an entry point needs.
+        NotRunnableError: The module lacks an export that the entry point requires.
     """
     if name == COMMAND:
         function = _function(store, instance, name, [], [])
         return lambda: function(store)
-    return _on_bytes(store, instance, name, guest)
+    return _bind_byte_function(store, instance, name, guest)
 
 
 def check_command(module: Module) -> None:
-    """Check that `module` is a WASI command, without running any of it.
+    """Check that `module` is a WASI command, without running it.
 
     Raises:
-        NotRunnableError: It does not export `COMMAND` as one does.
+        NotRunnableError: `COMMAND` is missing or has the wrong signature.
     """
-    found = {each.name: each.type for each in module.exports}.get(COMMAND)
-    if not isinstance(found, FuncType):
+    export_type = {export.name: export.type for export in module.exports}.get(COMMAND)
+    if not isinstance(export_type, FuncType):
         raise _not_exported(COMMAND)
-    _check_signature(COMMAND, found, [], [])
+    _check_signature(COMMAND, export_type, [], [])
 
 
 def initialiser(store: Store, instance: Instance) -> Callable[[], None]:
-    """Return what a module with functions wants to be called first; often nothing.
+    """Return a callable that runs the module's `INITIALIZE` export, if it has one.
 
     Raises:
-        NotRunnableError: It is no function without parameters and results.
+        NotRunnableError: The export is not a function without parameters and results.
     """
     if INITIALIZE not in instance.exports(store):
         return lambda: None
@@ -63,33 +63,37 @@ def initialiser(store: Store, instance: Instance) -> Callable[[], None]:
     return lambda: function(store)
 
 
-def _on_bytes(
+def _bind_byte_function(
     store: Store, instance: Instance, name: str, guest: Guest
 ) -> Callable[[], None]:
     if not isinstance(instance.exports(store).get("memory"), Memory):
-        raise _refused(f"exports no memory, which {name} needs for input and output")
+        raise _module_error(
+            f"exports no memory, which {name} needs for input and output"
+        )
     allocate = _function(store, instance, ALLOCATOR, [_I32], [_I32])
     function = _function(store, instance, name, [_I32, _I32], [_I64])
 
     def call() -> None:
-        given = bytes(guest.stdin)
-        # Of a function that ends by an exit code, nothing is the output.
+        data = bytes(guest.stdin)
+        # A function that calls proc_exit has empty output.
         guest.result = b""
-        address = int(allocate(store, len(given))) & _MASK_32
+        address = int(allocate(store, len(data))) & _MASK_32
         try:
-            guest.memory.write(address, given)
+            guest.memory.write(address, data)
         except RefusedError as exc:
-            raise _refused(
-                f"{ALLOCATOR} returned an address beyond the memory"
+            raise _module_error(
+                f"{ALLOCATOR} returned an out-of-bounds address"
             ) from exc
-        packed = int(function(store, address, len(given)))
+        packed = int(function(store, address, len(data)))
         start, length = packed >> _BITS_32 & _MASK_32, packed & _MASK_32
         try:
             guest.memory.check(start, length)
             guest.disk.reserve(length)
             guest.result = guest.memory.read(start, length)
         except RefusedError as exc:
-            raise _refused(f"{name} returned bytes beyond the memory") from exc
+            raise _module_error(
+                f"{name} returned an out-of-bounds memory range"
+            ) from exc
 
     return call
 
@@ -101,38 +105,38 @@ def _function(
     params: list[ValType],
     results: list[ValType],
 ) -> Func:
-    found = instance.exports(store).get(name)
-    if not isinstance(found, Func):
+    export = instance.exports(store).get(name)
+    if not isinstance(export, Func):
         raise _not_exported(name)
-    _check_signature(name, found.type(store), params, results)
-    return found
+    _check_signature(name, export.type(store), params, results)
+    return export
 
 
 def _check_signature(
     name: str, signature: FuncType, params: list[ValType], results: list[ValType]
 ) -> None:
     if (signature.params, signature.results) != (params, results):
-        raise _refused(
-            f"{name} must take ({_listed(params)}) and return ({_listed(results)})"
+        raise _module_error(
+            f"{name} must take ({_format_types(params)}) and return ({_format_types(results)})"
         )
 
 
 def _not_exported(name: str) -> NotRunnableError:
     if name == COMMAND:
-        why = (
-            "build a program that has a main function, or name a function on bytes as"
+        hint = (
+            "build a program that has a main function, or set a byte function as the"
             " entry_point in the manifest"
         )
     elif name == ALLOCATOR:
-        why = "functions on bytes need it to be told where their input is"
+        hint = "byte functions need it to allocate their input buffer"
     else:
-        why = "entry_point in the manifest names it"
-    return _refused(f"exports no function {name}; {why}")
+        hint = "check entry_point in the manifest"
+    return _module_error(f"exports no function {name}; {hint}")
 
 
-def _listed(types: list[ValType]) -> str:
-    return ", ".join(str(one) for one in types)
+def _format_types(types: list[ValType]) -> str:
+    return ", ".join(str(value_type) for value_type in types)
 
 
-def _refused(text: str) -> NotRunnableError:
+def _module_error(text: str) -> NotRunnableError:
     return NotRunnableError(errors.ModuleError.code, text)

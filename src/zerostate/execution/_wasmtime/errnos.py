@@ -23,7 +23,7 @@ SPIPE: Final = 70
 
 @final
 class RefusedError(Exception):
-    """A host function returns `errno`, and has done nothing."""
+    """Makes a host function return `errno`; raised before any side effect."""
 
     def __init__(self, errno: int) -> None:
         super().__init__(errno)

@@ -1,4 +1,4 @@
-"""Host functions on open files and directories, apart from those in ``host.wat``."""
+"""The WASI ``fd_*`` host functions that are not implemented in ``host.wat``."""
 
 import struct
 from dataclasses import dataclass, field
@@ -27,16 +27,15 @@ from zerostate.execution._wasmtime.guest_memory import GuestMemory
 from zerostate.execution._wasmtime.tree import Directory, File, Tree
 
 FIRST_DIRECTORY: Final = 3
-"""Descriptor of the working directory, which is also the root. WASI has no other way to
-give it; programs look for it here."""
+"""Descriptor of the preopened directory, which is the root and the working directory."""
 
 ROOT_NAME: Final = b"/"
-"""What it is called: relative paths are found in it too, by each libc and by Go."""
+"""Name of the preopened directory. Every libc and Go also resolve relative paths in it."""
 
 RIGHT_READ: Final = 1 << 1
 RIGHT_WRITE: Final = 1 << 6
 ALL_RIGHTS: Final = (1 << 28) - 1
-"""All but those of sockets."""
+"""All rights except the socket rights."""
 
 FDFLAG_APPEND: Final = 1
 
@@ -54,19 +53,19 @@ _DIRENT: Final = struct.Struct("<QQIB3x")
 
 @dataclass(slots=True)
 class OpenFile:
-    """What a descriptor stands for, beside what the disk knows of it."""
+    """Descriptor state that is not stored on the disk."""
 
     node: File | Directory
     rights: int = ALL_RIGHTS
     listing: list[tuple[str, int, int]] = field(default_factory=list)
-    """Of a directory that is being read: name, number and type of each entry."""
+    """Snapshot for ``fd_readdir``: the name, inode and type of each entry."""
 
 
 @final
 class Files:
-    """A run's open files; a method for each host function, named as that.
+    """A run's descriptor table, with one method per WASI ``fd_*`` function.
 
-    The standard streams are files that have no name and no position.
+    The standard streams are unnamed, non-seekable files.
     """
 
     def __init__(self, memory: GuestMemory, disk: Disk, tree: Tree) -> None:
@@ -79,7 +78,7 @@ class Files:
         """Return the lowest descriptor that is not open.
 
         Raises:
-            RefusedError: All are.
+            RefusedError: All descriptors are in use.
         """
         for fd in range(MAX_DESCRIPTORS):
             if fd not in self._open:
@@ -87,7 +86,7 @@ class Files:
         raise RefusedError(MFILE)
 
     def open(self, fd: int, opened: OpenFile, access: int) -> None:
-        """Let the free descriptor `fd` stand for `opened`."""
+        """Bind the unused descriptor `fd` to `opened`."""
         if isinstance(opened.node, File):
             opened.node.times_opened += 1
             self.disk.open(fd, access, opened.node.on_disk)
@@ -96,10 +95,10 @@ class Files:
         self._open[fd] = opened
 
     def find(self, fd: int) -> OpenFile:
-        """Return what a descriptor stands for.
+        """Return the open file for `fd`.
 
         Raises:
-            RefusedError: It is not open.
+            RefusedError: `fd` is not open.
         """
         if (opened := self._open.get(fd)) is None:
             raise RefusedError(BADF)
@@ -109,7 +108,7 @@ class Files:
         """Return an open directory.
 
         Raises:
-            RefusedError: It is none, or not open.
+            RefusedError: `fd` is not an open directory.
         """
         node = self.find(fd).node
         if not isinstance(node, Directory):
@@ -117,7 +116,7 @@ class Files:
         return node
 
     def _file(self, fd: int, access: int = ~0) -> File:
-        """Return an open file that has a name, if it is open for `access`."""
+        """Return the regular file for `fd`, which must be open for `access`."""
         node = self.find(fd).node
         if self._is_stream(fd):
             raise RefusedError(NOTSUP)
@@ -131,7 +130,7 @@ class Files:
         return bool(self.disk.descriptor(fd)[0] & IS_STREAM)
 
     def ready(self, fd: int, event: int) -> int | None:
-        """Say what `zerostate.execution._wasmtime.clock.poll` asks."""
+        """Report readiness for `zerostate.execution._wasmtime.clock.poll`."""
         access, file, position = self.disk.descriptor(fd)
         if not access & (READS if event == FD_READ else WRITES):
             return None
@@ -152,7 +151,7 @@ class Files:
         )
 
     def set_times(self, node: File | Directory, modified_ns: int, flags: int) -> None:
-        """Set the time of the last change, which is the only one that is kept."""
+        """Set the modification time, the only timestamp that is stored."""
         if flags & _SET_MODIFIED_TO_NOW:
             changed_ns = self.disk.now_ns
         elif flags & _SET_MODIFIED:
@@ -190,16 +189,15 @@ class Files:
         opened = self.find(fd)
         access = self.disk.descriptor(fd)[0]
         if access & IS_STREAM:
-            # Of unknown type and without the right to seek: a pipe, so that the C
-            # library buffers.
+            # An unknown type without seek rights looks like a pipe, so libc buffers it.
             rights = RIGHT_READ if access & READS else RIGHT_WRITE
-            described = _FDSTAT.pack(0, 0, rights, 0)
+            stat_bytes = _FDSTAT.pack(0, 0, rights, 0)
         elif access & IS_DIRECTORY:
-            described = _FDSTAT.pack(_DIRECTORY, 0, opened.rights, ALL_RIGHTS)
+            stat_bytes = _FDSTAT.pack(_DIRECTORY, 0, opened.rights, ALL_RIGHTS)
         else:
             flags = FDFLAG_APPEND if access & APPENDS else 0
-            described = _FDSTAT.pack(_REGULAR_FILE, flags, opened.rights, 0)
-        self.memory.write(result, described)
+            stat_bytes = _FDSTAT.pack(_REGULAR_FILE, flags, opened.rights, 0)
+        self.memory.write(result, stat_bytes)
         return SUCCESS
 
     def fd_fdstat_set_flags(self, fd: int, flags: int) -> int:
@@ -215,9 +213,9 @@ class Files:
 
     def fd_filestat_get(self, fd: int, result: int) -> int:
         node = self.find(fd).node
-        # A stream is of unknown type, without size and times.
-        described = bytes(_FILESTAT.size) if self._is_stream(fd) else self.stat(node)
-        self.memory.write(result, described)
+        # A stream has an unknown type, and no size or timestamps.
+        stat_bytes = bytes(_FILESTAT.size) if self._is_stream(fd) else self.stat(node)
+        self.memory.write(result, stat_bytes)
         return SUCCESS
 
     def fd_filestat_set_size(self, fd: int, size: int) -> int:
@@ -234,18 +232,18 @@ class Files:
         return SUCCESS
 
     def fd_prestat_get(self, fd: int, result: int) -> int:
-        self._check_given(fd)
+        self._check_preopened(fd)
         self.memory.write(result, struct.pack("<II", 0, len(ROOT_NAME)))
         return SUCCESS
 
     def fd_prestat_dir_name(self, fd: int, start: int, count: int) -> int:
-        self._check_given(fd)
+        self._check_preopened(fd)
         if count < len(ROOT_NAME):
             return INVAL
         self.memory.write(start, ROOT_NAME)
         return SUCCESS
 
-    def _check_given(self, fd: int) -> None:
+    def _check_preopened(self, fd: int) -> None:
         if fd != FIRST_DIRECTORY or self.find(fd).node is not self.tree.root:
             raise RefusedError(BADF)
 
@@ -256,7 +254,7 @@ class Files:
         self.memory.check(start, count)
         self.memory.check(result, 4)
         if cookie == 0:
-            # Kept, so that a program can remove files while it goes through them.
+            # Take a snapshot, so that a program can delete files while it iterates.
             opened.listing = _listing(directory)
         written = bytearray()
         for position in range(cookie, len(opened.listing)):
@@ -265,7 +263,7 @@ class Files:
             name, number, kind = opened.listing[position]
             encoded = name.encode()
             written += _DIRENT.pack(position + 1, number, len(encoded), kind) + encoded
-        # The last entry may be cut: a full buffer says that there is more.
+        # The last entry may be truncated; a full buffer signals more entries.
         self.memory.write(start, bytes(written[:count]))
         self.memory.write(result, struct.pack("<I", min(len(written), count)))
         return SUCCESS
@@ -286,13 +284,13 @@ class Files:
 
 
 def _listing(directory: Directory) -> list[tuple[str, int, int]]:
-    above = directory.parent or directory
-    found: list[tuple[str, File | Directory]] = [(".", directory), ("..", above)]
+    parent = directory.parent or directory
+    dot_entries: list[tuple[str, File | Directory]] = [(".", directory), ("..", parent)]
     return [
         (
             name,
             node.number,
             _DIRECTORY if isinstance(node, Directory) else _REGULAR_FILE,
         )
-        for name, node in found + directory.listed()
+        for name, node in dot_entries + directory.listed()
     ]

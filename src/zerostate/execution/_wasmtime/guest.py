@@ -1,4 +1,4 @@
-"""All that one run has beside its module: memory, files, arguments, clocks."""
+"""The guest environment of one run: memory, files, arguments and clocks."""
 
 import struct
 from collections.abc import Mapping, Sequence
@@ -29,14 +29,14 @@ from zerostate.execution.bundle import Bundle, pack, unpack
 from zerostate.execution.frames import MAX_STDERR_BYTES
 
 MAX_SUBSCRIPTIONS: Final = 4096
-"""Most things that one call may wait for."""
+"""Maximum number of subscriptions in one ``poll_oneoff`` call."""
 
-FIRST_ROOM_BYTES: Final = 4096
-"""Room that standard output has from the start."""
+INITIAL_STDOUT_BYTES: Final = 4096
+"""Initial capacity of standard output."""
 
 
 class ExitedError(Exception):
-    """The module has ended itself."""
+    """The module called ``proc_exit``."""
 
     def __init__(self, exit_code: int) -> None:
         super().__init__(exit_code)
@@ -45,23 +45,23 @@ class ExitedError(Exception):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Given:
-    """What a run is given."""
+    """The inputs of one run."""
 
     arguments: Sequence[str]
-    """The program's name first."""
+    """The program's argv."""
 
     environment: Mapping[str, str] = field(default_factory=dict)
     data: bytes = b""
-    """Standard input, or what a function on bytes is called with; or a bundle."""
+    """Standard input, the argument of a byte function, or a bundle."""
 
     has_files: bool = False
     """Whether input and output are bundles."""
 
     seed: bytes
-    """Of its random numbers."""
+    """Seed of the random number generator."""
 
     def plan(self, output_bytes: int) -> DiskPlan:
-        """Return how large its disk must be."""
+        """Compute the disk layout for these inputs."""
         return DiskPlan(
             self.arguments,
             [f"{name}={value}" for name, value in sorted(self.environment.items())],
@@ -72,42 +72,40 @@ class Given:
 
 @final
 class Guest:
-    """One run's world, with the host functions that are about no file.
+    """The state of one run, and the host functions that do not involve files.
 
     Args:
-        given: What the run is given.
-        plan: Of its disk.
-        memory: The module's memory, which exists already.
-        disk_address: Where this process has the disk's memory, which exists too.
+        memory: The ledger of the module's memory, which must already be allocated.
+        disk_address: Base address of the disk's memory, which must already be allocated.
 
     Raises:
-        BundleError: The input should be a bundle, and is none.
+        BundleError: The task uses files, but its input is not a valid bundle.
     """
 
     def __init__(
-        self, given: Given, plan: DiskPlan, *, memory: MemoryLedger, disk_address: int
+        self, inputs: Given, plan: DiskPlan, *, memory: MemoryLedger, disk_address: int
     ) -> None:
-        bundle = unpack(given.data) if given.has_files else Bundle(given.data, {})
+        bundle = unpack(inputs.data) if inputs.has_files else Bundle(inputs.data, {})
         self.stdin: Final = bundle.stream
-        """What the module reads, or is called with."""
+        """Standard input, or the argument of a byte function."""
 
         self.result: bytes | None = None
-        """What a function on bytes returned; None for a command."""
+        """The return value of a byte function; None for a command."""
 
         self.disk: Final = Disk(
-            plan, address=disk_address, data=given.data, seed=given.seed
+            plan, address=disk_address, data=inputs.data, seed=inputs.seed
         )
-        self._has_files: Final = given.has_files
+        self._has_files: Final = inputs.has_files
         self.memory: Final = GuestMemory(memory)
         self.files: Final = Files(self.memory, self.disk, Tree(self.disk))
         self.paths: Final = Paths(self.files)
-        # A bundle's contents follow one another, up to its end.
+        # A bundle's contents are contiguous and end at the end of the data.
         contents = (bundle.stream, *bundle.files.values())
-        start = len(given.data) - sum(map(len, contents))
+        start = len(inputs.data) - sum(map(len, contents))
         stdin = self.disk.add_input(start, len(bundle.stream))
         self._stdout: Final = self.disk.add()
-        # So that the first lines take no call into Python.
-        self.disk.make_room(self._stdout, min(FIRST_ROOM_BYTES, plan.output_bytes))
+        # Preallocate, so that the first writes do not call into Python.
+        self.disk.make_room(self._stdout, min(INITIAL_STDOUT_BYTES, plan.output_bytes))
         self._stderr: Final = self.disk.add_error()
         for fd, (file, access) in enumerate(
             (
@@ -117,7 +115,7 @@ class Guest:
             )
         ):
             self.files.open(fd, OpenFile(File(0, file)), access | IS_STREAM)
-        if given.has_files:
+        if inputs.has_files:
             self.files.open(FIRST_DIRECTORY, OpenFile(self.files.tree.root), 0)
             self._add_files(bundle, start + len(bundle.stream))
 
@@ -128,19 +126,18 @@ class Guest:
 
     @property
     def stdout(self) -> bytes:
-        """What was written to standard output."""
         return bytes(self.disk.content(self._stdout))
 
     @property
     def stderr(self) -> bytes:
-        """The end of what was written to standard error."""
+        """The tail of standard error."""
         return bytes(self.disk.content(self._stderr)[-MAX_STDERR_BYTES:])
 
     @property
     def output(self) -> bytes:
-        """A function's result, or what a command wrote to standard output.
+        """A byte function's return value, or a command's standard output.
 
-        With files, a bundle of that and all files that the module made or changed.
+        If the task uses files, this is bundled with all created or modified files.
         """
         if not self._has_files:
             return self.stdout if self.result is None else self.result
@@ -150,15 +147,19 @@ class Guest:
             stream, {name: self.disk.content(file.on_disk) for name, file in written}
         )
 
-    def poll_oneoff(self, waits: int, events: int, count: int, result: int) -> int:
+    def poll_oneoff(
+        self, subscriptions_ptr: int, events_ptr: int, count: int, result: int
+    ) -> int:
         if not 0 < count <= MAX_SUBSCRIPTIONS:
             return INVAL
-        self.memory.check(events, count * EVENT_BYTES)
+        self.memory.check(events_ptr, count * EVENT_BYTES)
         self.memory.check(result, 4)
-        asked = self.memory.read(waits, count * SUBSCRIPTION_BYTES)
-        found, self.disk.now_ns = poll(self.disk.now_ns, asked, self.files.ready)
-        self.memory.write(events, found)
-        self.memory.write(result, struct.pack("<I", len(found) // EVENT_BYTES))
+        subscriptions = self.memory.read(subscriptions_ptr, count * SUBSCRIPTION_BYTES)
+        packed_events, self.disk.now_ns = poll(
+            self.disk.now_ns, subscriptions, self.files.ready
+        )
+        self.memory.write(events_ptr, packed_events)
+        self.memory.write(result, struct.pack("<I", len(packed_events) // EVENT_BYTES))
         return SUCCESS
 
     def proc_exit(self, exit_code: int) -> int:

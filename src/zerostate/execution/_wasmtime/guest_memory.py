@@ -1,4 +1,4 @@
-"""The memory of a task's module, as the host functions use it."""
+"""Host access to a module's linear memory."""
 
 import ctypes
 from typing import final
@@ -8,34 +8,26 @@ from zerostate.execution._wasmtime.memory import MemoryLedger
 
 
 class RevokedError(Exception):
-    """The module's time is up, and its memory was taken away."""
+    """The module's memory was revoked because its deadline passed."""
 
 
 @final
 class GuestMemory:
-    """Every access is checked: addresses and lengths come from the module.
-
-    Args:
-        ledger: Of the memory, which exists already.
-    """
+    """Bounds-checked access to linear memory; addresses and lengths are untrusted."""
 
     def __init__(self, ledger: MemoryLedger) -> None:
         self._ledger = ledger
 
     def check_there(self) -> None:
-        """Check that the module may go on.
-
-        Raises:
-            RevokedError: It may not.
-        """
+        """Raise `RevokedError` if the memory has been revoked."""
         if self._ledger.is_revoked:
             raise RevokedError
 
     def check(self, start: int, count: int) -> None:
-        """Check that `count` bytes from `start` on are within the memory.
+        """Check that `count` bytes at `start` are in bounds.
 
         Raises:
-            RefusedError: They are not.
+            RefusedError: The range is out of bounds.
         """
         if start + count > self._ledger.size_bytes:
             raise RefusedError(FAULT)
@@ -44,7 +36,7 @@ class GuestMemory:
         """Return a copy of `count` bytes.
 
         Raises:
-            RefusedError: They are not within the memory.
+            RefusedError: The range is out of bounds.
         """
         with self._ledger.in_use:
             self.check(start, count)
@@ -54,7 +46,7 @@ class GuestMemory:
         """Return a string, such as a path.
 
         Raises:
-            RefusedError: It is not within the memory, or not UTF-8.
+            RefusedError: The range is out of bounds or is not valid UTF-8.
         """
         try:
             return self.read(start, count).decode()
@@ -65,7 +57,7 @@ class GuestMemory:
         """Copy `data` into the memory.
 
         Raises:
-            RefusedError: It does not fit there; nothing is copied.
+            RefusedError: The range is out of bounds; nothing is copied.
         """
         with self._ledger.in_use:
             self.check(start, len(data))

@@ -1,4 +1,4 @@
-"""An engine with the settings that tasks run with."""
+"""Construction of a wasmtime engine with the task settings."""
 
 import platform
 from typing import Final, final
@@ -14,24 +14,23 @@ _AVX: Final = (b"has_avx", b"has_avx2")
 
 @final
 class Host:
-    """An engine, with where its modules get their memory from.
+    """An engine and its memory allocator.
 
     Args:
-        stack_bytes: The engine's stack.
-        is_strict: Whether it takes only what a task may contain. Such an engine is for
-            checking modules: it cannot load what others have compiled.
+        is_strict: Whether to allow only the features that tasks may use. A strict
+            engine is for validation and cannot load code compiled by other engines.
     """
 
     def __init__(self, stack_bytes: int, *, is_strict: bool = False) -> None:
         config = Config()
         for name, value in ENGINE_SETTINGS.items():
             setattr(config, name, value)
-        # Our own module has the task's memory and one with the files.
+        # host.wat imports two memories: the task's and the disk.
         config.wasm_multi_memory = not is_strict
         config.max_wasm_stack = stack_bytes
         if platform.machine() == "x86_64":
-            # With AVX, the engine may swap operands, and a NaN that comes of two others
-            # has the bits of the first one.
+            # With AVX the compiler may swap operands, which changes the result's NaN
+            # payload when both operands are NaN.
             for flag in _AVX:
                 ffi.wasmtime_config_cranelift_flag_set(config.ptr(), flag, b"false")
         self.memories: Final = MemoryCreator()

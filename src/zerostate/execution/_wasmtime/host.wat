@@ -1,13 +1,13 @@
-;; The host functions that programs call most, run inside the sandbox: a call into Python
-;; takes about ten microseconds, these take some nanoseconds.
+;; The most frequently called host functions, implemented inside the sandbox: a call into
+;; Python takes about ten microseconds, and these take a few nanoseconds.
 ;;
-;; $task is the memory of the task's module, $disk is described in disk.py, which also has
-;; the values for the names in braces. Every pointer comes from the task and is checked.
+;; $task is the module's linear memory. $disk is described in disk.py, which also defines
+;; the constants in braces. Every pointer is untrusted and bounds-checked.
 
 (module
   (import "zerostate" "task" (memory $task 0))
   (import "zerostate" "disk" (memory $disk 1))
-  ;; Makes room for a file of so many bytes, or stops the task if it may not have them.
+  ;; Allocates capacity for a file, or stops the task if it exceeds the output limit.
   (import "zerostate" "make_room" (func $make_room (param $file i32) (param $size i64)))
 
   (func $fits (param $start i32) (param $count i64) (result i32)
@@ -15,7 +15,7 @@
       (i64.add (i64.extend_i32_u (local.get $start)) (local.get $count))
       (i64.shl (i64.extend_i32_u (memory.size $task)) (i64.const 16))))
 
-  ;; Returns where the disk has the descriptor, or 0 if it is not open for $access.
+  ;; Returns the descriptor's offset in $disk, or 0 if it is not open for $access.
   (func $descriptor (param $fd i32) (param $access i32) (result i32)
     (local $at i32)
     (if (i32.ge_u (local.get $fd) (i32.const {MAX_DESCRIPTORS}))
@@ -29,7 +29,7 @@
       (i32.const 0)
       (i32.and (i32.load $disk (local.get $at)) (local.get $access))))
 
-  ;; Returns the length of all buffers together, or an errno below zero.
+  ;; Returns the total length of the buffers, or a negated errno.
   (func $length_of (param $buffers i32) (param $count i32) (param $result i32) (result i64)
     (local $end i32) (local $length i64) (local $sum i64)
     (if (i32.gt_u (local.get $count) (i32.const {MAX_BUFFERS}))
@@ -58,7 +58,7 @@
       (i64.const -{INVAL})
       (i64.le_u (local.get $sum) (i64.const 0xffffffff))))
 
-  ;; Writes $total bytes from the buffers into a file, and zeros before if it was shorter.
+  ;; Writes $total bytes from the buffers to a file, zero-filling any gap before them.
   (func $write_at
     (param $file i32) (param $position i64) (param $buffers i32) (param $total i64)
     (local $end i64) (local $size i64) (local $growth i64)
@@ -104,7 +104,7 @@
       (local.set $buffers (i32.add (local.get $buffers) (i32.const 8)))
       (br_if $next (i32.ne (local.get $to) (local.get $last)))))
 
-  ;; Appends the buffers to a file of which only the last bytes are kept.
+  ;; Appends the buffers to a file that retains only its tail.
   (func $write_tail (param $file i32) (param $buffers i32) (param $count i32)
     (local $start i32) (local $size i32) (local $from i32) (local $length i32)
     (local.set $start (i32.load $disk offset={FILE_START} (local.get $file)))
@@ -142,7 +142,7 @@
         (br $next)))
     (i32.store $disk offset={FILE_SIZE} (local.get $file) (local.get $size)))
 
-  ;; Fills the buffers from a file, as far as it goes; returns how many bytes that were.
+  ;; Fills the buffers from a file, up to EOF, and returns the number of bytes read.
   (func $read_at
     (param $file i32) (param $position i64) (param $buffers i32) (param $total i64)
     (result i64)
@@ -189,7 +189,7 @@
     (if (i32.and (i32.load $disk (local.get $at)) (i32.const {KEEPS_TAIL}))
       (then (call $write_tail (local.get $file) (local.get $buffers) (local.get $count)))
       (else
-        ;; To append nothing leaves the position where it is, as on Linux.
+        ;; An empty append leaves the position unchanged, as on Linux.
         (local.set $position
           (if (result i64)
             (i32.and
@@ -241,7 +241,7 @@
       (i32.const {BADF})
       (call $descriptor (local.get $fd) (i32.const {IS_DIRECTORY}))))
 
-  ;; Returns 0 if the descriptor can have this position, or else an errno.
+  ;; Returns 0 if the descriptor can seek to this position, or else an errno.
   (func $without_position (param $fd i32) (param $position i64) (result i32)
     (if (i64.lt_s (local.get $position) (i64.const 0))
       (then (return (i32.const {INVAL}))))
@@ -337,7 +337,7 @@
         (call $descriptor (local.get $fd) (i32.const {SEEKS}))))
     (i32.const 0))
 
-  ;; The time goes on whenever it is read, so that a loop that waits for it ends.
+  ;; The clock advances on every read, so that busy-wait loops terminate.
   (func (export "clock_time_get")
     (param $clock i32) (param $precision i64) (param $result i32) (result i32)
     (local $now i64)
@@ -365,7 +365,7 @@
 
   (func (export "sched_yield") (result i32) (i32.const 0))
 
-  ;; SplitMix64: good enough where everybody can work out the numbers anyway.
+  ;; SplitMix64 is sufficient, because the seed is public anyway.
   (func $random (result i64)
     (local $state i64)
     (local.set $state

@@ -1,6 +1,7 @@
-"""Lets a module import its memory, so that there is one before the module.
+"""Rewriting of a module to import its memory instead of defining it.
 
-The host functions in ``host.wat`` import the same memory, and the module imports them.
+The memory must exist first, because the host functions in ``host.wat`` import it and
+the module imports those functions.
 """
 
 from typing import Final
@@ -14,10 +15,10 @@ from zerostate.execution._wasmtime.sections import (
 )
 
 OURS: Final = "zerostate"
-"""Import module of what tasks may not name."""
+"""Name of the internal import module, which tasks may not use."""
 
 TASK_MEMORY: Final = "task"
-"""Name of the memory in it."""
+"""Import name of the task's memory."""
 
 _EXPORTS: Final = 7
 _TYPES: Final = 1
@@ -28,9 +29,9 @@ _MEMORY: Final = b"\x02"
 
 
 def memory_module(minimum: int, maximum: int | None) -> bytes:
-    """Return a module that has only a memory, of so many pages, and exports it.
+    """Return a module that only defines and exports a memory with these page limits.
 
-    A memory that is made without a module does not come from our
+    Memories created outside a module bypass
     `~zerostate.execution._wasmtime.memory.MemoryCreator`.
     """
     limits = encoded(minimum) + (b"" if maximum is None else encoded(maximum))
@@ -40,25 +41,25 @@ def memory_module(minimum: int, maximum: int | None) -> bytes:
 
 
 def import_memory(wasm: bytes) -> bytes:
-    """Return the valid module `wasm` with its memory imported instead of its own.
+    """Rewrite the valid module `wasm` to import its memory.
 
-    It behaves the same: an imported memory has the same index as a module's only own one.
-    A module without a memory stays as it is.
+    Behaviour is unchanged, because the imported memory has the same index. A module
+    without a memory is returned as is.
     """
-    found = list(sections(wasm))
-    own = next((one.body for one in found if one.kind == _MEMORIES), b"\0")
-    count, start = unsigned(own, 0)
+    parsed = list(sections(wasm))
+    defined = next((part.body for part in parsed if part.kind == _MEMORIES), b"\0")
+    count, start = unsigned(defined, 0)
     if not count:
         return wasm
-    memory = _name(OURS) + _name(TASK_MEMORY) + _MEMORY + own[start:]
-    imports = next((one.body for one in found if one.kind == _IMPORTS), b"\0")
+    memory = _name(OURS) + _name(TASK_MEMORY) + _MEMORY + defined[start:]
+    imports = next((part.body for part in parsed if part.kind == _IMPORTS), b"\0")
     count, start = unsigned(imports, 0)
     imports = section(_IMPORTS, encoded(count + 1) + imports[start:] + memory)
-    types = b"".join(one.whole for one in found if one.kind == _TYPES)
+    types = b"".join(part.whole for part in parsed if part.kind == _TYPES)
     rest = (
-        one.whole
-        for one in found
-        if one.kind not in (_CUSTOM, _TYPES, _IMPORTS, _MEMORIES)
+        part.whole
+        for part in parsed
+        if part.kind not in (_CUSTOM, _TYPES, _IMPORTS, _MEMORIES)
     )
     return PREAMBLE + types + imports + b"".join(rest)
 

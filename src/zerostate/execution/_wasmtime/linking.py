@@ -1,9 +1,8 @@
-"""Gives a module what it imports: WASI preview 1, without the world and without chance.
+"""A sandboxed, deterministic implementation of the WASI preview 1 imports.
 
-The functions that programs call most are WebAssembly themselves (``host.wat``); what
-remains is Python. Both work on memories that are made before the module: its own one,
-which it imports for that (`zerostate.execution._wasmtime.imported_memory`), and the
-disk.
+The most frequently called functions are written in WebAssembly (``host.wat``) and the
+rest in Python. Both use two memories that are created before the module: the disk, and
+the module's linear memory (see `zerostate.execution._wasmtime.imported_memory`).
 """
 
 import ctypes
@@ -36,10 +35,10 @@ from zerostate.execution._wasmtime.imported_memory import OURS, memory_module
 from zerostate.execution._wasmtime.memory import MemoryLedger
 
 WASI: Final = "wasi_snapshot_preview1"
-"""The one import module that a task may name."""
+"""The only module from which a task may import."""
 
 MAX_BUFFERS: Final = 1024
-"""Most buffers in one read or write (POSIX ``IOV_MAX`` on Linux)."""
+"""Maximum number of buffers in one read or write (``IOV_MAX`` on Linux)."""
 
 SIGNATURES: Final = {
     "fd_advise": "iIIi",
@@ -75,49 +74,43 @@ SIGNATURES: Final = {
     "sock_send": "iiiii",
     "sock_shutdown": "ii",
 }
-"""Parameters of each function in Python, i32 as ``i`` and i64 as ``I``. All return an
-errno, apart from ``proc_exit``, which returns nothing."""
+"""Parameter types of the functions implemented in Python (``i`` is i32, ``I`` is i64).
+
+All return an errno except ``proc_exit``, which returns nothing.
+"""
 
 _STACK_BYTES: Final = 64 << 10
-"""Stack of an engine that only compiles."""
+"""Stack size of an engine that only compiles."""
 
 _MASKS: Final = {"i": 2**32 - 1, "I": 2**64 - 1}
 _TYPES: Final = {"i": ValType.i32(), "I": ValType.i64()}
 
 
 @final
-class UnderWay:
-    """The run that is under way, for the functions that its module calls.
+class HostDispatcher:
+    """Dispatches host function calls to the active run.
 
-    wasmtime keeps these functions until their linker is deleted. So they must not refer to
-    the linker: neither would ever be freed.
-
-    Attributes:
-        given: The run; None if there is none.
+    wasmtime retains host functions until their linker is deleted, so they must not
+    reference the linker; the cycle would never be freed.
     """
 
     def __init__(self) -> None:
-        """Begin with none."""
-        self.given: Guest | None = None
+        self.active: Guest | None = None
 
     @property
     def guest(self) -> Guest:
-        """The run.
-
-        Raises:
-            RuntimeError: None is under way.
-        """
-        if self.given is None:
-            raise RuntimeError("no run is under way")
-        return self.given
+        """The guest of the active run; raises `RuntimeError` if there is none."""
+        if self.active is None:
+            raise RuntimeError("no run is active")
+        return self.active
 
     def make_room(self, file: int, end: int) -> None:
         """See `Disk.make_room`."""
         self.guest.disk.make_room(file & _MASKS["i"], end & _MASKS["I"])
 
     def function(self, name: str, signature: str) -> Callable[..., int]:
-        """Return what a module calls by a name of `SIGNATURES`."""
-        masks = [_MASKS[one] for one in signature]
+        """Build the host function for an entry of `SIGNATURES`."""
+        masks = [_MASKS[code] for code in signature]
 
         def host_function(*arguments: int) -> int:
             self.guest.memory.check_there()
@@ -138,46 +131,44 @@ class UnderWay:
 
 @final
 class Links:
-    """A module with what it imports; for one run after another.
-
-    Args:
-        host: The module's engine.
-        module: From `zerostate.execution._wasmtime.engine.compile_module`.
-    """
+    """A module and its linkers, reusable for sequential runs."""
 
     def __init__(self, host: Host, module: Module) -> None:
         engine = host.engine
         self._memories: Final = host.memories
         self._module: Final = module
-        self._run: Final = UnderWay()
+        self._dispatcher: Final = HostDispatcher()
         self._is_checked = False
         self._host_functions: Final = Module.deserialize(engine, _host_code())
-        self._for_host: Final = Linker(engine)
-        self._for_host.allow_shadowing = True
-        self._for_host.define_func(
+        self._host_linker: Final = Linker(engine)
+        self._host_linker.allow_shadowing = True
+        self._host_linker.define_func(
             OURS,
             "make_room",
             FuncType([_TYPES["i"], _TYPES["I"]], []),
-            self._run.make_room,
+            self._dispatcher.make_room,
         )
-        self._for_module: Final = Linker(engine)
-        self._for_module.allow_shadowing = True
+        self._module_linker: Final = Linker(engine)
+        self._module_linker.allow_shadowing = True
         self._types: Final = {
-            one.name: one.type
-            for one in self._host_functions.exports
-            if isinstance(one.type, FuncType)
+            export.name: export.type
+            for export in self._host_functions.exports
+            if isinstance(export.type, FuncType)
         }
         for name, signature in SIGNATURES.items():
             results = [] if name == "proc_exit" else [_TYPES["i"]]
-            self._types[name] = FuncType([_TYPES[one] for one in signature], results)
-            self._for_module.define_func(
-                WASI, name, self._types[name], self._run.function(name, signature)
+            self._types[name] = FuncType([_TYPES[code] for code in signature], results)
+            self._module_linker.define_func(
+                WASI,
+                name,
+                self._types[name],
+                self._dispatcher.function(name, signature),
             )
         limits = next(
             (
-                one.type.limits
-                for one in module.imports
-                if isinstance(one.type, MemoryType)
+                imported.type.limits
+                for imported in module.imports
+                if isinstance(imported.type, MemoryType)
             ),
             Limits(0, 0),
         )
@@ -185,76 +176,78 @@ class Links:
 
     @property
     def guest(self) -> Guest:
-        """The run that is under way.
-
-        Raises:
-            RuntimeError: None is.
-        """
-        return self._run.guest
+        """The guest of the active run; raises `RuntimeError` if there is none."""
+        return self._dispatcher.guest
 
     def check(self) -> None:
-        """Check that the module imports only what there is.
+        """Check that all of the module's imports are supported.
 
         Raises:
-            WasmtimeError: It imports something else.
+            WasmtimeError: An import is unknown or has the wrong type.
         """
         if self._is_checked:
             return
-        for one in self._module.imports:
-            if one.module == OURS and isinstance(one.type, MemoryType):
+        for imported in self._module.imports:
+            if imported.module == OURS and isinstance(imported.type, MemoryType):
                 continue
-            known = self._types.get(one.name or "") if one.module == WASI else None
-            if known is None:
+            expected = (
+                self._types.get(imported.name or "")
+                if imported.module == WASI
+                else None
+            )
+            if expected is None:
                 raise WasmtimeError(
-                    f"unknown import `{one.module}::{one.name}`:"
-                    f" {advice(one.module, one.name or '')}"
+                    f"unknown import `{imported.module}::{imported.name}`:"
+                    f" {advice(imported.module, imported.name or '')}"
                 )
-            if not isinstance(one.type, FuncType) or _shape(one.type) != _shape(known):
+            if not isinstance(imported.type, FuncType) or _signature(
+                imported.type
+            ) != _signature(expected):
                 raise WasmtimeError(
-                    f"incompatible import: `{one.module}::{one.name}` has another type"
+                    f"incompatible import: `{imported.module}::{imported.name}` has the wrong type"
                 )
         self._is_checked = True
 
     def open(
-        self, store: Store, given: Given, ledger: MemoryLedger, *, output_bytes: int
+        self, store: Store, inputs: Given, ledger: MemoryLedger, *, output_bytes: int
     ) -> Guest:
-        """Make the memories of a run, and let it be the one under way.
+        """Allocate the memories of a run and make it the active run.
 
         Raises:
-            BundleError: The input should be a bundle, and is none.
-            WasmtimeError: The module wants more memory than `ledger` allows.
+            BundleError: The task uses files, but its input is not a valid bundle.
+            WasmtimeError: The module's initial memory exceeds the limit in `ledger`.
         """
-        plan = given.plan(output_bytes)
+        plan = inputs.plan(output_bytes)
         disk = Memory(store, MemoryType(Limits(plan.pages, plan.pages)))
-        self._for_host.define(store, OURS, "disk", disk)
+        self._host_linker.define(store, OURS, "disk", disk)
         self._memories.charge(ledger)
-        memory = self._for_host.instantiate(store, self._memory)
-        for linker in (self._for_host, self._for_module):
+        memory = self._host_linker.instantiate(store, self._memory)
+        for linker in (self._host_linker, self._module_linker):
             linker.define_instance(store, OURS, memory)
-        host = self._for_host.instantiate(store, self._host_functions)
-        self._for_module.define_instance(store, WASI, host)
+        host = self._host_linker.instantiate(store, self._host_functions)
+        self._module_linker.define_instance(store, WASI, host)
         address = ctypes.addressof(disk.data_ptr(store).contents)
-        guest = Guest(given, plan, memory=ledger, disk_address=address)
-        self._run.given = guest
+        guest = Guest(inputs, plan, memory=ledger, disk_address=address)
+        self._dispatcher.active = guest
         return guest
 
     def instantiate(self, store: Store) -> Instance:
-        """Return the module, after its start function has run."""
-        return self._for_module.instantiate(store, self._module)
+        """Instantiate the module, which runs its start function."""
+        return self._module_linker.instantiate(store, self._module)
 
     def close(self) -> None:
-        """Forget the run, whose memory is freed next."""
-        self._run.given = None
+        """Deactivate the run before its memory is freed."""
+        self._dispatcher.active = None
 
 
-def _shape(one: FuncType) -> tuple[list[ValType], list[ValType]]:
-    return one.params, one.results
+def _signature(func_type: FuncType) -> tuple[list[ValType], list[ValType]]:
+    return func_type.params, func_type.results
 
 
 @cache
 def _host_code() -> bytes:
-    """Return ``host.wat`` as native code, which any engine of ours can load."""
-    # Loading importlib.resources takes longer.
+    """Compile ``host.wat`` to native code that every task engine can load."""
+    # importlib.resources is slower to import.
     text = Path(__file__).with_name("host.wat").read_text()
     names: dict[str, object] = {**vars(errnos), **vars(disk_layout), **vars(clock)}
     wasm = bytes(wat2wasm(text.format_map(names | {"MAX_BUFFERS": MAX_BUFFERS})))

@@ -1,11 +1,11 @@
-"""Linear memory of our own, so that a refused request for more is seen.
+"""A custom linear memory allocator that records denied growth requests.
 
-``Store.set_limits`` makes ``memory.grow`` return -1 and tells nobody. Through
-wasmtime's host memory creator (C API, ``wasmtime_config_host_memory_creator_set``, not
-wrapped by the Python package) each request comes here with the size asked for.
+``Store.set_limits`` makes ``memory.grow`` return -1 without notifying the host. With
+wasmtime's host memory creator (``wasmtime_config_host_memory_creator_set`` in the C
+API, which the Python package does not wrap), every request arrives here with its size.
 
-What wasmtime's code generator relies on: `reserved` + `guard` bytes of address space
-belong to the memory and everything beyond its current size faults.
+wasmtime's generated code requires that `reserved` + `guard` bytes of address space
+belong to the memory, and that any access beyond its current size faults.
 """
 
 import ctypes
@@ -42,25 +42,25 @@ _FIELDS: Final[dict[str, Any]] = {
 
 @dataclass(slots=True)
 class MemoryLedger:
-    """What one run may have of memory, has had, and was refused."""
+    """Memory accounting for one run: the limit, the peak and denied requests."""
 
     limit_bytes: int
     address: int = 0
-    """Where this process has the memory made last."""
+    """Base address of the most recently created memory."""
 
     size_bytes: int = 0
-    """Its size now."""
+    """Current size of that memory."""
 
     peak_bytes: int = 0
     denied_bytes: int = 0
-    """Size of the largest request that was refused; 0 if none was."""
+    """Size of the largest denied request, or 0."""
 
     is_revoked: bool = False
     in_use: Lock = field(default_factory=Lock)
-    """Held while this process reads or writes the memory, so that it is not revoked."""
+    """Held while the host accesses the memory, to exclude `revoke`."""
 
     def revoke(self) -> None:
-        """Take the memory away, so that the module traps when it uses it next."""
+        """Make the memory inaccessible, so that the module traps on its next access."""
         with self.in_use:
             self.is_revoked = True
             size_bytes, self.size_bytes, self.limit_bytes = self.size_bytes, 0, 0
@@ -78,10 +78,10 @@ class _Mapping:
 
 @final
 class MemoryCreator:
-    """Gives an engine its memories; each belongs to the ledger set when it is made.
+    """Allocates an engine's memories and charges each to the current ledger.
 
-    Must outlive the engine that it is installed in. The callbacks return errors and
-    never raise: ctypes would drop the exception and go on.
+    Must outlive the engine in which it is installed. The callbacks return errors
+    instead of raising, because ctypes swallows exceptions.
     """
 
     def __init__(self) -> None:
@@ -97,13 +97,13 @@ class MemoryCreator:
         )
 
     def install(self, config: Config) -> None:
-        """Make engines of `config` take their memories from here."""
+        """Register this allocator in `config`."""
         ffi.wasmtime_config_host_memory_creator_set(
             config.ptr(), ctypes.byref(self._creator)
         )
 
     def charge(self, ledger: MemoryLedger) -> None:
-        """Count memories made from now on in `ledger`."""
+        """Charge subsequently created memories to `ledger`."""
         self._ledger = ledger
 
     def _on_new(
@@ -118,16 +118,17 @@ class MemoryCreator:
     ) -> int:
         ledger = self._ledger
         if minimum > ledger.limit_bytes:
-            return _refuse(ledger, minimum)
+            return _deny(ledger, minimum)
         mapped = max(reserved, minimum) + guard
         flags = mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS
         address = _libc.mmap(None, mapped, _PROT_NONE, flags, -1, 0)
-        if address == _MAP_FAILED or not _make_usable(address, minimum):
-            # The machine's lack, not the module's fault: let this worker be lost.
-            os.write(2, b"the system has no memory for the module\n")
+        if address == _MAP_FAILED or not _commit(address, minimum):
+            # The host is out of memory, which is not the module's fault, so exit the
+            # worker.
+            os.write(2, b"out of memory: cannot allocate the module's memory\n")
             os._exit(os.EX_OSERR)
-        # Programs with much data are up to a fifth faster. A kernel without large pages
-        # refuses, which changes nothing else.
+        # Huge pages make memory-intensive programs up to 20% faster. The call fails
+        # harmlessly on kernels without them.
         _libc.madvise(address, mapped, mmap.MADV_HUGEPAGE)
         key = self._next_key
         self._next_key += 1
@@ -151,8 +152,8 @@ class MemoryCreator:
         mapping = self._mappings[key]
         ledger = mapping.ledger
         allowed = min(ledger.limit_bytes, mapping.reserved_bytes)
-        if size_bytes > allowed or not _make_usable(mapping.address, size_bytes):
-            return _refuse(ledger, size_bytes)
+        if size_bytes > allowed or not _commit(mapping.address, size_bytes):
+            return _deny(ledger, size_bytes)
         mapping.size_bytes = ledger.size_bytes = size_bytes
         ledger.peak_bytes = max(ledger.peak_bytes, size_bytes)
         return 0
@@ -162,13 +163,13 @@ class MemoryCreator:
         _libc.munmap(mapping.address, mapping.mapped_bytes)
 
 
-def _make_usable(address: int, size_bytes: int) -> bool:
+def _commit(address: int, size_bytes: int) -> bool:
     protection = mmap.PROT_READ | mmap.PROT_WRITE
     return size_bytes == 0 or _libc.mprotect(address, size_bytes, protection) == 0
 
 
-def _refuse(ledger: MemoryLedger, asked_bytes: int) -> int:
-    """Note the refusal and return a new error, which wasmtime owns."""
-    ledger.denied_bytes = max(ledger.denied_bytes, asked_bytes)
-    error = ffi.wasmtime_error_new(b"more memory than allowed")
+def _deny(ledger: MemoryLedger, requested_bytes: int) -> int:
+    """Record the denied request and return a new error, which wasmtime owns."""
+    ledger.denied_bytes = max(ledger.denied_bytes, requested_bytes)
+    error = ffi.wasmtime_error_new(b"memory limit exceeded")
     return ctypes.cast(error, ctypes.c_void_p).value or 0

@@ -1,4 +1,4 @@
-"""Host functions on paths: to open, make, rename and remove files and directories."""
+"""The WASI ``path_*`` host functions."""
 
 import struct
 from typing import Final, final
@@ -26,16 +26,16 @@ from zerostate.execution._wasmtime.tree import Directory, File
 # WASI preview 1, witx: oflags.
 _CREATE: Final = 1
 _ONLY_DIRECTORY: Final = 2
-_ONLY_NEW: Final = 4
+_EXCLUSIVE: Final = 4
 _TRUNCATE: Final = 8
 
 
 @final
 class Paths:
-    """A method for each host function, named as that.
+    """One method per WASI ``path_*`` function.
 
-    There are no links. Each path begins at an open directory, of which the first one is
-    the root, and none leads out of that.
+    Links are not supported. Paths resolve relative to an open directory and cannot
+    escape the root.
     """
 
     def __init__(self, files: Files) -> None:
@@ -87,49 +87,57 @@ class Paths:
         _follow: int,
         start: int,
         count: int,
-        how: int,
+        oflags: int,
         rights: int,
         _inherited: int,
         flags: int,
         result: int,
     ) -> int:
-        place = self._path(fd, start, count)
+        location = self._path(fd, start, count)
         self._memory.check(result, 4)
-        free = self._files.free_descriptor()
+        new_descriptor = self._files.free_descriptor()
         access = SEEKS
         access |= READS if rights & RIGHT_READ else 0
         access |= WRITES if rights & RIGHT_WRITE else 0
         access |= APPENDS if flags & FDFLAG_APPEND else 0
-        node = self._found_or_made(*place, how)
+        node = self._find_or_create(*location, oflags)
         if isinstance(node, File):
-            if how & _TRUNCATE:
+            if oflags & _TRUNCATE:
                 self._files.disk.resize(node.on_disk, 0)
-        elif access & WRITES and not how & _ONLY_DIRECTORY:
+        elif access & WRITES and not oflags & _ONLY_DIRECTORY:
             return ISDIR
-        self._files.open(free, OpenFile(node, rights), access)
-        self._memory.write(result, struct.pack("<I", free))
+        self._files.open(new_descriptor, OpenFile(node, rights), access)
+        self._memory.write(result, struct.pack("<I", new_descriptor))
         return SUCCESS
 
-    def _found_or_made(self, start: Directory, path: str, how: int) -> File | Directory:
-        if how & _CREATE and path.endswith("/"):
+    def _find_or_create(
+        self, start: Directory, path: str, oflags: int
+    ) -> File | Directory:
+        if oflags & _CREATE and path.endswith("/"):
             raise RefusedError(ISDIR)
         node = self._tree.find(start, path)
         if node is None:
-            if not how & _CREATE:
+            if not oflags & _CREATE:
                 raise RefusedError(NOENT)
-            if how & _ONLY_DIRECTORY:
+            if oflags & _ONLY_DIRECTORY:
                 raise RefusedError(INVAL)
             return self._tree.make_file(start, path)
-        if how & _CREATE and how & _ONLY_NEW:
+        if oflags & _CREATE and oflags & _EXCLUSIVE:
             raise RefusedError(EXIST)
-        if isinstance(node, File) and how & _ONLY_DIRECTORY:
+        if isinstance(node, File) and oflags & _ONLY_DIRECTORY:
             raise RefusedError(NOTDIR)
-        if isinstance(node, Directory) and how & (_CREATE | _TRUNCATE):
+        if isinstance(node, Directory) and oflags & (_CREATE | _TRUNCATE):
             raise RefusedError(ISDIR)
         return node
 
     def path_readlink(
-        self, fd: int, start: int, count: int, _to: int, _room: int, _result: int
+        self,
+        fd: int,
+        start: int,
+        count: int,
+        _to: int,
+        _buffer_bytes: int,
+        _result: int,
     ) -> int:
         self._existing(fd, start, count)
         return INVAL

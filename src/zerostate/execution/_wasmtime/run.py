@@ -1,4 +1,4 @@
-"""One module from compile to measure, inside a worker process."""
+"""Instantiation, execution and measurement of a module inside a worker process."""
 
 import time
 from collections.abc import Callable, Iterator
@@ -25,21 +25,20 @@ from zerostate.execution._wasmtime.memory import MemoryLedger
 from zerostate.execution.limit_messages import how_to_raise, overdue
 
 MAX_TABLE_ELEMENTS: Final = 100_000
-"""Most elements of a table, 8 bytes each: enough for a function table of 8 MiB of
-code."""
+"""Maximum elements per table (8 bytes each), enough for the functions of 8 MiB of code."""
 
 MAX_TABLES: Final = 4
-"""Most tables of a module; compilers make one."""
+"""Maximum tables per module; compilers emit one."""
 
 _OVER_TABLE_LIMITS: Final = "exceeds table limits"
-"""How the engine's message ends, which does not name them."""
+"""Suffix of the engine's error message, which omits the limits."""
 
 _OK: Final = "ok"
 
 
 @dataclass(frozen=True, slots=True)
 class RunLimits:
-    """What one run may use; see `zerostate.execution.manifest.Limits`."""
+    """Resource limits of one run; see `zerostate.execution.manifest.Limits`."""
 
     fuel: int
     memory_bytes: int
@@ -49,7 +48,7 @@ class RunLimits:
 
 @dataclass(frozen=True, slots=True)
 class Ended:
-    """How the module ended."""
+    """The result of running module code."""
 
     outcome: str
     """``ok`` or an error code."""
@@ -58,7 +57,7 @@ class Ended:
     trap: str = ""
     message: str = ""
     fuel_is_exact: bool = True
-    """False after a trap: wasmtime then reports too little (its issue 13802)."""
+    """False after a trap, when wasmtime under-reports fuel (wasmtime issue 13802)."""
 
 
 _INTERRUPTED: Final = Ended(
@@ -68,7 +67,7 @@ _INTERRUPTED: Final = Ended(
 
 @dataclass(frozen=True, slots=True)
 class Measurement:
-    """What the module used."""
+    """The resource usage of a run."""
 
     fuel_used: int
     memory_peak_bytes: int
@@ -79,79 +78,78 @@ class Measurement:
 class Run:
     """One run of a compiled module. Use once, then `close`."""
 
-    def __init__(self, compiled: Compiled, limits: RunLimits, given: Given) -> None:
+    def __init__(self, compiled: Compiled, limits: RunLimits, inputs: Given) -> None:
         self._compiled = compiled
         self._limits = limits
-        self._left_s = limits.wall_s
+        self._remaining_s = limits.wall_s
         self._deadline_passed = False
-        self._ended: Ended | None = None
+        self._result: Ended | None = None
         self._start: Callable[[], None] | None = None
         self._memory = MemoryLedger(limits.memory_bytes)
-        self._given = given
+        self._inputs = inputs
         self._guest: Guest | None = None
         self._store = Store(compiled.engine)
         self._store.set_fuel(limits.fuel)
         self._store.set_limits(table_elements=MAX_TABLE_ELEMENTS, tables=MAX_TABLES)
 
     def instantiate(self, entry_point: str) -> Ended:
-        """Link the module, give it its memory and run its start function, if any.
+        """Link the module, allocate its memory and run its start function, if any.
 
         Raises:
-            NotRunnableError: It imports what we do not give, exports no usable entry
-                point, or starts with more memory than it may have.
+            NotRunnableError: The module has an unsupported import or no valid entry
+                point, or its initial memory exceeds the limit.
         """
         links, instances = self._compiled.links, list[Instance]()
 
         def start() -> None:
             links.check()
-            self._guest = self._surroundings()
+            self._guest = self._open_guest()
             instances.append(links.instantiate(self._store))
 
-        ended = self._guarded(start)
-        if ended.outcome == _OK and instances and self._guest:
+        result = self._run_guarded(start)
+        if result.outcome == _OK and instances and self._guest:
             (instance,) = instances
             self._start = bind_entry(self._store, instance, entry_point, self._guest)
             if entry_point != COMMAND:
-                return self._guarded(initialiser(self._store, instance))
-        return ended
+                return self._run_guarded(initialiser(self._store, instance))
+        return result
 
-    def _surroundings(self) -> Guest:
+    def _open_guest(self) -> Guest:
         try:
             return self._compiled.links.open(
                 self._store,
-                self._given,
+                self._inputs,
                 self._memory,
                 output_bytes=self._limits.output_bytes,
             )
         except errors.BundleError as exc:
-            text = f"the input is no bundle of files: {exc}"
+            text = f"the input is not a valid bundle: {exc}"
             raise NotRunnableError(errors.ModuleError.code, text) from exc
 
     def execute(self) -> Ended:
-        """Call the entry point, until it ends or is stopped."""
+        """Call the entry point and wait until it returns or is stopped."""
         start = self._start
         if start is None:
             raise RuntimeError("execute before instantiate")
-        return self._guarded(start)
+        return self._run_guarded(start)
 
     @property
     def output(self) -> bytes:
-        """What the module put out."""
         return self._guest.output if self._guest else b""
 
     @property
     def stdout(self) -> bytes:
-        """What the module wrote to standard output, also if it failed."""
+        """The module's standard output, even if it failed."""
         return self._guest.stdout if self._guest else b""
 
     @property
     def stderr(self) -> bytes:
-        """The end of what the module wrote to standard error, also if it failed."""
+        """The tail of the module's standard error, even if it failed."""
         return self._guest.stderr if self._guest else b""
 
     def measure(self) -> Measurement:
-        """Return what was used so far; all of the fuel when that is not known."""
-        exact = self._ended is None or self._ended.fuel_is_exact
+        """Return the usage so far, with the full fuel budget if the exact amount is unknown."""
+        exact = self._result is None or self._result.fuel_is_exact
         left = self._store.get_fuel() if exact else 0
         return Measurement(
             fuel_used=self._limits.fuel - left,
@@ -165,19 +163,19 @@ class Run:
         self._guest = None
         self._store.close()
 
-    def _guarded(self, call: Callable[[], object]) -> Ended:
+    def _run_guarded(self, call: Callable[[], object]) -> Ended:
         try:
-            ended = self._called(call)
+            result = self._call(call)
         except RevokedError:
-            ended = _INTERRUPTED
+            result = _INTERRUPTED
         except NotRunnableError:
             if not self._deadline_passed:
                 raise
-            ended = _INTERRUPTED
-        self._ended = self._blamed(ended)
-        return self._ended
+            result = _INTERRUPTED
+        self._result = self._attribute_to_limit(result)
+        return self._result
 
-    def _called(self, call: Callable[[], object]) -> Ended:
+    def _call(self, call: Callable[[], object]) -> Ended:
         try:
             with self._deadline():
                 call()
@@ -187,9 +185,9 @@ class Run:
         except OutputFullError:
             return Ended(
                 errors.OutputLimitError.code,
-                trap=_name(TrapCode.INTERRUPT),
-                message=f"wrote more than the {self._limits.output_bytes:,} bytes of output"
-                f" that it may; {how_to_raise('output_bytes')}",
+                trap=_trap_name(TrapCode.INTERRUPT),
+                message=f"exceeded the output limit of {self._limits.output_bytes:,} bytes;"
+                f" {how_to_raise('output_bytes')}",
                 fuel_is_exact=False,
             )
         except Trap as exc:
@@ -200,50 +198,53 @@ class Run:
             if not self._memory.denied_bytes:
                 text = brief(exc)
                 if text.endswith(_OVER_TABLE_LIMITS):
-                    text += f", which are {MAX_TABLE_ELEMENTS:,} elements"
+                    text += f" (at most {MAX_TABLE_ELEMENTS:,} elements)"
                 raise NotRunnableError(errors.ModuleError.code, text) from exc
             return Ended(errors.TrapError.code)
 
-    def _blamed(self, ended: Ended) -> Ended:
-        """Return `ended` with the limit that was behind it, if one was."""
-        exit_code, trap, exact = ended.exit_code, ended.trap, ended.fuel_is_exact
-        if ended.outcome == errors.OutputLimitError.code:
-            return ended
-        if self._deadline_passed and ended.trap == _name(TrapCode.INTERRUPT):
+    def _attribute_to_limit(self, result: Ended) -> Ended:
+        """Attribute `result` to the resource limit that caused it, if any."""
+        exit_code, trap, exact = result.exit_code, result.trap, result.fuel_is_exact
+        if result.outcome == errors.OutputLimitError.code:
+            return result
+        if self._deadline_passed and result.trap == _trap_name(TrapCode.INTERRUPT):
             code = errors.DeadlineError.code
             text = overdue(self._limits.wall_s)
-        elif ended.trap == _name(TrapCode.OUT_OF_FUEL):
+        elif result.trap == _trap_name(TrapCode.OUT_OF_FUEL):
             code = errors.OutOfFuelError.code
-            text = f"used up its {self._limits.fuel:,} units of fuel; {how_to_raise('fuel')}"
-        elif ended.outcome != _OK and self._memory.denied_bytes:
+            text = f"exceeded the fuel limit of {self._limits.fuel:,} units; {how_to_raise('fuel')}"
+        elif result.outcome != _OK and self._memory.denied_bytes:
             code = errors.MemoryLimitError.code
             text = (
-                f"asked for {self._memory.denied_bytes:,} bytes of memory and may have"
+                f"requested {self._memory.denied_bytes:,} bytes of memory, but the limit is"
                 f" {self._limits.memory_bytes:,}; {how_to_raise('memory_bytes')}"
             )
-        elif ended.trap == _name(TrapCode.STACK_OVERFLOW):
-            code = ended.outcome
+        elif result.trap == _trap_name(TrapCode.STACK_OVERFLOW):
+            code = result.outcome
             text = (
-                f"{ended.message} after {self._compiled.stack_bytes:,} bytes; if it does"
-                f" not call itself without end, {how_to_raise('stack_bytes')}"
+                f"{result.message} after {self._compiled.stack_bytes:,} bytes; unless the"
+                f" recursion is infinite, {how_to_raise('stack_bytes')}"
             )
         else:
-            return ended
+            return result
         return Ended(code, exit_code, trap, text, exact)
 
     @contextmanager
     def _deadline(self) -> Iterator[None]:
-        """Stop the module when what is left of its wall clock has passed."""
+        """Stop the module when its remaining wall-clock time has elapsed."""
         started = time.monotonic()
         try:
-            with WATCHDOG.guard(self._left_s, self._on_deadline):
+            with WATCHDOG.guard(self._remaining_s, self._on_deadline):
                 yield
         finally:
-            self._left_s = max(0.0, self._left_s - (time.monotonic() - started))
+            self._remaining_s = max(
+                0.0, self._remaining_s - (time.monotonic() - started)
+            )
 
     def _on_deadline(self) -> None:
-        # The engine can check for interrupts itself, but that makes loops up to twice as
-        # slow. A module that uses no memory, or is copying just now, costs the worker.
+        # Epoch interruption would make loops up to twice as slow, so revoke the memory
+        # instead. If the module never touches memory or is in a bulk copy, the worker
+        # is lost.
         self._deadline_passed = True
         self._memory.revoke()
 
@@ -251,13 +252,13 @@ class Run:
 def _exited(exit_code: int) -> Ended:
     if exit_code == 0:
         return Ended(_OK)
-    text = f"the module ended with exit code {exit_code}"
+    text = f"the module exited with exit code {exit_code}"
     return Ended(errors.ExitCodeError.code, exit_code, message=text)
 
 
 def _trapped(trap: Trap) -> Ended:
     code = trap.trap_code
-    name = _name(code) if code is not None else "host"
+    name = _trap_name(code) if code is not None else "host"
     return Ended(
         errors.TrapError.code,
         trap=name,
@@ -266,5 +267,5 @@ def _trapped(trap: Trap) -> Ended:
     )
 
 
-def _name(code: TrapCode) -> str:
+def _trap_name(code: TrapCode) -> str:
     return code.name.lower()

@@ -1,54 +1,52 @@
-"""The sections of a WebAssembly module, and the numbers in them."""
+"""Parsing and encoding of WebAssembly sections and LEB128 integers."""
 
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 PREAMBLE: Final = b"\0asm\x01\0\0\0"
-"""What stands before the first section."""
+"""The magic number and version."""
 
 LOW_BITS: Final = 0x7F
 MORE: Final = 0x80
-"""Of a byte in a LEB128 number: its bits, and whether another byte follows."""
+"""The payload mask and the continuation bit of a LEB128 byte."""
 
 
 class Section(NamedTuple):
-    """A part of a module."""
-
     kind: int
     whole: bytes
-    """With its kind and its length."""
+    """The encoded section, including its id and length."""
     body: bytes
 
 
 def sections(wasm: bytes) -> Iterator[Section]:
     """Yield the sections of a valid module."""
-    at = len(PREAMBLE)
-    while at < len(wasm):
-        length, start = unsigned(wasm, at + 1)
+    offset = len(PREAMBLE)
+    while offset < len(wasm):
+        length, start = unsigned(wasm, offset + 1)
         end = start + length
-        yield Section(wasm[at], wasm[at:end], wasm[start:end])
-        at = end
+        yield Section(wasm[offset], wasm[offset:end], wasm[start:end])
+        offset = end
 
 
 def section(kind: int, body: bytes) -> bytes:
-    """Return a section as it stands in a module."""
+    """Encode a section."""
     return bytes((kind,)) + encoded(len(body)) + body
 
 
-def unsigned(data: bytes, at: int) -> tuple[int, int]:
-    """Return the LEB128 number at `at`, and where it ends."""
+def unsigned(data: bytes, offset: int) -> tuple[int, int]:
+    """Decode the unsigned LEB128 integer at `offset`; return it and its end offset."""
     number = shift = 0
     while True:
-        byte = data[at]
+        byte = data[offset]
         number |= (byte & LOW_BITS) << shift
         shift += 7
-        at += 1
+        offset += 1
         if byte < MORE:
-            return number, at
+            return number, offset
 
 
 def encoded(number: int) -> bytes:
-    """Return a number that is not negative in LEB128."""
+    """Encode a non-negative integer as LEB128."""
     groups = bytearray()
     while number >= MORE:
         groups.append(number & LOW_BITS | MORE)

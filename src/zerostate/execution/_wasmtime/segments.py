@@ -1,7 +1,7 @@
-"""Makes one data segment of many neighbours, which the engine is slow to compile.
+"""Merging of adjacent data segments to speed up compilation.
 
-Go leaves out every run of more than a few zeros, so that its smallest programs have
-30,000 segments. wasmtime takes half a millisecond for each.
+Go omits every run of more than a few zeros, so even its smallest programs have 30,000
+segments, and wasmtime takes 0.5 ms to compile each.
 """
 
 from bisect import bisect_right
@@ -22,15 +22,15 @@ from zerostate.execution._wasmtime.sections import (
 )
 
 MAX_GAP_BYTES: Final = 64
-"""Widest gap between two segments that is filled with zeros; Go's have 17 to 53 bytes."""
+"""Maximum gap between merged segments; Go's gaps are 17 to 53 bytes."""
 
 FEW: Final = 100
-"""So many segments are compiled as they are, in less than 0.1 s."""
+"""Modules with at most this many segments, which compile in under 0.1 s, are not rewritten."""
 
 _DATA: Final = 11
 _DATA_COUNT: Final = 12
 _ACTIVE: Final = b"\x00\x41"
-"""How a segment begins for the one memory, at an ``i32.const``."""
+"""Prefix of an active segment for memory 0 with an ``i32.const`` offset."""
 
 _END: Final = 0x0B
 _SIGN: Final = 0x40
@@ -42,14 +42,14 @@ class _Segment(NamedTuple):
 
 
 def merge_segments(engine: Engine, wasm: bytes, *, few: int = FEW) -> bytes:
-    """Return a module that behaves as the valid module `wasm` and compiles faster.
+    """Return a module equivalent to the valid module `wasm` that compiles faster.
 
-    Only the fuel for filling the memory at the start differs. It is `wasm` itself if it
-    has no more than `few`, or anything is in doubt: a segment's place is no constant, or
-    an instruction refers to a segment.
+    Only the fuel used to initialise memory differs. `wasm` is returned unchanged if it
+    has at most `few` segments, a segment's offset is not constant, or an instruction
+    refers to a segment.
     """
-    found = list(sections(wasm))
-    segments = next((_segments(one.body) for one in found if one.kind == _DATA), [])
+    parsed = list(sections(wasm))
+    segments = next((_segments(part.body) for part in parsed if part.kind == _DATA), [])
     if len(segments) <= few:
         return wasm
     runs = _runs(segments)
@@ -57,13 +57,13 @@ def merge_segments(engine: Engine, wasm: bytes, *, few: int = FEW) -> bytes:
     if len(runs) == len(segments) or filled_bytes > 2 * len(wasm):
         return wasm
     merged = bytearray(PREAMBLE)
-    for one in found:
-        if one.kind == _DATA:
-            merged += _data_section(_filled(runs, segments))
-        elif one.kind != _DATA_COUNT:
-            merged += one.whole
+    for part in parsed:
+        if part.kind == _DATA:
+            merged += _data_section(_merge(runs, segments))
+        elif part.kind != _DATA_COUNT:
+            merged += part.whole
     try:
-        # Without a count of segments, no valid instruction can refer to one.
+        # Without a data count section, any reference to a segment fails validation.
         Module.validate(engine, merged)
     except WasmtimeError:
         return wasm
@@ -71,21 +71,21 @@ def merge_segments(engine: Engine, wasm: bytes, *, few: int = FEW) -> bytes:
 
 
 def _segments(body: bytes) -> list[_Segment]:
-    """Return the segments in order; none if one is not active at a constant address."""
-    count, at = unsigned(body, 0)
-    found = []
+    """Parse the segments, or return [] unless all are active with constant offsets."""
+    count, offset = unsigned(body, 0)
+    segments = []
     for _ in range(count):
-        start, after = _address(body, at + len(_ACTIVE))
-        if body[at : at + len(_ACTIVE)] != _ACTIVE or body[after] != _END:
+        start, after = _address(body, offset + len(_ACTIVE))
+        if body[offset : offset + len(_ACTIVE)] != _ACTIVE or body[after] != _END:
             return []
-        length, data_at = unsigned(body, after + 1)
-        at = data_at + length
-        found.append(_Segment(start, body[data_at:at]))
-    return found
+        length, data_offset = unsigned(body, after + 1)
+        offset = data_offset + length
+        segments.append(_Segment(start, body[data_offset:offset]))
+    return segments
 
 
 def _runs(segments: list[_Segment]) -> list[tuple[int, int]]:
-    """Return where memory is filled, from and to, without gaps worth a segment."""
+    """Return the address ranges that the segments cover, merged across small gaps."""
     runs: list[tuple[int, int]] = []
     for start, data in sorted(segments, key=itemgetter(0)):
         end = start + len(data)
@@ -96,21 +96,19 @@ def _runs(segments: list[_Segment]) -> list[tuple[int, int]]:
     return runs
 
 
-def _filled(
-    runs: list[tuple[int, int]], segments: list[_Segment]
-) -> Iterator[_Segment]:
+def _merge(runs: list[tuple[int, int]], segments: list[_Segment]) -> Iterator[_Segment]:
     starts = [start for start, _ in runs]
     contents = [bytearray(end - start) for start, end in runs]
-    # In their order: the later of two that overlap counts.
+    # Apply in the original order, so that the later of two overlapping segments wins.
     for start, data in segments:
         run = bisect_right(starts, start) - 1
-        at = start - starts[run]
-        contents[run][at : at + len(data)] = data
+        offset = start - starts[run]
+        contents[run][offset : offset + len(data)] = data
     return map(_Segment, starts, map(bytes, contents))
 
 
 def _data_section(segments: Iterator[_Segment]) -> bytes:
-    listed = [
+    entries = [
         b"".join(
             (
                 _ACTIVE,
@@ -122,20 +120,20 @@ def _data_section(segments: Iterator[_Segment]) -> bytes:
         )
         for start, data in segments
     ]
-    body = encoded(len(listed)) + b"".join(listed)
+    body = encoded(len(entries)) + b"".join(entries)
     return section(_DATA, body)
 
 
-def _address(data: bytes, at: int) -> tuple[int, int]:
-    """Return the operand of an ``i32.const``, which is signed, as an address."""
-    number, after = unsigned(data, at)
+def _address(data: bytes, offset: int) -> tuple[int, int]:
+    """Decode the signed operand of an ``i32.const`` as an address."""
+    number, after = unsigned(data, offset)
     if data[after - 1] & _SIGN:
-        number -= 1 << 7 * (after - at)
+        number -= 1 << 7 * (after - offset)
     return number % (1 << 32), after
 
 
 def _encoded_address(address: int) -> bytes:
-    """Return `address` as the operand of an ``i32.const``, in five bytes."""
+    """Encode `address` as a five-byte ``i32.const`` operand."""
     signed = address - (address >> 31 << 32)
     groups = [signed >> shift & LOW_BITS for shift in range(0, 35, 7)]
-    return bytes([*(one | MORE for one in groups[:-1]), groups[-1]])
+    return bytes([*(group | MORE for group in groups[:-1]), groups[-1]])

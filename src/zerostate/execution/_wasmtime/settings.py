@@ -1,4 +1,4 @@
-"""The engine's settings, which decide what a module does and how much fuel it takes."""
+"""Engine settings that affect a module's behaviour and fuel consumption."""
 
 import json
 import platform
@@ -7,13 +7,13 @@ from typing import Final
 
 ENGINE_SETTINGS: Final[dict[str, bool | int | str]] = {
     "consume_fuel": True,
-    # Determinism: no threads, and one meaning for relaxed SIMD.
+    # Determinism: no threads, and fixed semantics for relaxed SIMD.
     "wasm_threads": False,
     "wasm_relaxed_simd_deterministic": True,
-    # One 32-bit memory, whose requests for more we see ourselves (memory.py).
+    # A single 32-bit memory, allocated by memory.py.
     "wasm_memory64": False,
     "wasm_custom_page_sizes": False,
-    # wasmtime gives copy-on-write images to its own memories only.
+    # wasmtime supports copy-on-write images only with its own allocator.
     "memory_init_cow": False,
     "memory_may_move": False,
     # A task has one slot and should not use the node's other cores.
@@ -22,12 +22,14 @@ ENGINE_SETTINGS: Final[dict[str, bool | int | str]] = {
 """wasmtime ``Config`` properties, by name."""
 
 HOST_FUNCTIONS_VERSION: Final = 7
-"""Version of what this package gives and does to a module (``linking``, ``segments``): raise
-it when a module can tell, or takes other fuel."""
+"""Version of the host functions and module rewriting (``linking``, ``segments``).
+
+Increment it for any change that a module can observe or that affects fuel consumption.
+"""
 
 
 MAX_KNOWN_STACKS: Final = 64
-"""Stack sizes for which the hash of the configuration is remembered."""
+"""Number of stack sizes for which the configuration hash is cached."""
 
 
 @cache
@@ -40,21 +42,19 @@ def engine_version() -> str:
 
 @lru_cache(MAX_KNOWN_STACKS)
 def engine_config_sha256(stack_bytes: int) -> str:
-    """Return the hash of settings, host functions and kind of processor, in hex.
+    """Return the hex hash of the settings, host function version and CPU architecture.
 
-    The processor decides which bits a NaN has; to have the engine do so makes programs
-    that calculate twice as slow.
-
-    Two executors with equal `engine_version` and equal hash give a module the same
-    output and bill the same fuel.
+    The architecture is included because it determines NaN bit patterns; canonicalising
+    NaNs would make numeric programs twice as slow. Executors with the same
+    `engine_version` and hash produce the same output and bill the same fuel.
     """
     import hashlib  # noqa: PLC0415  # 5 ms, not for each worker
 
-    described = {
+    config = {
         **ENGINE_SETTINGS,
         "max_wasm_stack": stack_bytes,
         "host_functions": HOST_FUNCTIONS_VERSION,
         "machine": platform.machine(),
     }
-    text = json.dumps(described, sort_keys=True, separators=(",", ":"))
+    text = json.dumps(config, sort_keys=True, separators=(",", ":"))
     return hashlib.sha256(text.encode()).hexdigest()

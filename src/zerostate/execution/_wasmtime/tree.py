@@ -1,4 +1,4 @@
-"""Names and directories of a task's files; what is in the files is on the disk."""
+"""The directory tree of a task's file system. File contents are stored in `Disk`."""
 
 from collections.abc import Iterator
 from typing import Final, final
@@ -22,7 +22,7 @@ from zerostate.execution.bundle import MAX_DIRECTORIES, MAX_FILES, check_name
 
 @final
 class File:
-    """A file, which lives as long as it has a name or is open."""
+    """A file, which exists as long as it is linked or open."""
 
     __slots__ = ("has_name", "number", "on_disk", "times_opened")
 
@@ -52,14 +52,14 @@ class Directory:
 
     @property
     def path(self) -> str:
-        """Where it is, below the root and with a slash at the end; the root is empty."""
-        path, one = "", self
-        while one.parent and one.parent is not one:
-            path, one = f"{one.name}/{path}", one.parent
+        """The path from the root, with a trailing slash; empty for the root."""
+        path, directory = "", self
+        while directory.parent and directory.parent is not directory:
+            path, directory = f"{directory.name}/{path}", directory.parent
         return path
 
     def listed(self) -> list[tuple[str, "Node"]]:
-        """Return names and what they name, in the order of the names' bytes."""
+        """Return the entries, sorted bytewise by name."""
         return sorted(self.children.items(), key=lambda item: item[0].encode())
 
 
@@ -67,10 +67,10 @@ Node = File | Directory
 
 
 @final
-class _Place:
-    """Where a path leads: a name in a directory, whether it is taken or not."""
+class _ResolvedPath:
+    """A resolved path: a name in a directory, which may or may not exist."""
 
-    __slots__ = ("directory", "is_for_directory", "name", "node")
+    __slots__ = ("directory", "has_trailing_slash", "name", "node")
 
     def __init__(self, start: Directory, path: str) -> None:
         if not path:
@@ -80,7 +80,7 @@ class _Place:
         """Empty if the path ends in a directory's ``.`` or ``..``."""
 
         self.node: Node | None = start
-        self.is_for_directory = path.endswith("/")
+        self.has_trailing_slash = path.endswith("/")
         for part in path.split("/"):
             if part not in ("", "."):
                 self._enter(part)
@@ -97,15 +97,15 @@ class _Place:
         self.directory, self.name = self.node, part
         self.node = self.node.children.get(part)
 
-    def check_name(self, below: str) -> None:
-        """Check that a file can be here, or at a path below, and be output.
+    def check_name(self, subpath: str) -> None:
+        """Check that this path, extended by `subpath`, is a valid name in an output bundle.
 
         Raises:
-            RefusedError: The directory is removed, or the name would be too long.
+            RefusedError: The directory was removed, or the name is too long.
         """
         if self.directory.parent is None:
             raise RefusedError(NOENT)
-        path = f"{self.directory.path}{self.name}/{below}".removesuffix("/")
+        path = f"{self.directory.path}{self.name}/{subpath}".removesuffix("/")
         try:
             check_name(path)
         except BundleError as exc:
@@ -114,98 +114,97 @@ class _Place:
 
 @final
 class Tree:
-    """Every path is relative to a directory; one that begins with a slash is so too.
+    """A directory tree. All paths, even absolute ones, are relative to a given directory.
 
-    Nothing is changed by what is refused.
+    A failed operation leaves the tree unchanged.
     """
 
     def __init__(self, disk: Disk) -> None:
         self._disk = disk
-        self._last_number = 0
+        self._last_inode = 0
         self._files = 0
         self._directories = 0
         self.root: Final = self._new_directory("", None)
 
     def add_input(self, name: str, start: int, size: int) -> None:
-        """Add a file out of the input, with the directories in its name."""
+        """Add an input file and its parent directories."""
         *parents, last = name.split("/")
         directory = self.root
         for part in parents:
-            below = directory.children.get(part)
-            if not isinstance(below, Directory):
-                below = self._new_directory(part, directory)
-                directory.children[part] = below
-            directory = below
+            child = directory.children.get(part)
+            if not isinstance(child, Directory):
+                child = self._new_directory(part, directory)
+                directory.children[part] = child
+            directory = child
         directory.children[last] = self._new_file(self._disk.add_input(start, size))
 
     def written(self) -> Iterator[tuple[str, File]]:
-        """Yield the path of each file that was made, changed or renamed."""
+        """Yield each created, modified or renamed file with its path."""
         for path, file in _files(self.root):
             if self._disk.is_written(file.on_disk):
                 yield path, file
 
     def find(self, start: Directory, path: str) -> Node | None:
-        """Return what a path names; None if it is free for a file.
+        """Return the node at `path`, or None if only the last component is missing.
 
         Raises:
-            RefusedError: It is no path to a place that there could be.
+            RefusedError: The path cannot be resolved.
         """
-        place = _Place(start, path)
-        if place.is_for_directory and not isinstance(place.node, Directory):
-            raise RefusedError(NOTDIR if place.node else NOENT)
-        return place.node
+        resolved = _ResolvedPath(start, path)
+        if resolved.has_trailing_slash and not isinstance(resolved.node, Directory):
+            raise RefusedError(NOTDIR if resolved.node else NOENT)
+        return resolved.node
 
     def make_file(self, start: Directory, path: str) -> File:
-        """Make an empty file where `find` has found none."""
-        place = _Place(start, path)
-        place.check_name("")
+        """Create an empty file at a path for which `find` returned None."""
+        resolved = _ResolvedPath(start, path)
+        resolved.check_name("")
         if self._files == MAX_FILES or self._disk.is_full:
             raise RefusedError(NOSPC)
         file = self._new_file(self._disk.add())
-        self._put(place, file)
+        self._link(resolved, file)
         return file
 
     def make_directory(self, start: Directory, path: str) -> None:
-        """Make an empty directory."""
-        place = _Place(start, path)
-        if place.node:
+        resolved = _ResolvedPath(start, path)
+        if resolved.node:
             raise RefusedError(EXIST)
-        place.check_name("")
+        resolved.check_name("")
         if self._directories > MAX_DIRECTORIES:
             raise RefusedError(NOSPC)
-        self._put(place, self._new_directory(place.name, place.directory))
+        self._link(resolved, self._new_directory(resolved.name, resolved.directory))
 
     def remove_file(self, start: Directory, path: str) -> None:
-        """Take a file's name; it is gone once it is not open any more."""
-        place = _Place(start, path)
-        if place.node is None:
+        """Unlink a file; it is freed once it is no longer open."""
+        resolved = _ResolvedPath(start, path)
+        if resolved.node is None:
             raise RefusedError(NOENT)
-        if isinstance(place.node, Directory):
+        if isinstance(resolved.node, Directory):
             raise RefusedError(ISDIR)
-        if place.is_for_directory:
+        if resolved.has_trailing_slash:
             raise RefusedError(NOTDIR)
-        self._take(place)
+        self._unlink(resolved)
 
     def remove_directory(self, start: Directory, path: str) -> None:
         """Remove an empty directory."""
-        place = _Place(start, path)
-        if place.node is None:
+        resolved = _ResolvedPath(start, path)
+        if resolved.node is None:
             raise RefusedError(NOENT)
-        if isinstance(place.node, File):
+        if isinstance(resolved.node, File):
             raise RefusedError(NOTDIR)
-        if place.node is self.root:
+        if resolved.node is self.root:
             raise RefusedError(BUSY)
-        if not place.name:
+        if not resolved.name:
             raise RefusedError(INVAL)
-        if place.node.children:
+        if resolved.node.children:
             raise RefusedError(NOTEMPTY)
-        self._take(place)
+        self._unlink(resolved)
 
     def rename(
         self, start: Directory, path: str, new_start: Directory, new_path: str
     ) -> None:
-        """Give a file or directory another name, and replace what has that one."""
-        old, new = _Place(start, path), _Place(new_start, new_path)
+        """Rename a file or directory, replacing any existing target."""
+        old, new = _ResolvedPath(start, path), _ResolvedPath(new_start, new_path)
         node = old.node
         if node is None:
             raise RefusedError(NOENT)
@@ -216,31 +215,31 @@ class Tree:
             return
         new.check_name("")
         files = list(_files(node))
-        for below, _ in files:
-            new.check_name(below)
+        for subpath, _ in files:
+            new.check_name(subpath)
         for _, file in files:
-            # It is output under its new name, so it counts as such.
+            # A renamed file becomes output, so charge it to the quota.
             self._disk.make_room(file.on_disk, 0)
         if new.node:
-            self._take(new)
+            self._unlink(new)
         del old.directory.children[old.name]
         old.directory.changed_ns = self._disk.now_ns
         if isinstance(node, Directory):
             node.name, node.parent = new.name, new.directory
-        self._put(new, node)
+        self._link(new, node)
 
     def close(self, file: File) -> None:
-        """Note that a file is open once less."""
+        """Decrement a file's open count."""
         file.times_opened -= 1
         self._free_if_unused(file)
 
-    def _put(self, place: _Place, node: Node) -> None:
-        place.directory.children[place.name] = node
-        place.directory.changed_ns = self._disk.now_ns
+    def _link(self, resolved: _ResolvedPath, node: Node) -> None:
+        resolved.directory.children[resolved.name] = node
+        resolved.directory.changed_ns = self._disk.now_ns
 
-    def _take(self, place: _Place) -> None:
-        node = place.directory.children.pop(place.name)
-        place.directory.changed_ns = self._disk.now_ns
+    def _unlink(self, resolved: _ResolvedPath) -> None:
+        node = resolved.directory.children.pop(resolved.name)
+        resolved.directory.changed_ns = self._disk.now_ns
         if isinstance(node, File):
             node.has_name = False
             self._files -= 1
@@ -255,33 +254,35 @@ class Tree:
 
     def _new_file(self, on_disk: int) -> File:
         self._files += 1
-        return File(self._number(), on_disk)
+        return File(self._next_inode(), on_disk)
 
     def _new_directory(self, name: str, parent: Directory | None) -> Directory:
         self._directories += 1
-        return Directory(self._number(), name, parent, self._disk.now_ns)
+        return Directory(self._next_inode(), name, parent, self._disk.now_ns)
 
-    def _number(self) -> int:
-        self._last_number += 1
-        return self._last_number
+    def _next_inode(self) -> int:
+        self._last_inode += 1
+        return self._last_inode
 
 
 def _files(node: Node) -> Iterator[tuple[str, File]]:
-    """Yield each file in `node`, or `node` itself, with its path from there."""
+    """Yield each file at or below `node`, with its relative path."""
     pending = [("", node)]
     while pending:
-        path, one = pending.pop()
-        if isinstance(one, File):
-            yield path, one
+        path, current = pending.pop()
+        if isinstance(current, File):
+            yield path, current
         else:
-            below = f"{path}/" if path else ""
-            pending += ((below + name, child) for name, child in one.children.items())
+            prefix = f"{path}/" if path else ""
+            pending += (
+                (prefix + name, child) for name, child in current.children.items()
+            )
 
 
-def _check_replaceable(node: Node, old: _Place, new: _Place) -> None:
-    """Check in Linux's order, since programs tell errors apart."""
+def _check_replaceable(node: Node, old: _ResolvedPath, new: _ResolvedPath) -> None:
+    """Check a rename in the same order as Linux, because programs depend on the errno."""
     is_file = isinstance(node, File)
-    if is_file and (old.is_for_directory or new.is_for_directory):
+    if is_file and (old.has_trailing_slash or new.has_trailing_slash):
         raise RefusedError(NOTDIR)
     if _is_within(new.directory, node):
         raise RefusedError(INVAL)
@@ -297,8 +298,8 @@ def _check_replaceable(node: Node, old: _Place, new: _Place) -> None:
 
 
 def _is_within(directory: Directory, node: Node) -> bool:
-    """Return whether `directory` is `node`, or somewhere below it."""
-    one: Directory | None = directory
-    while one and one is not node and one.parent is not one:
-        one = one.parent
-    return one is node
+    """Return whether `directory` is `node` or one of its descendants."""
+    current: Directory | None = directory
+    while current and current is not node and current.parent is not current:
+        current = current.parent
+    return current is node

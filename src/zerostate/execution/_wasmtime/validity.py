@@ -1,4 +1,4 @@
-"""Whether a module could run, found out without running any of it."""
+"""Static validation of a module."""
 
 from typing import Final
 
@@ -14,14 +14,14 @@ from zerostate.execution._wasmtime.engine import (
 from zerostate.execution._wasmtime.entry import check_command
 
 _STACK_BYTES: Final = 512 << 10
-"""The engine's stack, in bytes; nothing runs on it."""
+"""The engine's stack size; unused, because nothing runs."""
 
 
 def check_validity(wasm: bytes) -> None:
-    """Check that `wasm` compiles, imports what we give, and is a WASI command.
+    """Check that `wasm` compiles, has only supported imports and is a WASI command.
 
     Raises:
-        NotRunnableError: What a worker would say of it.
+        NotRunnableError: The same error that a worker would report.
     """
     artefact = compile_module(wasm, stack_bytes=_STACK_BYTES)
     compiled = Compiled(artefact, stack_bytes=_STACK_BYTES)

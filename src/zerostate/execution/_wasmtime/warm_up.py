@@ -1,7 +1,7 @@
-"""Runs of a module of our own, before a worker gives up opening files.
+"""Warm-up runs that a worker performs before seccomp forbids opening files.
 
-Whatever Python and the engine load late, they load here: the host functions, a trap's
-error, a thread.
+They trigger everything that Python and the engine load lazily: the host functions, trap
+handling and the watchdog thread.
 """
 
 from typing import Final
@@ -13,7 +13,7 @@ from zerostate.execution._wasmtime.guest import Given
 from zerostate.execution._wasmtime.run import Run, RunLimits
 
 STACK_BYTES: Final = 64 << 10
-"""Engine's stack of the rehearsal, in bytes; the module needs none."""
+"""The engine's stack size; the warm-up module needs no stack."""
 
 _LIMITS: Final = RunLimits(
     fuel=10_000, memory_bytes=64 << 10, wall_s=5.0, output_bytes=16
@@ -34,7 +34,7 @@ _MODULE: Final = """(module
 
 
 def prepare() -> bytes:
-    """Compile the module, and what modules import, for all workers to come.
+    """Compile the warm-up module and the host functions for all future workers.
 
     Runs nothing and starts no thread, so that the process can be forked.
 
@@ -47,21 +47,21 @@ def prepare() -> bytes:
 
 
 def rehearse_compiling() -> bytes:
-    """Compile the module and return its native code."""
+    """Compile the warm-up module and return its native code."""
     return compile_module(bytes(wat2wasm(_MODULE)), stack_bytes=STACK_BYTES)
 
 
 def rehearse_running(artefact: bytes) -> None:
-    """Run the module to its trap.
+    """Run the warm-up module until it traps.
 
     Raises:
-        RuntimeError: It ended in another way, so no task would work either.
+        RuntimeError: The run had an unexpected result, so tasks would fail too.
     """
     compiled = Compiled(artefact, stack_bytes=STACK_BYTES)
-    run = Run(compiled, _LIMITS, Given(arguments=("rehearsal",), seed=b""))
+    run = Run(compiled, _LIMITS, Given(arguments=("warm-up",), seed=b""))
     started = run.instantiate("_start")
     ended = run.execute()
     if (started.outcome, ended.trap) != ("ok", "unreachable"):
-        raise RuntimeError(f"the rehearsal ended with {started}, {ended}")
+        raise RuntimeError(f"unexpected warm-up result: {started}, {ended}")
     run.measure()
     run.close()
