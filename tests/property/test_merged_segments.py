@@ -53,7 +53,7 @@ def ending_of(engine, wasm):
 def test_a_module_with_merged_segments_begins_alike(engine, placed):
     wasm = module_of(placed)
 
-    merged = merge_segments(engine, wasm, few=0)
+    merged = merge_segments(engine, wasm, threshold=0)
 
     assert ending_of(engine, merged) == ending_of(engine, wasm)
 
@@ -62,4 +62,4 @@ def test_a_module_with_merged_segments_begins_alike(engine, placed):
 def test_a_module_that_uses_its_segments_is_left_alone(engine, placed, extra):
     wasm = module_of(placed, extra=extra)
 
-    assert merge_segments(engine, wasm, few=0) is wasm
+    assert merge_segments(engine, wasm, threshold=0) is wasm

@@ -27,16 +27,16 @@ class Printed:
         """Return the size and tail of each stream for the control API; None if empty."""
         return {
             "stderr_bytes": len(self.stderr) or None,
-            "stderr_preview": shown_end(self.stderr) or None,
+            "stderr_preview": tail_text(self.stderr) or None,
             "stdout_bytes": len(self.stdout) or None,
-            "stdout_preview": shown_end(self.stdout) or None,
+            "stdout_preview": tail_text(self.stdout) or None,
         }
 
 
 NOTHING_PRINTED: Final = Printed()
 
 
-def shown_end(data: bytes) -> str:
+def tail_text(data: bytes) -> str:
     """Decode the tail of `data`. Control characters are not escaped."""
     return end_of(data).decode(errors="replace")
 

@@ -15,7 +15,7 @@ from typing import final
 
 
 @final
-class WorkerNursery:
+class ForkServer:
     """A handle to the fork server process, which starts on first use.
 
     If the server dies, its workers die with it and the next request starts a new
@@ -93,26 +93,26 @@ class WorkerNursery:
             self._process = None
 
 
-_shared: WorkerNursery | None = None
+_shared: ForkServer | None = None
 
 
-def share_nursery() -> None:
+def share_fork_server() -> None:
     """Start one fork server for all runners in this process and in its forked children.
 
     The server exits with the calling thread.
     """
     global _shared  # noqa: PLW0603  # inherited by forked processes
-    _shared = WorkerNursery()
+    _shared = ForkServer()
     _shared.start()
 
 
 @contextmanager
-def worker_nursery() -> Iterator[WorkerNursery]:
+def open_fork_server() -> Iterator[ForkServer]:
     """Yield the shared fork server, or else a private one that is closed on exit."""
     if _shared is not None:
         yield _shared
         return
-    server = WorkerNursery()
+    server = ForkServer()
     try:
         yield server
     finally:

@@ -1,10 +1,10 @@
 """Limit error messages shared by the node and the worker."""
 
 
-def how_to_raise(limit: str) -> str:
+def limit_hint(limit: str) -> str:
     """Return a hint on how to raise `limit` in the manifest."""
     return f'raise the limit with {{"limits": {{"{limit}": …}}}} in the manifest'
 
 
-def overdue(wall_s: float) -> str:
-    return f"exceeded the time limit of {wall_s:g} s; {how_to_raise('wall_s')}"
+def deadline_message(wall_s: float) -> str:
+    return f"exceeded the time limit of {wall_s:g} s; {limit_hint('wall_s')}"

@@ -38,7 +38,7 @@ SUFFIX: Final = ".native"
 MAX_FAILED_MODULES: Final = 1_024
 """Maximum number of cached failures, about 500 bytes each; the oldest is evicted first."""
 
-SLOW_FOR_S: Final = 600.0
+TIMEOUT_TTL_S: Final = 600.0
 """How long a compile timeout is cached. It expires because the host may have been busy."""
 
 CPU_GRACE_S: Final = 1.0
@@ -113,7 +113,7 @@ class ModuleCache:
         self._sizes: OrderedDict[str, int] = OrderedDict(_scan_entries(directory))
         self._evict()
 
-    def holds(self, key: str) -> bool:
+    def contains(self, key: str) -> bool:
         """Return whether `key` is indexed; its file may still be corrupt or missing."""
         return key in self._sizes
 
@@ -228,9 +228,9 @@ class FailedModules:
             OrderedDict()
         )
 
-    def note(self, key: str, failure: ModuleError | DeadlineError) -> None:
+    def add(self, key: str, failure: ModuleError | DeadlineError) -> None:
         slow = isinstance(failure, DeadlineError)
-        expires_at = trio.current_time() + SLOW_FOR_S if slow else math.inf
+        expires_at = trio.current_time() + TIMEOUT_TTL_S if slow else math.inf
         self._failures[key] = failure, expires_at
         self._failures.move_to_end(key)
         if len(self._failures) > MAX_FAILED_MODULES:
@@ -261,7 +261,7 @@ class NativeCode:
     """A compiled module."""
 
     code: bytes
-    was_kept: bool
+    was_cached: bool
     """Whether a concurrent task had already compiled the module."""
 
 
@@ -296,9 +296,9 @@ class ModuleStore:
     def counts(self) -> CacheCounts:
         return self._cache.counts
 
-    def holds(self, key: str) -> bool:
+    def contains(self, key: str) -> bool:
         """Return whether `key` is indexed; its file may still be corrupt or missing."""
-        return self._cache.holds(key)
+        return self._cache.contains(key)
 
     async def read_cached(self, key: str) -> bytes | None:
         """Return the cached native code for `key`, or None, without waiting for compilation."""
@@ -328,17 +328,17 @@ class ModuleStore:
         self._failed.check(key)
         async with self._compile_lock:
             # Another task may have compiled it while this one waited for the lock.
-            if self._cache.holds(key) and (cached := await self.read_cached(key)):
-                return NativeCode(cached, was_kept=True)
+            if self._cache.contains(key) and (cached := await self.read_cached(key)):
+                return NativeCode(cached, was_cached=True)
             self._failed.check(key)
             try:
                 code = await self._compile(module, stack_bytes, traceparent, cost)
             except (ModuleError, DeadlineError) as exc:
-                self._failed.note(key, exc)
+                self._failed.add(key, exc)
                 raise
             async with self._cache_lock:
                 await trio.to_thread.run_sync(self._cache.write, key, code)
-        return NativeCode(code, was_kept=False)
+        return NativeCode(code, was_cached=False)
 
     async def _compile(
         self, module: bytes, stack_bytes: int, traceparent: str, cost: CompileCost
@@ -354,7 +354,7 @@ class ModuleStore:
             before_ns = compiler.cpu_time_ns
             try:
                 with trio.fail_after(timeout_s):
-                    reply = await compiler.ask(header, module)
+                    reply = await compiler.request(header, module)
             except trio.TooSlowError as exc:
                 await compiler.kill()
                 raise DeadlineError(

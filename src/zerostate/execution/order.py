@@ -15,13 +15,13 @@ from zerostate.execution.signed_manifest import is_sealed, open_manifest, seal_d
 from zerostate.ids import GuildId, PeerId, TaskId, TraceIdHex
 from zerostate.units import NS_PER_S, Minor
 
-NEAR_RATIO: Final = 0.8
+WARNING_RATIO: Final = 0.8
 """Fraction of a limit at which a warning event is recorded."""
 
 LimitName = Literal["fuel", "memory", "wall", "output"]
 """The limits that have warning events."""
 
-NAME: Final = "own"
+LOCAL_TASK_NAME: Final = "own"
 """Manifest name of a task that the node submits to itself."""
 
 _FREE_OF_CHARGE: Final = {"base": 0, "per_gigafuel": 0, "max_total": 0}
@@ -51,7 +51,7 @@ class Usage:
 
 @dataclass(frozen=True, slots=True)
 class NearLimit:
-    """A limit of which at least `NEAR_RATIO` was used."""
+    """A limit of which at least `WARNING_RATIO` was used."""
 
     name: LimitName
     used_ratio: float
@@ -62,7 +62,7 @@ def near_limits(
 ) -> tuple[NearLimit, ...]:
     """Return the limits that a run approached or exceeded.
 
-    The wall-clock limit is checked separately during the run; see `seconds_to_near`.
+    The wall-clock limit is checked separately during the run; see `seconds_until_warning`.
     """
     used: tuple[tuple[LimitName, int, int], ...] = (
         ("fuel", fuel_used, limits.fuel),
@@ -72,13 +72,13 @@ def near_limits(
     return tuple(
         NearLimit(name, amount / limit)
         for name, amount, limit in used
-        if limit and amount >= NEAR_RATIO * limit
+        if limit and amount >= WARNING_RATIO * limit
     )
 
 
-def seconds_to_near(limits: Limits, *, wall_ns: int) -> float:
+def seconds_until_warning(limits: Limits, *, wall_ns: int) -> float:
     """Return the seconds until a run that has used `wall_ns` nears its limit, at least 0."""
-    return max(0.0, NEAR_RATIO * limits.wall_s - wall_ns / NS_PER_S)
+    return max(0.0, WARNING_RATIO * limits.wall_s - wall_ns / NS_PER_S)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -173,7 +173,7 @@ def _bundle_problems(data: bytes) -> Iterator[str]:
         yield f"input: {exc}; a task with files requires a bundle"
 
 
-def own_order(
+def local_order(
     identity: Identity,
     task_id: TaskId,
     guild_id: GuildId,
@@ -188,7 +188,7 @@ def own_order(
     The order is not validated; an invalid `entry_point` fails manifest validation later.
     """
     document = {
-        "name": NAME,
+        "name": LOCAL_TASK_NAME,
         "version": "1",
         "module_sha256": hashlib.sha256(module).hexdigest(),
         "entry_point": entry_point,

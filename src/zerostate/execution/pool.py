@@ -11,7 +11,7 @@ import trio
 from zerostate.clock import Clock
 from zerostate.errors import WorkerLostError
 from zerostate.execution.config import ExecutionConfig
-from zerostate.execution.fork_server import WorkerNursery
+from zerostate.execution.fork_server import ForkServer
 from zerostate.execution.worker_process import WorkerProcess
 
 _log: Final = logging.getLogger(__name__)
@@ -30,7 +30,7 @@ class WorkerPool:
     def __init__(
         self,
         config: ExecutionConfig,
-        fork_server: WorkerNursery,
+        fork_server: ForkServer,
         *,
         role: str,
         size: int,
@@ -70,7 +70,7 @@ class WorkerPool:
             (worker.unfiltered for worker in self._workers if worker.unfiltered), ""
         )
 
-    def may_have(self, key: str) -> bool:
+    def may_have_loaded(self, key: str) -> bool:
         """Return whether any worker loaded the module `key` recently."""
         return any(worker.has_loaded(key) for worker in self._workers)
 
@@ -143,7 +143,7 @@ class WorkerPool:
 
 
 @final
-class WorkerLoan:
+class WorkerLease:
     """Acquires a worker on demand and releases it on exit.
 
     The time counters accumulate over all workers acquired through this object.
@@ -168,7 +168,7 @@ class WorkerLoan:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        await self.give_back()
+        await self.release()
 
     @property
     def worker(self) -> WorkerProcess:
@@ -182,7 +182,7 @@ class WorkerLoan:
         return self._worker
 
     @property
-    def is_lent(self) -> bool:
+    def is_leased(self) -> bool:
         """Whether a worker is leased, even if it has died."""
         return self._worker is not None
 
@@ -191,9 +191,9 @@ class WorkerLoan:
         """CPU time used by the leased workers, up to their last reply."""
         return self._cpu_before_ns + self._cpu_now_ns()
 
-    def may_have(self, key: str) -> bool:
+    def may_have_loaded(self, key: str) -> bool:
         """Return whether any worker in the pool may have the module `key` loaded."""
-        return self._pool.may_have(key)
+        return self._pool.may_have_loaded(key)
 
     async def acquire(self) -> None:
         """Wait for a worker, unless one is already leased.
@@ -210,7 +210,7 @@ class WorkerLoan:
             self.waited_ns += self._clock.monotonic_ns() - started_ns
         self._worker, self._cpu_started_ns = worker, worker.cpu_time_ns
 
-    async def give_back(self) -> None:
+    async def release(self) -> None:
         """Release the worker, if any; `acquire` may acquire another.
 
         A worker that is not idle is killed and replaced, even on cancellation.

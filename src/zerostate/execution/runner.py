@@ -19,7 +19,7 @@ from zerostate.evidence.receipt import (
 )
 from zerostate.execution._wasmtime.settings import engine_config_sha256, engine_version
 from zerostate.execution.config import ExecutionConfig
-from zerostate.execution.fork_server import worker_nursery
+from zerostate.execution.fork_server import open_fork_server
 from zerostate.execution.manifest import COMMAND, Manifest
 from zerostate.execution.modules import CacheCounts, ModuleCache, ModuleStore, mac_key
 from zerostate.execution.order import (
@@ -27,9 +27,9 @@ from zerostate.execution.order import (
     TaskOrder,
     Usage,
     check_order,
-    own_order,
+    local_order,
 )
-from zerostate.execution.pool import WorkerLoan, WorkerPool
+from zerostate.execution.pool import WorkerLease, WorkerPool
 from zerostate.execution.session import TaskSession
 from zerostate.execution.tracing import (
     ExecutionSpan,
@@ -154,7 +154,7 @@ class TaskRunner:
         with self._tracer.trace_task_execution(
             order, guild_id, input_bytes=len(task_input)
         ) as span:
-            own = own_order(
+            own = local_order(
                 self._identity,
                 order,
                 guild_id,
@@ -216,7 +216,7 @@ class TaskRunner:
     @asynccontextmanager
     async def _session(self, manifest: Manifest) -> AsyncIterator[TaskSession]:
         with self._admit():
-            async with WorkerLoan(self._pool, self._clock) as lease:
+            async with WorkerLease(self._pool, self._clock) as lease:
                 yield TaskSession(
                     lease,
                     manifest,
@@ -328,7 +328,7 @@ async def open_runner(
         ConfigError: The cache directory cannot be created or is not private.
         WorkerLostError: A worker failed to start.
     """
-    with _open_cache(config, identity) as cache, worker_nursery() as fork_server:
+    with _open_cache(config, identity) as cache, open_fork_server() as fork_server:
         pool = WorkerPool(config, fork_server, role="run", size=config.workers)
         compilers = WorkerPool(config, fork_server, role="compile", size=1)
         try:

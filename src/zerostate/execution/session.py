@@ -9,20 +9,25 @@ from zerostate.clock import Clock
 from zerostate.evidence.receipt import OUTCOME_OK
 from zerostate.execution._wasmtime.settings import engine_version
 from zerostate.execution.config import ExecutionConfig
-from zerostate.execution.limit_messages import overdue
+from zerostate.execution.limit_messages import deadline_message
 from zerostate.execution.manifest import Manifest
 from zerostate.execution.modules import CompileCost, ModuleStore, cache_key
-from zerostate.execution.order import NearLimit, Usage, near_limits, seconds_to_near
-from zerostate.execution.pool import WorkerLoan
+from zerostate.execution.order import (
+    NearLimit,
+    Usage,
+    near_limits,
+    seconds_until_warning,
+)
+from zerostate.execution.pool import WorkerLease
 from zerostate.execution.tracing import (
     CodeOrigin,
     ExecutionSpan,
     ExecutionTracer,
     current_traceparent,
-    record_busy,
+    record_busy_time,
     record_code,
-    record_ending,
-    record_near,
+    record_exit,
+    record_near_limit,
     record_stderr,
     record_usage,
 )
@@ -46,7 +51,7 @@ class TaskSession:
 
     def __init__(
         self,
-        lease: WorkerLoan,
+        lease: WorkerLease,
         manifest: Manifest,
         modules: ModuleStore,
         *,
@@ -86,7 +91,7 @@ class TaskSession:
         Raises:
             WorkerLostError: No worker could be started.
         """
-        if self._modules.holds(self._key) or self._lease.may_have(self._key):
+        if self._modules.contains(self._key) or self._lease.may_have_loaded(self._key):
             await self._lease.acquire()
 
     async def run(self, module: bytes, stdin: bytes, seed: bytes) -> bytes:
@@ -118,7 +123,7 @@ class TaskSession:
             WorkerLostError: The worker died during measurement; use `upper_bound`.
         """
         with self._tracer.trace_resource_measurement() as span:
-            if not (self._lease.is_lent and self._lease.worker.is_idle):
+            if not (self._lease.is_leased and self._lease.worker.is_idle):
                 usage = self.upper_bound()
             else:
                 reply = await self._request_host("measure", timeout_s=MEASURE_TIMEOUT_S)
@@ -158,19 +163,19 @@ class TaskSession:
             engine_version=engine_version(),
         ) as span:
             origin: CodeOrigin = "held"
-            reply = await self._load(b"") if self._lease.is_lent else None
+            reply = await self._load(b"") if self._lease.is_leased else None
             if reply is None or not reply.is_loaded:
                 origin, code = await self._native_code(module)
                 await self._lease.acquire()
                 reply = await self._load(code)
             record_code(span, origin)
-            record_busy(span, self._compile_cost.busy_ns + reply.busy_ns)
+            record_busy_time(span, self._compile_cost.busy_ns + reply.busy_ns)
 
     async def _native_code(self, module: bytes) -> tuple[CodeOrigin, bytes]:
         if cached := await self._modules.read_cached(self._key):
             return "kept", cached
         # Do not hold a worker during compilation.
-        await self._lease.give_back()
+        await self._lease.release()
         native = await self._modules.compile(
             self._key,
             module,
@@ -178,7 +183,7 @@ class TaskSession:
             traceparent=current_traceparent(),
             cost=self._compile_cost,
         )
-        return "kept" if native.was_kept else "compiled", native.code
+        return "kept" if native.was_cached else "compiled", native.code
 
     @property
     def _key(self) -> str:
@@ -194,7 +199,7 @@ class TaskSession:
         reply = await self._request_host("load", fields, code, timeout_s=LOAD_TIMEOUT_S)
         _raise_on_failure(reply)
         if reply.is_loaded:
-            self._lease.worker.note_loaded(self._key)
+            self._lease.worker.mark_loaded(self._key)
         return reply
 
     async def _instantiate(self, stdin: bytes, seed: bytes) -> None:
@@ -216,7 +221,7 @@ class TaskSession:
                 },
                 stdin,
             )
-            record_busy(span, reply.busy_ns)
+            record_busy_time(span, reply.busy_ns)
             if reply.outcome != OUTCOME_OK:
                 self._record_result(reply, span)
             _raise_on_failure(reply)
@@ -227,9 +232,9 @@ class TaskSession:
             entry_point=self._manifest.entry_point, fuel_limit=limits.fuel
         ) as span:
             reply = await self._execute_with_warning(span)
-            record_busy(span, reply.busy_ns)
+            record_busy_time(span, reply.busy_ns)
             self._record_result(reply, span)
-            record_ending(
+            record_exit(
                 span,
                 exit_code=None if reply.trap else reply.exit_code,
                 trap=reply.trap,
@@ -241,7 +246,7 @@ class TaskSession:
                 memory_bytes=reply.memory_peak_bytes,
                 output_bytes=reply.output_bytes,
             ):
-                record_near(span, near)
+                record_near_limit(span, near)
             _raise_on_failure(reply)
             return reply.body
 
@@ -264,9 +269,9 @@ class TaskSession:
     async def _warn_near_deadline(self, span: ExecutionSpan) -> None:
         limits = self._manifest.limits
         used_ns = self._clock.monotonic_ns() - self._run_started_ns
-        await trio.sleep(seconds_to_near(limits, wall_ns=used_ns))
+        await trio.sleep(seconds_until_warning(limits, wall_ns=used_ns))
         used_ns = self._clock.monotonic_ns() - self._run_started_ns
-        record_near(span, NearLimit("wall", used_ns / NS_PER_S / limits.wall_s))
+        record_near_limit(span, NearLimit("wall", used_ns / NS_PER_S / limits.wall_s))
 
     @property
     def _run_timeout_s(self) -> float:
@@ -289,7 +294,7 @@ class TaskSession:
             ran_ns = self._clock.monotonic_ns() - self._run_started_ns
             if ran_ns < limits.wall_s * NS_PER_S:
                 raise
-            raise errors.DeadlineError(overdue(limits.wall_s)) from exc
+            raise errors.DeadlineError(deadline_message(limits.wall_s)) from exc
 
     async def _request_host(
         self,
@@ -320,7 +325,7 @@ class TaskSession:
         }
         try:
             with trio.fail_after(timeout_s):
-                return await self._lease.worker.ask(header, body)
+                return await self._lease.worker.request(header, body)
         except trio.TooSlowError as exc:
             await self._lease.worker.kill()
             raise errors.DeadlineError(

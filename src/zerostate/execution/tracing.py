@@ -5,7 +5,7 @@ from typing import Final, Literal, final
 
 from opentelemetry.trace import Span, TracerProvider
 
-from zerostate.execution.captured_output import shown_end
+from zerostate.execution.captured_output import tail_text
 from zerostate.execution.order import LimitName, NearLimit, Usage
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
@@ -114,25 +114,25 @@ def record_code(span: Span, origin: CodeOrigin) -> None:
     span.set_attribute(attr.CODE_ORIGIN, origin)
 
 
-def record_busy(span: Span, busy_ns: int) -> None:
+def record_busy_time(span: Span, busy_ns: int) -> None:
     """Record the time spent inside worker processes; the rest is queueing and IPC."""
     span.set_attribute(attr.WORKER_BUSY_NS, busy_ns)
 
 
-def record_ending(span: Span, *, exit_code: int | None, trap: str) -> None:
+def record_exit(span: Span, *, exit_code: int | None, trap: str) -> None:
     if exit_code is not None:
         span.set_attribute(attr.EXIT_CODE, exit_code)
     if trap:
         span.set_attribute(attr.TRAP_KIND, trap)
 
 
-def record_near(span: Span, near: NearLimit) -> None:
+def record_near_limit(span: Span, near: NearLimit) -> None:
     span.add_event(_NEAR_EVENTS[near.name], {attr.LIMIT_USED_RATIO: near.used_ratio})
 
 
 def record_stderr(span: Span, stderr: bytes) -> None:
     if stderr:
-        span.add_event(attr.EVENT_STDERR, {attr.STDERR: shown_end(stderr)})
+        span.add_event(attr.EVENT_STDERR, {attr.STDERR: tail_text(stderr)})
 
 
 def current_traceparent() -> str:

@@ -23,15 +23,15 @@ from functools import partial
 from typing import Any, BinaryIO, Final, Protocol, final
 
 from zerostate.execution._wasmtime.engine import (
-    Compiled,
+    CompiledModule,
     NotRunnableError,
     compile_module,
 )
-from zerostate.execution._wasmtime.guest import Given
-from zerostate.execution._wasmtime.run import Ended, Run, RunLimits
+from zerostate.execution._wasmtime.guest import RunInputs
+from zerostate.execution._wasmtime.run import Run, RunLimits, RunResult
 from zerostate.execution._wasmtime.warm_up import (
-    rehearse_compiling,
-    rehearse_running,
+    warm_up_compiler,
+    warm_up_runtime,
 )
 from zerostate.execution.confinement import allow_cpu_s, confine
 from zerostate.execution.frames import (
@@ -89,8 +89,8 @@ class RunHandler:
     """Handles the commands of a run, with an LRU cache of modules and at most one run."""
 
     def __init__(self) -> None:
-        self._loaded: OrderedDict[str, Compiled] = OrderedDict()
-        self._compiled: Compiled | None = None
+        self._loaded: OrderedDict[str, CompiledModule] = OrderedDict()
+        self._compiled: CompiledModule | None = None
         self._run: Run | None = None
         self._commands: Final = {
             "load": self._load,
@@ -108,7 +108,7 @@ class RunHandler:
         self._reset()
         key = header["key"]
         if body:
-            self._loaded[key] = Compiled(body, stack_bytes=header["stack_bytes"])
+            self._loaded[key] = CompiledModule(body, stack_bytes=header["stack_bytes"])
         elif key not in self._loaded:
             return {**_OK, "is_loaded": False}, b""
         self._loaded.move_to_end(key)
@@ -124,7 +124,7 @@ class RunHandler:
     def _instantiate(self, header: dict[str, Any], body: bytes) -> Reply:
         if self._compiled is None:
             raise RuntimeError("instantiate before load")
-        inputs = Given(
+        inputs = RunInputs(
             arguments=header["argv"],
             environment=header["env"],
             data=body,
@@ -188,9 +188,7 @@ def work(role: str, *, parent_pid: int, artefact: bytes) -> None:
     os.dup2(2, 1)
     handler: CommandHandler = CompileHandler() if role == COMPILE_ROLE else RunHandler()
     warm_up = (
-        rehearse_compiling
-        if role == COMPILE_ROLE
-        else partial(rehearse_running, artefact)
+        warm_up_compiler if role == COMPILE_ROLE else partial(warm_up_runtime, artefact)
     )
     # Warm up before the filter to trigger lazy loading, and after it as a self-test.
     warm_up()
@@ -200,12 +198,12 @@ def work(role: str, *, parent_pid: int, artefact: bytes) -> None:
     serve(sys.stdin.buffer, sink, handler)
 
 
-def _run_phase(run: Run, phase: Callable[[], Ended]) -> Reply:
+def _run_phase(run: Run, phase: Callable[[], RunResult]) -> Reply:
     """Run one phase of module code and return its result and output as a reply."""
     try:
         result = phase()
     except NotRunnableError as exc:
-        result = Ended(exc.code, message=str(exc))
+        result = RunResult(exc.code, message=str(exc))
     output = run.output if result.outcome == _OK["outcome"] else run.stdout
     stderr = b64encode(run.stderr).decode()
     return {**asdict(result), **asdict(run.measure()), "stderr": stderr}, output

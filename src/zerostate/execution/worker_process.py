@@ -15,7 +15,7 @@ import trio
 from zerostate import errors
 from zerostate.errors import WorkerLostError
 from zerostate.evidence.receipt import OUTCOME_OK
-from zerostate.execution.fork_server import WorkerNursery
+from zerostate.execution.fork_server import ForkServer
 from zerostate.execution.frames import (
     PREFIX_BYTES,
     FrameError,
@@ -147,7 +147,7 @@ class WorkerProcess:
         """Why the seccomp filter is inactive; empty if it is active or the worker is not ready."""
 
     @classmethod
-    async def start(cls, fork_server: WorkerNursery, role: str) -> Self:
+    async def start(cls, fork_server: ForkServer, role: str) -> Self:
         """Fork a worker and return as soon as it exists; see `wait_ready`.
 
         Args:
@@ -202,7 +202,7 @@ class WorkerProcess:
         """CPU time of the process up to its last reply, or up to its exit if it was lost."""
         return self._cpu_time_ns
 
-    def note_loaded(self, key: str) -> None:
+    def mark_loaded(self, key: str) -> None:
         """Record `key` as the most recently loaded module."""
         if key in self._loaded:
             self._loaded.remove(key)
@@ -228,7 +228,7 @@ class WorkerProcess:
         self.unfiltered = ready.message
         self._is_ready = True
 
-    async def ask(self, header: dict[str, Any], body: bytes = b"") -> Reply:
+    async def request(self, header: dict[str, Any], body: bytes = b"") -> Reply:
         """Send one command and return the reply.
 
         After cancellation the worker is still busy (`is_idle` is false) and must be killed.

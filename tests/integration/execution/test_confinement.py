@@ -14,7 +14,7 @@ import pytest
 from kit.execution.parents import parent_of
 from zerostate.execution import seccomp
 from zerostate.execution.confinement_report import confinement_report
-from zerostate.execution.fork_server import worker_nursery
+from zerostate.execution.fork_server import open_fork_server
 
 FILTERED = pytest.mark.skipif(
     platform.machine() != seccomp.ARCHITECTURE, reason="no filter for this machine"
@@ -73,7 +73,7 @@ def test_the_kernel_ends_what_uses_more_cpu_time_than_it_may():
 def test_both_kinds_of_workers_are_filtered(role):
     source, to_worker = os.pipe()
     from_worker, sink = os.pipe()
-    with worker_nursery() as nursery, nursery.fork(role, (source, sink, 2)) as line:
+    with open_fork_server() as nursery, nursery.fork(role, (source, sink, 2)) as line:
         os.close(source)
         os.close(sink)
         pid = int(line.recv(64))

@@ -135,7 +135,7 @@ async def test_a_worker_that_fails_says_in_which_trace(runner):
     (worker,) = runner._pool._workers
 
     with pytest.raises(WorkerLostError, match=r"in nonsense, trace 00-of-this-span$"):
-        await worker.ask({"command": "nonsense", "traceparent": "00-of-this-span"})
+        await worker.request({"command": "nonsense", "traceparent": "00-of-this-span"})
 
 
 async def test_a_worker_that_answers_what_was_asked_before_is_lost(runner):
@@ -144,4 +144,4 @@ async def test_a_worker_that_answers_what_was_asked_before_is_lost(runner):
     await worker._to_worker.send_all(b"".join(encode_frame(before)))
 
     with pytest.raises(WorkerLostError, match="not asked"):
-        await worker.ask({**before, "traceparent": "00-of-this-span"})
+        await worker.request({**before, "traceparent": "00-of-this-span"})

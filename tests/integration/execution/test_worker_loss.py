@@ -15,7 +15,7 @@ from kit.execution.parents import parent_of
 from zerostate.errors import DeadlineError, ExecutionError, WorkerLostError
 from zerostate.evidence.receipt import open_receipt
 from zerostate.execution.config import ExecutionConfig
-from zerostate.execution.fork_server import WorkerNursery
+from zerostate.execution.fork_server import ForkServer
 from zerostate.execution.pool import WorkerPool
 from zerostate.testing import assert_trace
 
@@ -152,7 +152,7 @@ async def test_a_worker_that_died_idle_costs_no_task(bench, runner, worker_pids)
 
 
 async def test_workers_that_are_lost_with_their_nursery_are_replaced():
-    nursery = WorkerNursery()
+    nursery = ForkServer()
     pool = WorkerPool(ExecutionConfig(), nursery, role="compile", size=1)
     try:
         await pool.start()

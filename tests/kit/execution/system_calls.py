@@ -5,8 +5,8 @@ import struct
 
 from wasmtime import wat2wasm
 
-from zerostate.execution._wasmtime.engine import Compiled, compile_module
-from zerostate.execution._wasmtime.guest import Given
+from zerostate.execution._wasmtime.engine import CompiledModule, compile_module
+from zerostate.execution._wasmtime.guest import RunInputs
 from zerostate.execution._wasmtime.linking import SIGNATURES, WASI
 from zerostate.execution._wasmtime.run import Run, RunLimits
 
@@ -68,14 +68,14 @@ class SystemCalls:
     def __init__(self, data=b"", *, output_bytes=1 << 20, **given):
         if SystemCalls._compiled is None:
             code = compile_module(bytes(wat2wasm(_module())), stack_bytes=STACK_BYTES)
-            SystemCalls._compiled = Compiled(code, stack_bytes=STACK_BYTES)
+            SystemCalls._compiled = CompiledModule(code, stack_bytes=STACK_BYTES)
             # wasmtime cannot free it when the interpreter has ended.
             atexit.register(setattr, SystemCalls, "_compiled", None)
         limits = RunLimits(
             fuel=10**12, memory_bytes=1 << 20, wall_s=60.0, output_bytes=output_bytes
         )
         given = {"arguments": ["test"], "seed": b"seed"} | given
-        self.run = Run(SystemCalls._compiled, limits, Given(data=data, **given))
+        self.run = Run(SystemCalls._compiled, limits, RunInputs(data=data, **given))
         links = self._compiled.links
         self._store = self.run._store
         links.open(

@@ -1,14 +1,14 @@
-"""Lets all runners of the tests have their workers from one process.
+"""Starts one fork server for all task runners in a test session.
 
-For who loads our code once and forks those that run it: loaded there, it works in all forks.
+Import it in the process that preloads ZeroState; its forked children inherit the server.
 """
 
-from zerostate.execution.fork_server import share_nursery, worker_nursery
+from zerostate.execution.fork_server import open_fork_server, share_fork_server
 
-share_nursery()
+share_fork_server()
 
 
 def close() -> None:
-    """End that process; for the one that loaded this module."""
-    with worker_nursery() as nursery:
-        nursery.close()
+    """Stop the fork server. Call it from the process that imported this module."""
+    with open_fork_server() as server:
+        server.close()

@@ -6,7 +6,7 @@ import trio
 from zerostate.errors import DeadlineError, ModuleError
 from zerostate.execution.modules import (
     MAX_FAILED_MODULES,
-    SLOW_FOR_S,
+    TIMEOUT_TTL_S,
     FailedModules,
 )
 
@@ -14,9 +14,9 @@ from zerostate.execution.modules import (
 async def test_an_invalid_module_stays_invalid(autojump_clock):
     failed = FailedModules()
     failure = ModuleError("cut off", receipt=b"of another task")
-    failed.note("bad", failure)
+    failed.add("bad", failure)
 
-    await trio.sleep(2 * SLOW_FOR_S)
+    await trio.sleep(2 * TIMEOUT_TTL_S)
 
     with pytest.raises(ModuleError, match="cut off") as caught:
         failed.check("bad")
@@ -26,9 +26,9 @@ async def test_an_invalid_module_stays_invalid(autojump_clock):
 
 async def test_a_slow_module_is_tried_again_later(autojump_clock):
     failed = FailedModules()
-    failed.note("slow", DeadlineError("still compiling"))
+    failed.add("slow", DeadlineError("still compiling"))
 
-    await trio.sleep(SLOW_FOR_S - 30)
+    await trio.sleep(TIMEOUT_TTL_S - 30)
     with pytest.raises(
         DeadlineError, match="still compiling; it is tried again in 30 s"
     ):
@@ -41,7 +41,7 @@ async def test_a_slow_module_is_tried_again_later(autojump_clock):
 async def test_the_oldest_failures_are_forgotten():
     failed = FailedModules()
     for number in range(MAX_FAILED_MODULES + 1):
-        failed.note(str(number), ModuleError("bad"))
+        failed.add(str(number), ModuleError("bad"))
 
     failed.check("0")
     with pytest.raises(ModuleError):

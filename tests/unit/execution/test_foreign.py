@@ -2,7 +2,7 @@
 
 import pytest
 
-from zerostate.execution._wasmtime.format_detection import advice, described
+from zerostate.execution._wasmtime.format_detection import describe_format, import_hint
 
 
 @pytest.mark.parametrize(
@@ -24,7 +24,7 @@ from zerostate.execution._wasmtime.format_detection import advice, described
     ],
 )
 def test_a_file_that_is_no_module_is_recognised(data, says):
-    assert says in described(data)
+    assert says in describe_format(data)
 
 
 @pytest.mark.parametrize(
@@ -32,7 +32,7 @@ def test_a_file_that_is_no_module_is_recognised(data, says):
 )
 def test_what_is_no_text_after_all_is_looked_at_once(data):
     # If each piece were looked at again from all others, this would not end.
-    assert "starts with the bytes" in described(data)
+    assert "starts with the bytes" in describe_format(data)
 
 
 @pytest.mark.parametrize(
@@ -55,4 +55,4 @@ def test_what_is_no_text_after_all_is_looked_at_once(data):
     ],
 )
 def test_an_import_tells_what_a_module_was_built_for(module, name, says):
-    assert says in advice(module, name)
+    assert says in import_hint(module, name)

@@ -3,8 +3,8 @@
 import hashlib
 from pathlib import Path
 
-from zerostate.execution._wasmtime.engine import Compiled, compile_module
-from zerostate.execution._wasmtime.guest import Given
+from zerostate.execution._wasmtime.engine import CompiledModule, compile_module
+from zerostate.execution._wasmtime.guest import RunInputs
 from zerostate.execution._wasmtime.run import Run, RunLimits
 from zerostate.execution._wasmtime.settings import (
     HOST_FUNCTIONS_VERSION,
@@ -15,7 +15,7 @@ from zerostate.execution.bundle import pack
 MODULE = Path(__file__).parents[3] / "examples" / "tasks" / "sort_lines.wasm"
 STACK_BYTES = 512 << 10
 LIMITS = RunLimits(fuel=10**9, memory_bytes=1 << 24, wall_s=60.0, output_bytes=10_000)
-GIVEN = Given(
+GIVEN = RunInputs(
     arguments=["sort_lines"],
     environment={"LANG": "C"},
     data=pack(b"", {"a": b"2\n3\n1\n" * 99, "b": b"x"}),
@@ -26,7 +26,7 @@ GIVEN = Given(
 
 def test_output_and_fuel_change_only_with_the_version_in_receipts():
     code = compile_module(MODULE.read_bytes(), stack_bytes=STACK_BYTES)
-    run = Run(Compiled(code, stack_bytes=STACK_BYTES), LIMITS, GIVEN)
+    run = Run(CompiledModule(code, stack_bytes=STACK_BYTES), LIMITS, GIVEN)
     run.instantiate("_start")
 
     assert run.execute().outcome == "ok"

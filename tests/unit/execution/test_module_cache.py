@@ -39,7 +39,7 @@ def test_what_was_written_is_read_back_also_after_a_restart(directory):
 
     assert cache.read(ONE) == b"code"
     assert opened(directory).read(ONE) == b"code"
-    assert opened(directory).holds(ONE)
+    assert opened(directory).contains(ONE)
     assert cache.read(TWO) is None
     assert (cache.counts.hits, cache.counts.misses) == (1, 1)
 
@@ -122,8 +122,8 @@ def test_beyond_the_bytes_the_one_used_longest_ago_goes(directory):
     cache.write(TWO, bytes(100))
     cache.write(THREE, bytes(1))
 
-    assert not cache.holds(ONE)
-    assert cache.holds(TWO)
+    assert not cache.contains(ONE)
+    assert cache.contains(TWO)
 
 
 def test_what_is_larger_than_all_room_is_not_kept(directory):
@@ -142,7 +142,7 @@ def test_a_restart_with_less_room_makes_room_by_age(directory):
     smaller = opened(directory, max_entries=1)
 
     assert smaller.read(THREE) == b"code"
-    assert not smaller.holds(ONE)
+    assert not smaller.contains(ONE)
     assert len(list(directory.iterdir())) == 1
 
 

@@ -3,7 +3,11 @@
 import pytest
 from wasmtime import Engine, wat2wasm
 
-from zerostate.execution._wasmtime.segments import FEW, MAX_GAP_BYTES, merge_segments
+from zerostate.execution._wasmtime.segments import (
+    MAX_GAP_BYTES,
+    MERGE_THRESHOLD,
+    merge_segments,
+)
 
 
 @pytest.fixture(scope="module")
@@ -19,26 +23,26 @@ def module_of(count, *, every_bytes=5, place="i32.const {}", extra=""):
 
 
 def test_many_neighbours_become_one(engine):
-    wasm = module_of(FEW + 1)
+    wasm = module_of(MERGE_THRESHOLD + 1)
 
     merged = merge_segments(engine, wasm)
 
-    assert merged.count(b"a\0\0\0\0") == FEW
+    assert merged.count(b"a\0\0\0\0") == MERGE_THRESHOLD
     assert len(merged) < len(wasm)
 
 
 @pytest.mark.parametrize(
     "wasm",
     [
-        module_of(FEW),
-        module_of(FEW + 1, every_bytes=MAX_GAP_BYTES + 1),
-        module_of(FEW + 1, every_bytes=MAX_GAP_BYTES + 2),
+        module_of(MERGE_THRESHOLD),
+        module_of(MERGE_THRESHOLD + 1, every_bytes=MAX_GAP_BYTES + 1),
+        module_of(MERGE_THRESHOLD + 1, every_bytes=MAX_GAP_BYTES + 2),
         module_of(
-            FEW + 1,
+            MERGE_THRESHOLD + 1,
             place="global.get $place",
             extra='(import "env" "place" (global $place i32))',
         ),
-        module_of(FEW + 1, extra="(func (data.drop 0))"),
+        module_of(MERGE_THRESHOLD + 1, extra="(func (data.drop 0))"),
         bytes(wat2wasm("(module)")),
     ],
     ids=["few", "mostly gaps", "far apart", "somewhere", "referred to", "none"],

@@ -3,8 +3,8 @@
 import pytest
 from wasmtime import wat2wasm
 
-from zerostate.execution._wasmtime.engine import Compiled, compile_module
-from zerostate.execution._wasmtime.guest import Given
+from zerostate.execution._wasmtime.engine import CompiledModule, compile_module
+from zerostate.execution._wasmtime.guest import RunInputs
 from zerostate.execution._wasmtime.run import Run, RunLimits
 from zerostate.execution.frames import MAX_STDERR_BYTES
 
@@ -33,8 +33,8 @@ def run_of(*vectors, stream, times=1, ending=""):
     text = "".join(f"\\{byte:02x}" for byte in numbers)
     module = PRINTS.format(vectors=text, stream=stream, times=times, ending=ending)
     artefact = compile_module(bytes(wat2wasm(module)), stack_bytes=STACK_BYTES)
-    given = Given(arguments=["test"], seed=b"seed")
-    run = Run(Compiled(artefact, stack_bytes=STACK_BYTES), LIMITS, given)
+    given = RunInputs(arguments=["test"], seed=b"seed")
+    run = Run(CompiledModule(artefact, stack_bytes=STACK_BYTES), LIMITS, given)
     run.instantiate("_start")
     return run, run.execute()
 

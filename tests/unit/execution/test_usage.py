@@ -1,7 +1,7 @@
 """execution.order: which limits a task came near."""
 
 from zerostate.execution.manifest import Limits
-from zerostate.execution.order import NearLimit, near_limits, seconds_to_near
+from zerostate.execution.order import NearLimit, near_limits, seconds_until_warning
 from zerostate.units import NS_PER_S
 
 LIMITS = Limits(fuel=1000, memory_bytes=65_536, wall_s=10, output_bytes=100)
@@ -36,6 +36,6 @@ def test_a_limit_of_nothing_is_never_near():
 
 
 def test_a_runs_time_is_near_its_end_when_four_fifths_have_passed():
-    assert seconds_to_near(LIMITS, wall_ns=0) == 8.0
-    assert seconds_to_near(LIMITS, wall_ns=7 * NS_PER_S) == 1.0
-    assert seconds_to_near(LIMITS, wall_ns=9 * NS_PER_S) == 0.0
+    assert seconds_until_warning(LIMITS, wall_ns=0) == 8.0
+    assert seconds_until_warning(LIMITS, wall_ns=7 * NS_PER_S) == 1.0
+    assert seconds_until_warning(LIMITS, wall_ns=9 * NS_PER_S) == 0.0

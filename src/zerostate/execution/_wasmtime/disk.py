@@ -20,7 +20,7 @@ NOW_AT: Final = 0
 RANDOM_AT: Final = 8
 """State of the random number generator (u64)."""
 
-LEFT_AT: Final = 16
+REMAINING_AT: Final = 16
 """Remaining output quota in bytes, shared by all written files (u64)."""
 
 ARGUMENTS_AT: Final = 24
@@ -58,13 +58,13 @@ FILE_CHANGED: Final = 16
 MAX_FILES: Final = 16_384
 """Maximum number of files, including unlinked files that are still open."""
 
-ERROR_ROOM_BYTES: Final = 2 * MAX_STDERR_BYTES
+STDERR_CAPACITY_BYTES: Final = 2 * MAX_STDERR_BYTES
 
 PAGE_BYTES: Final = 64 << 10
 """The WebAssembly page size."""
 
 _ERROR_AT: Final = FILES_AT + MAX_FILES * FILE_BYTES
-_STRINGS_AT: Final = _ERROR_AT + ERROR_ROOM_BYTES
+_STRINGS_AT: Final = _ERROR_AT + STDERR_CAPACITY_BYTES
 _MIN_CAPACITY_BYTES: Final = 256
 _VIEW_BYTES: Final = 1 << 30
 
@@ -145,7 +145,7 @@ class Disk:
             self._view[offset : offset + len(text)] = text
             offset += len(text)
         self._set(RANDOM_AT, int.from_bytes(seed[:8], "little"))
-        self._set(LEFT_AT, plan.output_bytes)
+        self._set(REMAINING_AT, plan.output_bytes)
         self.now_ns = FIRST_MONOTONIC_NS
 
     def _get(self, offset: int) -> int:
@@ -165,14 +165,14 @@ class Disk:
         self._set(NOW_AT, value)
 
     @property
-    def left_bytes(self) -> int:
+    def remaining_bytes(self) -> int:
         """The remaining output quota."""
-        return self._get(LEFT_AT)
+        return self._get(REMAINING_AT)
 
     @property
     def written_bytes(self) -> int:
         """The output quota in use."""
-        return self._limit_bytes - self._get(LEFT_AT)
+        return self._limit_bytes - self._get(REMAINING_AT)
 
     def reserve(self, count: int) -> None:
         """Charge `count` bytes of output that is not stored on the disk.
@@ -180,10 +180,10 @@ class Disk:
         Raises:
             OutputFullError: The output limit would be exceeded.
         """
-        left_bytes = self._get(LEFT_AT)
-        if count > left_bytes:
+        remaining_bytes = self._get(REMAINING_AT)
+        if count > remaining_bytes:
             raise OutputFullError
-        self._set(LEFT_AT, left_bytes - count)
+        self._set(REMAINING_AT, remaining_bytes - count)
 
     def open(self, fd: int, access: int, file: int, position: int = 0) -> None:
         """Bind `fd` to a file, or close it if `access` is 0."""
@@ -204,7 +204,7 @@ class Disk:
 
     def add_error(self) -> int:
         """Create the standard error file, which retains only its tail."""
-        return self._add(_ERROR_AT, ERROR_ROOM_BYTES, 0)
+        return self._add(_ERROR_AT, STDERR_CAPACITY_BYTES, 0)
 
     def add(self) -> int:
         """Create an empty file."""
@@ -230,7 +230,7 @@ class Disk:
         """Delete a file, which must have no open descriptors."""
         if file in self._written:
             self._written.remove(file)
-            self._set(LEFT_AT, self._get(LEFT_AT) + self.stat(file)[0])
+            self._set(REMAINING_AT, self._get(REMAINING_AT) + self.stat(file)[0])
         self._free.append(file)
 
     def stat(self, file: int) -> tuple[int, int]:
@@ -262,14 +262,14 @@ class Disk:
             # Avoid copying the truncated part of an input file.
             old = size
             _FILE.pack_into(self._view, file, start, capacity, old, changed_ns)
-        self.make_room(file, size)
+        self.ensure_capacity(file, size)
         start, capacity, _, _ = _FILE.unpack_from(self._view, file)
         if size > old:
             self._view[start + old : start + size] = bytes(size - old)
-        self._set(LEFT_AT, self._get(LEFT_AT) + old - size)
+        self._set(REMAINING_AT, self._get(REMAINING_AT) + old - size)
         _FILE.pack_into(self._view, file, start, capacity, size, self.now_ns)
 
-    def make_room(self, file: int, end: int) -> None:
+    def ensure_capacity(self, file: int, end: int) -> None:
         """Allocate capacity for a file up to offset `end`, without changing its size.
 
         An input file is copied first, and counts as output from then on.
@@ -280,13 +280,13 @@ class Disk:
         start, capacity, size, changed_ns = _FILE.unpack_from(self._view, file)
         is_written = file in self._written
         copied = 0 if is_written else size
-        left_bytes = self._get(LEFT_AT)
-        if copied + max(0, end - size) > left_bytes:
+        remaining_bytes = self._get(REMAINING_AT)
+        if copied + max(0, end - size) > remaining_bytes:
             raise OutputFullError
         needed = max(end, size)
         if is_written and needed <= capacity:
             return
-        self._set(LEFT_AT, left_bytes - copied)
+        self._set(REMAINING_AT, remaining_bytes - copied)
         # The last allocation can grow in place.
         offset = start if capacity and start + capacity == self._top else self._top
         if offset + needed > self._end:

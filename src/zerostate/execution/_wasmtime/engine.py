@@ -9,10 +9,10 @@ from typing import Final, final
 from wasmtime import Module, WasmtimeError
 
 from zerostate import errors
-from zerostate.execution._wasmtime.format_detection import described
+from zerostate.execution._wasmtime.format_detection import describe_format
 from zerostate.execution._wasmtime.host import Host
 from zerostate.execution._wasmtime.imported_memory import import_memory
-from zerostate.execution._wasmtime.linking import Links
+from zerostate.execution._wasmtime.linking import LinkedModule
 from zerostate.execution._wasmtime.sections import PREAMBLE
 from zerostate.execution._wasmtime.segments import merge_segments
 from zerostate.execution.frames import MAX_BODY_BYTES
@@ -35,7 +35,7 @@ class NotRunnableError(Exception):
 
 
 @final
-class Compiled:
+class CompiledModule:
     """A compiled module and its engine.
 
     Args:
@@ -52,11 +52,11 @@ class Compiled:
         self.size_bytes: Final = len(artefact)
         self.stack_bytes: Final = stack_bytes
         self.module: Final = Module.deserialize(host.engine, artefact)
-        self.links: Final = Links(host, self.module)
+        self.links: Final = LinkedModule(host, self.module)
 
 
 def compile_module(wasm: bytes, *, stack_bytes: int) -> bytes:
-    """Compile `wasm` to native code for `Compiled`.
+    """Compile `wasm` to native code for `CompiledModule`.
 
     Raises:
         NotRunnableError: It is not a valid WebAssembly module, or compiles to more
@@ -65,7 +65,8 @@ def compile_module(wasm: bytes, *, stack_bytes: int) -> bytes:
     # Check the preamble, because wasmtime would also accept the text format.
     if not wasm.startswith(PREAMBLE):
         raise NotRunnableError(
-            errors.ModuleError.code, f"not a WebAssembly module: {described(wasm)}"
+            errors.ModuleError.code,
+            f"not a WebAssembly module: {describe_format(wasm)}",
         )
     strict = Host(stack_bytes, is_strict=True).engine
     try:
@@ -74,7 +75,7 @@ def compile_module(wasm: bytes, *, stack_bytes: int) -> bytes:
         artefact = bytes(Module(Host(stack_bytes).engine, rewritten).serialize())
     except WasmtimeError as exc:
         raise NotRunnableError(
-            errors.ModuleError.code, f"not a valid module: {brief(exc)}"
+            errors.ModuleError.code, f"not a valid module: {error_summary(exc)}"
         ) from exc
     if len(artefact) > MAX_BODY_BYTES:
         raise NotRunnableError(
@@ -84,6 +85,6 @@ def compile_module(wasm: bytes, *, stack_bytes: int) -> bytes:
     return artefact
 
 
-def brief(exc: WasmtimeError) -> str:
+def error_summary(exc: WasmtimeError) -> str:
     """Return an engine error as one line, truncated to `MAX_TEXT_CHARS`."""
     return " ".join(str(exc).split())[:MAX_TEXT_CHARS]

@@ -7,7 +7,7 @@ from wasmtime import Func, FuncType, Instance, Memory, Module, Store, ValType
 
 from zerostate import errors
 from zerostate.execution._wasmtime.engine import NotRunnableError
-from zerostate.execution._wasmtime.errnos import RefusedError
+from zerostate.execution._wasmtime.errnos import WasiError
 from zerostate.execution._wasmtime.guest import Guest
 
 COMMAND: Final = "_start"
@@ -80,7 +80,7 @@ def _bind_byte_function(
         address = int(allocate(store, len(data))) & _MASK_32
         try:
             guest.memory.write(address, data)
-        except RefusedError as exc:
+        except WasiError as exc:
             raise _module_error(
                 f"{ALLOCATOR} returned an out-of-bounds address"
             ) from exc
@@ -90,7 +90,7 @@ def _bind_byte_function(
             guest.memory.check(start, length)
             guest.disk.reserve(length)
             guest.result = guest.memory.read(start, length)
-        except RefusedError as exc:
+        except WasiError as exc:
             raise _module_error(
                 f"{name} returned an out-of-bounds memory range"
             ) from exc

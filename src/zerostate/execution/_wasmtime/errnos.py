@@ -22,7 +22,7 @@ SPIPE: Final = 70
 
 
 @final
-class RefusedError(Exception):
+class WasiError(Exception):
     """Makes a host function return `errno`; raised before any side effect."""
 
     def __init__(self, errno: int) -> None:

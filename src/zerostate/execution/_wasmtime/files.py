@@ -21,7 +21,7 @@ from zerostate.execution._wasmtime.errnos import (
     NOTDIR,
     NOTSUP,
     SUCCESS,
-    RefusedError,
+    WasiError,
 )
 from zerostate.execution._wasmtime.guest_memory import GuestMemory
 from zerostate.execution._wasmtime.tree import Directory, File, Tree
@@ -78,17 +78,17 @@ class Files:
         """Return the lowest descriptor that is not open.
 
         Raises:
-            RefusedError: All descriptors are in use.
+            WasiError: All descriptors are in use.
         """
         for fd in range(MAX_DESCRIPTORS):
             if fd not in self._open:
                 return fd
-        raise RefusedError(MFILE)
+        raise WasiError(MFILE)
 
     def open(self, fd: int, opened: OpenFile, access: int) -> None:
         """Bind the unused descriptor `fd` to `opened`."""
         if isinstance(opened.node, File):
-            opened.node.times_opened += 1
+            opened.node.open_count += 1
             self.disk.open(fd, access, opened.node.on_disk)
         else:
             self.disk.open(fd, IS_DIRECTORY, 0)
@@ -98,32 +98,32 @@ class Files:
         """Return the open file for `fd`.
 
         Raises:
-            RefusedError: `fd` is not open.
+            WasiError: `fd` is not open.
         """
         if (opened := self._open.get(fd)) is None:
-            raise RefusedError(BADF)
+            raise WasiError(BADF)
         return opened
 
     def directory(self, fd: int) -> Directory:
         """Return an open directory.
 
         Raises:
-            RefusedError: `fd` is not an open directory.
+            WasiError: `fd` is not an open directory.
         """
         node = self.find(fd).node
         if not isinstance(node, Directory):
-            raise RefusedError(BADF if self._is_stream(fd) else NOTDIR)
+            raise WasiError(BADF if self._is_stream(fd) else NOTDIR)
         return node
 
     def _file(self, fd: int, access: int = ~0) -> File:
         """Return the regular file for `fd`, which must be open for `access`."""
         node = self.find(fd).node
         if self._is_stream(fd):
-            raise RefusedError(NOTSUP)
+            raise WasiError(NOTSUP)
         if not isinstance(node, File):
-            raise RefusedError(BADF)
+            raise WasiError(BADF)
         if not self.disk.descriptor(fd)[0] & access:
-            raise RefusedError(INVAL)
+            raise WasiError(INVAL)
         return node
 
     def _is_stream(self, fd: int) -> bool:
@@ -135,14 +135,14 @@ class Files:
         if not access & (READS if event == FD_READ else WRITES):
             return None
         if event != FD_READ:
-            return self.disk.left_bytes or 1
+            return self.disk.remaining_bytes or 1
         return max(0, self.disk.stat(file)[0] - position)
 
     def stat(self, node: File | Directory) -> bytes:
         """Return a ``filestat``."""
         if isinstance(node, File):
             size, changed_ns = self.disk.stat(node.on_disk)
-            kind, links = _REGULAR_FILE, int(node.has_name)
+            kind, links = _REGULAR_FILE, int(node.is_linked)
         else:
             size, changed_ns, kind, links = 0, node.changed_ns, _DIRECTORY, 1
         unix_ns = changed_ns + UNIX_OFFSET_NS & _MASK_64
@@ -245,7 +245,7 @@ class Files:
 
     def _check_preopened(self, fd: int) -> None:
         if fd != FIRST_DIRECTORY or self.find(fd).node is not self.tree.root:
-            raise RefusedError(BADF)
+            raise WasiError(BADF)
 
     def fd_readdir(
         self, fd: int, start: int, count: int, cookie: int, result: int
@@ -292,5 +292,5 @@ def _listing(directory: Directory) -> list[tuple[str, int, int]]:
             node.number,
             _DIRECTORY if isinstance(node, Directory) else _REGULAR_FILE,
         )
-        for name, node in dot_entries + directory.listed()
+        for name, node in dot_entries + directory.entries()
     ]

@@ -44,7 +44,7 @@ _IMPORT_HINTS: Final = {
 """Hints by import pattern, matched against ``module::name``."""
 
 
-def described(data: bytes) -> str:
+def describe_format(data: bytes) -> str:
     """Describe a file that lacks the module preamble, and suggest a remedy."""
     for pattern, description in _FORMATS.items():
         if re.match(pattern, data, re.DOTALL):
@@ -52,7 +52,7 @@ def described(data: bytes) -> str:
     return "a module starts with the bytes 00 61 73 6d 01 00 00 00"
 
 
-def advice(module: str, name: str) -> str:
+def import_hint(module: str, name: str) -> str:
     """Suggest a remedy for an unsupported import."""
     for pattern, hint in _IMPORT_HINTS.items():
         if re.match(pattern, f"{module}::{name}"):

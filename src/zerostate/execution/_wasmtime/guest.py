@@ -44,7 +44,7 @@ class ExitedError(Exception):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Given:
+class RunInputs:
     """The inputs of one run."""
 
     arguments: Sequence[str]
@@ -83,7 +83,12 @@ class Guest:
     """
 
     def __init__(
-        self, inputs: Given, plan: DiskPlan, *, memory: MemoryLedger, disk_address: int
+        self,
+        inputs: RunInputs,
+        plan: DiskPlan,
+        *,
+        memory: MemoryLedger,
+        disk_address: int,
     ) -> None:
         bundle = unpack(inputs.data) if inputs.has_files else Bundle(inputs.data, {})
         self.stdin: Final = bundle.stream
@@ -105,7 +110,9 @@ class Guest:
         stdin = self.disk.add_input(start, len(bundle.stream))
         self._stdout: Final = self.disk.add()
         # Preallocate, so that the first writes do not call into Python.
-        self.disk.make_room(self._stdout, min(INITIAL_STDOUT_BYTES, plan.output_bytes))
+        self.disk.ensure_capacity(
+            self._stdout, min(INITIAL_STDOUT_BYTES, plan.output_bytes)
+        )
         self._stderr: Final = self.disk.add_error()
         for fd, (file, access) in enumerate(
             (

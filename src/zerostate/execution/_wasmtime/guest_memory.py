@@ -3,7 +3,7 @@
 import ctypes
 from typing import final
 
-from zerostate.execution._wasmtime.errnos import FAULT, ILSEQ, RefusedError
+from zerostate.execution._wasmtime.errnos import FAULT, ILSEQ, WasiError
 from zerostate.execution._wasmtime.memory import MemoryLedger
 
 
@@ -18,7 +18,7 @@ class GuestMemory:
     def __init__(self, ledger: MemoryLedger) -> None:
         self._ledger = ledger
 
-    def check_there(self) -> None:
+    def check_not_revoked(self) -> None:
         """Raise `RevokedError` if the memory has been revoked."""
         if self._ledger.is_revoked:
             raise RevokedError
@@ -27,16 +27,16 @@ class GuestMemory:
         """Check that `count` bytes at `start` are in bounds.
 
         Raises:
-            RefusedError: The range is out of bounds.
+            WasiError: The range is out of bounds.
         """
         if start + count > self._ledger.size_bytes:
-            raise RefusedError(FAULT)
+            raise WasiError(FAULT)
 
     def read(self, start: int, count: int) -> bytes:
         """Return a copy of `count` bytes.
 
         Raises:
-            RefusedError: The range is out of bounds.
+            WasiError: The range is out of bounds.
         """
         with self._ledger.in_use:
             self.check(start, count)
@@ -46,18 +46,18 @@ class GuestMemory:
         """Return a string, such as a path.
 
         Raises:
-            RefusedError: The range is out of bounds or is not valid UTF-8.
+            WasiError: The range is out of bounds or is not valid UTF-8.
         """
         try:
             return self.read(start, count).decode()
         except UnicodeDecodeError as exc:
-            raise RefusedError(ILSEQ) from exc
+            raise WasiError(ILSEQ) from exc
 
     def write(self, start: int, data: bytes) -> None:
         """Copy `data` into the memory.
 
         Raises:
-            RefusedError: The range is out of bounds; nothing is copied.
+            WasiError: The range is out of bounds; nothing is copied.
         """
         with self._ledger.in_use:
             self.check(start, len(data))

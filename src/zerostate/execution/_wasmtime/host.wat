@@ -8,7 +8,7 @@
   (import "zerostate" "task" (memory $task 0))
   (import "zerostate" "disk" (memory $disk 1))
   ;; Allocates capacity for a file, or stops the task if it exceeds the output limit.
-  (import "zerostate" "make_room" (func $make_room (param $file i32) (param $size i64)))
+  (import "zerostate" "ensure_capacity" (func $ensure_capacity (param $file i32) (param $size i64)))
 
   (func $fits (param $start i32) (param $count i64) (result i32)
     (i64.le_u
@@ -72,8 +72,8 @@
           (i64.gt_u
             (local.get $end)
             (i64.load32_u $disk offset={FILE_CAPACITY} (local.get $file)))
-          (i64.gt_u (local.get $growth) (i64.load $disk (i32.const {LEFT_AT}))))
-      (then (call $make_room (local.get $file) (local.get $end))))
+          (i64.gt_u (local.get $growth) (i64.load $disk (i32.const {REMAINING_AT}))))
+      (then (call $ensure_capacity (local.get $file) (local.get $end))))
     (local.set $to (i32.load $disk offset={FILE_START} (local.get $file)))
     (if (i64.gt_u (local.get $position) (local.get $size))
       (then
@@ -87,8 +87,8 @@
           (local.get $file)
           (i32.wrap_i64 (local.get $end)))
         (i64.store $disk
-          (i32.const {LEFT_AT})
-          (i64.sub (i64.load $disk (i32.const {LEFT_AT})) (local.get $growth)))))
+          (i32.const {REMAINING_AT})
+          (i64.sub (i64.load $disk (i32.const {REMAINING_AT})) (local.get $growth)))))
     (i64.store $disk offset={FILE_CHANGED}
       (local.get $file)
       (i64.load $disk (i32.const {NOW_AT})))
@@ -123,7 +123,7 @@
             (local.set $length (i32.const {MAX_STDERR_BYTES}))))
         (if (i32.gt_u
               (i32.add (local.get $size) (local.get $length))
-              (i32.const {ERROR_ROOM_BYTES}))
+              (i32.const {STDERR_CAPACITY_BYTES}))
           (then
             (memory.copy $disk $disk
               (local.get $start)

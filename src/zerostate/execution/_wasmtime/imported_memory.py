@@ -8,13 +8,13 @@ from typing import Final
 
 from zerostate.execution._wasmtime.sections import (
     PREAMBLE,
-    encoded,
+    decode_uleb128,
+    encode_uleb128,
     section,
     sections,
-    unsigned,
 )
 
-OURS: Final = "zerostate"
+INTERNAL_MODULE: Final = "zerostate"
 """Name of the internal import module, which tasks may not use."""
 
 TASK_MEMORY: Final = "task"
@@ -34,7 +34,9 @@ def memory_module(minimum: int, maximum: int | None) -> bytes:
     Memories created outside a module bypass
     `~zerostate.execution._wasmtime.memory.MemoryCreator`.
     """
-    limits = encoded(minimum) + (b"" if maximum is None else encoded(maximum))
+    limits = encode_uleb128(minimum) + (
+        b"" if maximum is None else encode_uleb128(maximum)
+    )
     memories = bytes((1, maximum is not None)) + limits
     exports = b"\x01" + _name(TASK_MEMORY) + _MEMORY + b"\0"
     return PREAMBLE + section(_MEMORIES, memories) + section(_EXPORTS, exports)
@@ -48,16 +50,16 @@ def import_memory(wasm: bytes) -> bytes:
     """
     parsed = list(sections(wasm))
     defined = next((part.body for part in parsed if part.kind == _MEMORIES), b"\0")
-    count, start = unsigned(defined, 0)
+    count, start = decode_uleb128(defined, 0)
     if not count:
         return wasm
-    memory = _name(OURS) + _name(TASK_MEMORY) + _MEMORY + defined[start:]
+    memory = _name(INTERNAL_MODULE) + _name(TASK_MEMORY) + _MEMORY + defined[start:]
     imports = next((part.body for part in parsed if part.kind == _IMPORTS), b"\0")
-    count, start = unsigned(imports, 0)
-    imports = section(_IMPORTS, encoded(count + 1) + imports[start:] + memory)
-    types = b"".join(part.whole for part in parsed if part.kind == _TYPES)
+    count, start = decode_uleb128(imports, 0)
+    imports = section(_IMPORTS, encode_uleb128(count + 1) + imports[start:] + memory)
+    types = b"".join(part.raw for part in parsed if part.kind == _TYPES)
     rest = (
-        part.whole
+        part.raw
         for part in parsed
         if part.kind not in (_CUSTOM, _TYPES, _IMPORTS, _MEMORIES)
     )
@@ -65,4 +67,4 @@ def import_memory(wasm: bytes) -> bytes:
 
 
 def _name(text: str) -> bytes:
-    return encoded(len(text)) + text.encode()
+    return encode_uleb128(len(text)) + text.encode()

@@ -27,11 +27,11 @@ from wasmtime import (
 
 from zerostate.execution._wasmtime import clock, errnos
 from zerostate.execution._wasmtime import disk as disk_layout
-from zerostate.execution._wasmtime.errnos import RefusedError
-from zerostate.execution._wasmtime.format_detection import advice
-from zerostate.execution._wasmtime.guest import Given, Guest
+from zerostate.execution._wasmtime.errnos import WasiError
+from zerostate.execution._wasmtime.format_detection import import_hint
+from zerostate.execution._wasmtime.guest import Guest, RunInputs
 from zerostate.execution._wasmtime.host import Host
-from zerostate.execution._wasmtime.imported_memory import OURS, memory_module
+from zerostate.execution._wasmtime.imported_memory import INTERNAL_MODULE, memory_module
 from zerostate.execution._wasmtime.memory import MemoryLedger
 
 WASI: Final = "wasi_snapshot_preview1"
@@ -104,20 +104,20 @@ class HostDispatcher:
             raise RuntimeError("no run is active")
         return self.active
 
-    def make_room(self, file: int, end: int) -> None:
-        """See `Disk.make_room`."""
-        self.guest.disk.make_room(file & _MASKS["i"], end & _MASKS["I"])
+    def ensure_capacity(self, file: int, end: int) -> None:
+        """See `Disk.ensure_capacity`."""
+        self.guest.disk.ensure_capacity(file & _MASKS["i"], end & _MASKS["I"])
 
     def function(self, name: str, signature: str) -> Callable[..., int]:
         """Build the host function for an entry of `SIGNATURES`."""
         masks = [_MASKS[code] for code in signature]
 
         def host_function(*arguments: int) -> int:
-            self.guest.memory.check_there()
+            self.guest.memory.check_not_revoked()
             function = getattr(self._owner(name), name)
             try:
                 result: int = function(*map(int.__and__, arguments, masks))
-            except RefusedError as exc:
+            except WasiError as exc:
                 return exc.errno
             return result
 
@@ -130,7 +130,7 @@ class HostDispatcher:
 
 
 @final
-class Links:
+class LinkedModule:
     """A module and its linkers, reusable for sequential runs."""
 
     def __init__(self, host: Host, module: Module) -> None:
@@ -143,10 +143,10 @@ class Links:
         self._host_linker: Final = Linker(engine)
         self._host_linker.allow_shadowing = True
         self._host_linker.define_func(
-            OURS,
-            "make_room",
+            INTERNAL_MODULE,
+            "ensure_capacity",
             FuncType([_TYPES["i"], _TYPES["I"]], []),
-            self._dispatcher.make_room,
+            self._dispatcher.ensure_capacity,
         )
         self._module_linker: Final = Linker(engine)
         self._module_linker.allow_shadowing = True
@@ -188,7 +188,9 @@ class Links:
         if self._is_checked:
             return
         for imported in self._module.imports:
-            if imported.module == OURS and isinstance(imported.type, MemoryType):
+            if imported.module == INTERNAL_MODULE and isinstance(
+                imported.type, MemoryType
+            ):
                 continue
             expected = (
                 self._types.get(imported.name or "")
@@ -198,7 +200,7 @@ class Links:
             if expected is None:
                 raise WasmtimeError(
                     f"unknown import `{imported.module}::{imported.name}`:"
-                    f" {advice(imported.module, imported.name or '')}"
+                    f" {import_hint(imported.module, imported.name or '')}"
                 )
             if not isinstance(imported.type, FuncType) or _signature(
                 imported.type
@@ -209,7 +211,12 @@ class Links:
         self._is_checked = True
 
     def open(
-        self, store: Store, inputs: Given, ledger: MemoryLedger, *, output_bytes: int
+        self,
+        store: Store,
+        inputs: RunInputs,
+        ledger: MemoryLedger,
+        *,
+        output_bytes: int,
     ) -> Guest:
         """Allocate the memories of a run and make it the active run.
 
@@ -219,11 +226,11 @@ class Links:
         """
         plan = inputs.plan(output_bytes)
         disk = Memory(store, MemoryType(Limits(plan.pages, plan.pages)))
-        self._host_linker.define(store, OURS, "disk", disk)
+        self._host_linker.define(store, INTERNAL_MODULE, "disk", disk)
         self._memories.charge(ledger)
         memory = self._host_linker.instantiate(store, self._memory)
         for linker in (self._host_linker, self._module_linker):
-            linker.define_instance(store, OURS, memory)
+            linker.define_instance(store, INTERNAL_MODULE, memory)
         host = self._host_linker.instantiate(store, self._host_functions)
         self._module_linker.define_instance(store, WASI, host)
         address = ctypes.addressof(disk.data_ptr(store).contents)

@@ -12,7 +12,7 @@ from zerostate.execution._wasmtime.errnos import (
     NOTDIR,
     NOTSUP,
     SUCCESS,
-    RefusedError,
+    WasiError,
 )
 from zerostate.execution._wasmtime.files import (
     FDFLAG_APPEND,
@@ -49,7 +49,7 @@ class Paths:
     def _existing(self, fd: int, start: int, count: int) -> File | Directory:
         node = self._tree.find(*self._path(fd, start, count))
         if node is None:
-            raise RefusedError(NOENT)
+            raise WasiError(NOENT)
         return node
 
     def path_create_directory(self, fd: int, start: int, count: int) -> int:
@@ -114,20 +114,20 @@ class Paths:
         self, start: Directory, path: str, oflags: int
     ) -> File | Directory:
         if oflags & _CREATE and path.endswith("/"):
-            raise RefusedError(ISDIR)
+            raise WasiError(ISDIR)
         node = self._tree.find(start, path)
         if node is None:
             if not oflags & _CREATE:
-                raise RefusedError(NOENT)
+                raise WasiError(NOENT)
             if oflags & _ONLY_DIRECTORY:
-                raise RefusedError(INVAL)
+                raise WasiError(INVAL)
             return self._tree.make_file(start, path)
         if oflags & _CREATE and oflags & _EXCLUSIVE:
-            raise RefusedError(EXIST)
+            raise WasiError(EXIST)
         if isinstance(node, File) and oflags & _ONLY_DIRECTORY:
-            raise RefusedError(NOTDIR)
+            raise WasiError(NOTDIR)
         if isinstance(node, Directory) and oflags & (_CREATE | _TRUNCATE):
-            raise RefusedError(ISDIR)
+            raise WasiError(ISDIR)
         return node
 
     def path_readlink(

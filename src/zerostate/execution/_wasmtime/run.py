@@ -17,12 +17,16 @@ from wasmtime import (
 from zerostate import errors
 from zerostate.execution._wasmtime.deadline import WATCHDOG
 from zerostate.execution._wasmtime.disk import OutputFullError
-from zerostate.execution._wasmtime.engine import Compiled, NotRunnableError, brief
+from zerostate.execution._wasmtime.engine import (
+    CompiledModule,
+    NotRunnableError,
+    error_summary,
+)
 from zerostate.execution._wasmtime.entry import COMMAND, bind_entry, initialiser
-from zerostate.execution._wasmtime.guest import ExitedError, Given, Guest
+from zerostate.execution._wasmtime.guest import ExitedError, Guest, RunInputs
 from zerostate.execution._wasmtime.guest_memory import RevokedError
 from zerostate.execution._wasmtime.memory import MemoryLedger
-from zerostate.execution.limit_messages import how_to_raise, overdue
+from zerostate.execution.limit_messages import deadline_message, limit_hint
 
 MAX_TABLE_ELEMENTS: Final = 100_000
 """Maximum elements per table (8 bytes each), enough for the functions of 8 MiB of code."""
@@ -47,7 +51,7 @@ class RunLimits:
 
 
 @dataclass(frozen=True, slots=True)
-class Ended:
+class RunResult:
     """The result of running module code."""
 
     outcome: str
@@ -60,7 +64,7 @@ class Ended:
     """False after a trap, when wasmtime under-reports fuel (wasmtime issue 13802)."""
 
 
-_INTERRUPTED: Final = Ended(
+_INTERRUPTED: Final = RunResult(
     errors.TrapError.code, trap=TrapCode.INTERRUPT.name.lower(), fuel_is_exact=False
 )
 
@@ -78,12 +82,14 @@ class Measurement:
 class Run:
     """One run of a compiled module. Use once, then `close`."""
 
-    def __init__(self, compiled: Compiled, limits: RunLimits, inputs: Given) -> None:
+    def __init__(
+        self, compiled: CompiledModule, limits: RunLimits, inputs: RunInputs
+    ) -> None:
         self._compiled = compiled
         self._limits = limits
         self._remaining_s = limits.wall_s
         self._deadline_passed = False
-        self._result: Ended | None = None
+        self._result: RunResult | None = None
         self._start: Callable[[], None] | None = None
         self._memory = MemoryLedger(limits.memory_bytes)
         self._inputs = inputs
@@ -92,7 +98,7 @@ class Run:
         self._store.set_fuel(limits.fuel)
         self._store.set_limits(table_elements=MAX_TABLE_ELEMENTS, tables=MAX_TABLES)
 
-    def instantiate(self, entry_point: str) -> Ended:
+    def instantiate(self, entry_point: str) -> RunResult:
         """Link the module, allocate its memory and run its start function, if any.
 
         Raises:
@@ -126,7 +132,7 @@ class Run:
             text = f"the input is not a valid bundle: {exc}"
             raise NotRunnableError(errors.ModuleError.code, text) from exc
 
-    def execute(self) -> Ended:
+    def execute(self) -> RunResult:
         """Call the entry point and wait until it returns or is stopped."""
         start = self._start
         if start is None:
@@ -163,7 +169,7 @@ class Run:
         self._guest = None
         self._store.close()
 
-    def _run_guarded(self, call: Callable[[], object]) -> Ended:
+    def _run_guarded(self, call: Callable[[], object]) -> RunResult:
         try:
             result = self._call(call)
         except RevokedError:
@@ -175,19 +181,19 @@ class Run:
         self._result = self._attribute_to_limit(result)
         return self._result
 
-    def _call(self, call: Callable[[], object]) -> Ended:
+    def _call(self, call: Callable[[], object]) -> RunResult:
         try:
             with self._deadline():
                 call()
-            return Ended(_OK)
+            return RunResult(_OK)
         except ExitedError as exc:
             return _exited(exc.exit_code)
         except OutputFullError:
-            return Ended(
+            return RunResult(
                 errors.OutputLimitError.code,
                 trap=_trap_name(TrapCode.INTERRUPT),
                 message=f"exceeded the output limit of {self._limits.output_bytes:,} bytes;"
-                f" {how_to_raise('output_bytes')}",
+                f" {limit_hint('output_bytes')}",
                 fuel_is_exact=False,
             )
         except Trap as exc:
@@ -196,38 +202,38 @@ class Run:
             return _trapped(exc)
         except WasmtimeError as exc:
             if not self._memory.denied_bytes:
-                text = brief(exc)
+                text = error_summary(exc)
                 if text.endswith(_OVER_TABLE_LIMITS):
                     text += f" (at most {MAX_TABLE_ELEMENTS:,} elements)"
                 raise NotRunnableError(errors.ModuleError.code, text) from exc
-            return Ended(errors.TrapError.code)
+            return RunResult(errors.TrapError.code)
 
-    def _attribute_to_limit(self, result: Ended) -> Ended:
+    def _attribute_to_limit(self, result: RunResult) -> RunResult:
         """Attribute `result` to the resource limit that caused it, if any."""
         exit_code, trap, exact = result.exit_code, result.trap, result.fuel_is_exact
         if result.outcome == errors.OutputLimitError.code:
             return result
         if self._deadline_passed and result.trap == _trap_name(TrapCode.INTERRUPT):
             code = errors.DeadlineError.code
-            text = overdue(self._limits.wall_s)
+            text = deadline_message(self._limits.wall_s)
         elif result.trap == _trap_name(TrapCode.OUT_OF_FUEL):
             code = errors.OutOfFuelError.code
-            text = f"exceeded the fuel limit of {self._limits.fuel:,} units; {how_to_raise('fuel')}"
+            text = f"exceeded the fuel limit of {self._limits.fuel:,} units; {limit_hint('fuel')}"
         elif result.outcome != _OK and self._memory.denied_bytes:
             code = errors.MemoryLimitError.code
             text = (
                 f"requested {self._memory.denied_bytes:,} bytes of memory, but the limit is"
-                f" {self._limits.memory_bytes:,}; {how_to_raise('memory_bytes')}"
+                f" {self._limits.memory_bytes:,}; {limit_hint('memory_bytes')}"
             )
         elif result.trap == _trap_name(TrapCode.STACK_OVERFLOW):
             code = result.outcome
             text = (
                 f"{result.message} after {self._compiled.stack_bytes:,} bytes; unless the"
-                f" recursion is infinite, {how_to_raise('stack_bytes')}"
+                f" recursion is infinite, {limit_hint('stack_bytes')}"
             )
         else:
             return result
-        return Ended(code, exit_code, trap, text, exact)
+        return RunResult(code, exit_code, trap, text, exact)
 
     @contextmanager
     def _deadline(self) -> Iterator[None]:
@@ -249,17 +255,17 @@ class Run:
         self._memory.revoke()
 
 
-def _exited(exit_code: int) -> Ended:
+def _exited(exit_code: int) -> RunResult:
     if exit_code == 0:
-        return Ended(_OK)
+        return RunResult(_OK)
     text = f"the module exited with exit code {exit_code}"
-    return Ended(errors.ExitCodeError.code, exit_code, message=text)
+    return RunResult(errors.ExitCodeError.code, exit_code, message=text)
 
 
-def _trapped(trap: Trap) -> Ended:
+def _trapped(trap: Trap) -> RunResult:
     code = trap.trap_code
     name = _trap_name(code) if code is not None else "host"
-    return Ended(
+    return RunResult(
         errors.TrapError.code,
         trap=name,
         message=f"the module trapped: {name.replace('_', ' ')}",

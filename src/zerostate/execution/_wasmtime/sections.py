@@ -6,14 +6,14 @@ from typing import Final, NamedTuple
 PREAMBLE: Final = b"\0asm\x01\0\0\0"
 """The magic number and version."""
 
-LOW_BITS: Final = 0x7F
-MORE: Final = 0x80
+LEB128_MASK: Final = 0x7F
+LEB128_CONTINUE: Final = 0x80
 """The payload mask and the continuation bit of a LEB128 byte."""
 
 
 class Section(NamedTuple):
     kind: int
-    whole: bytes
+    raw: bytes
     """The encoded section, including its id and length."""
     body: bytes
 
@@ -22,7 +22,7 @@ def sections(wasm: bytes) -> Iterator[Section]:
     """Yield the sections of a valid module."""
     offset = len(PREAMBLE)
     while offset < len(wasm):
-        length, start = unsigned(wasm, offset + 1)
+        length, start = decode_uleb128(wasm, offset + 1)
         end = start + length
         yield Section(wasm[offset], wasm[offset:end], wasm[start:end])
         offset = end
@@ -30,26 +30,26 @@ def sections(wasm: bytes) -> Iterator[Section]:
 
 def section(kind: int, body: bytes) -> bytes:
     """Encode a section."""
-    return bytes((kind,)) + encoded(len(body)) + body
+    return bytes((kind,)) + encode_uleb128(len(body)) + body
 
 
-def unsigned(data: bytes, offset: int) -> tuple[int, int]:
+def decode_uleb128(data: bytes, offset: int) -> tuple[int, int]:
     """Decode the unsigned LEB128 integer at `offset`; return it and its end offset."""
     number = shift = 0
     while True:
         byte = data[offset]
-        number |= (byte & LOW_BITS) << shift
+        number |= (byte & LEB128_MASK) << shift
         shift += 7
         offset += 1
-        if byte < MORE:
+        if byte < LEB128_CONTINUE:
             return number, offset
 
 
-def encoded(number: int) -> bytes:
+def encode_uleb128(number: int) -> bytes:
     """Encode a non-negative integer as LEB128."""
     groups = bytearray()
-    while number >= MORE:
-        groups.append(number & LOW_BITS | MORE)
+    while number >= LEB128_CONTINUE:
+        groups.append(number & LEB128_MASK | LEB128_CONTINUE)
         number >>= 7
     groups.append(number)
     return bytes(groups)

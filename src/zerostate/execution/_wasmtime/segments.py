@@ -12,19 +12,19 @@ from typing import Final, NamedTuple
 from wasmtime import Engine, Module, WasmtimeError
 
 from zerostate.execution._wasmtime.sections import (
-    LOW_BITS,
-    MORE,
+    LEB128_CONTINUE,
+    LEB128_MASK,
     PREAMBLE,
-    encoded,
+    decode_uleb128,
+    encode_uleb128,
     section,
     sections,
-    unsigned,
 )
 
 MAX_GAP_BYTES: Final = 64
 """Maximum gap between merged segments; Go's gaps are 17 to 53 bytes."""
 
-FEW: Final = 100
+MERGE_THRESHOLD: Final = 100
 """Modules with at most this many segments, which compile in under 0.1 s, are not rewritten."""
 
 _DATA: Final = 11
@@ -41,16 +41,18 @@ class _Segment(NamedTuple):
     data: bytes
 
 
-def merge_segments(engine: Engine, wasm: bytes, *, few: int = FEW) -> bytes:
+def merge_segments(
+    engine: Engine, wasm: bytes, *, threshold: int = MERGE_THRESHOLD
+) -> bytes:
     """Return a module equivalent to the valid module `wasm` that compiles faster.
 
     Only the fuel used to initialise memory differs. `wasm` is returned unchanged if it
-    has at most `few` segments, a segment's offset is not constant, or an instruction
+    has at most `threshold` segments, a segment's offset is not constant, or an instruction
     refers to a segment.
     """
     parsed = list(sections(wasm))
     segments = next((_segments(part.body) for part in parsed if part.kind == _DATA), [])
-    if len(segments) <= few:
+    if len(segments) <= threshold:
         return wasm
     runs = _runs(segments)
     filled_bytes = sum(end - start for start, end in runs)
@@ -61,7 +63,7 @@ def merge_segments(engine: Engine, wasm: bytes, *, few: int = FEW) -> bytes:
         if part.kind == _DATA:
             merged += _data_section(_merge(runs, segments))
         elif part.kind != _DATA_COUNT:
-            merged += part.whole
+            merged += part.raw
     try:
         # Without a data count section, any reference to a segment fails validation.
         Module.validate(engine, merged)
@@ -72,13 +74,13 @@ def merge_segments(engine: Engine, wasm: bytes, *, few: int = FEW) -> bytes:
 
 def _segments(body: bytes) -> list[_Segment]:
     """Parse the segments, or return [] unless all are active with constant offsets."""
-    count, offset = unsigned(body, 0)
+    count, offset = decode_uleb128(body, 0)
     segments = []
     for _ in range(count):
         start, after = _address(body, offset + len(_ACTIVE))
         if body[offset : offset + len(_ACTIVE)] != _ACTIVE or body[after] != _END:
             return []
-        length, data_offset = unsigned(body, after + 1)
+        length, data_offset = decode_uleb128(body, after + 1)
         offset = data_offset + length
         segments.append(_Segment(start, body[data_offset:offset]))
     return segments
@@ -114,19 +116,19 @@ def _data_section(segments: Iterator[_Segment]) -> bytes:
                 _ACTIVE,
                 _encoded_address(start),
                 bytes((_END,)),
-                encoded(len(data)),
+                encode_uleb128(len(data)),
                 data,
             )
         )
         for start, data in segments
     ]
-    body = encoded(len(entries)) + b"".join(entries)
+    body = encode_uleb128(len(entries)) + b"".join(entries)
     return section(_DATA, body)
 
 
 def _address(data: bytes, offset: int) -> tuple[int, int]:
     """Decode the signed operand of an ``i32.const`` as an address."""
-    number, after = unsigned(data, offset)
+    number, after = decode_uleb128(data, offset)
     if data[after - 1] & _SIGN:
         number -= 1 << 7 * (after - offset)
     return number % (1 << 32), after
@@ -135,5 +137,5 @@ def _address(data: bytes, offset: int) -> tuple[int, int]:
 def _encoded_address(address: int) -> bytes:
     """Encode `address` as a five-byte ``i32.const`` operand."""
     signed = address - (address >> 31 << 32)
-    groups = [signed >> shift & LOW_BITS for shift in range(0, 35, 7)]
-    return bytes([*(group | MORE for group in groups[:-1]), groups[-1]])
+    groups = [signed >> shift & LEB128_MASK for shift in range(0, 35, 7)]
+    return bytes([*(group | LEB128_CONTINUE for group in groups[:-1]), groups[-1]])

@@ -15,7 +15,7 @@ from zerostate.execution._wasmtime.errnos import (
     NOSPC,
     NOTDIR,
     NOTEMPTY,
-    RefusedError,
+    WasiError,
 )
 from zerostate.execution.bundle import MAX_DIRECTORIES, MAX_FILES, check_name
 
@@ -24,13 +24,13 @@ from zerostate.execution.bundle import MAX_DIRECTORIES, MAX_FILES, check_name
 class File:
     """A file, which exists as long as it is linked or open."""
 
-    __slots__ = ("has_name", "number", "on_disk", "times_opened")
+    __slots__ = ("is_linked", "number", "on_disk", "open_count")
 
     def __init__(self, number: int, on_disk: int) -> None:
         self.number: Final = number
         self.on_disk: Final = on_disk
-        self.has_name = True
-        self.times_opened = 0
+        self.is_linked = True
+        self.open_count = 0
 
 
 @final
@@ -58,7 +58,7 @@ class Directory:
             path, directory = f"{directory.name}/{path}", directory.parent
         return path
 
-    def listed(self) -> list[tuple[str, "Node"]]:
+    def entries(self) -> list[tuple[str, "Node"]]:
         """Return the entries, sorted bytewise by name."""
         return sorted(self.children.items(), key=lambda item: item[0].encode())
 
@@ -74,7 +74,7 @@ class _ResolvedPath:
 
     def __init__(self, start: Directory, path: str) -> None:
         if not path:
-            raise RefusedError(NOENT)
+            raise WasiError(NOENT)
         self.directory = start
         self.name = ""
         """Empty if the path ends in a directory's ``.`` or ``..``."""
@@ -87,9 +87,9 @@ class _ResolvedPath:
 
     def _enter(self, part: str) -> None:
         if self.node is None:
-            raise RefusedError(NOENT)
+            raise WasiError(NOENT)
         if isinstance(self.node, File):
-            raise RefusedError(NOTDIR)
+            raise WasiError(NOTDIR)
         if part == "..":
             self.node = self.node.parent
             self.name = ""
@@ -101,15 +101,15 @@ class _ResolvedPath:
         """Check that this path, extended by `subpath`, is a valid name in an output bundle.
 
         Raises:
-            RefusedError: The directory was removed, or the name is too long.
+            WasiError: The directory was removed, or the name is too long.
         """
         if self.directory.parent is None:
-            raise RefusedError(NOENT)
+            raise WasiError(NOENT)
         path = f"{self.directory.path}{self.name}/{subpath}".removesuffix("/")
         try:
             check_name(path)
         except BundleError as exc:
-            raise RefusedError(NAMETOOLONG) from exc
+            raise WasiError(NAMETOOLONG) from exc
 
 
 @final
@@ -148,11 +148,11 @@ class Tree:
         """Return the node at `path`, or None if only the last component is missing.
 
         Raises:
-            RefusedError: The path cannot be resolved.
+            WasiError: The path cannot be resolved.
         """
         resolved = _ResolvedPath(start, path)
         if resolved.has_trailing_slash and not isinstance(resolved.node, Directory):
-            raise RefusedError(NOTDIR if resolved.node else NOENT)
+            raise WasiError(NOTDIR if resolved.node else NOENT)
         return resolved.node
 
     def make_file(self, start: Directory, path: str) -> File:
@@ -160,7 +160,7 @@ class Tree:
         resolved = _ResolvedPath(start, path)
         resolved.check_name("")
         if self._files == MAX_FILES or self._disk.is_full:
-            raise RefusedError(NOSPC)
+            raise WasiError(NOSPC)
         file = self._new_file(self._disk.add())
         self._link(resolved, file)
         return file
@@ -168,36 +168,36 @@ class Tree:
     def make_directory(self, start: Directory, path: str) -> None:
         resolved = _ResolvedPath(start, path)
         if resolved.node:
-            raise RefusedError(EXIST)
+            raise WasiError(EXIST)
         resolved.check_name("")
         if self._directories > MAX_DIRECTORIES:
-            raise RefusedError(NOSPC)
+            raise WasiError(NOSPC)
         self._link(resolved, self._new_directory(resolved.name, resolved.directory))
 
     def remove_file(self, start: Directory, path: str) -> None:
         """Unlink a file; it is freed once it is no longer open."""
         resolved = _ResolvedPath(start, path)
         if resolved.node is None:
-            raise RefusedError(NOENT)
+            raise WasiError(NOENT)
         if isinstance(resolved.node, Directory):
-            raise RefusedError(ISDIR)
+            raise WasiError(ISDIR)
         if resolved.has_trailing_slash:
-            raise RefusedError(NOTDIR)
+            raise WasiError(NOTDIR)
         self._unlink(resolved)
 
     def remove_directory(self, start: Directory, path: str) -> None:
         """Remove an empty directory."""
         resolved = _ResolvedPath(start, path)
         if resolved.node is None:
-            raise RefusedError(NOENT)
+            raise WasiError(NOENT)
         if isinstance(resolved.node, File):
-            raise RefusedError(NOTDIR)
+            raise WasiError(NOTDIR)
         if resolved.node is self.root:
-            raise RefusedError(BUSY)
+            raise WasiError(BUSY)
         if not resolved.name:
-            raise RefusedError(INVAL)
+            raise WasiError(INVAL)
         if resolved.node.children:
-            raise RefusedError(NOTEMPTY)
+            raise WasiError(NOTEMPTY)
         self._unlink(resolved)
 
     def rename(
@@ -207,9 +207,9 @@ class Tree:
         old, new = _ResolvedPath(start, path), _ResolvedPath(new_start, new_path)
         node = old.node
         if node is None:
-            raise RefusedError(NOENT)
+            raise WasiError(NOENT)
         if not old.name or (new.node and not new.name):
-            raise RefusedError(BUSY)
+            raise WasiError(BUSY)
         _check_replaceable(node, old, new)
         if node is new.node:
             return
@@ -219,7 +219,7 @@ class Tree:
             new.check_name(subpath)
         for _, file in files:
             # A renamed file becomes output, so charge it to the quota.
-            self._disk.make_room(file.on_disk, 0)
+            self._disk.ensure_capacity(file.on_disk, 0)
         if new.node:
             self._unlink(new)
         del old.directory.children[old.name]
@@ -230,7 +230,7 @@ class Tree:
 
     def close(self, file: File) -> None:
         """Decrement a file's open count."""
-        file.times_opened -= 1
+        file.open_count -= 1
         self._free_if_unused(file)
 
     def _link(self, resolved: _ResolvedPath, node: Node) -> None:
@@ -241,7 +241,7 @@ class Tree:
         node = resolved.directory.children.pop(resolved.name)
         resolved.directory.changed_ns = self._disk.now_ns
         if isinstance(node, File):
-            node.has_name = False
+            node.is_linked = False
             self._files -= 1
             self._free_if_unused(node)
         else:
@@ -249,7 +249,7 @@ class Tree:
             self._directories -= 1
 
     def _free_if_unused(self, file: File) -> None:
-        if not file.has_name and not file.times_opened:
+        if not file.is_linked and not file.open_count:
             self._disk.remove(file.on_disk)
 
     def _new_file(self, on_disk: int) -> File:
@@ -283,18 +283,18 @@ def _check_replaceable(node: Node, old: _ResolvedPath, new: _ResolvedPath) -> No
     """Check a rename in the same order as Linux, because programs depend on the errno."""
     is_file = isinstance(node, File)
     if is_file and (old.has_trailing_slash or new.has_trailing_slash):
-        raise RefusedError(NOTDIR)
+        raise WasiError(NOTDIR)
     if _is_within(new.directory, node):
-        raise RefusedError(INVAL)
+        raise WasiError(INVAL)
     if new.node and _is_within(old.directory, new.node):
-        raise RefusedError(NOTEMPTY)
+        raise WasiError(NOTEMPTY)
     if isinstance(new.node, File):
         if not is_file:
-            raise RefusedError(NOTDIR)
+            raise WasiError(NOTDIR)
     elif new.node and is_file:
-        raise RefusedError(ISDIR)
+        raise WasiError(ISDIR)
     elif new.node and new.node is not node and new.node.children:
-        raise RefusedError(NOTEMPTY)
+        raise WasiError(NOTEMPTY)
 
 
 def _is_within(directory: Directory, node: Node) -> bool:

@@ -6,10 +6,10 @@ from wasmtime import WasmtimeError
 
 from zerostate import errors
 from zerostate.execution._wasmtime.engine import (
-    Compiled,
+    CompiledModule,
     NotRunnableError,
-    brief,
     compile_module,
+    error_summary,
 )
 from zerostate.execution._wasmtime.entry import check_command
 
@@ -24,9 +24,9 @@ def check_validity(wasm: bytes) -> None:
         NotRunnableError: The same error that a worker would report.
     """
     artefact = compile_module(wasm, stack_bytes=_STACK_BYTES)
-    compiled = Compiled(artefact, stack_bytes=_STACK_BYTES)
+    compiled = CompiledModule(artefact, stack_bytes=_STACK_BYTES)
     try:
         compiled.links.check()
     except WasmtimeError as exc:
-        raise NotRunnableError(errors.ModuleError.code, brief(exc)) from exc
+        raise NotRunnableError(errors.ModuleError.code, error_summary(exc)) from exc
     check_command(compiled.module)

@@ -8,8 +8,8 @@ from typing import Final
 
 from wasmtime import wat2wasm
 
-from zerostate.execution._wasmtime.engine import Compiled, compile_module
-from zerostate.execution._wasmtime.guest import Given
+from zerostate.execution._wasmtime.engine import CompiledModule, compile_module
+from zerostate.execution._wasmtime.guest import RunInputs
 from zerostate.execution._wasmtime.run import Run, RunLimits
 
 STACK_BYTES: Final = 64 << 10
@@ -41,24 +41,24 @@ def prepare() -> bytes:
     Returns:
         The module's native code.
     """
-    artefact = rehearse_compiling()
-    Compiled(artefact, stack_bytes=STACK_BYTES)
+    artefact = warm_up_compiler()
+    CompiledModule(artefact, stack_bytes=STACK_BYTES)
     return artefact
 
 
-def rehearse_compiling() -> bytes:
+def warm_up_compiler() -> bytes:
     """Compile the warm-up module and return its native code."""
     return compile_module(bytes(wat2wasm(_MODULE)), stack_bytes=STACK_BYTES)
 
 
-def rehearse_running(artefact: bytes) -> None:
+def warm_up_runtime(artefact: bytes) -> None:
     """Run the warm-up module until it traps.
 
     Raises:
         RuntimeError: The run had an unexpected result, so tasks would fail too.
     """
-    compiled = Compiled(artefact, stack_bytes=STACK_BYTES)
-    run = Run(compiled, _LIMITS, Given(arguments=("warm-up",), seed=b""))
+    compiled = CompiledModule(artefact, stack_bytes=STACK_BYTES)
+    run = Run(compiled, _LIMITS, RunInputs(arguments=("warm-up",), seed=b""))
     started = run.instantiate("_start")
     ended = run.execute()
     if (started.outcome, ended.trap) != ("ok", "unreachable"):

@@ -1,4 +1,4 @@
-# Running a task's WebAssembly module.
+# Execution of a task's WebAssembly module.
 file_format: definition/2
 
 attributes:
@@ -22,49 +22,49 @@ attributes:
     annotations: {sensitivity: guild, constant: ENTRY_POINT}
   - key: wasm.engine.version
     type: string
-    brief: Which WebAssembly engine, and which version.
+    brief: The name and version of the WebAssembly engine.
     stability: development
     examples: [wasmtime 50.0.1]
     annotations: {sensitivity: public, constant: ENGINE_VERSION}
   - key: wasm.trap
     type: string
-    brief: Why the module trapped, by the engine's name for it.
+    brief: The engine's name for the trap.
     stability: development
     examples: [unreachable, integer_division_by_zero]
     annotations: {sensitivity: public, constant: TRAP_KIND}
   - key: wasm.fuel.used
     type: int
-    brief: Fuel billed; the whole budget where the true figure is unknown.
+    brief: Fuel billed; the full budget if the actual usage is unknown.
     stability: development
     examples: [120345]
     annotations: {sensitivity: guild, constant: FUEL_USED}
   - key: wasm.fuel.limit
     type: int
-    brief: Fuel that the task may use.
+    brief: The task's fuel budget.
     stability: development
     examples: [1000000000]
     annotations: {sensitivity: guild, constant: FUEL_LIMIT}
   - key: wasm.memory.peak
     type: int
-    brief: Largest linear memory, in bytes.
+    brief: Peak size of linear memory, in bytes.
     stability: development
     examples: [1114112]
     annotations: {sensitivity: guild, constant: MEMORY_PEAK}
   - key: wasm.memory.limit
     type: int
-    brief: Linear memory that the task may have, in bytes.
+    brief: The task's linear memory limit, in bytes.
     stability: development
     examples: [67108864]
     annotations: {sensitivity: guild, constant: MEMORY_LIMIT}
   - key: process.cpu.time_ns
     type: int
-    brief: CPU time of the worker for this task, compiling included, in nanoseconds.
+    brief: Worker CPU time for this task, including compilation, in nanoseconds.
     stability: development
     examples: [18250000]
     annotations: {sensitivity: guild, constant: CPU_TIME_NS}
   - key: task.wall_time_ns
     type: int
-    brief: From the start of compiling to the end of running, in nanoseconds.
+    brief: Time from the start of compilation to the end of the run, in nanoseconds.
     stability: development
     examples: [21400000]
     annotations: {sensitivity: guild, constant: WALL_TIME_NS}
@@ -88,13 +88,13 @@ attributes:
     annotations: {sensitivity: guild, constant: OUTPUT_SIZE}
   - key: task.outcome
     type: string
-    brief: How the task ended, `ok` or the failure's code.
+    brief: The task's outcome, either `ok` or an error code.
     stability: development
     examples: [ok, trap, out_of_fuel]
     annotations: {sensitivity: public, constant: OUTCOME}
   - key: manifest.name
     type: string
-    brief: The task's name, as its manifest has it.
+    brief: The task name from the manifest.
     stability: development
     examples: [sha256]
     annotations: {sensitivity: guild, constant: MANIFEST_NAME}
@@ -112,12 +112,12 @@ attributes:
     annotations: {sensitivity: guild, constant: RECEIPT_SHA256}
   - key: receipt.envelope
     type: any
-    brief: The signed receipt's bytes (at most 4 KiB), so that anyone can verify them.
+    brief: The signed receipt (at most 4 KiB), for independent verification.
     stability: development
     annotations: {sensitivity: evidence, constant: RECEIPT_ENVELOPE, type: bytes}
   - key: task.output.written_size
     type: int
-    brief: All that the module put out, without standard error, in bytes.
+    brief: Total output of the module, excluding standard error, in bytes.
     stability: development
     examples: [65]
     annotations: {sensitivity: guild, constant: WRITTEN_SIZE}
@@ -127,29 +127,29 @@ attributes:
         - {id: compiled, value: compiled, stability: development}
         - {id: kept, value: kept, stability: development}
         - {id: held, value: held, stability: development}
-    brief: Where a module's native code came from.
+    brief: The source of the module's native code.
     note: >-
-      Compiled now, kept in the node's cache, or held by the worker since an earlier
-      task.
+      `compiled` for this task, `kept` in the node's cache, or `held` in the worker's memory
+      since an earlier task.
     stability: development
     annotations: {sensitivity: public, constant: CODE_ORIGIN}
   - key: worker.busy_time_ns
     type: int
-    brief: What the phase took inside worker processes, in nanoseconds.
-    note: By their own clocks; the rest of the span is the way there and back.
+    brief: Time that the phase spent inside worker processes, in nanoseconds.
+    note: Measured by the workers; the rest of the span is queueing and IPC.
     stability: development
     examples: [9510000]
     annotations: {sensitivity: guild, constant: WORKER_BUSY_NS}
   - key: limit.used_ratio
     type: double
-    brief: Used divided by allowed, 0.8 and more.
+    brief: The fraction of the limit that was used; at least 0.8.
     stability: development
     examples: [0.93]
     annotations: {sensitivity: public, constant: LIMIT_USED_RATIO}
   - key: wasm.stderr
     type: string
-    brief: The end of what the module wrote to standard error.
-    note: At most 16 KiB; the requester's node keeps more of it in a file.
+    brief: The tail of the module's standard error.
+    note: At most 16 KiB; the requester's node saves a longer tail to a file.
     stability: development
     examples: ["panic: runtime error: index out of range [3] with length 3"]
     annotations: {sensitivity: private, constant: STDERR}
@@ -157,42 +157,46 @@ attributes:
 events:
   - name: wasm.stderr_written
     brief: The module wrote to standard error.
-    note: On `execution.wasm.execute`, when the module has ended; on `execution.wasm.instantiate` if it fails there.
+    note: >-
+      Recorded on `execution.wasm.execute` after the run, or on `execution.wasm.instantiate`
+      if the module fails there.
     stability: development
     annotations: {constant: EVENT_STDERR}
     attributes:
       - {ref: wasm.stderr, requirement_level: required}
   - name: receipt.issued
     brief: The executor signed a receipt for the task.
-    note: On `execution.receipt.generate`.
+    note: Recorded on `execution.receipt.generate`.
     stability: development
     annotations: {constant: EVENT_RECEIPT_ISSUED}
     attributes:
       - {ref: receipt.envelope, requirement_level: required}
   - name: high_memory_usage
-    brief: A task's memory came to at least 80 % of what it may have.
-    note: On `execution.wasm.execute`, once, when the module has ended.
+    brief: A task used at least 80% of its memory limit.
+    note: Recorded once on `execution.wasm.execute`, after the run.
     stability: development
     annotations: {constant: EVENT_HIGH_MEMORY_USAGE}
     attributes:
       - {ref: limit.used_ratio, requirement_level: required}
   - name: approaching_timeout
-    brief: A task has used 80 % of its wall clock and still runs.
-    note: On `execution.wasm.execute`, once, at that moment.
+    brief: A running task reached 80% of its wall-clock limit.
+    note: Recorded once on `execution.wasm.execute`, when the threshold is reached.
     stability: development
     annotations: {constant: EVENT_APPROACHING_TIMEOUT}
     attributes:
       - {ref: limit.used_ratio, requirement_level: required}
   - name: approaching_fuel_limit
-    brief: A task used at least 80 % of its fuel.
-    note: On `execution.wasm.execute`, once, when the module has ended; not after a trap, whose fuel is unknown.
+    brief: A task used at least 80% of its fuel.
+    note: >-
+      Recorded once on `execution.wasm.execute`, after the run. Omitted after a trap,
+      because fuel usage is then unknown.
     stability: development
     annotations: {constant: EVENT_APPROACHING_FUEL_LIMIT}
     attributes:
       - {ref: limit.used_ratio, requirement_level: required}
   - name: approaching_output_limit
-    brief: A task put out at least 80 % of what it may.
-    note: On `execution.wasm.execute`, once, when the module has ended.
+    brief: A task used at least 80% of its output limit.
+    note: Recorded once on `execution.wasm.execute`, after the run.
     stability: development
     annotations: {constant: EVENT_APPROACHING_OUTPUT_LIMIT}
     attributes:
@@ -202,7 +206,7 @@ spans:
   - type: execution.task
     name: {note: execution.task}
     kind: internal
-    brief: Run one task, all phases
+    brief: Execute a task, covering all phases
     stability: development
     annotations: {constant: EXECUTION_TASK}
     entity_associations: [zerostate.peer]
@@ -220,7 +224,7 @@ spans:
   - type: execution.manifest.validate
     name: {note: execution.manifest.validate}
     kind: internal
-    brief: Check the manifest and what it names
+    brief: Validate the manifest, the module and the input
     stability: development
     annotations: {constant: EXECUTION_MANIFEST_VALIDATE}
     entity_associations: [zerostate.peer]
@@ -234,7 +238,7 @@ spans:
   - type: execution.wasm.compile
     name: {note: execution.wasm.compile}
     kind: internal
-    brief: Compile the module, or take it from the cache
+    brief: Compile the module or load it from the cache
     stability: development
     annotations: {constant: EXECUTION_COMPILE}
     entity_associations: [zerostate.peer]
@@ -250,14 +254,14 @@ spans:
   - type: execution.wasm.instantiate
     name: {note: execution.wasm.instantiate}
     kind: internal
-    brief: Link the module and give it memory
+    brief: Link the module and allocate its memory
     stability: development
     annotations: {constant: EXECUTION_INSTANTIATE}
     entity_associations: [zerostate.peer]
     attributes:
       - {ref: wasm.memory.limit, requirement_level: required}
       - ref: worker.busy_time_ns
-        requirement_level: {conditionally_required: The worker answered.}
+        requirement_level: {conditionally_required: The worker replied.}
       - ref_group: zerostate.outcome
   - type: execution.wasm.execute
     name: {note: execution.wasm.execute}
@@ -271,18 +275,18 @@ spans:
       - {ref: wasm.fuel.limit, requirement_level: required}
       - ref: process.exit.code
         brief: The module's exit code.
-        requirement_level: {conditionally_required: The module ended by itself.}
+        requirement_level: {conditionally_required: The module exited by itself.}
         examples: [0]
         annotations: {sensitivity: public, constant: EXIT_CODE, type: int}
       - ref: wasm.trap
         requirement_level: {conditionally_required: The module trapped.}
       - ref: worker.busy_time_ns
-        requirement_level: {conditionally_required: The worker answered.}
+        requirement_level: {conditionally_required: The worker replied.}
       - ref_group: zerostate.outcome
   - type: execution.resources.measure
     name: {note: execution.resources.measure}
     kind: internal
-    brief: Read what the task used
+    brief: Measure the task's resource usage
     stability: development
     annotations: {constant: EXECUTION_MEASURE}
     entity_associations: [zerostate.peer]
@@ -297,7 +301,7 @@ spans:
   - type: execution.receipt.generate
     name: {note: execution.receipt.generate}
     kind: internal
-    brief: Write and sign the receipt
+    brief: Build and sign the receipt
     stability: development
     annotations: {constant: EXECUTION_RECEIPT}
     entity_associations: [zerostate.peer]

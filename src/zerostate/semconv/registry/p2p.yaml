@@ -24,56 +24,56 @@ attributes:
         - {id: channel_withdraw, value: channel_withdraw, stability: development}
         - {id: channel_request, value: channel_request, stability: development}
         - {id: channel_sync, value: channel_sync, stability: development}
-    brief: The type of the message, from the closed list in `zerostate.p2p.types`.
+    brief: The message type, as registered in `zerostate.p2p.types`.
     stability: development
     annotations: {sensitivity: public, constant: MESSAGE_TYPE}
   - key: connection.close_reason
     type:
       members:
-        - {id: local, value: local, brief: This peer closed it., stability: development}
-        - {id: watchdog, value: watchdog, brief: The other peer no longer answered., stability: development}
-        - {id: remote, value: remote, brief: The other peer or the network ended it., stability: development}
-        - {id: banned, value: banned, brief: This peer banned the other one., stability: development}
-    brief: Why the connection with a peer ended.
+        - {id: local, value: local, brief: This peer closed the connection., stability: development}
+        - {id: watchdog, value: watchdog, brief: The remote peer stopped responding., stability: development}
+        - {id: remote, value: remote, brief: The remote peer or the network closed the connection., stability: development}
+        - {id: banned, value: banned, brief: This peer banned the remote peer., stability: development}
+    brief: The reason why the connection was closed.
     stability: development
     annotations: {sensitivity: public, constant: CONNECTION_CLOSE_REASON}
   - key: connection.stood_s
     type: double
-    brief: How long the peer was connected, in seconds.
+    brief: The duration of the connection, in seconds.
     stability: development
     examples: [3.25]
     annotations: {sensitivity: public, constant: CONNECTION_STOOD_S}
   - key: relay.direction
     type:
       members:
-        - {id: reserve, value: reserve, brief: This peer asks a relay for a reservation., stability: development}
+        - {id: reserve, value: reserve, brief: This peer requests a relay reservation., stability: development}
         - {id: dial, value: dial, brief: This peer dials another through a relay., stability: development}
         - {id: accept, value: accept, brief: Another peer connects to this one through a relay., stability: development}
         - {id: forward, value: forward, brief: This peer is the relay between two others., stability: development}
-    brief: This peer's part in the relayed connection.
+    brief: This peer's role in the relayed connection.
     stability: development
     annotations: {sensitivity: public, constant: RELAY_DIRECTION}
   - key: relay.src_peer
     type: string
-    brief: The peer that sends the request; until the handshake, as the relay reports it.
+    brief: The initiating peer; reported by the relay until the handshake completes.
     stability: development
     examples: ["12D3KooWGC6TvWhfapngX6wvJHMYvKpDMXPb3ZnCZ6dMoaMtimQ5"]
     annotations: {sensitivity: guild, constant: RELAY_SOURCE}
   - key: relay.dst_peer
     type: string
-    brief: The peer that is to be reached; for a reservation, the relay.
+    brief: The destination peer; for a reservation, the relay.
     stability: development
     examples: ["12D3KooWGC6TvWhfapngX6wvJHMYvKpDMXPb3ZnCZ6dMoaMtimQ5"]
     annotations: {sensitivity: guild, constant: RELAY_DESTINATION}
   - key: relay.peer.id
     type: string
-    brief: The relay.
+    brief: The relay's peer id.
     stability: development
     examples: ["12D3KooWGC6TvWhfapngX6wvJHMYvKpDMXPb3ZnCZ6dMoaMtimQ5"]
     annotations: {sensitivity: guild, constant: RELAY_VIA}
   - key: gossip.sequence
     type: int
-    brief: The number of the message among those of its author on the topic, from 1.
+    brief: The message's sequence number per author and topic, starting at 1.
     stability: development
     examples: [17]
     annotations: {sensitivity: public, constant: GOSSIP_SEQUENCE}
@@ -85,13 +85,13 @@ attributes:
     annotations: {sensitivity: guild, constant: GOSSIP_FORWARDER}
   - key: gossip.skewed_latency_ns
     type: int
-    brief: Nanoseconds since the author signed the message, including the difference between the clocks; may be < 0.
+    brief: Nanoseconds since the author signed the message. Includes clock skew, so it may be negative.
     stability: development
     examples: [8300000]
     annotations: {sensitivity: public, constant: GOSSIP_SKEWED_LATENCY_NS}
   - key: message.attempt
     type: int
-    brief: The number of the attempt, from 2.
+    brief: The attempt number, starting at 2 for the first retry.
     stability: development
     examples: [2]
     annotations: {sensitivity: public, constant: MESSAGE_ATTEMPT}
@@ -106,44 +106,46 @@ attributes:
     annotations: {sensitivity: public, constant: DHT_OPERATION}
   - key: dht.key
     type: string
-    brief: The key; when a peer is looked up, its id.
+    brief: The DHT key; for a peer lookup, the peer id.
     stability: development
     examples: [/zerostate/peer/12D3KooWGC6TvWhfapngX6wvJHMYvKpDMXPb3ZnCZ6dMoaMtimQ5/status]
     annotations: {sensitivity: guild, constant: DHT_KEY}
   - key: dht.record
     type:
       members:
-        - {id: value, value: value, brief: "A signed value, one for each key.", stability: development}
-        - {id: provider, value: provider, brief: "A peer that provides the key, any number for each key.", stability: development}
-    brief: What is stored under the key.
+        - {id: value, value: value, brief: A signed value; one per key., stability: development}
+        - {id: provider, value: provider, brief: A provider of the key; any number per key., stability: development}
+    brief: The type of the DHT record.
     stability: development
     annotations: {sensitivity: public, constant: DHT_RECORD}
   - key: dht.peers
     type: int
-    brief: How many other peers hold the value, or list this peer; when looking for providers, how many were found.
+    brief: >-
+      The number of other peers that store the value or provider record; for a provider
+      lookup, the number of providers found.
     stability: development
     examples: [6]
     annotations: {sensitivity: public, constant: DHT_PEERS}
   - key: dht.found
     type: boolean
-    brief: Whether anything was found.
+    brief: Whether the lookup returned a result.
     stability: development
     annotations: {sensitivity: public, constant: DHT_FOUND}
   - key: gossip.peers
     type: int
-    brief: For how many neighbours the message was queued.
+    brief: The number of neighbours for which the message was queued.
     stability: development
     examples: [6]
     annotations: {sensitivity: public, constant: GOSSIP_PEERS}
   - key: p2p.round_trip_ns
     type: int
-    brief: Time from a ping to its answer, in nanoseconds.
+    brief: The round-trip time of a ping, in nanoseconds.
     stability: development
     examples: [412000]
     annotations: {sensitivity: public, constant: ROUND_TRIP_NS}
   - key: p2p.clock.offset_ns
     type: int
-    brief: The other peer's clock minus ours, in nanoseconds, as that peer reports it.
+    brief: The remote peer's reported clock minus the local clock, in nanoseconds.
     stability: development
     examples: [-1250000]
     annotations: {sensitivity: public, constant: CLOCK_OFFSET_NS}
@@ -170,20 +172,20 @@ attribute_groups:
         examples: [1024]
         annotations: {sensitivity: public, constant: MESSAGING_BODY_SIZE, type: int}
       - ref: messaging.message.id
-        brief: The message's id, 32 hex digits, chosen by its author and signed too.
-        requirement_level: {conditionally_required: The message has its id already.}
+        brief: The message id (32 hex digits), chosen and signed by the author.
+        requirement_level: {conditionally_required: The message id has been assigned.}
         examples: ["9e107d9d372bb6826bd81d3542a419d6"]
         annotations: {sensitivity: guild, constant: MESSAGING_MESSAGE_ID, type: string}
   - id: zerostate.operation
     visibility: internal
     attributes:
       - ref: messaging.operation.name
-        brief: What is done with the message, by our names.
+        brief: The ZeroState name of the messaging operation.
         requirement_level: required
         examples: [request, handle, publish, deliver]
         annotations: {sensitivity: public, constant: MESSAGING_OPERATION_NAME, type: string}
       - ref: messaging.operation.type
-        brief: What is done with the message, by OpenTelemetry's names.
+        brief: The OpenTelemetry type of the messaging operation.
         requirement_level: required
         examples: [send, process]
         annotations: {sensitivity: public, constant: MESSAGING_OPERATION_TYPE, type: string}
@@ -199,14 +201,14 @@ attribute_groups:
 
 events:
   - name: message.sent_again
-    brief: The same request was sent again, because the previous attempt failed.
-    note: On `p2p.message.client`.
+    brief: The request was retried after a failed attempt.
+    note: Recorded on `p2p.message.client`.
     stability: development
     annotations: {constant: EVENT_MESSAGE_SENT_AGAIN}
     attributes:
       - {ref: message.attempt, requirement_level: required}
       - ref: error.type
-        brief: Why the previous attempt failed.
+        brief: The error code of the previous attempt.
         requirement_level: required
 
 spans:
@@ -220,7 +222,7 @@ spans:
     attributes:
       - {ref: peer.id, requirement_level: required}
       - ref: network.transport
-        brief: Always `tcp` so far.
+        brief: Currently always `tcp`.
         requirement_level: required
         examples: [tcp]
         annotations: {sensitivity: public, constant: NETWORK_TRANSPORT, type: string}
@@ -230,28 +232,28 @@ spans:
         examples: ["192.0.2.7"]
         annotations: {sensitivity: private, constant: NETWORK_PEER_ADDRESS, type: string}
       - ref: zerostate.background
-        requirement_level: {conditionally_required: "This peer repeats the dial on its own."}
+        requirement_level: {conditionally_required: "The dial is an automatic retry."}
         sampling_relevant: true
       - ref_group: zerostate.outcome
   - type: p2p.health_check
     name: {note: p2p.health_check}
     kind: internal
-    brief: Ping a connected peer and compare clocks with it
+    brief: Ping a connected peer and estimate the clock offset
     stability: development
     annotations: {constant: P2P_HEALTH_CHECK}
     entity_associations: [zerostate.peer]
     attributes:
       - {ref: peer.id, requirement_level: required}
       - ref: zerostate.background
-        requirement_level: {conditionally_required: "It is a regular check, neither the first one after a connection nor a requested one."}
+        requirement_level: {conditionally_required: "The check is periodic, not the initial check or a requested one."}
         sampling_relevant: true
       - ref: connection.stood_s
-        brief: How long the peer has been connected so far, in seconds.
+        brief: The age of the connection, in seconds.
         requirement_level: {conditionally_required: The peer is connected.}
       - ref: relay.peer.id
-        requirement_level: {conditionally_required: The connection goes through a relay.}
+        requirement_level: {conditionally_required: The connection is relayed.}
       - ref: p2p.round_trip_ns
-        requirement_level: {conditionally_required: The peer answered.}
+        requirement_level: {conditionally_required: The peer responded.}
       - ref: p2p.clock.offset_ns
         requirement_level: {conditionally_required: The peer reported its time.}
       - ref: p2p.clock.error_ns
@@ -260,8 +262,8 @@ spans:
   - type: p2p.dht
     name: {note: "p2p.dht.{operation}"}
     kind: internal
-    brief: Store in the distributed hash table, or look something up
-    note: "`{operation}` is `dht.operation`, a closed list. One lookup asks many peers."
+    brief: Store or look up a record in the distributed hash table
+    note: "`{operation}` is the value of `dht.operation`. One lookup queries many peers."
     stability: development
     annotations: {constant: P2P_DHT}
     entity_associations: [zerostate.peer]
@@ -273,15 +275,15 @@ spans:
       - ref: dht.peers
         requirement_level: {conditionally_required: The operation is not `find_peer`.}
       - ref: dht.found
-        requirement_level: {conditionally_required: Something was looked up.}
+        requirement_level: {conditionally_required: The operation is a lookup.}
       - ref: zerostate.background
-        requirement_level: {conditionally_required: "It is regular upkeep of the table."}
+        requirement_level: {conditionally_required: "The operation is periodic DHT maintenance."}
         sampling_relevant: true
       - ref_group: zerostate.outcome
   - type: p2p.connection.close
     name: {note: p2p.connection.close}
     kind: internal
-    brief: The connection with a peer ends, and with it all requests to the peer
+    brief: Close the connection to a peer and abort its pending requests
     note: A separate trace, unless this peer closed the connection.
     stability: development
     annotations: {constant: P2P_CONNECTION_CLOSE}
@@ -305,14 +307,14 @@ spans:
       - {ref: relay.dst_peer, requirement_level: required}
       - {ref: relay.peer.id, requirement_level: required}
       - ref: zerostate.background
-        requirement_level: {conditionally_required: "It is a repeated or renewed reservation."}
+        requirement_level: {conditionally_required: "The reservation is a retry or a renewal."}
         sampling_relevant: true
       - ref_group: zerostate.outcome
   - type: p2p.message
     name: {note: "p2p.message.{type}"}
     kind: internal
     brief: Publish a gossip message, or handle one
-    note: "`{type}` is `message.type`, a closed list."
+    note: "`{type}` is the value of `message.type`."
     stability: development
     annotations: {constant: P2P_MESSAGE}
     entity_associations: [zerostate.peer]
@@ -322,8 +324,8 @@ spans:
   - type: p2p.message.client
     name: {note: "p2p.message.{type}"}
     kind: client
-    brief: A request on a direct stream, until its reply
-    note: "`{type}` is `message.type`, a closed list."
+    brief: Send a request on a direct stream and wait for the reply
+    note: "`{type}` is the value of `message.type`."
     stability: development
     annotations: {constant: P2P_MESSAGE_CLIENT}
     entity_associations: [zerostate.peer]
@@ -332,20 +334,20 @@ spans:
       - ref_group: zerostate.operation
       - {ref: peer.id, brief: The recipient., requirement_level: required}
       - ref: relay.peer.id
-        requirement_level: {conditionally_required: The connection goes through a relay.}
+        requirement_level: {conditionally_required: The connection is relayed.}
       - ref_group: zerostate.outcome
   - type: p2p.message.server
     name: {note: "p2p.message.{type}"}
     kind: server
     brief: Handle a request on a direct stream
-    note: "`{type}` is `message.type`, a closed list."
+    note: "`{type}` is the value of `message.type`."
     stability: development
     annotations: {constant: P2P_MESSAGE_SERVER}
     entity_associations: [zerostate.peer]
     attributes:
       - ref_group: zerostate.message
       - ref_group: zerostate.operation
-      - {ref: peer.id, brief: "The author, by the signature.", requirement_level: required}
+      - {ref: peer.id, brief: The peer that signed the message., requirement_level: required}
       - ref_group: zerostate.outcome
   - type: p2p.gossip.publish
     name: {note: p2p.gossip.publish}
@@ -359,14 +361,14 @@ spans:
       - ref_group: zerostate.operation
       - ref_group: zerostate.topic
       - ref: peer.id
-        brief: The addressee.
-        requirement_level: {conditionally_required: The message is for one peer only.}
+        brief: The recipient.
+        requirement_level: {conditionally_required: The message has a single recipient.}
       - {ref: gossip.peers, requirement_level: recommended}
       - ref_group: zerostate.outcome
   - type: p2p.gossip.deliver
     name: {note: p2p.gossip.deliver}
     kind: consumer
-    brief: A message arrives from the gossip mesh
+    brief: Receive a message from the gossip mesh
     stability: development
     annotations: {constant: P2P_GOSSIP_DELIVER}
     entity_associations: [zerostate.peer]
@@ -374,7 +376,7 @@ spans:
       - ref_group: zerostate.message
       - ref_group: zerostate.operation
       - ref_group: zerostate.topic
-      - {ref: peer.id, brief: "The author, by the signature.", requirement_level: required}
+      - {ref: peer.id, brief: The peer that signed the message., requirement_level: required}
       - {ref: gossip.forwarder.peer.id, requirement_level: required}
       - {ref: gossip.skewed_latency_ns, requirement_level: required}
       - ref_group: zerostate.outcome

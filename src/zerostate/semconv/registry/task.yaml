@@ -1,43 +1,45 @@
-# One task as its requester sees it.
+# The task lifecycle on the requester.
 file_format: definition/2
 
 attributes:
   - key: task.candidates
     type: int
-    brief: Members of the guild that offer all that the task needs.
+    brief: The number of guild members that meet the task's requirements.
     stability: development
     examples: [3]
     annotations: {sensitivity: guild, constant: TASK_CANDIDATES}
   - key: task.bids
     type: int
-    brief: Bids within the task's terms. The only candidate's is the price it joined with.
+    brief: >-
+      The number of bids within the task's terms. A sole candidate's bid is the price with
+      which it joined.
     stability: development
     examples: [2]
     annotations: {sensitivity: guild, constant: TASK_BIDS}
   - key: task.asked
     type: int
-    brief: How many bidders were asked to run the task until one accepted or none was left.
+    brief: The number of bidders that were offered the task until one accepted or none remained.
     stability: development
     examples: [1]
     annotations: {sensitivity: guild, constant: TASK_ASKED}
 
 events:
   - name: task.declined
-    brief: Who was asked to run the task did not accept it. The next best bidder is asked, if there is one.
-    note: On `task.run`.
+    brief: A bidder did not accept the task. The next best bidder, if any, is tried.
+    note: Recorded on `task.run`.
     stability: development
     annotations: {constant: EVENT_TASK_DECLINED}
     attributes:
-      - {ref: peer.id, brief: Who was asked., requirement_level: required}
+      - {ref: peer.id, brief: The bidder., requirement_level: required}
       - ref: error.type
-        brief: How it declined, or that it did not answer.
+        brief: The error code of the rejection or timeout.
         requirement_level: required
 
 spans:
   - type: task.run
     name: {note: task.run}
     kind: internal
-    brief: One task, from guild formation to payment
+    brief: Run a task, from guild formation to payment
     note: The root of the task's trace.
     stability: development
     annotations: {constant: TASK_RUN}
@@ -49,12 +51,12 @@ spans:
       - ref: task.bids
         requirement_level: {conditionally_required: Bids were compared.}
       - ref: task.asked
-        requirement_level: {conditionally_required: A bidder was asked to run the task.}
+        requirement_level: {conditionally_required: The task was offered to a bidder.}
       - ref_group: zerostate.outcome
   - type: task.result
     name: {note: task.result}
     kind: internal
-    brief: The requester waits for the result
+    brief: Wait for the executor's result
     stability: development
     annotations: {constant: TASK_RESULT}
     entity_associations: [zerostate.peer]

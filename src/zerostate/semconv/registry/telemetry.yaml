@@ -1,30 +1,30 @@
-# What the telemetry library itself puts on spans, and what it says of its own work: the
-# latter in OpenTelemetry's words (semantic conventions 1.44, "SDK metrics").
+# Attributes set by the telemetry library, and its self-metrics, which follow the
+# OpenTelemetry semantic conventions 1.44 ("SDK metrics").
 file_format: definition/2
 
 attributes:
   - key: duration.ms
     type: double
-    brief: What the caller of `record_success` measured, in milliseconds.
+    brief: The duration passed to `record_success`, in milliseconds.
     stability: development
     examples: [12.5]
     annotations: {sensitivity: public, constant: DURATION_MS}
   - key: size.bytes
     type: int
-    brief: How large what was handled is, in bytes.
+    brief: The size of the processed data, in bytes.
     stability: development
     examples: [1024]
     annotations: {sensitivity: public, constant: SIZE_BYTES}
   - key: count
     type: int
-    brief: How many things were handled.
+    brief: The number of processed items.
     stability: development
     examples: [3]
     annotations: {sensitivity: public, constant: COUNT}
 
   - key: zerostate.truncated
     type: string[]
-    brief: What was too long and was cut, by attribute key; else `name` or `status.message`.
+    brief: The truncated fields, as attribute keys, `name` or `status.message`.
     stability: development
     examples: [[gen_ai.prompt]]
     annotations: {sensitivity: public, constant: TRUNCATED}
@@ -32,29 +32,29 @@ attributes:
 attribute_groups:
   - id: zerostate.truncation
     visibility: public
-    brief: On a span, an event or a link of which something was cut off.
+    brief: Attributes of a span, event or link that was truncated.
     stability: development
     attributes:
-      - {ref: zerostate.truncated, requirement_level: {conditionally_required: Something was.}}
+      - {ref: zerostate.truncated, requirement_level: {conditionally_required: A value was truncated.}}
   - id: zerostate.process
     visibility: public
-    brief: On the resource of each process that traces itself.
+    brief: Resource attributes of every traced process.
     stability: development
     attributes:
       - ref: host.name
-        brief: The machine's name.
+        brief: The host name.
         requirement_level: recommended
         examples: [worker-7]
         annotations: {sensitivity: private, type: string}
       - ref: process.pid
-        brief: The process, on that machine.
+        brief: The process id.
         requirement_level: recommended
         examples: [4711]
         annotations: {sensitivity: private, type: int}
       - {ref: service.instance.id, requirement_level: recommended}
   - id: zerostate.marks
     visibility: public
-    brief: On any span of a user's own, set by `record_success`, `record_size`, `record_count`.
+    brief: Attributes that `record_success`, `record_size` and `record_count` set on application spans.
     stability: development
     attributes:
       - {ref: duration.ms, requirement_level: opt_in}
@@ -64,7 +64,7 @@ attribute_groups:
     visibility: internal
     attributes:
       - ref: otel.span.sampling_result
-        brief: What the sampler decided.
+        brief: The sampling decision.
         requirement_level: required
         examples: [DROP, RECORD_AND_SAMPLE]
         annotations: {sensitivity: public, type: string}
@@ -72,12 +72,12 @@ attribute_groups:
     visibility: internal
     attributes:
       - ref: otel.component.name
-        brief: Which of the process's components.
+        brief: The name of the component instance.
         requirement_level: required
         examples: [batching_span_processor/0]
         annotations: {sensitivity: public, type: string}
       - ref: otel.component.type
-        brief: What kind of component.
+        brief: The component type.
         requirement_level: required
         examples: [batching_span_processor]
         annotations: {sensitivity: public, type: string}
@@ -85,21 +85,21 @@ attribute_groups:
     visibility: internal
     attributes:
       - ref: server.address
-        brief: Where spans are sent, a host.
-        requirement_level: {conditionally_required: They are sent to a server.}
+        brief: The host of the export destination.
+        requirement_level: {conditionally_required: Spans are exported to a server.}
         examples: ["127.0.0.1"]
         annotations: {sensitivity: private, type: string}
       - ref: server.port
-        brief: Where spans are sent, a port.
-        requirement_level: {conditionally_required: They are sent to a server.}
+        brief: The port of the export destination.
+        requirement_level: {conditionally_required: Spans are exported to a server.}
         examples: [4318]
         annotations: {sensitivity: private, type: int}
   - id: zerostate.failure
     visibility: internal
     attributes:
       - ref: error.type
-        brief: Why spans were lost, or an export failed.
-        requirement_level: {conditionally_required: Something was lost or failed.}
+        brief: The reason why spans were dropped or an export failed.
+        requirement_level: {conditionally_required: Spans were dropped or an export failed.}
         examples: [queue_full, rejected]
 
 metric_refinements:
@@ -117,26 +117,26 @@ metric_refinements:
       - ref_group: zerostate.sampled
   - id: zerostate.otel.sdk.processor.span.queue.size
     ref: otel.sdk.processor.span.queue.size
-    brief: Ended spans that wait for export.
+    brief: Ended spans in the export queue.
     annotations: {instrument: updowncounter, unit: "{span}"}
     attributes:
       - ref_group: zerostate.component
   - id: zerostate.otel.sdk.processor.span.queue.capacity
     ref: otel.sdk.processor.span.queue.capacity
-    brief: Ended spans that may wait for export.
+    brief: The capacity of the export queue.
     annotations: {instrument: updowncounter, unit: "{span}"}
     attributes:
       - ref_group: zerostate.component
   - id: zerostate.otel.sdk.processor.span.processed
     ref: otel.sdk.processor.span.processed
-    brief: Ended spans handed to export, or lost before it.
+    brief: Ended spans passed to the exporter or dropped before export.
     annotations: {instrument: counter, unit: "{span}"}
     attributes:
       - ref_group: zerostate.component
       - ref_group: zerostate.failure
   - id: zerostate.otel.sdk.exporter.span.exported
     ref: otel.sdk.exporter.span.exported
-    brief: Spans whose export is over, successful or not.
+    brief: Spans whose export has finished, successfully or not.
     annotations: {instrument: counter, unit: "{span}"}
     attributes:
       - ref_group: zerostate.component
@@ -144,7 +144,7 @@ metric_refinements:
       - ref_group: zerostate.failure
   - id: zerostate.otel.sdk.exporter.span.inflight
     ref: otel.sdk.exporter.span.inflight
-    brief: Spans whose export is under way.
+    brief: Spans whose export is in flight.
     annotations: {instrument: updowncounter, unit: "{span}"}
     attributes:
       - ref_group: zerostate.component
@@ -162,7 +162,7 @@ spans:
   - type: telemetry.doctor
     name: {note: telemetry.doctor}
     kind: internal
-    brief: The test span that `zerostate doctor` sends and looks for
+    brief: The test span that `zerostate doctor` sends and then queries
     stability: development
     annotations: {constant: TELEMETRY_DOCTOR}
     attributes:
