@@ -1,6 +1,6 @@
 # Alerting rules for `zerostate up --alerts alerts.yaml`; docs/alerts.md explains them.
 
-# Where alerts go, as Alertmanager sends them. Without it, they are in the log only.
+# Alertmanager-compatible webhook for notifications. Without it, alerts are only logged.
 # webhook: http://127.0.0.1:9000/alerts
 
 groups:

@@ -1,13 +1,13 @@
-"""Pattern 1 of the guide: one operation, its success and its failure.
+"""Pattern 1 of the guide: recording the success or failure of an operation.
 
-An order that can be filled, and one that cannot:
+The first order succeeds and the second fails:
 
     shop.fill_order
     shop.fill_order ERROR=OutOfStockError
 
-`record_success` before a failure would not hide it: the status is decided when the
-block is left. Run it to send the two spans to a stack on this machine.
-"""  # noqa: INP001  # a script to read and run, no package
+Calling `record_success` does not mask a later exception, because the status is set when
+the block exits. Run this script to send both spans to a local stack.
+"""  # noqa: INP001  # a standalone script
 
 import time
 
@@ -20,18 +20,17 @@ STOCK = {"apple": 3}
 
 
 class OutOfStockError(Exception):
-    """There is not enough of an article."""
+    """An article is out of stock."""
 
 
 def fill_order(article: str, count: int) -> None:
-    """Take `count` of `article` off the stock."""
+    """Remove `count` units of `article` from the stock."""
     with tracing.start_span("shop.fill_order") as span:
         record_count(span, count)
         started = time.perf_counter()
         if STOCK.get(article, 0) < count:
-            raise OutOfStockError(
-                article
-            )  # ERROR, error.type and stack trace: by itself
+            # The span records the status, error.type and stack trace automatically.
+            raise OutOfStockError(article)
         STOCK[article] -= count
         record_success(span, duration_ms=(time.perf_counter() - started) * 1000)
 

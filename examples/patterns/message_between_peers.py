@@ -1,8 +1,7 @@
-"""Pattern 2 of the guide: a message carries its trace to the peer that receives it.
+"""Pattern 2 of the guide: propagating trace context between peers.
 
-The receiver's span is a child of the sender's, though all that passes between them is
-bytes; the second message comes from a peer that does not trace, and starts a trace of
-its own:
+The receiver's span is a child of the sender's, although they exchange only bytes. The
+second message comes from an uninstrumented peer, so it starts a new trace:
 
     p2p.send_message PRODUCER
       p2p.handle_message CONSUMER
@@ -10,9 +9,9 @@ its own:
     p2p.handle_message CONSUMER
       shop.restock
 
-The receiver trusts the sender here. Our own peers do not trust just anybody: see
-`zerostate.telemetry.trust`. Run it to send the two traces to a stack on this machine.
-"""  # noqa: INP001  # a script to read and run, no package
+This receiver trusts every sender; ZeroState peers do not (see
+`zerostate.telemetry.trust`). Run this script to send both traces to a local stack.
+"""  # noqa: INP001  # a standalone script
 
 import json
 
@@ -28,11 +27,12 @@ tracing = TraceHelper("p2p")
 
 
 def send_message(peer_id: str, article: str) -> bytes:
-    """Return the message to `peer_id` as it goes over the wire."""
+    """Serialise a message for `peer_id`, including the trace context."""
     with tracing.start_span(
         "p2p.send_message", with_message_type("restock"), kind=SpanKind.PRODUCER
     ) as span:
-        # Inside the block: what goes along is this span, not the one around it.
+        # Inject inside the block, so that this span is propagated rather than its
+        # parent.
         message = {"article": article, "trace_context": inject_trace_context()}
         wire = json.dumps(message).encode()
         record_peer_id(span, peer_id)
@@ -41,7 +41,7 @@ def send_message(peer_id: str, article: str) -> bytes:
 
 
 def handle_message(wire: bytes) -> None:
-    """Act on a message that came over the wire."""
+    """Handle a serialised message in the sender's trace."""
     message = json.loads(wire)
     with with_remote_span(
         "p2p",
@@ -61,7 +61,7 @@ def restock(article: str) -> str:
 
 
 def main() -> None:
-    """Pass two messages on: one from a peer that traces, one from one that does not."""
+    """Deliver one message with trace context and one without."""
     handle_message(send_message("12D3KooW…", "apple"))
     handle_message(json.dumps({"article": "pear"}).encode())
 

@@ -1,9 +1,9 @@
-"""Pattern 3 of the guide: an operation in phases.
+"""Pattern 3 of the guide: a multi-phase operation.
 
-Phases are siblings under the operation, each with its own duration. In the guide's own
-code each phase became a child of the one before it, because its context was passed on.
-The second job fails in its second phase; both that phase and the job are marked, and
-the third phase is missing because it did not happen:
+Each phase is a child of the operation and has its own duration. (The guide's code nests
+each phase under the previous one, because it passes that phase's context on.) The
+second job fails in its second phase, so both that phase and the job are marked as
+errors and the third phase never starts:
 
     service.complex_operation
       service.prepare
@@ -13,8 +13,8 @@ the third phase is missing because it did not happen:
       service.prepare
       service.execute ERROR=ValueError
 
-Run it to send the two traces to a stack on this machine.
-"""  # noqa: INP001  # a script to read and run, no package
+Run this script to send both traces to a local stack.
+"""  # noqa: INP001  # a standalone script
 
 from zerostate import TelemetryConfig, init_tracer
 from zerostate.telemetry.helper import TraceHelper, with_task_id
@@ -24,7 +24,7 @@ tracing = TraceHelper("service")
 
 
 def complex_operation(task_id: str, text: str) -> str:
-    """Add up the numbers in `text`."""
+    """Sum the numbers in `text`."""
     with tracing.start_span(
         "service.complex_operation", with_task_id(task_id)
     ) as operation:
@@ -33,19 +33,19 @@ def complex_operation(task_id: str, text: str) -> str:
         with tracing.start_span("service.execute", {"words": len(words)}):
             total = sum(int(word) for word in words)
         with tracing.start_span("service.finalize"):
-            answer = f"{total:,}"
+            result = f"{total:,}"
         record_success(operation)
-        return answer
+        return result
 
 
 def main() -> list[str]:
     """Run one job that succeeds and one that fails."""
-    answers = [complex_operation("task-1", "1000 2000")]
+    results = [complex_operation("task-1", "1000 2000")]
     try:
         complex_operation("task-2", "1000 apples")
     except ValueError:
-        answers.append("no number")
-    return answers
+        results.append("no number")
+    return results
 
 
 if __name__ == "__main__":

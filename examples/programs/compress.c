@@ -20,7 +20,7 @@ static void write_literals(const unsigned char *from, const unsigned char *to) {
 }
 
 int main(void) {
-    static const unsigned char *last[1 << HASH_BITS]; /* where four bytes were seen */
+    static const unsigned char *last[1 << HASH_BITS]; /* last position of each four-byte hash */
     size_t length;
     const unsigned char *at = (unsigned char *)read_input(&length);
     const unsigned char *end = at + length, *literals = at;

@@ -33,7 +33,7 @@ func main() {
 		os.Exit(1)
 	}
 	output := bufio.NewWriter(os.Stdout)
-	var last [1 << hashBits]int // one more than where four bytes were seen
+	var last [1 << hashBits]int // last position of each four-byte hash, plus one
 	at, literals := 0, 0
 	for len(input)-at >= minMatch {
 		slot := &last[binary.LittleEndian.Uint32(input[at:])*2654435761>>(32-hashBits)]

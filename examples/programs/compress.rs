@@ -23,7 +23,7 @@ fn main() -> io::Result<()> {
     let mut input = Vec::new();
     io::stdin().read_to_end(&mut input)?;
     let mut output = Vec::new();
-    let mut last = vec![None; 1 << HASH_BITS]; // where four bytes were seen
+    let mut last = vec![None; 1 << HASH_BITS]; // last position of each four-byte hash
     let (mut at, mut literals) = (0, 0);
     while input.len() - at >= MIN_MATCH {
         let seen: Option<usize> = last[hash(&input[at..])].replace(at);

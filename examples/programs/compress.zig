@@ -29,7 +29,7 @@ pub fn main(init: std.process.Init) !void {
     var stdout = std.Io.File.stdout().writer(init.io, &out);
     const writer = &stdout.interface;
 
-    var last: [1 << hash_bits]?u32 = @splat(null); // where four bytes were seen
+    var last: [1 << hash_bits]?u32 = @splat(null); // last position of each four-byte hash
     var at: usize = 0;
     var literals: usize = 0;
     while (input.len - at >= min_match) {

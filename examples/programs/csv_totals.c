@@ -1,4 +1,4 @@
-/* csv_totals GROUP VALUE: adds up column VALUE of a CSV file for each entry of column
+/* csv_totals GROUP VALUE: sums column VALUE of a CSV file, grouped by column
  * GROUP. Values are amounts with at most two decimals. */
 #include <string.h>
 
@@ -9,7 +9,7 @@ struct row {
     long long cents;
 };
 
-/* Takes the field at *at, without quotes, and returns what follows it: ',', '\n' or 0. */
+/* Parses and unquotes the field at *at; returns its terminator: ',', '\n' or 0. */
 static char next_field(char **at, char **field) {
     char *from = *at, *to = *at;
     *field = to;

@@ -1,4 +1,4 @@
-// csv_totals GROUP VALUE: adds up column VALUE of a CSV file for each entry of column
+// csv_totals GROUP VALUE: sums column VALUE of a CSV file, grouped by column
 // GROUP. Values are amounts with at most two decimals.
 package main
 

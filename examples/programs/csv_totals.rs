@@ -1,10 +1,10 @@
-//! csv_totals GROUP VALUE: adds up column VALUE of a CSV file for each entry of column
+//! csv_totals GROUP VALUE: sums column VALUE of a CSV file, grouped by column
 //! GROUP. Values are amounts with at most two decimals.
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::process::exit;
 
-/// Takes the next row off `rest`, its fields without quotes; `None` at the end.
+/// Consumes the next row of `rest` and unquotes its fields; `None` at the end.
 fn next_row(rest: &mut &str) -> Option<Vec<String>> {
     *rest = rest.trim_start_matches(['\r', '\n']);
     if rest.is_empty() {

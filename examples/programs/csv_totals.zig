@@ -1,4 +1,4 @@
-//! csv_totals GROUP VALUE: adds up column VALUE of a CSV file for each entry of column
+//! csv_totals GROUP VALUE: sums column VALUE of a CSV file, grouped by column
 //! GROUP. Values are amounts with at most two decimals.
 const std = @import("std");
 
@@ -10,7 +10,7 @@ const Rows = struct {
     at: usize = 0,
     is_row_over: bool = false,
 
-    /// Returns whether another row begins, and skips empty ones.
+    /// Skips empty rows and returns whether another row follows.
     fn next(rows: *Rows) bool {
         while (rows.at < rows.text.len and std.mem.findScalar(u8, "\r\n", rows.text[rows.at]) != null) rows.at += 1;
         rows.is_row_over = false;

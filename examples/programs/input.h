@@ -1,8 +1,8 @@
-/* What the programs in C share: all of standard input as one block of memory. */
+/* Shared by the C programs: reads all of standard input into one buffer. */
 #include <stdio.h>
 #include <stdlib.h>
 
-/* Returns the input, with a zero byte after it, and its length. */
+/* Returns the NUL-terminated input and its length. */
 static char *read_input(size_t *length) {
     size_t room = 1 << 16, count = 0, taken;
     char *input = malloc(room + 1);

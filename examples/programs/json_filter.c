@@ -1,12 +1,12 @@
-/* json_filter FIELD VALUE: writes those lines of the input, each a JSON object, whose
- * FIELD is the text VALUE, or a number, true, false or null that is written like it. */
+/* json_filter FIELD VALUE: prints the JSON Lines records of the input whose
+ * FIELD is the string VALUE, or a number, true, false or null with that spelling. */
 #include <string.h>
 
 #include "input.h"
 
-static char *scratch; /* room for the longest string */
+static char *scratch; /* large enough for the longest string */
 
-/* The functions below return what follows a value, or NULL if it is not JSON. */
+/* The functions below return a pointer past the value, or NULL on invalid JSON. */
 
 static char *skip_blanks(char *at) {
     while (*at == ' ' || *at == '\t' || *at == '\r') at++;
@@ -40,7 +40,7 @@ static char *read_escape(char *at, char **text) {
             at = after;
         }
     }
-    if (code >= 0xD800 && code < 0xE000) code = 0xFFFD; /* half a character */
+    if (code >= 0xD800 && code < 0xE000) code = 0xFFFD; /* lone surrogate */
     char *to = *text;
     if (code < 0x80) {
         *to++ = code;
@@ -62,7 +62,7 @@ static char *read_escape(char *at, char **text) {
     return at;
 }
 
-/* The string's text is in `scratch` then. */
+/* Stores the decoded string in `scratch`. */
 static char *read_string(char *at) {
     char *text = scratch;
     if (*at++ != '"') return NULL;
@@ -122,7 +122,7 @@ static char *skip_value(char *at) {
     return skip_number(at);
 }
 
-/* Returns whether the object in `line` has the field; -1 if it is none. */
+/* Returns whether the object in `line` has the field; -1 if it is not an object. */
 static int has(char *line, const char *field, const char *value) {
     int found = 0;
     char *at = skip_blanks(line);

@@ -1,9 +1,9 @@
-//! json_filter FIELD VALUE: writes those lines of the input, each a JSON object, whose
-//! FIELD is the text VALUE, or a number, true, false or null that is written like it.
+//! json_filter FIELD VALUE: prints the JSON Lines records of the input whose
+//! FIELD is the string VALUE, or a number, true, false or null with that spelling.
 use std::io::{self, Read};
 use std::process::exit;
 
-/// Reads JSON from the front of a text. Each function returns None if it is not JSON.
+/// A JSON parser over a slice. Each method returns None on invalid JSON.
 struct Json<'a> {
     rest: &'a str,
 }
@@ -89,7 +89,7 @@ impl<'a> Json<'a> {
         Some(())
     }
 
-    /// Skips a list, or an object after telling `on_field` of each field and its value.
+    /// Skips an array or an object, calling `on_field` for each field and its value.
     fn items(&mut self, end: &str, on_field: &mut dyn FnMut(String, &'a str)) -> Option<()> {
         self.skip_blanks();
         if self.take(end).is_some() {

@@ -1,5 +1,5 @@
-//! json_filter FIELD VALUE: writes those lines of the input, each a JSON object, whose
-//! FIELD is the text VALUE, or a number, true, false or null that is written like it.
+//! json_filter FIELD VALUE: prints the JSON Lines records of the input whose
+//! FIELD is the string VALUE, or a number, true, false or null with that spelling.
 const std = @import("std");
 
 fn is(found: std.json.Value, value: []const u8) bool {

@@ -1,5 +1,5 @@
-//! orbits STEPS: moves bodies that attract each other. Each line of the input is a body:
-//! mass, x, y and its speed in both directions. Writes where each is after STEPS steps.
+//! orbits STEPS: runs an N-body simulation. Each line of the input is a body:
+//! mass, x, y, x velocity and y velocity. Prints the positions after STEPS steps.
 use std::io::{self, Read};
 use std::process::exit;
 

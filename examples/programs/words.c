@@ -1,4 +1,4 @@
-/* Writes how often each word occurs in the input, the most frequent first. */
+/* Prints the word frequencies of the input in descending order. */
 #include <string.h>
 
 #include "input.h"
@@ -12,7 +12,7 @@ struct word {
 static struct word *words;
 static size_t room = 1024, used; /* room is a power of two */
 
-/* Letters, digits and all that is not ASCII, in lower case; 0 for anything else. */
+/* Lowercases a word byte (letter, digit or non-ASCII); returns 0 for others. */
 static unsigned char in_word(unsigned char byte) {
     if (byte >= 'A' && byte <= 'Z') return byte + 32;
     if (byte >= 'a' && byte <= 'z') return byte;

@@ -1,4 +1,4 @@
-// Writes how often each word occurs in the input, the most frequent first.
+// Prints the word frequencies of the input in descending order.
 package main
 
 import (
@@ -9,7 +9,7 @@ import (
 	"sort"
 )
 
-// lower returns letters, digits and all that is not ASCII in lower case, a blank for
+// lower lowercases letters, digits and non-ASCII bytes, and returns a space for
 // anything else.
 func lower(char rune) rune {
 	switch {

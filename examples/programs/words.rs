@@ -1,9 +1,9 @@
-//! Writes how often each word occurs in the input, the most frequent first.
+//! Prints the word frequencies of the input in descending order.
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::io::{self, Read, Write};
 
-/// Letters, digits and all that is not ASCII.
+/// Word bytes are letters, digits and non-ASCII bytes.
 fn is_in_word(byte: &u8) -> bool {
     byte.is_ascii_alphanumeric() || !byte.is_ascii()
 }

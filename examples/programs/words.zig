@@ -1,4 +1,4 @@
-//! Writes how often each word occurs in the input, the most frequent first.
+//! Prints the word frequencies of the input in descending order.
 const std = @import("std");
 
 const Word = struct {
@@ -11,7 +11,7 @@ const Word = struct {
     }
 };
 
-/// Letters, digits and all that is not ASCII.
+/// Word bytes are letters, digits and non-ASCII bytes.
 fn isInWord(byte: u8) bool {
     return std.ascii.isAlphanumeric(byte) or !std.ascii.isAscii(byte);
 }

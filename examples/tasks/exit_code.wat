@@ -1,4 +1,4 @@
-;; Ends with exit code 3.
+;; Exits with code 3.
 (module
   (import "wasi_snapshot_preview1" "proc_exit" (func $exit (param i32)))
   (memory (export "memory") 1)

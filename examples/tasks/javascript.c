@@ -1,7 +1,7 @@
-// Runs a JavaScript program (ES2020, QuickJS): the program is standard input, its
-// arguments are scriptArgs, what it prints is standard output. What follows a line
-// __END__ is no part of it, but data: scriptInput. An exception that nobody catches ends
-// it with exit code 1.
+// Runs standard input as a JavaScript program (ES2020, QuickJS). Arguments are available
+// as scriptArgs, and print() writes to standard output. Text after a line __END__ is not
+// executed and is available as scriptInput. An uncaught exception ends the program with
+// exit code 1.
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -28,7 +28,7 @@ static char *read_program(size_t *length) {
   char *program = malloc(capacity);
   *length = 0;
   while (program) {
-    // One byte is left for the end that JS_Eval wants.
+    // Reserve one byte for the NUL terminator that JS_Eval requires.
     size_t got = fread(program + *length, 1, capacity - *length - 1, stdin);
     if (!got) break;
     *length += got;
@@ -40,7 +40,7 @@ static char *read_program(size_t *length) {
   return program;
 }
 
-// Returns the data after the program, which gets its own end and length.
+// Returns the data after the program; terminates the program and updates its length.
 static char *split_data(char *program, size_t *length) {
   static const char end[] = "\n__END__";
   for (char *at = program; (at = strstr(at, end)) != NULL; at++) {

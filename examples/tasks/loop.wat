@@ -1,4 +1,4 @@
-;; Runs for ever: ends by fuel or by wall clock, whichever is used up first.
+;; Loops until the fuel or wall-clock limit is reached.
 (module
   (memory (export "memory") 1)
   (func (export "_start") (loop $again (br $again))))

@@ -1,4 +1,4 @@
-;; Asks for one more MiB of memory until it is refused, then gives up with a trap.
+;; Grows memory by 1 MiB at a time until that fails, then traps.
 (module
   (memory (export "memory") 1)
   (func (export "_start")

@@ -1,5 +1,5 @@
-// Sorts the lines of every file in the working directory, bytewise, and prints how many
-// each has. The manifest must ask for files. A last line may lack its end; it gets one.
+// Sorts the lines of every file in the working directory bytewise and prints the line
+// counts. The manifest must enable files. A missing final newline is added.
 #include <dirent.h>
 #include <stdio.h>
 #include <stdlib.h>

@@ -1,4 +1,4 @@
-;; Reaches code that must not be reached.
+;; Traps by executing `unreachable`.
 (module
   (memory (export "memory") 1)
   (func (export "_start") unreachable))

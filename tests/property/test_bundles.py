@@ -1,4 +1,4 @@
-"""A bundle holds what was put in, and equal contents have one bundle only."""
+"""Round-trip and canonical encoding properties of bundles."""
 
 import struct
 
@@ -9,12 +9,12 @@ from hypothesis import strategies as st
 from zerostate.errors import BundleError
 from zerostate.execution.bundle import MAX_FILES, check_name, pack, unpack
 
-PARTS = st.text("ab-.é", min_size=1, max_size=3).filter(lambda one: one.strip("."))
+PARTS = st.text("ab-.é", min_size=1, max_size=3).filter(lambda part: part.strip("."))
 NAMES = st.lists(PARTS, min_size=1, max_size=3).map("/".join)
 
 
 def without_clashes(files):
-    """Drop files that have the name of another one's directory."""
+    """Drop files whose name is also a directory of another file."""
     return {
         name: content
         for name, content in files.items()
@@ -26,7 +26,7 @@ FILES = st.dictionaries(NAMES, st.binary(max_size=5), max_size=8).map(without_cl
 
 
 @given(st.binary(max_size=9), FILES)
-def test_what_went_in_comes_out(stream, files):
+def test_bundle_round_trips(stream, files):
     bundle = unpack(pack(stream, files))
 
     assert (bundle.stream, dict(bundle.files)) == (stream, files)
@@ -34,7 +34,7 @@ def test_what_went_in_comes_out(stream, files):
 
 
 @given(FILES, st.randoms())
-def test_the_order_of_files_makes_no_difference(files, random):
+def test_encoding_is_independent_of_file_order(files, random):
     shuffled = list(files.items())
     random.shuffle(shuffled)
 
@@ -42,7 +42,7 @@ def test_the_order_of_files_makes_no_difference(files, random):
 
 
 @given(FILES, st.data())
-def test_bytes_are_taken_only_if_packing_gives_them_again(files, data):
+def test_unpack_accepts_only_canonical_encodings(files, data):
     changed = bytearray(pack(b"in", files))
     changed[data.draw(st.integers(0, len(changed) - 1))] = data.draw(
         st.integers(0, 255)
@@ -50,10 +50,10 @@ def test_bytes_are_taken_only_if_packing_gives_them_again(files, data):
     del changed[data.draw(st.integers(len(changed) - 2, len(changed))) :]
 
     try:
-        found = unpack(bytes(changed))
+        bundle = unpack(bytes(changed))
     except BundleError:
         return
-    assert pack(found.stream, found.files) == changed
+    assert pack(bundle.stream, bundle.files) == changed
 
 
 @pytest.mark.parametrize(
@@ -64,7 +64,7 @@ def test_bytes_are_taken_only_if_packing_gives_them_again(files, data):
     ],
     ids=ascii,
 )
-def test_a_name_that_no_file_can_have_is_refused(name):
+def test_invalid_file_name_is_rejected(name):
     with pytest.raises(BundleError, match="file name"):
         check_name(name)
     with pytest.raises(BundleError, match="file name"):
@@ -75,29 +75,29 @@ def test_a_name_that_no_file_can_have_is_refused(name):
     "names",
     [
         pytest.param(["b", "a"], id="not sorted"),
-        pytest.param(["a", "a"], id="twice"),
+        pytest.param(["a", "a"], id="duplicate"),
         pytest.param(["a", "a-", "a/b"], id="a file that is a directory"),
     ],
 )
-def test_names_that_do_not_go_together_are_refused(names):
-    listed = b"".join(_entry(name) for name in names)
+def test_conflicting_file_names_are_rejected(names):
+    entries = b"".join(_entry(name) for name in names)
 
     with pytest.raises(BundleError):
-        unpack(struct.pack("<8sII", b"ZSFILES1", len(names), 0) + listed)
+        unpack(struct.pack("<8sII", b"ZSFILES1", len(names), 0) + entries)
 
 
 def _entry(name):
     return struct.pack("<II", len(name), 0) + name.encode()
 
 
-def test_too_many_files_are_refused():
+def test_too_many_files_are_rejected():
     files = dict.fromkeys(map(str, range(MAX_FILES + 1)), b"")
 
-    with pytest.raises(BundleError, match="at most 10000"):
+    with pytest.raises(BundleError, match="the limit is 10000"):
         pack(b"", files)
 
 
-def test_unpacking_copies_no_contents():
+def test_unpack_does_not_copy_contents():
     data = bytearray(pack(b"in", {"a": b"one"}))
     bundle = unpack(data)
 

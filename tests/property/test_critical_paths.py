@@ -1,4 +1,4 @@
-"""What holds for the critical path of any trace."""
+"""Invariants of the critical path for arbitrary traces."""
 
 from itertools import pairwise
 
@@ -13,7 +13,7 @@ _times = st.integers(0, 40)
 
 @st.composite
 def _traces(draw, clocks=("x", "y", "z")):
-    """Draw spans in any order; parents may be missing, rings and repeated ids happen."""
+    """Draw spans in any order, including missing parents, cycles and duplicate ids."""
     ids = st.integers(0, 12)
     spans = st.builds(
         lambda span_id, parent, start, length, clock, is_consumer: TimedSpan(
@@ -33,32 +33,38 @@ def _extent(spans):
     """Return the trace's first start and last end on one clock."""
     parents = parents_first(spans)
     offsets = clock_offsets(spans, parents)
-    starts = [spans[one].start_ns + offsets[one] for one in parents]
-    ends = [s + spans[one].duration_ns for s, one in zip(starts, parents, strict=True)]
+    starts = [spans[index].start_ns + offsets[index] for index in parents]
+    ends = [
+        s + spans[index].duration_ns for s, index in zip(starts, parents, strict=True)
+    ]
     return min(starts, default=0), max(ends, default=0)
 
 
 @given(_traces())
-def test_segments_are_in_order_do_not_overlap_and_lie_inside_the_trace(spans):
+def test_segments_are_ordered_disjoint_and_within_trace(spans):
     path = critical_path(spans)
     first_ns, last_ns = _extent(spans)
 
-    assert all(one.start_ns < one.end_ns for one in path)
-    assert all(one.end_ns <= other.start_ns for one, other in pairwise(path))
-    assert all(first_ns <= one.start_ns and one.end_ns <= last_ns for one in path)
+    assert all(segment.start_ns < segment.end_ns for segment in path)
+    assert all(
+        segment.end_ns <= following.start_ns for segment, following in pairwise(path)
+    )
+    assert all(
+        first_ns <= segment.start_ns and segment.end_ns <= last_ns for segment in path
+    )
     assert time_on_path(path).total() <= last_ns - first_ns
 
 
 @given(_traces())
-def test_a_segment_lies_inside_its_span(spans):
-    for one in critical_path(spans):
-        span = spans[one.span]
-        assert span.start_ns <= one.start_ns - one.clock_offset_ns
-        assert one.end_ns - one.clock_offset_ns <= span.end_ns
+def test_segment_lies_within_its_span(spans):
+    for segment in critical_path(spans):
+        span = spans[segment.span]
+        assert span.start_ns <= segment.start_ns - segment.clock_offset_ns
+        assert segment.end_ns - segment.clock_offset_ns <= span.end_ns
 
 
 @given(_traces(clocks="x"))
-def test_under_a_root_that_covers_everything_the_path_is_as_long_as_the_trace(spans):
+def test_path_has_no_gaps_when_root_covers_trace(spans):
     root = TimedSpan("root", None, 50, 500, "x")
     path = critical_path([root, *spans])
 

@@ -1,4 +1,4 @@
-"""A task's disk keeps its files apart, however they grow, shrink and go."""
+"""State machine test: `Disk` keeps files intact as they are resized and removed."""
 
 import ctypes
 
@@ -31,34 +31,34 @@ class TaskDisk(RuleBasedStateMachine):
         address = ctypes.addressof(self.memory)
         self.disk = Disk(plan, address=address, data=INPUT, seed=b"")
         self.contents = {}
-        self.is_given = {}
+        self.is_input = {}
 
     def written_bytes(self):
         return sum(
             len(content)
             for file, content in self.contents.items()
-            if not self.is_given[file]
+            if not self.is_input[file]
         )
 
     @rule(start=st.integers(0, 50), size=st.integers(0, 50))
     def adds_input(self, start, size):
-        self.keep(self.disk.add_input(start, size), INPUT[start : start + size])
+        self.track(self.disk.add_input(start, size), INPUT[start : start + size])
 
     @rule()
     def adds(self):
-        self.keep(self.disk.add(), b"", is_given=False)
+        self.track(self.disk.add(), b"", is_input=False)
 
-    def keep(self, file, content, *, is_given=True):
+    def track(self, file, content, *, is_input=True):
         assert file not in self.contents
         self.contents[file] = content
-        self.is_given[file] = is_given
+        self.is_input[file] = is_input
 
     @precondition(lambda self: self.contents)
     @rule(data=st.data(), size=SIZES, byte=st.binary(min_size=1, max_size=1))
     def resizes_and_fills(self, data, size, byte):
         file = data.draw(st.sampled_from(sorted(self.contents)))
         old = self.contents[file]
-        others = self.written_bytes() - (0 if self.is_given[file] else len(old))
+        others = self.written_bytes() - (0 if self.is_input[file] else len(old))
         if others + size > LIMIT_BYTES:
             with pytest.raises(OutputFullError):
                 self.disk.resize(file, size)
@@ -66,10 +66,10 @@ class TaskDisk(RuleBasedStateMachine):
         self.disk.resize(file, size)
         assert self.disk.content(file) == old[:size] + bytes(size - len(old[:size]))
         self.disk.content(file)[:] = byte * size
-        self.contents[file], self.is_given[file] = byte * size, False
+        self.contents[file], self.is_input[file] = byte * size, False
 
     @rule(share=st.integers(1, 3))
-    def makes_and_removes_until_there_is_no_room_behind_the_last(self, share):
+    def forces_compaction(self, share):
         size = (LIMIT_BYTES - self.written_bytes()) // share
         for _ in range(6 * share):
             file = self.disk.add()
@@ -84,10 +84,10 @@ class TaskDisk(RuleBasedStateMachine):
         del self.contents[file]
 
     @invariant()
-    def every_file_has_its_contents(self):
+    def contents_match_model(self):
         for file, content in self.contents.items():
             assert self.disk.content(file) == content
-            assert self.disk.is_written(file) is not self.is_given[file]
+            assert self.disk.is_written(file) is not self.is_input[file]
         assert self.disk.written_bytes == self.written_bytes()
 
 

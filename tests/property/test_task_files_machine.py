@@ -1,4 +1,4 @@
-"""A task's files behave as a directory of this system does."""
+"""State machine test: a task's file system against a real directory."""
 
 import errno
 import fcntl
@@ -28,7 +28,7 @@ from kit.execution.system_calls import (
     ROOT,
     TRUNCATE,
     WRITE,
-    RefusedCallError,
+    ErrnoError,
     SystemCalls,
 )
 from zerostate.execution.bundle import pack, unpack
@@ -43,14 +43,14 @@ ERRNOS = {
     54: errno.ENOTDIR,
     55: errno.ENOTEMPTY,
 }
-GIVEN = {"a": b"input", "d/b": b"more input"}
+INPUT_FILES = {"a": b"input", "d/b": b"more input"}
 PATHS = st.sampled_from(
     ["a", "b", "new", "d", "d/a", "d/b", "d/e", "d/e/a", "./a", "d/../a", "d/", "a/"]
 )
 DATA = st.binary(max_size=20)
-PLACES = st.integers(0, 30)
+OFFSETS = st.integers(0, 30)
 RIGHTS = {READ: os.O_RDONLY, WRITE: os.O_WRONLY, READ | WRITE: os.O_RDWR}
-HOW = {
+OFLAGS = {
     0: 0,
     CREATE: os.O_CREAT,
     CREATE | ONLY_NEW: os.O_CREAT | os.O_EXCL,
@@ -64,35 +64,35 @@ class TaskFiles(RuleBasedStateMachine):
     def __init__(self):
         super().__init__()
         self.root = Path(tempfile.mkdtemp())
-        for name, content in GIVEN.items():
+        for name, content in INPUT_FILES.items():
             path = self.root / name
             path.parent.mkdir(exist_ok=True)
             path.write_bytes(content)
-        self.calls = SystemCalls(pack(b"", GIVEN), has_files=True)
+        self.calls = SystemCalls(pack(b"", INPUT_FILES), has_files=True)
         self.open = []
 
     def teardown(self):
-        found = {}
+        files = {}
         for fd, real in self.open:
             os.close(real)
             self.calls.call("fd_close", fd)
-        self.walk("", found)
-        assert found == self.real_files()
+        self.walk("", files)
+        assert files == self.real_files()
         self.calls.close()
         shutil.rmtree(self.root)
 
     def both(self, ours, real, *, any_error=False):
-        """Do the same in both, and return both results if that works."""
+        """Apply an operation to both file systems; return both results if it succeeds."""
         try:
             expected = real()
         except OSError as exc:
             expected = exc
         if not isinstance(expected, OSError):
             return ours(), expected
-        with pytest.raises(RefusedCallError) as refused:
+        with pytest.raises(ErrnoError) as caught:
             ours()
-        found = ERRNOS[refused.value.errno]
-        assert any_error or found == expected.errno, errno.errorcode[expected.errno]
+        actual = ERRNOS[caught.value.errno]
+        assert any_error or actual == expected.errno, errno.errorcode[expected.errno]
         return None
 
     def at(self, path):
@@ -100,19 +100,19 @@ class TaskFiles(RuleBasedStateMachine):
 
     @rule(
         path=PATHS,
-        how=st.sampled_from(list(HOW)),
+        oflags=st.sampled_from(list(OFLAGS)),
         rights=st.sampled_from(list(RIGHTS)),
         appends=st.booleans(),
     )
-    def opens(self, path, how, rights, appends):
-        if how & TRUNCATE and rights == READ:
-            return  # POSIX does not say what happens.
-        if how & ONLY_DIRECTORY and rights != READ:
-            return  # Some programs ask for all rights, so this works in a task.
-        flags = HOW[how] | RIGHTS[rights] | (os.O_APPEND if appends else 0)
+    def opens(self, path, oflags, rights, appends):
+        if oflags & TRUNCATE and rights == READ:
+            return  # Unspecified by POSIX.
+        if oflags & ONLY_DIRECTORY and rights != READ:
+            return  # Tasks allow this, because some programs request all rights.
+        flags = OFLAGS[oflags] | RIGHTS[rights] | (os.O_APPEND if appends else 0)
         opened = self.both(
             lambda: self.calls.open(
-                path, how, rights=rights, flags=APPEND if appends else 0
+                path, oflags, rights=rights, flags=APPEND if appends else 0
             ),
             lambda: os.open(self.at(path), flags),
         )
@@ -123,11 +123,11 @@ class TaskFiles(RuleBasedStateMachine):
         return data.draw(st.sampled_from(self.open))
 
     @precondition(lambda self: self.open)
-    @rule(data=st.data(), written=DATA, at=st.none() | PLACES)
+    @rule(data=st.data(), written=DATA, at=st.none() | OFFSETS)
     def writes(self, data, written, at):
         fd, real = self.chosen(data)
         if at is not None and appends(real):
-            return  # Linux appends here, against POSIX.
+            return  # Linux appends here, contrary to POSIX.
         done = self.both(
             lambda: self.calls.write(fd, written, at=at, split=len(written) // 2),
             lambda: (
@@ -137,7 +137,7 @@ class TaskFiles(RuleBasedStateMachine):
         assert done is None or done[0] == done[1]
 
     @precondition(lambda self: self.open)
-    @rule(data=st.data(), count=PLACES, at=st.none() | PLACES)
+    @rule(data=st.data(), count=OFFSETS, at=st.none() | OFFSETS)
     def reads(self, data, count, at):
         fd, real = self.chosen(data)
         done = self.both(
@@ -159,7 +159,7 @@ class TaskFiles(RuleBasedStateMachine):
         assert done is None or done[0] == done[1]
 
     @precondition(lambda self: self.open)
-    @rule(data=st.data(), size=PLACES)
+    @rule(data=st.data(), size=OFFSETS)
     def resizes(self, data, size):
         fd, real = self.chosen(data)
         if stat.S_ISREG(os.fstat(real).st_mode):
@@ -204,19 +204,19 @@ class TaskFiles(RuleBasedStateMachine):
                 ROOT,
                 *self.calls.path(new_path, 4096),
             ),
-            lambda: os.rename(  # noqa: PTH104  # a Path drops slashes at the end
+            lambda: os.rename(  # noqa: PTH104  # Path drops trailing slashes
                 self.at(path), self.at(new_path)
             ),
-            # Which one comes first depends on the system's version.
+            # Error precedence depends on the kernel version.
             any_error=True,
         )
 
     @invariant()
-    def what_was_written_is_output(self):
+    def output_matches_real_files(self):
         real = self.real_files()
         output = unpack(self.calls.run.output).files
         for name, content in real.items():
-            assert bytes(output.get(name, GIVEN.get(name, b""))) == content
+            assert bytes(output.get(name, INPUT_FILES.get(name, b""))) == content
         assert set(output) <= set(real)
 
     def real_files(self):
@@ -228,17 +228,17 @@ class TaskFiles(RuleBasedStateMachine):
             for name in names
         }
 
-    def walk(self, directory, found):
+    def walk(self, directory, files):
         fd = self.calls.open(directory or ".", ONLY_DIRECTORY)
-        for name, kind in self.calls.names(fd, room=40):
+        for name, kind in self.calls.names(fd, buffer_bytes=40):
             path = f"{directory}/{name}".removeprefix("/")
             if name in (".", ".."):
                 continue
             if kind == 3:
-                self.walk(path, found)
+                self.walk(path, files)
             else:
                 file = self.calls.open(path)
-                found[path] = self.calls.read(file, 1000)
+                files[path] = self.calls.read(file, 1000)
                 self.calls.call("fd_close", file)
         self.calls.call("fd_close", fd)
 
@@ -247,7 +247,7 @@ def appends(real):
     return bool(fcntl.fcntl(real, fcntl.F_GETFL) & os.O_APPEND)
 
 
-def test_a_tasks_files_behave_as_those_of_this_system():
+def test_task_file_system_matches_real_file_system():
     run_state_machine_as_test(
         TaskFiles, settings=settings(max_examples=30, stateful_step_count=30)
     )

@@ -1,4 +1,4 @@
-"""zerostate.errors: the tree is what its docstring draws."""
+"""Error codes and the documented exception hierarchy."""
 
 import re
 
@@ -7,22 +7,24 @@ from zerostate.errors import ERROR_CODES, ZeroStateError
 
 
 def subclasses(cls):
-    found = [cls]
+    classes = [cls]
     for sub in cls.__subclasses__():
-        found += subclasses(sub)
-    return [sub for sub in found if sub.__module__ == "zerostate.errors"]
+        classes += subclasses(sub)
+    return [sub for sub in classes if sub.__module__ == "zerostate.errors"]
 
 
-def test_every_error_has_a_code_of_its_own():
+def test_error_codes_are_unique():
     codes = [cls.code for cls in subclasses(ZeroStateError)]
 
     assert len(codes) == len(set(codes))
     assert set(codes) <= ERROR_CODES
 
 
-def test_the_docstring_draws_every_error_and_marks_the_retryable_ones():
-    drawn = dict(re.findall(r"^ *[*.+-] (\w+Error)(\*?)", errors.__doc__, re.MULTILINE))
+def test_docstring_lists_every_error_and_its_retryability():
+    documented = dict(
+        re.findall(r"^ *[*.+-] (\w+Error)(\*?)", errors.__doc__, re.MULTILINE)
+    )
 
-    assert drawn == {
+    assert documented == {
         cls.__name__: "*" if cls.retryable else "" for cls in subclasses(ZeroStateError)
     }

@@ -1,11 +1,11 @@
-"""zerostate.ids: what is let in."""
+"""Identifier generation and parsing."""
 
 import pytest
 
 from zerostate import ids
 
 
-def test_new_ids_are_accepted_by_their_parsers_and_differ():
+def test_generated_ids_are_valid_and_unique():
     assert ids.parse_guild_id(ids.new_guild_id()) != ids.new_guild_id()
     assert ids.parse_task_id(ids.new_task_id()) != ids.new_task_id()
     assert ids.parse_channel_id(ids.new_channel_id()) != ids.new_channel_id()
@@ -28,14 +28,14 @@ def test_new_ids_are_accepted_by_their_parsers_and_differ():
         (ids.parse_trace_prefix, "1" * 33),
     ],
 )
-def test_what_is_not_an_id_is_refused(parse, text):
+def test_malformed_id_is_rejected(parse, text):
     with pytest.raises(ValueError, match="not a"):
         parse(text)
 
 
-def test_a_short_trace_id_is_padded_and_lowered():
+def test_short_trace_id_is_padded_and_lowercased():
     assert ids.parse_trace_id(" AB ") == "0" * 30 + "ab"
 
 
-def test_the_beginning_of_a_trace_id_is_lowered_and_not_padded():
+def test_trace_prefix_is_lowercased_but_not_padded():
     assert ids.parse_trace_prefix(" 00AB ") == "00ab"

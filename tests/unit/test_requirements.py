@@ -5,7 +5,7 @@ import pytest
 from kit.processes.requirements import REQUIRED_VARIABLE, require
 
 
-def test_a_missing_program_skips_with_a_reason(
+def test_missing_program_skips_with_reason(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
@@ -14,7 +14,7 @@ def test_a_missing_program_skips_with_a_reason(
         require("node")
 
 
-def test_a_missing_program_that_is_demanded_fails(
+def test_missing_required_program_fails(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
@@ -25,7 +25,7 @@ def test_a_missing_program_that_is_demanded_fails(
         require("promtool")
 
 
-def test_a_program_that_is_there_is_found(
+def test_installed_program_is_found(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     program = tmp_path / "promtool"

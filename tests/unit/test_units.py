@@ -1,4 +1,4 @@
-"""zerostate.units: durations for people."""
+"""Parsing and formatting of numbers and durations."""
 
 import pytest
 from hypothesis import given
@@ -26,7 +26,7 @@ from zerostate.units import (
         (2_340_000_000, "2.34 s"),
     ],
 )
-def test_a_duration_has_three_digits_and_the_unit_that_fits(duration_ns, text):
+def test_format_duration_uses_three_digits_and_fitting_unit(duration_ns, text):
     assert format_duration(duration_ns) == text
 
 

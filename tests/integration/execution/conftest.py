@@ -1,4 +1,4 @@
-"""Runners on real worker processes, and orders for them."""
+"""Fixtures for task runners with real worker processes."""
 
 import hashlib
 import os
@@ -29,7 +29,7 @@ TERMS = PriceTerms(base=10, per_gigafuel=5, max_total=1000)
 
 
 class Workbench:
-    """Makes orders, and opens runners that record their spans."""
+    """Builds task orders and opens runners that record their spans."""
 
     def __init__(self):
         self.recorder = SpanRecorder()
@@ -47,7 +47,7 @@ class Workbench:
     def order(
         self, module, *, stdin=b"", args=(), name="task", entry_point="_start", **limits
     ):
-        """Order an example (by name), a text module, or bytes."""
+        """Build an order for an example name, a WAT module or a binary module."""
         if isinstance(module, str) and module.startswith("("):
             module = wasmtime.wat2wasm(module)
         elif isinstance(module, str):
@@ -91,13 +91,13 @@ def bench():
 
 @pytest.fixture
 async def own_runner(bench):
-    """Give a runner of the test's own: for what it does to the workers, or measures."""
+    """A dedicated runner, for tests that disturb or measure the workers."""
     async with bench.open() as opened:
         yield opened
 
 
 class SharedRunner:
-    """A runner that lives longer than a test, in a thread that runs trio for it."""
+    """A session-scoped runner that lives in its own trio thread."""
 
     def __init__(self, portal, runner):
         self._portal = portal
@@ -107,18 +107,18 @@ class SharedRunner:
         return getattr(self._runner, name)
 
     async def execute(self, order):
-        return await self._there(self._runner.execute, order)
+        return await self._call_in_portal(self._runner.execute, order)
 
     async def run_again(self, *task):
-        return await self._there(self._runner.run_again, *task)
+        return await self._call_in_portal(self._runner.run_again, *task)
 
-    async def _there(self, work, *arguments):
-        return await trio.to_thread.run_sync(self._portal.call, work, *arguments)
+    async def _call_in_portal(self, function, *arguments):
+        return await trio.to_thread.run_sync(self._portal.call, function, *arguments)
 
 
 @pytest.fixture(scope="session")
 def runner_and_recorder():
-    """Start workers once: that takes longer than most of the tests."""
+    """Start the workers once, because startup takes longer than most tests."""
     bench = Workbench()
     portal = Portal()
     opened = bench.open()
@@ -130,7 +130,7 @@ def runner_and_recorder():
 
 @pytest.fixture
 def runner(bench, runner_and_recorder):
-    """Give a runner that other tests use too, one after the other."""
+    """The runner shared by all tests."""
     runner, bench.recorder = runner_and_recorder
     bench.recorder.clear()
     return runner
@@ -161,8 +161,8 @@ def compiler_pid():
 
 
 @asynccontextmanager
-async def never_compiled(runner, *orders):
-    """Hold the compiler in the middle of the first of `orders`, for the block."""
+async def stalled_compiler(runner, *orders):
+    """Suspend the compiler during the first of `orders`, until the block exits."""
     compiler = compiler_of(runner)
     os.kill(compiler.pid, signal.SIGSTOP)
     async with trio.open_nursery() as nursery:
@@ -178,4 +178,4 @@ async def never_compiled(runner, *orders):
 
 @pytest.fixture
 def compiling():
-    return never_compiled
+    return stalled_compiler

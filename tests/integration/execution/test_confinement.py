@@ -1,4 +1,4 @@
-"""What a worker can still do, tried from inside; and what the report says of it."""
+"""Worker sandbox restrictions and the confinement report."""
 
 import os
 import platform
@@ -27,14 +27,14 @@ def runner(own_runner):
 
 
 @FILTERED
-def test_the_report_finds_every_measure_in_force_here():
+def test_report_shows_all_restrictions_in_force():
     measures = confinement_report()
 
-    assert [one for one in measures if not one.is_in_force] == []
-    assert {one.name for one in measures} == {
+    assert [measure for measure in measures if not measure.is_in_force] == []
+    assert {measure.name for measure in measures} == {
         "system call filter",
         "cannot open a file",
-        "cannot make a socket",
+        "cannot create a socket",
         "cannot start a process",
         "cannot run a program",
         "cannot signal another process",
@@ -57,7 +57,7 @@ while True:
 """
 
 
-def test_the_kernel_ends_what_uses_more_cpu_time_than_it_may():
+def test_kernel_kills_process_over_cpu_limit():
     ended = subprocess.run(
         [sys.executable, "-I", "-c", SPIN, str(os.getpid())],
         env={},
@@ -70,37 +70,37 @@ def test_the_kernel_ends_what_uses_more_cpu_time_than_it_may():
 
 @FILTERED
 @pytest.mark.parametrize("role", ["run", "compile"])
-def test_both_kinds_of_workers_are_filtered(role):
+def test_both_worker_roles_have_seccomp_filter(role):
     source, to_worker = os.pipe()
     from_worker, sink = os.pipe()
-    with open_fork_server() as nursery, nursery.fork(role, (source, sink, 2)) as line:
+    with open_fork_server() as server, server.fork(role, (source, sink, 2)) as control:
         os.close(source)
         os.close(sink)
-        pid = int(line.recv(64))
+        pid = int(control.recv(64))
         os.read(from_worker, 8)
         proc = Path(f"/proc/{pid}")
         status = proc.joinpath("status").read_text()
-        files = {one.name for one in proc.joinpath("fd").iterdir()}
-        nursery_threads = list(Path(f"/proc/{parent_of(pid)}/task").iterdir())
+        files = {fd.name for fd in proc.joinpath("fd").iterdir()}
+        server_threads = list(Path(f"/proc/{parent_of(pid)}/task").iterdir())
         os.close(to_worker)
-        ended = os.pidfd_open(pid)
-        select.select([ended], [], [], 30)
-        os.close(ended)
+        pidfd = os.pidfd_open(pid)
+        select.select([pidfd], [], [], 30)
+        os.close(pidfd)
         os.close(from_worker)
-        line.shutdown(socket.SHUT_WR)
-        exit_code, cpu_ns = map(int, line.recv(64).split())
+        control.shutdown(socket.SHUT_WR)
+        exit_code, cpu_ns = map(int, control.recv(64).split())
 
     assert "Seccomp:\t2\n" in status
     assert "NoNewPrivs:\t1\n" in status
     assert exit_code == 0
     assert cpu_ns > 0
-    # Its standard streams and a copy of one of them: nothing of who forked it.
+    # The standard streams and one duplicate; nothing is inherited from the fork server.
     assert files == {"0", "1", "2", "3"}
-    # Forking a process with more than one would not be safe.
-    assert len(nursery_threads) == 1
+    # Forking a multithreaded process is unsafe.
+    assert len(server_threads) == 1
 
 
-TRIES = """
+PROBE_SCRIPT = """
 import errno, os, sys, threading
 from zerostate.execution.confinement import confine
 from zerostate.execution import seccomp
@@ -124,7 +124,7 @@ thread.start()
 thread.join()
 print("memory", "done" if len(bytearray(50_000_000)) else "")
 """
-REFUSED = {
+FORBIDDEN = {
     "open": 2,
     "stat": 4,
     "socket": 41,
@@ -151,10 +151,10 @@ REFUSED = {
 
 
 @FILTERED
-def test_system_calls_are_refused_one_by_one_and_running_goes_on():
-    script = TRIES.replace("{shared}", repr(REFUSED))
+def test_forbidden_syscalls_fail_with_eperm_without_killing_process():
+    script = PROBE_SCRIPT.replace("{shared}", repr(FORBIDDEN))
 
-    ended = subprocess.run(
+    process = subprocess.run(
         [sys.executable, "-I", "-c", script, str(os.getpid())],
         capture_output=True,
         text=True,
@@ -162,23 +162,23 @@ def test_system_calls_are_refused_one_by_one_and_running_goes_on():
         check=False,
     )
 
-    found = dict(line.rsplit(" ", 1) for line in ended.stdout.splitlines())
-    assert found == {
-        **dict.fromkeys(REFUSED, "EPERM"),
+    results = dict(line.rsplit(" ", 1) for line in process.stdout.splitlines())
+    assert results == {
+        **dict.fromkeys(FORBIDDEN, "EPERM"),
         "limits of another process": "EPERM",
         "own limits": "done",
         "thread": "done",
         "memory": "done",
-    }, ended.stderr
+    }, process.stderr
 
 
-def test_on_another_machine_the_report_says_what_is_missing(monkeypatch):
+def test_filter_reports_unsupported_architecture(monkeypatch):
     monkeypatch.setattr(platform, "machine", lambda: "riscv64")
 
     assert seccomp.install() == "no filter for riscv64, only for x86_64"
 
 
-async def test_the_runner_knows_whether_its_workers_are_filtered(runner):
+async def test_runner_reports_seccomp_status(runner):
     expected = "" if platform.machine() == seccomp.ARCHITECTURE else "no filter"
 
     assert runner.unfiltered.startswith(expected)

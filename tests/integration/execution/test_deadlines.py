@@ -1,11 +1,11 @@
-"""A module whose time is up ends, whatever it is doing."""
+"""Enforcement of the wall-clock limit."""
 
 import pytest
 
 from zerostate.errors import DeadlineError
 
 WASI = "wasi_snapshot_preview1"
-SAYS_SO = f"""(import "{WASI}" "fd_write"
+PRELUDE = f"""(import "{WASI}" "fd_write"
     (func $write (param i32 i32 i32 i32) (result i32)))
   (memory (export "memory") 160)
   (data (i32.const 0) "\\08\\00\\00\\00\\04\\00\\00\\00busy")"""
@@ -14,7 +14,7 @@ BUSY = """(module {} (func (export "_start")
   (loop $again {} (br $again))))"""
 WORK = {
     "uses memory": "(i32.store (i32.const 64) (i32.load (i32.const 68)))",
-    "asks for memory": "(drop (memory.grow (i32.const 1))) (i32.store8 (i32.const 64)"
+    "grows memory": "(drop (memory.grow (i32.const 1))) (i32.store8 (i32.const 64)"
     " (i32.const 1))",
     "calls into Python": "(drop (call $stat (i32.const 0) (i32.const 64)))",
 }
@@ -23,11 +23,9 @@ LIMITS = {"fuel": 10**13, "wall_s": 0.2}
 
 
 @pytest.mark.parametrize("work", WORK)
-async def test_the_worker_outlives_the_module_and_has_its_last_words(
-    bench, runner, worker_pids, work
-):
+async def test_deadline_preserves_worker_and_stderr(bench, runner, worker_pids, work):
     pids = worker_pids(runner)
-    module = BUSY.format(STAT + SAYS_SO, WORK[work])
+    module = BUSY.format(STAT + PRELUDE, WORK[work])
 
     with pytest.raises(DeadlineError, match=r"0\.2 s") as caught:
         await runner.execute(bench.order(module, **LIMITS))
@@ -36,9 +34,9 @@ async def test_the_worker_outlives_the_module_and_has_its_last_words(
     assert worker_pids(runner) == pids
 
 
-async def test_a_module_that_copies_without_end_ends_too(bench, runner):
+async def test_deadline_stops_endless_memory_copy(bench, runner):
     copies = """(memory.copy (i32.const 64) (i32.const 5000000) (i32.const 5000000))"""
-    module = BUSY.format(SAYS_SO, copies)
+    module = BUSY.format(PRELUDE, copies)
 
     with pytest.raises(DeadlineError, match=r"0\.2 s"):
         await runner.execute(bench.order(module, **LIMITS))

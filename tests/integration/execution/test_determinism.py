@@ -1,4 +1,4 @@
-"""A module sees the same world on every run, and no other."""
+"""Modules see a deterministic, isolated environment."""
 
 import pytest
 
@@ -20,16 +20,16 @@ TWO = "(param i32 i32) (result i32)"
 
 
 async def probe(bench, runner, name, signature, *arguments):
-    given = " ".join(
+    operands = " ".join(
         f"(i64.const {value[1:]})" if value.startswith("L") else f"(i32.const {value})"
         for value in arguments
     )
-    text = PROBE.format(name=name, signature=signature, arguments=given)
+    text = PROBE.format(name=name, signature=signature, arguments=operands)
     done = await runner.execute(bench.order(text, stdin=b"input"))
     return done.output[0], done.output[1:]
 
 
-async def test_the_same_task_takes_the_same_fuel_on_another_worker(bench):
+async def test_fuel_and_memory_usage_match_across_workers(bench):
     used = []
     for _ in range(2):
         async with bench.open() as runner:
@@ -48,24 +48,24 @@ async def test_random_bytes_depend_on_module_and_input_only(bench, runner):
     assert len(set(first[1])) > 4
 
 
-async def test_the_clock_says_the_same_on_every_run(bench, runner):
+async def test_clock_is_deterministic(bench, runner):
     signature = "(param i32 i64 i32) (result i32)"
 
-    found = await probe(bench, runner, "clock_time_get", signature, "0", "L1", "512")
+    result = await probe(bench, runner, "clock_time_get", signature, "0", "L1", "512")
 
     first_unix_ns = FIRST_UNIX_NS + STEP_NS
-    assert found == (0, first_unix_ns.to_bytes(8, "little") + bytes(8))
+    assert result == (0, first_unix_ns.to_bytes(8, "little") + bytes(8))
 
 
-async def test_a_wait_ends_at_once(bench, runner):
+async def test_poll_oneoff_returns_immediately(bench, runner):
     # A relative timer of the realtime clock, of 0 ns: all zeros.
-    found = await probe(bench, runner, "poll_oneoff", FOUR, "64", "512", "1", "128")
+    result = await probe(bench, runner, "poll_oneoff", FOUR, "64", "512", "1", "128")
 
-    assert found == (0, bytes(16))
+    assert result == (0, bytes(16))
 
 
 @pytest.mark.parametrize("count", ["0", "-1"])
-async def test_waiting_for_nothing_or_too_much_is_refused(bench, runner, count):
+async def test_poll_oneoff_rejects_invalid_subscription_count(bench, runner, count):
     errno, _ = await probe(bench, runner, "poll_oneoff", FOUR, "64", "512", count, "8")
 
     assert errno == 28
@@ -82,31 +82,29 @@ async def test_waiting_for_nothing_or_too_much_is_refused(bench, runner, count):
         pytest.param(("256", "1", "128"), 0, id="an empty buffer"),
     ],
 )
-async def test_every_pointer_of_the_guest_is_checked(
-    bench, runner, name, arguments, errno
-):
+async def test_guest_pointers_are_bounds_checked(bench, runner, name, arguments, errno):
     descriptor = "0" if name == "fd_read" else "2"
 
-    found, _ = await probe(bench, runner, name, FOUR, descriptor, *arguments)
+    result, _ = await probe(bench, runner, name, FOUR, descriptor, *arguments)
 
-    assert found == errno
+    assert result == errno
 
 
-async def test_a_random_buffer_beyond_the_memory_is_refused(bench, runner):
+async def test_random_get_rejects_out_of_bounds_buffer(bench, runner):
     errno, _ = await probe(bench, runner, "random_get", TWO, "65530", "16")
 
     assert errno == 21
 
 
-async def test_there_are_no_directories_and_no_environment(bench, runner):
-    found, _ = await probe(bench, runner, "fd_prestat_get", TWO, "3", "512")
-    assert found == 8
+async def test_no_preopens_or_environment_by_default(bench, runner):
+    result, _ = await probe(bench, runner, "fd_prestat_get", TWO, "3", "512")
+    assert result == 8
 
-    found = await probe(bench, runner, "environ_sizes_get", TWO, "512", "516")
-    assert found == (0, bytes(16))
+    result = await probe(bench, runner, "environ_sizes_get", TWO, "512", "516")
+    assert result == (0, bytes(16))
 
 
-async def test_arguments_arrive_after_the_tasks_name(bench, runner):
+async def test_argv_starts_with_task_name(bench, runner):
     signature = TWO
     text = PROBE.format(
         name="args_get",

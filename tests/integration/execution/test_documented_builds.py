@@ -1,4 +1,4 @@
-"""The programs in docs/tasks.md, built and run as it says."""
+"""The programs in docs/tasks.md build and run as documented."""
 
 import subprocess
 
@@ -9,7 +9,7 @@ from kit.processes.requirements import cannot_run, require
 from kit.programs import ROOT, load_tool
 
 tool = load_tool("build_programs")
-SHOWN = {block.language: block.text for block in blocks(ROOT / "docs" / "tasks.md")}
+SNIPPETS = {block.language: block.text for block in blocks(ROOT / "docs" / "tasks.md")}
 ASSEMBLYSCRIPT = "assemblyscript@0.28.20"
 
 CPP = """
@@ -30,7 +30,7 @@ async def output_of(bench, module, **order):
         return (await runner.execute(bench.order(module, **order))).output
 
 
-def built_with_npm(source, directory):
+def build_with_npm(source, directory):
     (directory / "reverse.ts").write_text(source)
     (directory / "package.json").write_text("{}")
     for command in (
@@ -41,18 +41,18 @@ def built_with_npm(source, directory):
     return (directory / "reverse.wasm").read_bytes()
 
 
-async def test_a_program_in_javascript_reads_its_data(bench):
-    program = SHOWN["js"].encode()
+async def test_documented_javascript_program_reads_input(bench):
+    program = SNIPPETS["js"].encode()
 
     assert await output_of(bench, "javascript", stdin=program) == b"2\n"
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
-async def test_a_function_in_assemblyscript(bench, tmp_path):
+async def test_documented_assemblyscript_function_runs(bench, tmp_path):
     require("node")
 
-    module = built_with_npm(SHOWN["ts"], tmp_path)
+    module = build_with_npm(SNIPPETS["ts"], tmp_path)
 
     output = await output_of(bench, module, stdin=b"abc", entry_point="reverse")
     assert output == b"cba"
@@ -60,7 +60,7 @@ async def test_a_function_in_assemblyscript(bench, tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-async def test_a_program_in_cpp(bench, tmp_path):
+async def test_cpp_program_runs(bench, tmp_path):
     if reason := tool.missing(".cpp"):
         cannot_run("zig", reason)
     (tmp_path / "lines.cpp").write_text(CPP)

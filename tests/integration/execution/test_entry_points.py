@@ -1,4 +1,4 @@
-"""A module called as a function on bytes: input in, output out, both bounded."""
+"""Byte function entry points, and signed manifests."""
 
 import dataclasses
 import hashlib
@@ -10,8 +10,8 @@ from zerostate.evidence.receipt import open_receipt
 from zerostate.execution.manifest import Manifest
 from zerostate.execution.signed_manifest import seal_manifest
 
-# Returns its input behind the byte "<"; writes to standard output too, which counts,
-# but is not the result.
+# Returns "<" followed by its input. It also writes to standard output, which counts
+# towards the limit but is not the result.
 ECHO = """(module
   (import "wasi_snapshot_preview1" "fd_write"
     (func $write (param i32 i32 i32 i32) (result i32)))
@@ -36,7 +36,7 @@ MISPLACED = """(module (memory (export "memory") 1)
 """
 
 
-def calling(order, entry_point):
+def with_entry_point(order, entry_point):
     manifest = Manifest.parse(order.manifest)
     changed = manifest.model_copy(update={"entry_point": entry_point})
     return dataclasses.replace(order, manifest=changed.canonical_bytes())
@@ -49,8 +49,8 @@ async def failure_of(runner, order):
 
 
 @pytest.mark.parametrize("data", [b"", b"abc", bytes(60_000)])
-async def test_a_function_gets_the_input_and_gives_the_output(bench, runner, data):
-    done = await runner.execute(calling(bench.order(ECHO, stdin=data), "echo"))
+async def test_byte_function_receives_input_and_returns_output(bench, runner, data):
+    done = await runner.execute(with_entry_point(bench.order(ECHO, stdin=data), "echo"))
 
     assert done.output == b"<" + data
     assert done.usage.input_bytes == len(data)
@@ -61,62 +61,60 @@ async def test_a_function_gets_the_input_and_gives_the_output(bench, runner, dat
     assert execute.attributes["wasm.entry_point"] == "echo"
 
 
-REFUSED = {
-    "beyond": ("beyond", "invalid_module", "returned bytes beyond the memory"),
-    "at 4 GiB": ("high", "invalid_module", "returned bytes beyond the memory"),
+INVALID_CALLS = {
+    "beyond": ("beyond", "invalid_module", "returned an out-of-bounds memory range"),
+    "at 4 GiB": ("high", "invalid_module", "returned an out-of-bounds memory range"),
     "trap": ("fails", "trap", "unreachable"),
-    "a parameter too few": ("odd", "invalid_module", "must take (i32, i32)"),
+    "missing parameter": ("odd", "invalid_module", "must take (i32, i32)"),
     "no such function": (
         "none",
         "invalid_module",
-        "exports no function none; entry_point in the manifest names it",
+        "exports no function none; check entry_point in the manifest",
     ),
 }
 
 
-@pytest.mark.parametrize("case", REFUSED)
-async def test_a_function_that_breaks_the_agreement(bench, runner, case):
-    name, code, message = REFUSED[case]
+@pytest.mark.parametrize("case", INVALID_CALLS)
+async def test_invalid_byte_function_fails(bench, runner, case):
+    name, code, message = INVALID_CALLS[case]
 
-    failure = await failure_of(runner, calling(bench.order(ECHO), name))
+    failure = await failure_of(runner, with_entry_point(bench.order(ECHO), name))
 
     assert failure.code == code
     assert message in str(failure)
 
 
-async def test_a_function_without_an_allocator_says_what_it_is_for(bench, runner):
+async def test_missing_allocator_error_explains_its_purpose(bench, runner):
     module = """(module (memory (export "memory") 1)
       (func (export "run") (param i32 i32) (result i64) (i64.const 0)))"""
 
-    failure = await failure_of(runner, calling(bench.order(module), "run"))
+    failure = await failure_of(runner, with_entry_point(bench.order(module), "run"))
 
-    assert "alloc; functions on bytes need it" in str(failure)
+    assert "alloc; byte functions need it" in str(failure)
 
 
 @pytest.mark.parametrize("place", [65_534, -1])
-async def test_an_allocator_that_points_beyond_the_memory(bench, runner, place):
+async def test_allocator_returning_out_of_bounds_address_fails(bench, runner, place):
     module = MISPLACED.format(place=place)
 
     failure = await failure_of(
-        runner, calling(bench.order(module, stdin=b"abc"), "run")
+        runner, with_entry_point(bench.order(module, stdin=b"abc"), "run")
     )
 
     assert failure.code == "invalid_module"
-    assert "alloc returned an address beyond the memory" in str(failure)
+    assert "alloc returned an out-of-bounds address" in str(failure)
 
 
-async def test_a_result_over_the_output_limit_is_not_taken(bench, runner):
+async def test_result_over_output_limit_fails(bench, runner):
     order = bench.order(ECHO, stdin=bytes(100), output_bytes=100)
 
-    failure = await failure_of(runner, calling(order, "echo"))
+    failure = await failure_of(runner, with_entry_point(order, "echo"))
 
     assert failure.code == "output_limit"
     assert open_receipt(failure.receipt).output_sha256 == hashlib.sha256().hexdigest()
 
 
-async def test_a_manifest_may_come_signed_and_its_hash_is_of_the_envelope(
-    bench, runner
-):
+async def test_receipt_hashes_envelope_of_signed_manifest(bench, runner):
     order = bench.order("word_count", stdin=b"a b")
     sealed = seal_manifest(bench.requester, Manifest.parse(order.manifest))
 
@@ -127,19 +125,17 @@ async def test_a_manifest_may_come_signed_and_its_hash_is_of_the_envelope(
     assert receipt.manifest_sha256 == hashlib.sha256(sealed).hexdigest()
 
 
-async def test_a_manifest_signed_by_another_than_the_requester_is_refused(
-    bench, runner
-):
+async def test_manifest_signed_by_non_requester_is_rejected(bench, runner):
     order = bench.order("word_count")
     sealed = seal_manifest(bench.executor, Manifest.parse(order.manifest))
 
     failure = await failure_of(runner, dataclasses.replace(order, manifest=sealed))
 
     assert failure.code == "manifest"
-    assert "asks for the task" in str(failure)
+    assert "but the requester is" in str(failure)
 
 
-async def test_a_node_may_insist_on_a_signature(bench):
+async def test_unsigned_manifest_is_rejected_when_signature_is_required(bench):
     async with bench.open(requires_signed_manifest=True) as runner:
         failure = await failure_of(runner, bench.order("word_count"))
 

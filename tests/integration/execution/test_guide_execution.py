@@ -1,4 +1,4 @@
-"""The guide's example of the execution layer, as it stands there: each span once."""
+"""The guide's execution example emits each span exactly once."""
 
 import hashlib
 
@@ -12,7 +12,7 @@ from zerostate.ids import new_guild_id, new_task_id
 from zerostate.telemetry import record_error
 from zerostate.testing import assert_trace
 
-WHOLE = """
+EXPECTED_TREE = """
 execution.task
   execution.manifest.validate
   execution.wasm.compile
@@ -28,7 +28,7 @@ def runner(own_runner):
     return own_runner
 
 
-async def guides_example(bench, runner, wasm_bytes):
+async def run_guide_example(bench, runner, wasm_bytes):
     tracer = ExecutionTracer(bench.recorder.provider)
     task_id, guild_id = new_task_id(), new_guild_id()
     with tracer.trace_task_execution(task_id, guild_id) as span:
@@ -46,11 +46,11 @@ async def guides_example(bench, runner, wasm_bytes):
     return task_id, result
 
 
-async def test_the_guides_example_yields_each_span_once(bench, runner):
-    task_id, result = await guides_example(bench, runner, sha256_module())
+async def test_guide_example_emits_each_span_once(bench, runner):
+    task_id, result = await run_guide_example(bench, runner, sha256_module())
 
     assert result.output.decode() == hashlib.sha256(b"").hexdigest()
-    assert_trace(bench.recorder.spans, WHOLE)
+    assert_trace(bench.recorder.spans, EXPECTED_TREE)
     task = bench.recorder.named("execution.task")
     assert task.attributes["task.id"] == task_id
     assert task.attributes["task.input.size"] == 0
@@ -61,14 +61,14 @@ async def test_the_guides_example_yields_each_span_once(bench, runner):
     assert receipt.price == result.price == 0
 
 
-async def test_without_a_span_around_it_execute_opens_its_own(bench, runner):
+async def test_execute_opens_task_span_if_none_is_active(bench, runner):
     await runner.execute(new_task_id(), new_guild_id(), sha256_module())
 
-    assert_trace(bench.recorder.spans, WHOLE)
+    assert_trace(bench.recorder.spans, EXPECTED_TREE)
 
 
-async def test_a_failure_in_the_guides_form_is_recorded_once(bench, runner):
-    _, result = await guides_example(bench, runner, b"\0asm\x01\0\0\0")
+async def test_guide_example_records_failure_once(bench, runner):
+    _, result = await run_guide_example(bench, runner, b"\0asm\x01\0\0\0")
 
     assert result is None
     assert_trace(
@@ -86,9 +86,7 @@ async def test_a_failure_in_the_guides_form_is_recorded_once(bench, runner):
     assert [event.name for event in task.events] == ["exception"]
 
 
-async def test_a_name_that_is_no_entry_point_is_a_problem_of_the_manifest(
-    bench, runner
-):
+async def test_invalid_entry_point_raises_manifest_error(bench, runner):
     with pytest.raises(ManifestError, match="entry_point"):
         await runner.execute(new_task_id(), new_guild_id(), sha256_module(), "a b")
 
@@ -101,7 +99,7 @@ async def test_a_name_that_is_no_entry_point_is_a_problem_of_the_manifest(
     )
 
 
-async def test_the_receipt_names_no_trace_where_there_is_none(bench):
+async def test_receipt_has_zero_trace_id_outside_trace(bench):
     bench.recorder.provider = None
     async with bench.open() as runner:
         done = await runner.execute(
@@ -112,6 +110,6 @@ async def test_the_receipt_names_no_trace_where_there_is_none(bench):
     assert done.output.decode() == hashlib.sha256(b"abc").hexdigest()
 
 
-async def test_the_guides_form_needs_a_guild(runner):
+async def test_execute_by_task_id_requires_guild_id(runner):
     with pytest.raises(ValueError, match="guild_id"):
         await runner.execute(new_task_id())

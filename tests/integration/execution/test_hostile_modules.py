@@ -1,4 +1,4 @@
-"""Modules that mean harm: each ends as it must, and the next task is served."""
+"""Hostile modules fail with the expected outcome and do not affect the next task."""
 
 import gc
 import os
@@ -16,14 +16,13 @@ from zerostate.evidence.receipt import open_receipt
 from zerostate.node.process import GC_THRESHOLD
 
 NEXT_TASK_S = 1.0
-"""Longest that a task may wait behind a hostile one, on a machine with time to spare."""
+"""Maximum latency of a task that follows a hostile one, on an idle machine."""
 
 ATTEMPTS = 5
-"""How often the wait is measured at most: other work on the machine can only lengthen
-it."""
+"""Maximum number of measurements. The minimum counts, because load only adds latency."""
 
 
-async def ending_of(runner, order):
+async def failure_of(runner, order):
     try:
         await runner.execute(order)
     except ExecutionError as exc:
@@ -31,8 +30,8 @@ async def ending_of(runner, order):
     return None
 
 
-async def wait_for_next(bench, runner):
-    """Run a modest task and return how long it took, in seconds."""
+async def time_next_task(bench, runner):
+    """Run a small task and return its duration in seconds."""
     order = bench.order("word_count", stdin=b"a b")
     started = time.perf_counter()
     done = await runner.execute(order)
@@ -41,9 +40,7 @@ async def wait_for_next(bench, runner):
 
 
 @pytest.mark.parametrize("name", HOSTILE)
-async def test_a_hostile_module_ends_as_it_must_and_the_next_task_is_served(
-    bench, runner, name
-):
+async def test_hostile_module_fails_without_delaying_next_task(bench, runner, name):
     hostile = HOSTILE[name]
     waits_s = []
     async with AsyncExitStack() as stack:
@@ -51,11 +48,11 @@ async def test_a_hostile_module_ends_as_it_must_and_the_next_task_is_served(
             runner = await stack.enter_async_context(bench.open(**hostile.settings))
         await runner.execute(bench.order("word_count"))
         for _ in range(ATTEMPTS):
-            failure = await ending_of(
+            failure = await failure_of(
                 runner, bench.order(hostile.module, **hostile.limits)
             )
             assert failure.code == hostile.outcome
-            waits_s.append(await wait_for_next(bench, runner))
+            waits_s.append(await time_next_task(bench, runner))
             if waits_s[-1] < NEXT_TASK_S:
                 break
     assert min(waits_s) < NEXT_TASK_S
@@ -66,7 +63,7 @@ async def test_a_hostile_module_ends_as_it_must_and_the_next_task_is_served(
         assert (receipt.outcome, receipt.price) == (hostile.outcome, 0)
 
 
-async def test_the_next_task_is_served_while_a_module_compiles(bench, compiler_pid):
+async def test_slow_compilation_does_not_delay_next_task(bench, compiler_pid):
     slow = bench.order(slow_to_compile(8_000_000))
     waits_s = []
     async with bench.open() as runner:
@@ -74,19 +71,19 @@ async def test_the_next_task_is_served_while_a_module_compiles(bench, compiler_p
         for _ in range(ATTEMPTS):
             compiler = compiler_pid(runner)
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(ending_of, runner, slow)
-                await working(compiler)
-                waits_s.append(await wait_for_next(bench, runner))
-                # It has not ended, so it was there all the time.
-                assert runner._modules._compiling.locked()
+                nursery.start_soon(failure_of, runner, slow)
+                await wait_until_busy(compiler)
+                waits_s.append(await time_next_task(bench, runner))
+                # The compilation is still running, so it overlapped the entire task.
+                assert runner._modules._compile_lock.locked()
                 nursery.cancel_scope.cancel()
             if waits_s[-1] < NEXT_TASK_S:
                 break
     assert min(waits_s) < NEXT_TASK_S
 
 
-async def working(pid):
-    """Wait until a process has used some CPU time from now on."""
+async def wait_until_busy(pid):
+    """Wait until a process has used more CPU time."""
     before = cpu_ticks(pid)
     with trio.fail_after(10):
         while cpu_ticks(pid) < before + 5:
@@ -100,10 +97,8 @@ def cpu_ticks(pid):
 
 
 @pytest.mark.parametrize("trap", TRAPS)
-async def test_each_kind_of_trap_is_named_on_the_span_and_in_the_receipt(
-    bench, runner, trap
-):
-    failure = await ending_of(runner, bench.order(TRAPS[trap]))
+async def test_trap_kind_is_recorded_on_span_and_receipt(bench, runner, trap):
+    failure = await failure_of(runner, bench.order(TRAPS[trap]))
 
     assert failure.code == "trap"
     assert trap.replace("_", " ") in str(failure)
@@ -122,23 +117,23 @@ FUZZED = 60
 @pytest.mark.parametrize(
     "count", [FUZZED, pytest.param(10 * FUZZED, marks=pytest.mark.slow)]
 )
-async def test_malformed_bytes_cost_a_task_and_no_more(bench, runner, seed, count):
+async def test_malformed_modules_do_not_crash_worker(bench, runner, seed, count):
     good = bench.order("word_count").module
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     outcomes = set()
     replaced = runner._pool.replaced
     for _ in range(count):
-        bad = bytearray(good[: chance.randrange(8, len(good))])
-        for _ in range(chance.randrange(1, 8)):
-            bad[chance.randrange(8, len(bad))] = chance.randrange(256)
+        bad = bytearray(good[: rng.randrange(8, len(good))])
+        for _ in range(rng.randrange(1, 8)):
+            bad[rng.randrange(8, len(bad))] = rng.randrange(256)
         order = bench.order(bytes(bad), fuel=1_000_000, wall_s=1.0)
-        failure = await ending_of(runner, order)
+        failure = await failure_of(runner, order)
         outcomes.add(failure.code if failure else "ok")
 
     assert "invalid_module" in outcomes
     assert not outcomes & {"worker_lost", "executor_busy", "manifest"}
     assert runner._pool.replaced == replaced
-    assert await wait_for_next(bench, runner) > 0
+    assert await time_next_task(bench, runner) > 0
 
 
 ROUND = [
@@ -151,8 +146,7 @@ ROUND = [
     "a host function that is not there",
 ]
 LEAK_BYTES = 16 << 20
-"""Most that a process may have grown by: a leak of one memory a task would be 64 KiB to
-64 MiB each."""
+"""Maximum growth of a process. Leaking a linear memory would cost 64 KiB to 64 MiB per task."""
 
 
 @pytest.fixture
@@ -165,16 +159,16 @@ def collected_as_in_a_node():
 
 @pytest.mark.usefixtures("collected_as_in_a_node")
 @pytest.mark.parametrize("runs", [100, pytest.param(1000, marks=pytest.mark.slow)])
-async def test_nothing_leaks_over_many_hostile_runs(bench, worker_pids, runs):
+async def test_repeated_hostile_runs_leak_no_resources(bench, worker_pids, runs):
     async with bench.open() as runner:
         (pid,) = worker_pids(runner)
-        # What is loaded and kept once is not a leak.
+        # Warm up first, so that one-time allocations do not count as leaks.
         for number in range(2 * len(ROUND)):
             await run_one(bench, runner, number)
-        before = measured(pid)
+        before = resource_usage(pid)
         for number in range(runs):
             await run_one(bench, runner, number)
-        after = measured(pid)
+        after = resource_usage(pid)
 
         assert worker_pids(runner) == [pid]
         assert after["descriptors"] == before["descriptors"]
@@ -186,32 +180,32 @@ async def test_nothing_leaks_over_many_hostile_runs(bench, worker_pids, runs):
 
 async def run_one(bench, runner, number):
     hostile = HOSTILE[ROUND[number % len(ROUND)]]
-    failure = await ending_of(
+    failure = await failure_of(
         runner, bench.order(hostile.module, **{"fuel": 1_000_000} | hostile.limits)
     )
     assert failure.code in {hostile.outcome, "out_of_fuel"}
     bench.recorder.clear()
 
 
-async def test_a_node_that_lost_many_workers_has_nothing_left_of_them(bench):
+async def test_lost_workers_leak_no_descriptors_or_processes(bench):
     async with bench.open(compile_timeout_s=1.0) as runner:
         await runner.execute(bench.order("word_count"))
-        before = measured(os.getpid())
+        before = resource_usage(os.getpid())
         for _ in range(3):
-            failure = await ending_of(
+            failure = await failure_of(
                 runner, bench.order(HOSTILE["slow compile"].module)
             )
             assert failure.code == "deadline"
-        # The last one is being started.
-        await wait_for_next(bench, runner)
-        after = measured(os.getpid())
+        # Let the last replacement start.
+        await time_next_task(bench, runner)
+        after = resource_usage(os.getpid())
 
     assert after["descriptors"] == before["descriptors"]
     assert after["children"] == before["children"]
 
 
-def measured(pid):
-    """Return what this process and its worker `pid` hold."""
+def resource_usage(pid):
+    """Return the resources held by this process and by its worker `pid`."""
     me = Path("/proc/self")
     worker = Path(f"/proc/{pid}")
     children = me / "task" / str(os.getpid()) / "children"

@@ -1,4 +1,4 @@
-"""A large real program as a task: QuickJS, running the JavaScript that is its input."""
+"""QuickJS as a large real-world task that runs its input as JavaScript."""
 
 import json
 
@@ -22,7 +22,7 @@ async def run(bench, runner, program, **settings):
     return await runner.execute(order)
 
 
-async def test_a_program_in_javascript_runs_as_a_task(bench, runner):
+async def test_javascript_program_runs(bench, runner):
     done = await run(bench, runner, PROGRAM, args=("a", "b"))
 
     first, second, last = done.output.decode().splitlines()
@@ -42,7 +42,7 @@ async def test_a_program_in_javascript_runs_as_a_task(bench, runner):
         (b"\n// __END__\n`\n__END__ of text`", ""),
     ],
 )
-async def test_what_follows_the_program_is_its_data(bench, runner, ending, data):
+async def test_text_after_end_marker_is_script_input(bench, runner, ending, data):
     program = b"print(JSON.stringify([scriptInput]));" + ending
 
     done = await run(bench, runner, program)
@@ -50,7 +50,7 @@ async def test_what_follows_the_program_is_its_data(bench, runner, ending, data)
     assert json.loads(done.output) == [data]
 
 
-async def test_it_gives_the_same_output_and_takes_the_same_fuel_again(bench, runner):
+async def test_output_and_fuel_are_reproducible(bench, runner):
     first = await run(bench, runner, PROGRAM)
     second = await run(bench, runner, PROGRAM)
 
@@ -58,16 +58,16 @@ async def test_it_gives_the_same_output_and_takes_the_same_fuel_again(bench, run
     assert first.usage.fuel_used == second.usage.fuel_used > 1_000_000
 
 
-async def test_an_exception_that_nobody_catches_is_an_exit_code(bench, runner):
+async def test_uncaught_exception_exits_with_code_1(bench, runner):
     with pytest.raises(ExitCodeError, match="exit code 1"):
         await run(bench, runner, b"nonsense(")
 
 
-async def test_an_endless_program_runs_out_of_fuel(bench, runner):
+async def test_infinite_loop_runs_out_of_fuel(bench, runner):
     with pytest.raises(OutOfFuelError):
         await run(bench, runner, b"for (;;);", fuel=10**7)
 
 
-async def test_an_endless_recursion_traps(bench, runner):
+async def test_infinite_recursion_traps(bench, runner):
     with pytest.raises(TrapError):
         await run(bench, runner, b"const f = () => f() + 1; f();")

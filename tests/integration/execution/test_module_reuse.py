@@ -1,4 +1,4 @@
-"""Where native code comes from: compiled once, kept on disk, held by the worker."""
+"""Reuse of native code through the disk cache and the workers' memory."""
 
 import os
 import signal
@@ -37,7 +37,7 @@ async def kill(pid):
         os.close(pidfd)
 
 
-async def test_a_module_is_compiled_once_for_all_tasks_and_workers(bench, worker_pids):
+async def test_module_is_compiled_once_across_tasks_and_workers(bench, worker_pids):
     async with bench.open(workers=1) as runner:
         await runner.execute(bench.order("word_count"))
         await runner.execute(bench.order("word_count"))
@@ -48,7 +48,7 @@ async def test_a_module_is_compiled_once_for_all_tasks_and_workers(bench, worker
         assert (runner.cache_counts.hits, runner.cache_counts.misses) == (1, 1)
 
 
-async def test_a_restart_finds_what_was_compiled_before(bench, tmp_path):
+async def test_cache_survives_restart(bench, tmp_path):
     directory = tmp_path / "modules"
     for _ in range(2):
         async with bench.open(cache_dir=directory) as runner:
@@ -58,7 +58,7 @@ async def test_a_restart_finds_what_was_compiled_before(bench, tmp_path):
     assert origins(bench.recorder) == ["compiled", "kept"]
 
 
-async def test_a_damaged_entry_is_compiled_anew(bench, tmp_path):
+async def test_corrupt_cache_entry_is_recompiled(bench, tmp_path):
     directory = tmp_path / "modules"
     async with bench.open(cache_dir=directory) as runner:
         await runner.execute(bench.order("word_count"))
@@ -75,14 +75,14 @@ async def test_a_damaged_entry_is_compiled_anew(bench, tmp_path):
     assert origins(bench.recorder) == ["compiled", "compiled"]
 
 
-async def test_another_stack_is_another_compilation(bench, runner):
+async def test_different_stack_size_requires_recompilation(bench, runner):
     await runner.execute(bench.order("word_count", stack_bytes=1 << 17))
     await runner.execute(bench.order("word_count", stack_bytes=1 << 18))
 
     assert origins(bench.recorder) == ["compiled", "compiled"]
 
 
-async def test_two_tasks_that_want_the_same_module_compile_it_once(bench):
+async def test_concurrent_tasks_compile_module_once(bench):
     async with bench.open(workers=2) as runner:
         async with trio.open_nursery() as nursery:
             for _ in range(2):
@@ -91,7 +91,7 @@ async def test_two_tasks_that_want_the_same_module_compile_it_once(bench):
     assert sorted(origins(bench.recorder)) == ["compiled", "kept"]
 
 
-async def test_a_compiling_process_that_dies_is_replaced(bench, runner, compiler_pid):
+async def test_dead_compiler_is_replaced(bench, runner, compiler_pid):
     await runner.execute(bench.order("word_count"))
     (compiler,) = runner._modules._compilers._workers
     order = bench.order("sha256")
@@ -115,14 +115,14 @@ async def test_a_compiling_process_that_dies_is_replaced(bench, runner, compiler
     assert compiler_pid(runner) != compiler.pid
 
 
-async def test_what_compiling_took_is_billed_as_cpu_time(bench, runner):
+async def test_compile_time_is_billed_as_cpu_time(bench, runner):
     compiled = await runner.execute(bench.order("sha256"))
     held = await runner.execute(bench.order("sha256"))
 
     assert compiled.usage.cpu_time_ns > 2 * held.usage.cpu_time_ns > 0
 
 
-async def test_each_phase_says_what_it_took_inside_the_worker(bench, runner):
+async def test_each_phase_records_worker_busy_time(bench, runner):
     await runner.execute(bench.order("sha256", stdin=bytes(100_000)))
 
     for phase in ("compile", "instantiate", "execute"):
@@ -131,17 +131,17 @@ async def test_each_phase_says_what_it_took_inside_the_worker(bench, runner):
         assert 0 < busy_ns <= span.end_time - span.start_time
 
 
-async def test_a_worker_that_fails_says_in_which_trace(runner):
+async def test_worker_crash_message_includes_traceparent(runner):
     (worker,) = runner._pool._workers
 
     with pytest.raises(WorkerLostError, match=r"in nonsense, trace 00-of-this-span$"):
         await worker.request({"command": "nonsense", "traceparent": "00-of-this-span"})
 
 
-async def test_a_worker_that_answers_what_was_asked_before_is_lost(runner):
+async def test_stale_reply_marks_worker_as_lost(runner):
     (worker,) = runner._pool._workers
     before = {"command": "measure", "traceparent": "00-of-another-span"}
     await worker._to_worker.send_all(b"".join(encode_frame(before)))
 
-    with pytest.raises(WorkerLostError, match="not asked"):
+    with pytest.raises(WorkerLostError, match="does not match the command"):
         await worker.request({**before, "traceparent": "00-of-this-span"})

@@ -1,10 +1,10 @@
-"""Events near a limit: the guide's, once each, and only where they are true."""
+"""Warning events for tasks that approach a limit."""
 
 import pytest
 
 from zerostate.errors import ExecutionError
 
-# Takes 60 of 64 pages; then writes, loops, or ends.
+# MEMORY grows to 60 of 64 pages, WRITES writes 82 bytes, and COUNTS loops 1000 times.
 MEMORY = """(module
   (memory (export "memory") 1)
   (func (export "_start") (drop (memory.grow (i32.const 59)))))
@@ -27,8 +27,8 @@ COUNTS = """(module
 """
 
 
-def near(bench):
-    """Return the events near a limit, with their shares."""
+def warning_events(bench):
+    """Return the name and usage ratio of each warning event."""
     span = bench.recorder.named("execution.wasm.execute")
     return [
         (event.name, event.attributes["limit.used_ratio"])
@@ -37,41 +37,41 @@ def near(bench):
     ]
 
 
-async def test_a_modest_task_has_no_event(bench, runner):
+async def test_small_task_records_no_warning(bench, runner):
     await runner.execute(bench.order("word_count", stdin=b"a b c"))
 
-    assert near(bench) == []
+    assert warning_events(bench) == []
 
 
-async def test_memory_of_which_most_was_used_is_one_event(bench, runner):
+async def test_high_memory_usage_records_one_event(bench, runner):
     await runner.execute(bench.order(MEMORY, memory_bytes=64 << 16))
 
-    assert near(bench) == [("high_memory_usage", 60 / 64)]
+    assert warning_events(bench) == [("high_memory_usage", 60 / 64)]
 
 
-async def test_output_of_which_most_was_used_is_one_event(bench, runner):
+async def test_high_output_usage_records_one_event(bench, runner):
     await runner.execute(bench.order(WRITES, output_bytes=100))
 
-    assert near(bench) == [("approaching_output_limit", 0.82)]
+    assert warning_events(bench) == [("approaching_output_limit", 0.82)]
 
 
-async def test_fuel_of_which_most_was_used_is_one_event(bench, runner):
+async def test_high_fuel_usage_records_one_event(bench, runner):
     used = (await runner.execute(bench.order(COUNTS))).usage.fuel_used
     bench.recorder.clear()
 
     await runner.execute(bench.order(COUNTS, fuel=used + used // 10))
 
-    ((name, ratio),) = near(bench)
+    ((name, ratio),) = warning_events(bench)
     assert name == "approaching_fuel_limit"
     assert 0.9 < ratio < 0.92
 
 
-async def test_time_that_runs_short_is_told_while_the_module_runs(bench, runner):
+async def test_approaching_timeout_is_recorded_during_run(bench, runner):
     with pytest.raises(ExecutionError) as caught:
         await runner.execute(bench.order("loop", fuel=10**13, wall_s=0.5))
 
     assert caught.value.code == "deadline"
-    ((name, ratio),) = near(bench)
+    ((name, ratio),) = warning_events(bench)
     assert name == "approaching_timeout"
     assert ratio >= 0.8
     span = bench.recorder.named("execution.wasm.execute")
@@ -79,8 +79,8 @@ async def test_time_that_runs_short_is_told_while_the_module_runs(bench, runner)
     assert span.start_time < event.timestamp < span.end_time
 
 
-async def test_after_a_trap_no_word_of_the_fuel_that_nobody_knows(bench, runner):
+async def test_trap_records_no_fuel_warning(bench, runner):
     with pytest.raises(ExecutionError):
         await runner.execute(bench.order("trap", fuel=100))
 
-    assert near(bench) == []
+    assert warning_events(bench) == []

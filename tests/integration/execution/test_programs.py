@@ -1,4 +1,4 @@
-"""examples/programs: the same output from every language, with the limits by default."""
+"""examples/programs produce the same output in every language, within the default limits."""
 
 import pytest
 
@@ -10,8 +10,8 @@ tool = load_tool("build_programs")
 DEFAULTS = Limits().model_dump()
 
 
-# CI builds one: Go's modules take seconds to compile, and Rust is not there.
-BUILT_HERE = [
+# CI builds only one: Go modules take seconds to compile, and Rust is not installed.
+BUILT_LOCALLY = [
     ("words", ".go"),
     *(
         pytest.param(name, ending, marks=pytest.mark.slow)
@@ -23,20 +23,20 @@ BUILT_HERE = [
 
 
 def build(name, ending, target):
-    """Build a program by the documented command, or end the test."""
+    """Build a program with the documented command; skip if the toolchain is missing."""
     if reason := tool.missing(ending):
         cannot_run({".go": "go", ".rs": "rust"}.get(ending, "zig"), reason)
     tool.build(tool.PROGRAMS / f"{name}{ending}", target)
 
 
 async def run(bench, name, *modules):
-    """Run each module twice; return its output, after comparing the runs."""
-    given, args, _ = CASES[name]()
+    """Run each module twice, check that the runs match, and return the outputs."""
+    stdin, args, _ = CASES[name]()
     outputs = {}
     # Other tests keep the machine busy, and Go's modules take seconds to compile.
     async with bench.open(compile_timeout_s=100) as runner:
         for path in modules:
-            order = bench.order(path.read_bytes(), stdin=given, args=args, **DEFAULTS)
+            order = bench.order(path.read_bytes(), stdin=stdin, args=args, **DEFAULTS)
             first, again = [await runner.execute(order) for _ in range(2)]
             assert first.output == again.output
             assert first.usage.fuel_used == again.usage.fuel_used
@@ -45,15 +45,15 @@ async def run(bench, name, *modules):
 
 
 def check(name, output):
-    given, _, expected = CASES[name]()
+    stdin, _, expected = CASES[name]()
     if name == "compress":
-        assert len(output) < len(given) / 2
+        assert len(output) < len(stdin) / 2
         output = uncompressed(output)
     assert output == expected
 
 
 @pytest.mark.parametrize("name", CASES)
-async def test_a_program_gives_the_same_output_in_every_language(bench, name):
+async def test_program_output_matches_across_languages(bench, name):
     modules = [
         tool.MODULES / f"{name}{ending}.wasm" for ending in (".c", ".rs", ".zig")
     ]
@@ -65,10 +65,8 @@ async def test_a_program_gives_the_same_output_in_every_language(bench, name):
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize(("name", "ending"), BUILT_HERE)
-async def test_a_program_that_is_built_here_gives_that_output_too(
-    bench, name, ending, tmp_path
-):
+@pytest.mark.parametrize(("name", "ending"), BUILT_LOCALLY)
+async def test_locally_built_program_has_expected_output(bench, name, ending, tmp_path):
     build(name, ending, tmp_path / "built.wasm")
 
     (output,) = (await run(bench, name, tmp_path / "built.wasm")).values()
@@ -79,7 +77,7 @@ async def test_a_program_that_is_built_here_gives_that_output_too(
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("ending", [".c", ".zig"])
-def test_the_committed_modules_are_what_their_sources_build(ending, tmp_path):
+def test_committed_modules_match_their_sources(ending, tmp_path):
     for name in CASES:
         build(name, ending, tmp_path / "built.wasm")
 

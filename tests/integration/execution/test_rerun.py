@@ -1,4 +1,4 @@
-"""A task run again: confirmed, contradicted, or not to be decided."""
+"""Receipt verification by re-execution."""
 
 import dataclasses
 
@@ -30,7 +30,7 @@ async def verdict_of(runner, order, receipt):
 
 
 def forged(bench, receipt, **changes):
-    """Return `receipt` with changes, signed by the executor, who lies."""
+    """Return `receipt` with `changes`, re-signed by a dishonest executor."""
     changed = dataclasses.replace(open_receipt(receipt), **changes)
     return seal_receipt(bench.executor, changed)
 
@@ -48,28 +48,28 @@ def forged(bench, receipt, **changes):
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )
-async def test_an_honest_receipt_is_confirmed(bench, runner, module, limits, outcome):
+async def test_honest_receipt_is_confirmed(bench, runner, module, limits, outcome):
     order = bench.order(module, stdin=b"abc", **limits)
     receipt = await receipt_of(runner, order)
     assert open_receipt(receipt).outcome == outcome
 
-    found = await verdict_of(runner, order, receipt)
+    result = await verdict_of(runner, order, receipt)
 
-    assert (found.verdict, found.reasons) == ("confirmed", ())
-    assert found.run.outcome == outcome
+    assert (result.verdict, result.reasons) == ("confirmed", ())
+    assert result.run.outcome == outcome
 
 
 @pytest.mark.parametrize("lie", ["output_sha256", "fuel_used", "memory_peak_bytes"])
-async def test_a_lie_about_what_happened_is_found(bench, runner, lie):
+async def test_falsified_field_is_contradicted(bench, runner, lie):
     order = bench.order("word_count", stdin=b"abc")
     receipt = await receipt_of(runner, order)
     value = "1" * 64 if lie == "output_sha256" else 1
-    lying = forged(bench, receipt, **{lie: value})
+    falsified = forged(bench, receipt, **{lie: value})
 
-    found = await verdict_of(runner, order, lying)
+    result = await verdict_of(runner, order, falsified)
 
-    assert found.verdict == "contradicted"
-    (reason,) = found.reasons
+    assert result.verdict == "contradicted"
+    (reason,) = result.reasons
     assert reason.startswith(f"{lie}: {value} in the receipt, ")
 
 
@@ -77,58 +77,60 @@ async def test_a_lie_about_what_happened_is_found(bench, runner, lie):
     ("module", "limits"),
     [("trap", {}), ("memory_bomb", {}), ("output_flood", {"output_bytes": 1000})],
 )
-async def test_a_lie_about_the_fuel_that_a_failure_is_billed_is_found(
+async def test_falsified_fuel_of_failed_task_is_contradicted(
     bench, runner, module, limits
 ):
     order = bench.order(module, **limits)
     receipt = await receipt_of(runner, order)
     billed = open_receipt(receipt).fuel_used
 
-    found = await verdict_of(
+    result = await verdict_of(
         runner, order, forged(bench, receipt, fuel_used=billed - 1)
     )
 
-    assert found.verdict == "contradicted"
-    assert found.reasons == (f"fuel_used: {billed - 1} in the receipt, {billed} here",)
-
-
-async def test_a_failure_that_did_not_happen_is_found(bench, runner):
-    order = bench.order("trap")
-    receipt = await receipt_of(runner, order)
-    lying = forged(bench, receipt, trap="integer_division_by_zero")
-
-    found = await verdict_of(runner, order, lying)
-
-    assert found.reasons == (
-        "trap: integer_division_by_zero in the receipt, unreachable here",
+    assert result.verdict == "contradicted"
+    assert result.reasons == (
+        f"fuel_used: {billed - 1} in the receipt, {billed} in the rerun",
     )
 
 
-async def test_a_receipt_that_contradicts_itself_is_not_run(bench, runner):
+async def test_falsified_trap_is_contradicted(bench, runner):
+    order = bench.order("trap")
+    receipt = await receipt_of(runner, order)
+    falsified = forged(bench, receipt, trap="integer_division_by_zero")
+
+    result = await verdict_of(runner, order, falsified)
+
+    assert result.reasons == (
+        "trap: integer_division_by_zero in the receipt, unreachable in the rerun",
+    )
+
+
+async def test_inconsistent_receipt_is_contradicted_without_rerun(bench, runner):
     order = bench.order("word_count")
     receipt = await receipt_of(runner, order)
     bench.recorder.clear()
 
-    found = await verdict_of(runner, order, forged(bench, receipt, price=999))
+    result = await verdict_of(runner, order, forged(bench, receipt, price=999))
 
-    assert (found.verdict, found.run) == ("contradicted", None)
-    assert found.reasons[0].startswith("price: 999")
+    assert (result.verdict, result.run) == ("contradicted", None)
+    assert result.reasons[0].startswith("price: 999")
     assert bench.recorder.spans == ()
 
 
 @pytest.mark.parametrize(
     "changes", [{"outcome": "deadline"}, {"outcome": "worker_lost"}]
 )
-async def test_what_depends_on_the_machine_is_not_decided(bench, runner, changes):
+async def test_host_dependent_outcome_is_undecided(bench, runner, changes):
     order = bench.order("trap")
     receipt = forged(bench, await receipt_of(runner, order), trap="", **changes)
 
-    found = await verdict_of(runner, order, receipt)
+    result = await verdict_of(runner, order, receipt)
 
-    assert (found.verdict, found.run) == ("undecided", None)
+    assert (result.verdict, result.run) == ("undecided", None)
 
 
-async def test_a_stack_overflow_is_not_decided(bench, runner):
+async def test_stack_overflow_is_undecided(bench, runner):
     order = bench.order(STACK)
     receipt = await receipt_of(runner, order)
     assert open_receipt(receipt).trap == "stack_overflow"
@@ -136,7 +138,7 @@ async def test_a_stack_overflow_is_not_decided(bench, runner):
     assert (await verdict_of(runner, order, receipt)).verdict == "undecided"
 
 
-async def test_another_engine_confirms_but_does_not_contradict(bench, runner):
+async def test_different_engine_can_confirm_but_not_contradict(bench, runner):
     order = bench.order("word_count", stdin=b"abc")
     receipt = await receipt_of(runner, order)
     other = {"engine_version": "wasmtime 49.0.0"}
@@ -147,10 +149,10 @@ async def test_another_engine_confirms_but_does_not_contradict(bench, runner):
     )
 
     assert (same.verdict, different.verdict) == ("confirmed", "undecided")
-    assert "wasmtime 49.0.0 there" in different.reasons[0]
+    assert "wasmtime 49.0.0 in the receipt" in different.reasons[0]
 
 
-async def test_a_second_run_is_three_phases_and_signs_nothing(bench, runner):
+async def test_rerun_emits_phase_spans_but_no_receipt(bench, runner):
     order = bench.order("word_count", stdin=b"abc")
     receipt = await receipt_of(runner, order)
     bench.recorder.clear()

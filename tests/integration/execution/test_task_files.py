@@ -1,4 +1,4 @@
-"""A task with files: bundles in and out, in the receipt and behind the filter."""
+"""Tasks with files, whose input and output are bundles."""
 
 import dataclasses
 import hashlib
@@ -44,26 +44,24 @@ def with_files(order):
     return dataclasses.replace(order, manifest=manifest.canonical_bytes())
 
 
-async def test_a_task_reads_and_writes_files(bench, runner):
-    given = pack(b"", {"in": b"sixteen bytes it", "other": b"x"})
+async def test_task_reads_and_writes_files(bench, runner):
+    bundle = pack(b"", {"in": b"sixteen bytes it", "other": b"x"})
 
-    done = await runner.execute(with_files(bench.order(COPIES, stdin=given)))
+    done = await runner.execute(with_files(bench.order(COPIES, stdin=bundle)))
 
     assert done.output == pack(b"ok", {"out/new": b"sixteen bytes it"})
     assert done.usage.output_bytes == 18
     receipt = open_receipt(done.receipt)
-    assert receipt.input_sha256 == hashlib.sha256(given).hexdigest()
+    assert receipt.input_sha256 == hashlib.sha256(bundle).hexdigest()
     assert receipt.output_sha256 == hashlib.sha256(done.output).hexdigest()
 
 
-async def test_a_program_in_c_changes_its_files_in_the_same_way_each_time(
-    bench, runner
-):
+async def test_c_program_modifies_files_deterministically(bench, runner):
     lines = [f"{number * 7919 % 1000}" for number in range(1000)]
-    given = pack(
+    bundle = pack(
         b"", {"many": "\n".join(lines).encode(), "d/a": b"2\n1", "one": b"1\n"}
     )
-    order = with_files(bench.order("sort_lines", stdin=given))
+    order = with_files(bench.order("sort_lines", stdin=bundle))
 
     first, second = [await runner.execute(order) for _ in range(2)]
 
@@ -77,12 +75,12 @@ async def test_a_program_in_c_changes_its_files_in_the_same_way_each_time(
     }
 
 
-async def test_an_input_that_is_no_bundle_is_refused(bench, runner):
-    with pytest.raises(ManifestError, match=r"input: .* takes a bundle"):
+async def test_input_that_is_not_a_bundle_is_rejected(bench, runner):
+    with pytest.raises(ManifestError, match=r"input: .* requires a bundle"):
         await runner.execute(with_files(bench.order(COPIES, stdin=b"text")))
 
 
-async def test_a_large_output_comes_back_whole(bench, runner):
+async def test_large_output_is_returned_completely(bench, runner):
     # Grows a file to 40 MiB without writing it.
     grows = """(module
       (import "wasi_snapshot_preview1" "path_open" (func $open

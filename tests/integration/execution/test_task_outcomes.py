@@ -1,4 +1,4 @@
-"""How a task can end: the error, the failed span, the receipt, in a real worker."""
+"""The error, spans and receipt of each task outcome, with real workers."""
 
 import hashlib
 
@@ -16,8 +16,8 @@ def body(code, *, extra=""):
     return f'(module {EXIT} {MEMORY} {extra} (func $start (export "_start") {code}))'
 
 
-def raising(limit):
-    return f'raise that with {{"limits": {{"{limit}": …}}}} in the manifest'
+def limit_hint(limit):
+    return f'raise the limit with {{"limits": {{"{limit}": …}}}} in the manifest'
 
 
 async def failure_of(runner, order):
@@ -26,7 +26,7 @@ async def failure_of(runner, order):
     return caught.value
 
 
-async def test_sha256_of_the_input_with_a_receipt_that_says_so(bench, runner):
+async def test_successful_task_returns_output_and_matching_receipt(bench, runner):
     data = bytes(range(256)) * 1000
     order = bench.order("sha256", stdin=data)
 
@@ -53,7 +53,7 @@ async def test_sha256_of_the_input_with_a_receipt_that_says_so(bench, runner):
     assert receipt.engine_version == "wasmtime 50.0.1"
 
 
-async def test_the_six_phases_are_siblings_under_the_task(bench, runner):
+async def test_six_phase_spans_are_children_of_task_span(bench, runner):
     done = await runner.execute(bench.order("word_count", stdin=b"one two\nthree\n"))
 
     assert done.output == b"2 3 14\n"
@@ -76,7 +76,7 @@ async def test_the_six_phases_are_siblings_under_the_task(bench, runner):
     assert generated["receipt.sha256"] == receipt_sha256(done.receipt)
 
 
-ENDINGS_IN_EXECUTE = {
+FAILURES_IN_EXECUTE = {
     "unreachable": ("trap", {}, "trap", "unreachable"),
     "division by zero": (
         body("(drop (i32.div_u (i32.const 1) (i32.const 0)))"),
@@ -84,7 +84,7 @@ ENDINGS_IN_EXECUTE = {
         "trap",
         "division by zero",
     ),
-    "beyond the memory": (
+    "out of bounds": (
         body("(drop (i32.load (i32.const 65536)))"),
         {},
         "trap",
@@ -94,49 +94,51 @@ ENDINGS_IN_EXECUTE = {
         body("(call $start)"),
         {},
         "trap",
-        "stack overflow after 524,288 bytes; if it does not call itself without end, "
-        + raising("stack_bytes"),
+        "stack overflow after 524,288 bytes; unless the recursion is infinite, "
+        + limit_hint("stack_bytes"),
     ),
     "exit code": ("exit_code", {}, "exit_code", "exit code 3"),
     "loop, by fuel": (
         "loop",
         {"fuel": 1_000_000},
         "out_of_fuel",
-        "used up its 1,000,000 units of fuel; " + raising("fuel"),
+        "exceeded the fuel limit of 1,000,000 units; " + limit_hint("fuel"),
     ),
     "loop, by wall clock": (
         "loop",
         {"fuel": 10**13, "wall_s": 0.1},
         "deadline",
-        "still running after the 0.1 s that it may; " + raising("wall_s"),
+        "exceeded the time limit of 0.1 s; " + limit_hint("wall_s"),
     ),
     "memory, then trap": (
         "memory_bomb",
         {},
         "memory_limit",
-        "and may have 67,108,864; " + raising("memory_bytes"),
+        "but the limit is 67,108,864; " + limit_hint("memory_bytes"),
     ),
-    "memory at one stroke, then exit": (
+    "large allocation, then exit": (
         body("(drop (memory.grow (i32.const 60000))) (call $exit (i32.const 1))"),
         {},
         "memory_limit",
-        "asked for 3,932,225,536 bytes of memory",
+        "requested 3,932,225,536 bytes of memory",
     ),
     "output": (
         "output_flood",
         {"output_bytes": 100_000},
         "output_limit",
-        "than the 100,000 bytes of output that it may; " + raising("output_bytes"),
+        "exceeded the output limit of 100,000 bytes; " + limit_hint("output_bytes"),
     ),
 }
 
 
-EXIT_CODES = {"exit code": 3, "memory at one stroke, then exit": 1}
+EXIT_CODES = {"exit code": 3, "large allocation, then exit": 1}
 
 
-@pytest.mark.parametrize("case", ENDINGS_IN_EXECUTE)
-async def test_a_module_that_fails_while_running(bench, runner, case):
-    module, limits, code, message = ENDINGS_IN_EXECUTE[case]
+@pytest.mark.parametrize("case", FAILURES_IN_EXECUTE)
+async def test_runtime_failure_is_reported_in_error_receipt_and_spans(
+    bench, runner, case
+):
+    module, limits, code, message = FAILURES_IN_EXECUTE[case]
 
     failure = await failure_of(runner, bench.order(module, **limits))
 
@@ -184,7 +186,7 @@ FAILURES_IN_INSTANTIATE = {
     "large table": (
         '(module (table 100001 funcref) (func (export "_start")))',
         "invalid_module",
-        "size of 100001 elements exceeds table limits, which are 100,000 elements",
+        "size of 100001 elements exceeds table limits (at most 100,000 elements)",
     ),
     "start function": (
         '(module (func $f unreachable) (start $f) (func (export "_start")))',
@@ -200,7 +202,9 @@ FAILURES_IN_INSTANTIATE = {
 
 
 @pytest.mark.parametrize("case", FAILURES_IN_INSTANTIATE)
-async def test_a_module_that_cannot_be_instantiated(bench, runner, case):
+async def test_instantiation_failure_is_reported_in_error_receipt_and_spans(
+    bench, runner, case
+):
     module, code, message = FAILURES_IN_INSTANTIATE[case]
 
     failure = await failure_of(runner, bench.order(module))
@@ -226,12 +230,12 @@ async def test_a_module_that_cannot_be_instantiated(bench, runner, case):
     [
         pytest.param(b"# A text file\n", id="not WebAssembly"),
         pytest.param(b"", id="empty"),
-        pytest.param(b'(module (func (export "_start")))', id="WebAssembly's text"),
-        pytest.param(b"\0asm\x01\0\0\0\xff", id="cut off"),
+        pytest.param(b'(module (func (export "_start")))', id="text format"),
+        pytest.param(b"\0asm\x01\0\0\0\xff", id="truncated"),
         pytest.param(b"\0asm\x0d\0\x01\0", id="a component"),
     ],
 )
-async def test_bytes_that_are_no_module_fail_to_compile(bench, runner, module):
+async def test_invalid_module_fails_to_compile(bench, runner, module):
     failure = await failure_of(runner, bench.order(module))
 
     assert failure.code == "invalid_module"
@@ -249,7 +253,7 @@ async def test_bytes_that_are_no_module_fail_to_compile(bench, runner, module):
     )
 
 
-async def test_a_module_refused_more_memory_may_still_end_well(bench, runner):
+async def test_module_can_succeed_after_denied_memory_growth(bench, runner):
     order = bench.order(body("(drop (memory.grow (i32.const 60000)))"))
 
     done = await runner.execute(order)
@@ -257,7 +261,7 @@ async def test_a_module_refused_more_memory_may_still_end_well(bench, runner):
     assert done.usage.memory_peak_bytes == 65_536
 
 
-async def test_after_a_trap_the_whole_budget_is_billed_as_used(bench, runner):
+async def test_trap_bills_full_fuel_budget(bench, runner):
     failure = await failure_of(runner, bench.order("trap", fuel=12_345))
 
     assert open_receipt(failure.receipt).fuel_used == 12_345

@@ -1,4 +1,4 @@
-"""Workers that die, hang or are not wanted any more: nobody waits, nothing is left."""
+"""Recovery and cleanup when workers die, hang or are cancelled."""
 
 import os
 import select
@@ -27,8 +27,8 @@ def runner(own_runner):
     return own_runner
 
 
-def has_ended(pid):
-    """Whether no process, not even a zombie, has this id."""
+def is_reaped(pid):
+    """Return whether the process has exited and been reaped."""
     try:
         os.kill(pid, 0)
     except ProcessLookupError:
@@ -36,8 +36,8 @@ def has_ended(pid):
     return False
 
 
-async def ended(pid):
-    """Wait until the process has ended; it may still be a zombie."""
+async def wait_for_exit(pid):
+    """Wait until the process exits; it may still be a zombie."""
     pidfd = os.pidfd_open(pid)
     try:
         with trio.fail_after(5):
@@ -46,8 +46,8 @@ async def ended(pid):
         os.close(pidfd)
 
 
-async def in_the_middle(bench, runner, act, **limits):
-    """Run an endless task, `act` while it runs, and return how it failed."""
+async def interrupt_task(bench, runner, action, **limits):
+    """Run an endless task, call `action` while it runs, and return its error."""
     running = bench.when_ended("execution.wasm.instantiate")
     failures = []
 
@@ -62,16 +62,16 @@ async def in_the_middle(bench, runner, act, **limits):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(run)
             await running.wait()
-            act()
+            action()
     return failures[0]
 
 
-async def test_a_worker_killed_in_the_middle_is_lost_and_the_next_task_works(
+async def test_worker_killed_mid_task_is_reported_and_replaced(
     bench, runner, worker_pids
 ):
     (pid,) = worker_pids(runner)
 
-    failure = await in_the_middle(bench, runner, lambda: os.kill(pid, signal.SIGKILL))
+    failure = await interrupt_task(bench, runner, lambda: os.kill(pid, signal.SIGKILL))
 
     assert isinstance(failure, WorkerLostError)
     assert failure.retryable
@@ -92,27 +92,25 @@ async def test_a_worker_killed_in_the_middle_is_lost_and_the_next_task_works(
           execution.receipt.generate
         """,
     )
-    assert has_ended(pid)
+    assert is_reaped(pid)
     assert (await runner.execute(bench.order("word_count"))).output == b"0 0 0\n"
 
 
-async def test_a_worker_that_does_not_answer_is_killed_after_the_deadline(
-    bench, worker_pids
-):
+async def test_unresponsive_worker_is_killed_after_deadline(bench, worker_pids):
     async with bench.open(kill_grace_s=0.1) as runner:
         (pid,) = worker_pids(runner)
 
-        failure = await in_the_middle(
+        failure = await interrupt_task(
             bench, runner, lambda: os.kill(pid, signal.SIGSTOP), wall_s=0.5
         )
 
         assert isinstance(failure, DeadlineError)
-        assert "still running after the 0.5 s" in str(failure)
+        assert "exceeded the time limit of 0.5 s" in str(failure)
         assert open_receipt(failure.receipt).outcome == "deadline"
-        assert has_ended(pid)
+        assert is_reaped(pid)
 
 
-async def test_compiling_has_a_deadline_of_its_own(bench, worker_pids, compiler_pid):
+async def test_compile_timeout_replaces_only_compiler(bench, worker_pids, compiler_pid):
     async with bench.open(compile_timeout_s=1.0) as runner:
         await runner.execute(bench.order("word_count"))
         bench.recorder.clear()
@@ -121,11 +119,11 @@ async def test_compiling_has_a_deadline_of_its_own(bench, worker_pids, compiler_
         os.kill(compiler, signal.SIGSTOP)
 
         with pytest.raises(
-            DeadlineError, match=r"compiling after the 1 s .* compile_timeout_s"
+            DeadlineError, match=r"compilation timed out after 1 s .* compile_timeout_s"
         ):
             await runner.execute(bench.order("trap"))
 
-        assert has_ended(compiler)
+        assert is_reaped(compiler)
         assert compiler_pid(runner) != compiler
         assert worker_pids(runner) == [worker]
     assert_trace(
@@ -140,10 +138,12 @@ async def test_compiling_has_a_deadline_of_its_own(bench, worker_pids, compiler_
     )
 
 
-async def test_a_worker_that_died_idle_costs_no_task(bench, runner, worker_pids):
+async def test_worker_that_died_idle_is_replaced_transparently(
+    bench, runner, worker_pids
+):
     (pid,) = worker_pids(runner)
     os.kill(pid, signal.SIGKILL)
-    await ended(pid)
+    await wait_for_exit(pid)
 
     done = await runner.execute(bench.order("word_count"))
 
@@ -151,25 +151,25 @@ async def test_a_worker_that_died_idle_costs_no_task(bench, runner, worker_pids)
     assert worker_pids(runner) != [pid]
 
 
-async def test_workers_that_are_lost_with_their_nursery_are_replaced():
-    nursery = ForkServer()
-    pool = WorkerPool(ExecutionConfig(), nursery, role="compile", size=1)
+async def test_workers_are_replaced_after_fork_server_dies():
+    server = ForkServer()
+    pool = WorkerPool(ExecutionConfig(), server, role="compile", size=1)
     try:
         await pool.start()
         async with pool.worker() as lost:
-            nursery_pid = parent_of(lost.pid)
-        os.kill(nursery_pid, signal.SIGKILL)
-        await ended(lost.pid)
+            server_pid = parent_of(lost.pid)
+        os.kill(server_pid, signal.SIGKILL)
+        await wait_for_exit(lost.pid)
 
         async with pool.worker() as worker:
             assert worker.is_idle
-            assert parent_of(worker.pid) != nursery_pid
+            assert parent_of(worker.pid) != server_pid
     finally:
         await pool.aclose()
-        nursery.close()
+        server.close()
 
 
-async def test_a_cancelled_task_ends_its_worker_and_is_no_error(
+async def test_cancellation_kills_worker_without_error_status(
     bench, runner, worker_pids
 ):
     (pid,) = worker_pids(runner)
@@ -182,7 +182,7 @@ async def test_a_cancelled_task_ends_its_worker_and_is_no_error(
         await running.wait()
         nursery.cancel_scope.cancel()
 
-    assert has_ended(pid)
+    assert is_reaped(pid)
     task = bench.recorder.named("execution.task")
     assert task.status.is_unset
     assert task.attributes["zerostate.cancelled"] is True
@@ -194,11 +194,11 @@ async def test_no_worker_outlives_its_runner(bench, worker_pids):
         pids = worker_pids(runner)
         assert len(pids) == 3
 
-    assert all(has_ended(pid) for pid in pids)
+    assert all(is_reaped(pid) for pid in pids)
 
 
 @pytest.mark.parametrize("is_cancelled", [True, False])
-async def test_a_task_that_outlives_its_runner_starts_no_other_worker(
+async def test_closed_runner_does_not_replace_worker_of_running_task(
     bench, worker_pids, is_cancelled
 ):
     running = bench.when_ended("execution.wasm.instantiate")
@@ -219,9 +219,9 @@ async def test_a_task_that_outlives_its_runner_starts_no_other_worker(
                 nursery.cancel_scope.cancel()
                 with trio.CancelScope(shield=True):
                     await trio.testing.wait_all_tasks_blocked()
-            # One that was cancelled may have been replaced before the runner ends.
+            # A cancelled task's worker may be replaced before the runner closes.
             replaced_before = runner._pool.replaced
-        ended_with_its_runner = has_ended(pid)
+        ended_with_its_runner = is_reaped(pid)
 
     assert ended_with_its_runner
     assert failures == ([] if is_cancelled else ["worker_lost"])
@@ -230,7 +230,7 @@ async def test_a_task_that_outlives_its_runner_starts_no_other_worker(
 
 
 @pytest.mark.parametrize("is_compiled", [True, False])
-async def test_a_task_that_waits_when_its_runner_closes_is_given_no_worker(
+async def test_queued_task_fails_when_runner_closes(
     bench, worker_pids, compiler_of, is_compiled
 ):
     running = bench.when_ended("execution.wasm.instantiate")
@@ -253,14 +253,15 @@ async def test_a_task_that_waits_when_its_runner_closes_is_given_no_worker(
                 compiler = compiler_of(runner)
                 os.kill(compiler.pid, signal.SIGSTOP)
                 nursery.start_soon(run, runner, "word_count")
-                # That all tasks are blocked does not say that it has got there.
+                # wait_all_tasks_blocked() does not guarantee that the compile request
+                # was sent.
                 while compiler.is_idle and not is_compiled:
                     await trio.lowlevel.checkpoint()
                 await trio.testing.wait_all_tasks_blocked()
 
     assert failures.keys() == {"loop", "word_count"}
-    said = "the workers have ended with their runner" if is_compiled else "SIGKILL"
-    assert said in failures["word_count"]
+    expected = "the worker pool is closed" if is_compiled else "SIGKILL"
+    assert expected in failures["word_count"]
     assert worker_pids(runner) == []
 
 
@@ -286,14 +287,15 @@ trio.run(main)
 
 
 @pytest.mark.parametrize("is_stopped", [False, True])
-def test_no_worker_outlives_a_node_that_was_killed(is_stopped):
+def test_no_worker_outlives_killed_node(is_stopped):
     node = subprocess.Popen([sys.executable, "-c", PARENT], stdout=subprocess.PIPE)
     with node:
         pid = int(node.stdout.readline())
         pidfd = os.pidfd_open(pid)
         try:
             if is_stopped:
-                # Like one in the middle of a module, it does not see its pipe close.
+                # Like a worker that is running a module, it cannot notice its pipe
+                # closing.
                 os.kill(pid, signal.SIGSTOP)
             node.kill()
             readable, _, _ = select.select([pidfd], [], [], 5)
@@ -305,7 +307,7 @@ def test_no_worker_outlives_a_node_that_was_killed(is_stopped):
     assert readable
 
 
-async def test_a_worker_has_given_up_what_it_does_not_need(runner, worker_pids):
+async def test_worker_runs_with_restricted_privileges(runner, worker_pids):
     (pid,) = worker_pids(runner)
     proc = Path(f"/proc/{pid}")
     limits = proc.joinpath("limits").read_text()
@@ -321,7 +323,7 @@ async def test_a_worker_has_given_up_what_it_does_not_need(runner, worker_pids):
     assert "NoNewPrivs:\t1" in proc.joinpath("status").read_text()
 
 
-async def test_a_worker_may_use_no_more_cpu_time_than_its_task_can_take(
+async def test_worker_cpu_limit_follows_task_wall_limit(
     bench, runner, worker_pids, compiler_pid
 ):
     allowed_s = {}
@@ -347,14 +349,14 @@ def limits_row(limits, name):
     return int(row.split()[-3])
 
 
-def test_a_worker_starts_without_the_nodes_libraries():
+def test_worker_does_not_import_node_libraries():
     code = (
         "import sys, zerostate.execution.fork_server_main\n"
         "print({'trio', 'opentelemetry', 'pydantic', 'libp2p'} & set(sys.modules))"
     )
 
-    found = subprocess.run(
+    process = subprocess.run(
         [sys.executable, "-I", "-c", code], capture_output=True, text=True, check=True
     )
 
-    assert found.stdout == "set()\n"
+    assert process.stdout == "set()\n"

@@ -1,4 +1,4 @@
-"""Who started a process."""
+"""Parent process lookup through /proc."""
 
 import re
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""The host functions of a task, called from Python as a program calls them."""
+"""A harness that calls a task's WASI host functions from Python."""
 
 import atexit
 import struct
@@ -42,7 +42,7 @@ def _module():
     """Return a module that exports every function that it imports."""
     imports, exports = [], []
     for name, signature in sorted((SIGNATURES | IN_THE_SANDBOX).items()):
-        parameters = " ".join(TYPES[one] for one in signature)
+        parameters = " ".join(TYPES[code] for code in signature)
         result = "" if name == "proc_exit" else "(result i32)"
         imports.append(
             f'(import "{WASI}" "{name}" (func ${name} (param {parameters}) {result}))'
@@ -52,7 +52,7 @@ def _module():
       (memory (export "memory") {PAGES}) (func (export "_start")))"""
 
 
-class RefusedCallError(Exception):
+class ErrnoError(Exception):
     """A host function returned an errno."""
 
     def __init__(self, errno):
@@ -61,25 +61,25 @@ class RefusedCallError(Exception):
 
 
 class SystemCalls:
-    """A run that is under way; its methods are named as the functions they call."""
+    """An active run, with a wrapper method for each common system call."""
 
     _compiled = None
 
-    def __init__(self, data=b"", *, output_bytes=1 << 20, **given):
+    def __init__(self, data=b"", *, output_bytes=1 << 20, **inputs):
         if SystemCalls._compiled is None:
             code = compile_module(bytes(wat2wasm(_module())), stack_bytes=STACK_BYTES)
             SystemCalls._compiled = CompiledModule(code, stack_bytes=STACK_BYTES)
-            # wasmtime cannot free it when the interpreter has ended.
+            # wasmtime cannot free the module during interpreter shutdown.
             atexit.register(setattr, SystemCalls, "_compiled", None)
         limits = RunLimits(
             fuel=10**12, memory_bytes=1 << 20, wall_s=60.0, output_bytes=output_bytes
         )
-        given = {"arguments": ["test"], "seed": b"seed"} | given
-        self.run = Run(SystemCalls._compiled, limits, RunInputs(data=data, **given))
+        inputs = {"arguments": ["test"], "seed": b"seed"} | inputs
+        self.run = Run(SystemCalls._compiled, limits, RunInputs(data=data, **inputs))
         links = self._compiled.links
         self._store = self.run._store
         links.open(
-            self._store, self.run._given, self.run._memory, output_bytes=output_bytes
+            self._store, self.run._inputs, self.run._memory, output_bytes=output_bytes
         )
         self.run._guest = links.guest
         self._exports = links.instantiate(self._store).exports(self._store)
@@ -100,7 +100,7 @@ class SystemCalls:
     def call(self, name, *arguments):
         """Call a function that must succeed."""
         if errno := self.raw(name, *arguments):
-            raise RefusedCallError(errno)
+            raise ErrnoError(errno)
 
     def result(self, layout="<I"):
         return struct.unpack(
@@ -108,18 +108,18 @@ class SystemCalls:
         )
 
     def path(self, text, at=PATH_AT):
-        """Put a path into the memory; return its address and length."""
+        """Write a path to guest memory and return its address and length."""
         encoded = text.encode()
         self.memory.write(at, encoded)
         return at, len(encoded)
 
     def buffers(self, *lengths):
-        """Describe buffers, one after another, to a function that reads or writes."""
-        at, described = DATA_AT, b""
+        """Write an iovec array of contiguous buffers and return its address and count."""
+        at, iovecs = DATA_AT, b""
         for length in lengths:
-            described += struct.pack("<II", at, length)
+            iovecs += struct.pack("<II", at, length)
             at += length
-        self.memory.write(BUFFERS_AT, described)
+        self.memory.write(BUFFERS_AT, iovecs)
         return BUFFERS_AT, len(lengths)
 
     def write(self, fd, data, *, at=None, split=0):
@@ -143,34 +143,34 @@ class SystemCalls:
         self.call("fd_seek", fd, offset, whence, RESULT_AT)
         return self.result("<Q")[0]
 
-    def open(self, path, how=0, *, rights=READ, flags=0, directory=ROOT):
+    def open(self, path, oflags=0, *, rights=READ, flags=0, directory=ROOT):
         place = self.path(path)
         self.call(
-            "path_open", directory, 0, *place, how, rights, rights, flags, RESULT_AT
+            "path_open", directory, 0, *place, oflags, rights, rights, flags, RESULT_AT
         )
         return self.result()[0]
 
     def stat(self, path):
-        """Return type, size and time of the last change in nanoseconds."""
+        """Return the file type, size and modification time in nanoseconds."""
         self.call("path_filestat_get", ROOT, 0, *self.path(path), RESULT_AT)
         _, _, kind, _, size, _, changed_ns, _ = self.result("<QQB7xQQQQQ")
         return kind, size, changed_ns
 
-    def names(self, fd, room=PAGE_BYTES):
-        """Return names and types in an open directory, read with a buffer of `room`."""
-        found, cookie = [], 0
+    def names(self, fd, buffer_bytes=PAGE_BYTES):
+        """List the names and types in a directory, using a buffer of `buffer_bytes`."""
+        entries, cookie = [], 0
         while True:
-            self.call("fd_readdir", fd, DATA_AT, room, cookie, RESULT_AT)
+            self.call("fd_readdir", fd, DATA_AT, buffer_bytes, cookie, RESULT_AT)
             (count,) = self.result()
             data = self.memory.read(DATA_AT, count)
             while len(data) >= 24:
                 cookie_after, _, length, kind = struct.unpack_from("<QQIB", data)
                 if len(data) < 24 + length:
                     break
-                found.append((data[24 : 24 + length].decode(), kind))
+                entries.append((data[24 : 24 + length].decode(), kind))
                 cookie, data = cookie_after, data[24 + length :]
-            if count < room:
-                return found
+            if count < buffer_bytes:
+                return entries
 
 
 def _signed(value, bits):

@@ -1,4 +1,4 @@
-"""examples/patterns: each draws the tree that its text shows."""
+"""Each script in examples/patterns emits the span tree shown in its docstring."""
 
 import importlib.util
 import re
@@ -33,7 +33,7 @@ def pattern(name):
     return load(ROOT / "examples" / "patterns" / f"{name}.py")
 
 
-def test_there_is_an_example_of_each_pattern_of_the_guide():
+def test_every_guide_pattern_has_an_example():
     assert [path.stem for path in PATTERNS] == [
         "basic_operation",
         "message_between_peers",
@@ -42,7 +42,7 @@ def test_there_is_an_example_of_each_pattern_of_the_guide():
 
 
 @pytest.mark.parametrize("path", PATTERNS, ids=lambda path: path.stem)
-def test_it_draws_the_tree_that_its_text_shows(path, recorder):
+def test_example_emits_documented_span_tree(path, recorder):
     module = load(path)
     module.main()
 
@@ -50,7 +50,7 @@ def test_it_draws_the_tree_that_its_text_shows(path, recorder):
     assert_trace(recorder.spans, textwrap.dedent(tree))
 
 
-def test_pattern_1_marks_success_and_failure(recorder):
+def test_basic_operation_records_success_and_failure(recorder):
     pattern("basic_operation").main()
 
     filled, failed = recorder.spans
@@ -60,7 +60,7 @@ def test_pattern_1_marks_success_and_failure(recorder):
     assert "duration.ms" not in failed.attributes
 
 
-def test_pattern_2_says_to_whom_and_how_much(recorder):
+def test_message_example_records_recipient_and_size(recorder):
     pattern("message_between_peers").main()
 
     sent = recorder.named("p2p.send_message")
@@ -69,7 +69,7 @@ def test_pattern_2_says_to_whom_and_how_much(recorder):
     assert sent.attributes["size.bytes"] == 96
 
 
-def test_pattern_3_gives_the_operations_result_and_its_task(recorder):
+def test_phases_example_returns_results_and_records_task_ids(recorder):
     assert pattern("phases").main() == ["3,000", "no number"]
 
     tasks = [

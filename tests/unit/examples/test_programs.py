@@ -1,4 +1,4 @@
-"""examples/programs: each in every language, built as the documentation says."""
+"""Completeness of examples/programs and of their documented build commands."""
 
 import pytest
 
@@ -8,17 +8,17 @@ tool = load_tool("build_programs")
 
 
 @pytest.mark.parametrize("language", tool.COMMANDS)
-def test_the_documentation_has_the_command_that_the_tests_use(language):
+def test_build_command_is_documented(language):
     command = tool.COMMANDS[language].format(name="words")
 
     assert f"`{command}`" in (ROOT / "docs" / "tasks.md").read_text()
 
 
-def test_every_program_is_there_in_every_language():
-    wanted = {
+def test_every_program_exists_in_every_language():
+    expected = {
         f"{name}{ending}" for name in CASES for ending in (".c", ".go", ".rs", ".zig")
     }
 
-    assert {each.name for each in tool.PROGRAMS.iterdir()} >= wanted
+    assert {source.name for source in tool.PROGRAMS.iterdir()} >= expected
     committed = {path.stem for path in tool.MODULES.glob("*.wasm")}
-    assert committed >= {name for name in wanted if not name.endswith(".go")}
+    assert committed >= {name for name in expected if not name.endswith(".go")}

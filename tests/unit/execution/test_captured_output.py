@@ -1,13 +1,13 @@
-"""execution.printed: the end of what a module printed, as text."""
+"""Truncation and decoding of captured output."""
 
 from zerostate.execution.captured_output import MAX_SHOWN_BYTES, tail_text
 
 
-def test_little_is_shown_whole():
+def test_short_output_is_not_truncated():
     assert tail_text("1 é\n2\n".encode()) == "1 é\n2\n"
 
 
-def test_of_much_the_last_lines_are_shown_whole():
+def test_long_output_is_truncated_at_line_boundary():
     line = "é" * 50 + "\n"
 
     shown = tail_text(line.encode() * 1000)
@@ -16,7 +16,7 @@ def test_of_much_the_last_lines_are_shown_whole():
     assert MAX_SHOWN_BYTES - 101 <= len(shown.encode()) <= MAX_SHOWN_BYTES
 
 
-def test_what_is_no_text_is_shown_all_the_same():
+def test_invalid_utf8_is_replaced():
     assert tail_text(b"\xff" * MAX_SHOWN_BYTES + b"end").endswith(
         "\N{REPLACEMENT CHARACTER}end"
     )

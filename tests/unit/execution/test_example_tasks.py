@@ -1,4 +1,4 @@
-"""The committed modules are what their sources build, and what the package carries."""
+"""The committed example modules match their sources and the packaged copies."""
 
 import hashlib
 import importlib.util
@@ -22,12 +22,14 @@ def load_tool():
 
 
 tool = load_tool()
-# The other one needs the network, to fetch what it is built from.
-OWN_C_SOURCES = [one for one in sorted(TASKS.glob("*.c")) if one.stem != tool.FETCHES]
+# The excluded source needs network access to download its dependency.
+OWN_C_SOURCES = [
+    path for path in sorted(TASKS.glob("*.c")) if path.stem != tool.FETCHES
+]
 
 
 @pytest.mark.parametrize("source", sorted(TASKS.glob("*.wat")), ids=lambda p: p.name)
-def test_a_text_module_rebuilds_byte_for_byte(source, tmp_path):
+def test_wat_module_builds_reproducibly(source, tmp_path):
     tool.build(source, tmp_path / "built.wasm")
 
     committed = source.with_suffix(".wasm").read_bytes()
@@ -36,28 +38,28 @@ def test_a_text_module_rebuilds_byte_for_byte(source, tmp_path):
 
 @pytest.mark.skipif(not tool.has_zig(), reason="ziglang is not installed (make tasks)")
 @pytest.mark.parametrize("source", OWN_C_SOURCES, ids=lambda p: p.name)
-def test_a_c_module_rebuilds_byte_for_byte(source, tmp_path):
+def test_c_module_builds_reproducibly(source, tmp_path):
     tool.build(source, tmp_path / "built.wasm")
 
     committed = source.with_suffix(".wasm").read_bytes()
     assert (tmp_path / "built.wasm").read_bytes() == committed
 
 
-def test_the_checksums_are_those_of_the_modules():
+def test_checksums_match_modules():
     assert (TASKS / "SHA256SUMS").read_text() == tool.checksums()
 
 
-def test_every_source_has_its_module_and_every_module_its_source():
+def test_sources_and_modules_correspond():
     sources = {path.stem for path in TASKS.iterdir() if path.suffix in {".c", ".wat"}}
 
     assert {path.stem for path in TASKS.glob("*.wasm")} == sources
 
 
-def test_the_package_carries_the_same_modules():
+def test_packaged_modules_match_examples():
     assert sha256_module() == (TASKS / "sha256.wasm").read_bytes()
     assert word_count_module() == (TASKS / "word_count.wasm").read_bytes()
     assert hashlib.sha256(sha256_module()).hexdigest() in tool.checksums()
 
 
-def test_no_module_is_larger_than_what_may_be_committed():
+def test_modules_are_within_commit_size_limit():
     assert max(path.stat().st_size for path in TASKS.glob("*.wasm")) < 1_500_000

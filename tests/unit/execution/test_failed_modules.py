@@ -1,4 +1,4 @@
-"""execution.modules: a module that cannot be compiled is not tried each time."""
+"""The negative cache of compilation failures."""
 
 import pytest
 import trio
@@ -11,7 +11,7 @@ from zerostate.execution.modules import (
 )
 
 
-async def test_an_invalid_module_stays_invalid(autojump_clock):
+async def test_invalid_module_failure_never_expires(autojump_clock):
     failed = FailedModules()
     failure = ModuleError("cut off", receipt=b"of another task")
     failed.add("bad", failure)
@@ -24,13 +24,13 @@ async def test_an_invalid_module_stays_invalid(autojump_clock):
     failed.check("another")
 
 
-async def test_a_slow_module_is_tried_again_later(autojump_clock):
+async def test_compile_timeout_failure_expires(autojump_clock):
     failed = FailedModules()
     failed.add("slow", DeadlineError("still compiling"))
 
     await trio.sleep(TIMEOUT_TTL_S - 30)
     with pytest.raises(
-        DeadlineError, match="still compiling; it is tried again in 30 s"
+        DeadlineError, match="still compiling; it can be retried in 30 s"
     ):
         failed.check("slow")
 
@@ -38,7 +38,7 @@ async def test_a_slow_module_is_tried_again_later(autojump_clock):
     failed.check("slow")
 
 
-async def test_the_oldest_failures_are_forgotten():
+async def test_oldest_failure_is_evicted():
     failed = FailedModules()
     for number in range(MAX_FAILED_MODULES + 1):
         failed.add(str(number), ModuleError("bad"))

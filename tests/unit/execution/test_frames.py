@@ -1,4 +1,4 @@
-"""execution.frames and what the node believes of a worker's reply."""
+"""Worker frames, reply validation and execution settings."""
 
 import pytest
 
@@ -16,7 +16,7 @@ from zerostate.execution.worker_process import Reply
 
 
 @pytest.mark.parametrize("body", [b"body", bytes(100_000)], ids=["short", "long"])
-def test_a_frame_reads_back(body):
+def test_frame_round_trips(body):
     frame = b"".join(encode_frame({"command": "compile"}, body))
     header_bytes, body_bytes = decode_prefix(frame[:PREFIX_BYTES])
     rest = frame[PREFIX_BYTES:]
@@ -26,7 +26,7 @@ def test_a_frame_reads_back(body):
     assert body_bytes == len(body)
 
 
-def test_a_frame_over_its_bounds_is_neither_written_nor_read():
+def test_oversized_frame_is_rejected_on_encode_and_decode():
     with pytest.raises(FrameError, match="too large"):
         encode_frame({}, bytes(MAX_BODY_BYTES + 1))
     with pytest.raises(FrameError, match="too large"):
@@ -34,7 +34,7 @@ def test_a_frame_over_its_bounds_is_neither_written_nor_read():
 
 
 @pytest.mark.parametrize("data", [b"", b"[]", b"\xff", b"[" * 60_000])
-def test_a_header_is_a_json_object(data):
+def test_header_must_be_json_object(data):
     with pytest.raises(FrameError):
         decode_header(data)
 
@@ -50,18 +50,18 @@ def test_a_header_is_a_json_object(data):
         {"outcome": "ok", "surprise": ""},
     ],
 )
-def test_a_reply_out_of_form_is_refused(header):
+def test_malformed_reply_is_rejected(header):
     with pytest.raises(FrameError):
         Reply.parse(header, b"")
 
 
-def test_a_reply_has_what_was_sent():
+def test_reply_parses_fields_and_applies_defaults():
     reply = Reply.parse({"outcome": "trap", "fuel_used": 7}, b"")
 
     assert (reply.outcome, reply.fuel_used, reply.exit_code) == ("trap", 7, 0)
 
 
-def test_all_unusable_settings_are_named_at_once():
+def test_config_reports_all_invalid_settings():
     with pytest.raises(ConfigError) as caught:
         ExecutionConfig(workers=0, compile_timeout_s=0, capabilities=())
 

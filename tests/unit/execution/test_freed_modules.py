@@ -1,4 +1,4 @@
-"""_wasmtime: a module that is not kept any more takes no memory."""
+"""Compiled modules have no reference cycles."""
 
 import weakref
 
@@ -9,7 +9,7 @@ from zerostate.execution._wasmtime.engine import CompiledModule, compile_module
 STACK_BYTES = 64 << 10
 
 
-def test_a_compiled_module_is_freed_with_its_last_reference():
+def test_compiled_module_is_freed_with_last_reference():
     code = compile_module(
         bytes(wat2wasm('(module (func (export "_start")))')), stack_bytes=STACK_BYTES
     )

@@ -1,4 +1,4 @@
-"""_wasmtime: one run whose output and fuel are known; other executors verify by them."""
+"""A golden run that pins output and fuel, which other executors must reproduce."""
 
 import hashlib
 from pathlib import Path
@@ -15,7 +15,7 @@ from zerostate.execution.bundle import pack
 MODULE = Path(__file__).parents[3] / "examples" / "tasks" / "sort_lines.wasm"
 STACK_BYTES = 512 << 10
 LIMITS = RunLimits(fuel=10**9, memory_bytes=1 << 24, wall_s=60.0, output_bytes=10_000)
-GIVEN = RunInputs(
+INPUTS = RunInputs(
     arguments=["sort_lines"],
     environment={"LANG": "C"},
     data=pack(b"", {"a": b"2\n3\n1\n" * 99, "b": b"x"}),
@@ -24,14 +24,15 @@ GIVEN = RunInputs(
 )
 
 
-def test_output_and_fuel_change_only_with_the_version_in_receipts():
+def test_output_and_fuel_match_golden_values():
     code = compile_module(MODULE.read_bytes(), stack_bytes=STACK_BYTES)
-    run = Run(CompiledModule(code, stack_bytes=STACK_BYTES), LIMITS, GIVEN)
+    run = Run(CompiledModule(code, stack_bytes=STACK_BYTES), LIMITS, INPUTS)
     run.instantiate("_start")
 
     assert run.execute().outcome == "ok"
 
-    # If only the figures differ, raise HOST_FUNCTIONS_VERSION and enter them here.
+    # If only the figures changed, increment HOST_FUNCTIONS_VERSION and update them
+    # here.
     output_sha256 = hashlib.sha256(run.output).hexdigest()
     assert (
         engine_version(),

@@ -1,4 +1,4 @@
-"""_wasmtime: each host function, called as a program would."""
+"""The WASI host functions, called as a guest would call them."""
 
 import struct
 
@@ -15,7 +15,7 @@ from kit.execution.system_calls import (
     ROOT,
     TRUNCATE,
     WRITE,
-    RefusedCallError,
+    ErrnoError,
     SystemCalls,
 )
 from zerostate.execution._wasmtime.clock import FIRST_UNIX_NS, STEP_NS
@@ -30,7 +30,7 @@ END = PAGES * PAGE_BYTES
 
 @pytest.fixture
 def system():
-    """Return a function that starts a run; all end with the test."""
+    """A factory for runs that are closed after the test."""
     started = []
 
     def start(data=b"", files=None, **settings):
@@ -44,13 +44,13 @@ def system():
         calls.close()
 
 
-def refusal(call, *arguments, **options):
-    with pytest.raises(RefusedCallError) as refused:
+def errno_of(call, *arguments, **options):
+    with pytest.raises(ErrnoError) as caught:
         call(*arguments, **options)
-    return refused.value.errno
+    return caught.value.errno
 
 
-def test_streams_are_read_and_written_in_pieces(system):
+def test_streams_support_scatter_gather_io(system):
     calls = system(b"input")
 
     assert [calls.read(STDIN, 3, split=1), calls.read(STDIN, 9, split=2)] == [
@@ -58,11 +58,11 @@ def test_streams_are_read_and_written_in_pieces(system):
         b"ut",
     ]
     assert calls.read(STDIN, 9) == b""
-    assert [calls.write(STDOUT, one, split=1) for one in (b"ab", b"cde")] == [2, 3]
+    assert [calls.write(STDOUT, data, split=1) for data in (b"ab", b"cde")] == [2, 3]
     assert calls.run.output == b"abcde"
 
 
-def test_output_may_fill_its_limit_to_the_last_byte(system):
+def test_output_can_reach_limit_exactly(system):
     calls = system(output_bytes=10_000)
 
     for _ in range(10):
@@ -75,7 +75,7 @@ def test_output_may_fill_its_limit_to_the_last_byte(system):
     assert calls.run.output == b"x" * 10_000
 
 
-def test_files_share_the_limit_and_give_back_what_they_no_longer_have(system):
+def test_files_share_output_quota_and_truncation_frees_it(system):
     calls = system(files={"big": b"i" * 50}, output_bytes=100)
     calls.write(STDOUT, b"o" * 40)
     fd = calls.open("new", CREATE, rights=WRITE)
@@ -83,7 +83,7 @@ def test_files_share_the_limit_and_give_back_what_they_no_longer_have(system):
     calls.seek(fd, 0)
     calls.write(fd, b"N" * 60)
 
-    # To change a byte of the input is to put out the whole file.
+    # Modifying one byte of an input file charges the entire file to the quota.
     big = calls.open("big", rights=WRITE)
     with pytest.raises(OutputFullError):
         calls.write(big, b"I")
@@ -98,7 +98,7 @@ def test_files_share_the_limit_and_give_back_what_they_no_longer_have(system):
     }
 
 
-def test_a_deleted_file_counts_until_it_is_closed(system):
+def test_unlinked_file_counts_until_closed(system):
     calls = system(files={}, output_bytes=100)
     fd = calls.open("a", CREATE, rights=READ | WRITE)
     calls.write(fd, b"a" * 100)
@@ -111,7 +111,7 @@ def test_a_deleted_file_counts_until_it_is_closed(system):
     assert dict(unpack(calls.run.output).files) == {}
 
 
-def test_a_gap_before_what_is_written_is_zeros(system):
+def test_write_past_eof_fills_gap_with_zeros(system):
     calls = system(files={})
     fd = calls.open("a", CREATE, rights=READ | WRITE)
     calls.write(fd, b"secret" * 100)
@@ -122,7 +122,7 @@ def test_a_gap_before_what_is_written_is_zeros(system):
     assert calls.read(fd, 100, at=0) == bytes(50) + b"end"
 
 
-def test_appending_ignores_the_position(system):
+def test_append_ignores_position(system):
     calls = system(files={"log": b"1"})
     fd = calls.open("log", rights=READ | WRITE, flags=APPEND)
 
@@ -143,11 +143,11 @@ def test_appending_ignores_the_position(system):
     [((END - 4, 1, 0), FAULT), ((0, 1, END - 3), FAULT), ((0, 1025, 0), INVAL)],
     ids=["buffers", "result", "too many"],
 )
-def test_pointers_are_checked(system, name, buffers, errno):
+def test_pointers_are_bounds_checked(system, name, buffers, errno):
     assert system().raw(name, name == "fd_write", *buffers) == errno
 
 
-def test_a_buffer_beyond_the_memory_is_refused_before_anything_is_written(system):
+def test_out_of_bounds_buffer_fails_before_any_write(system):
     calls = system()
     calls.memory.write(0, struct.pack("<IIII", DATA_AT, 1, END - 1, 2))
 
@@ -155,24 +155,24 @@ def test_a_buffer_beyond_the_memory_is_refused_before_anything_is_written(system
     assert calls.run.output == b""
 
 
-def test_each_descriptor_does_only_what_it_is_for(system):
+def test_descriptor_rejects_unsupported_operations(system):
     calls = system(files={"a": b"a"})
     to_write = calls.open("a", rights=WRITE)
     to_read = calls.open("a", rights=READ)
 
-    assert refusal(calls.read, to_write, 1) == BADF
-    assert refusal(calls.write, to_read, b"x") == BADF
-    assert refusal(calls.read, STDOUT, 1) == BADF
-    assert refusal(calls.read, ROOT, 1) == ISDIR
-    assert refusal(calls.read, 99, 1) == BADF
-    assert refusal(calls.read, STDIN, 1, at=0) == SPIPE
-    assert refusal(calls.write, STDOUT, b"x", at=0) == SPIPE
-    assert refusal(calls.seek, STDIN, 0) == SPIPE
-    assert refusal(calls.seek, to_read, -1) == INVAL
-    assert refusal(calls.seek, to_read, 0, 3) == INVAL
+    assert errno_of(calls.read, to_write, 1) == BADF
+    assert errno_of(calls.write, to_read, b"x") == BADF
+    assert errno_of(calls.read, STDOUT, 1) == BADF
+    assert errno_of(calls.read, ROOT, 1) == ISDIR
+    assert errno_of(calls.read, 99, 1) == BADF
+    assert errno_of(calls.read, STDIN, 1, at=0) == SPIPE
+    assert errno_of(calls.write, STDOUT, b"x", at=0) == SPIPE
+    assert errno_of(calls.seek, STDIN, 0) == SPIPE
+    assert errno_of(calls.seek, to_read, -1) == INVAL
+    assert errno_of(calls.seek, to_read, 0, 3) == INVAL
 
 
-def test_a_position_is_told_and_may_be_far_beyond_the_end(system):
+def test_seek_and_tell_allow_positions_past_eof(system):
     calls = system(files={"a": b"abc"})
     fd = calls.open("a", rights=READ | WRITE)
 
@@ -185,7 +185,7 @@ def test_a_position_is_told_and_may_be_far_beyond_the_end(system):
         calls.write(fd, b"x")
 
 
-def test_standard_output_can_be_another_file(system):
+def test_fd_renumber_redirects_stdout(system):
     calls = system(files={})
     calls.write(STDOUT, b"before")
     log = calls.open("log", CREATE, rights=WRITE)
@@ -195,10 +195,10 @@ def test_standard_output_can_be_another_file(system):
 
     output = unpack(calls.run.output)
     assert (output.stream, dict(output.files)) == (b"before", {"log": b"after"})
-    assert refusal(calls.write, log, b"x") == BADF
+    assert errno_of(calls.write, log, b"x") == BADF
 
 
-def test_a_directory_is_listed_by_name_while_its_files_are_removed(system):
+def test_readdir_is_sorted_and_stable_during_unlinks(system):
     names = [f"{number:03}" for number in range(50)]
     calls = system(files={f"d/{name}": b"" for name in reversed(names)})
     directory, seen = calls.open("d"), []
@@ -214,7 +214,7 @@ def test_a_directory_is_listed_by_name_while_its_files_are_removed(system):
     assert calls.names(directory) == [(".", 3), ("..", 3)]
 
 
-def test_a_file_changes_when_it_is_written(system):
+def test_write_updates_modification_time(system):
     calls = system(files={"a": b"a"})
     first_ns = calls.stat("a")[2]
     calls.call("clock_time_get", 0, 0, RESULT_AT)
@@ -228,7 +228,7 @@ def test_a_file_changes_when_it_is_written(system):
     assert calls.stat("a") == (4, 1, 5)
 
 
-def test_the_root_is_given_and_nothing_leads_out_of_it(system):
+def test_root_is_preopened_and_cannot_be_escaped(system):
     calls = system(files={"a": b"in"})
 
     calls.call("fd_prestat_get", ROOT, RESULT_AT)
@@ -253,13 +253,13 @@ def test_the_root_is_given_and_nothing_leads_out_of_it(system):
         ("d/" * 64 + "x", CREATE, NOENT),
     ],
 )
-def test_a_path_that_cannot_be_opened_says_why(system, path, how, errno):
+def test_path_open_returns_errno_for_invalid_path(system, path, how, errno):
     calls = system(files={"a": b"", "d/a": b""})
 
-    assert refusal(calls.open, path, how) == errno
+    assert errno_of(calls.open, path, how) == errno
 
 
-def test_there_are_no_links(system):
+def test_links_are_unsupported(system):
     calls = system(files={"a": b""})
     old, new = calls.path("a"), calls.path("b", 4096)
 
@@ -268,19 +268,19 @@ def test_there_are_no_links(system):
     assert calls.raw("path_readlink", ROOT, *old, DATA_AT, 9, RESULT_AT) == INVAL
 
 
-def test_there_is_an_end_to_the_number_of_files(system):
+def test_file_count_is_limited(system):
     calls = system(files=dict.fromkeys(map(str, range(MAX_FILES)), b""))
 
-    assert refusal(calls.open, "one more", CREATE) == NOSPC
+    assert errno_of(calls.open, "one more", CREATE) == NOSPC
     calls.call("path_unlink_file", ROOT, *calls.path("0"))
     calls.open("one more", CREATE)
 
 
-def test_without_files_there_is_no_directory(system):
-    assert refusal(system().open, "a", CREATE) == BADF
+def test_task_without_files_has_no_preopen(system):
+    assert errno_of(system().open, "a", CREATE) == BADF
 
 
-def test_arguments_and_variables_are_given_as_c_wants_them(system):
+def test_args_and_environ_use_c_layout(system):
     calls = system(arguments=["wc", "ä"], environment={"B": "2", "A": "1=1"})
 
     calls.call("environ_sizes_get", RESULT_AT, RESULT_AT + 4)
@@ -293,13 +293,13 @@ def test_arguments_and_variables_are_given_as_c_wants_them(system):
     assert calls.raw("args_get", RESULT_AT, END - 5) == FAULT
 
 
-def test_random_bytes_of_any_length_depend_on_the_seed(system):
+def test_random_get_is_determined_by_seed(system):
     def drawn(seed):
-        calls, found = system(seed=seed), []
+        calls, chunks = system(seed=seed), []
         for count in (16, 3, 0, 8):
             calls.call("random_get", DATA_AT, count)
-            found.append(calls.memory.read(DATA_AT, count))
-        return found
+            chunks.append(calls.memory.read(DATA_AT, count))
+        return chunks
 
     first = drawn(b"1" * 32)
 
@@ -309,10 +309,12 @@ def test_random_bytes_of_any_length_depend_on_the_seed(system):
     assert system().raw("random_get", END - 1, 2) == FAULT
 
 
-def test_there_are_four_clocks(system):
+def test_only_four_clock_ids_are_valid(system):
     calls = system()
 
-    assert [calls.raw("clock_time_get", one, 0, RESULT_AT) for one in range(5)] == [
+    assert [
+        calls.raw("clock_time_get", clock_id, 0, RESULT_AT) for clock_id in range(5)
+    ] == [
         *(0,) * 4,
         INVAL,
     ]

@@ -1,4 +1,4 @@
-"""execution.manifest: what a requester may ask for, and what it costs."""
+"""Manifest validation and pricing."""
 
 import json
 
@@ -34,27 +34,27 @@ def problems_of(data):
     return caught.value.problems
 
 
-def test_what_is_left_out_has_its_default():
-    found = manifest()
+def test_omitted_fields_have_defaults():
+    parsed = manifest()
 
-    assert found.entry_point == "_start"
-    assert found.args == ()
-    assert found.capabilities == ("wasm",)
-    assert found.limits == Limits()
-    assert found.limits.fuel == 10_000_000_000
-    assert found.limits.memory_bytes == 64 << 20
+    assert parsed.entry_point == "_start"
+    assert parsed.args == ()
+    assert parsed.capabilities == ("wasm",)
+    assert parsed.limits == Limits()
+    assert parsed.limits.fuel == 10_000_000_000
+    assert parsed.limits.memory_bytes == 64 << 20
 
 
-def test_the_canonical_form_reads_back_and_does_not_depend_on_the_source_form():
+def test_canonical_form_round_trips_and_ignores_source_formatting():
     pretty = json.dumps(dict(reversed(MINIMAL.items())), indent=4).encode()
-    found = load_manifest(pretty)
+    parsed = load_manifest(pretty)
 
-    assert load_manifest(found.canonical_bytes()) == found
-    assert found.canonical_bytes() == manifest().canonical_bytes()
-    assert found.sha256() == manifest().sha256()
+    assert load_manifest(parsed.canonical_bytes()) == parsed
+    assert parsed.canonical_bytes() == manifest().canonical_bytes()
+    assert parsed.sha256() == manifest().sha256()
 
 
-def test_all_problems_come_at_once_each_with_its_field():
+def test_all_problems_are_reported_with_their_fields():
     problems = problems_of(
         json.dumps(
             {
@@ -94,19 +94,19 @@ def test_all_problems_come_at_once_each_with_its_field():
         ),
     ],
 )
-def test_what_is_no_manifest_at_all_is_one_problem(data, problem):
-    (found,) = problems_of(data)
+def test_unparsable_manifest_reports_one_problem(data, problem):
+    (actual,) = problems_of(data)
 
-    assert found.startswith(problem)
+    assert actual.startswith(problem)
 
 
 @pytest.mark.parametrize("name", ["run", "_run.v2-fast", "_start"])
-def test_an_entry_point_may_be_any_export_with_a_plain_name(name):
+def test_valid_entry_point_is_accepted(name):
     assert manifest(entry_point=name).entry_point == name
 
 
 @pytest.mark.parametrize("name", ["", "1st", "a b", "x" * 65, "memory", "_initialize"])
-def test_an_entry_point_is_no_odd_name_and_none_with_a_meaning_of_its_own(name):
+def test_malformed_or_reserved_entry_point_is_rejected(name):
     (problem,) = problems_of(json.dumps(MINIMAL | {"entry_point": name}).encode())
 
     assert problem.startswith("entry_point: ")
@@ -117,25 +117,25 @@ def test_an_entry_point_is_no_odd_name_and_none_with_a_meaning_of_its_own(name):
     [
         (
             {"entrypoint": "run"},
-            "entrypoint: there is no such field; did you mean entry_point?",
+            "entrypoint: unknown field; did you mean entry_point?",
         ),
         (
             {"limits": {"wall": 5}},
-            "limits.wall: there is no such field; did you mean wall_s?",
+            "limits.wall: unknown field; did you mean wall_s?",
         ),
         (
             {"price": MINIMAL["price"] | {"on_failure": {"traps": "base"}}},
-            "price.on_failure.traps: there is no such field; did you mean trap?",
+            "price.on_failure.traps: unknown field; did you mean trap?",
         ),
-        ({"zzz": 1}, "zzz: there is no such field"),
+        ({"zzz": 1}, "zzz: unknown field"),
         ({"price": {"base": 0, "max_total": 1}}, "price.per_gigafuel: is missing"),
     ],
 )
-def test_a_misspelt_or_missing_field_is_told_in_plain_words(changes, problem):
+def test_unknown_or_missing_field_has_clear_message(changes, problem):
     assert problems_of(json.dumps(MINIMAL | changes).encode()) == (problem,)
 
 
-def test_terms_that_contradict_themselves_come_with_all_other_problems():
+def test_inconsistent_price_is_reported_with_other_problems():
     price = {"base": 2, "per_gigafuel": 0, "max_total": 1}
     wrong = MINIMAL | {"price": price, "name": "Not A Name"}
 
@@ -144,11 +144,11 @@ def test_terms_that_contradict_themselves_come_with_all_other_problems():
     assert [problem.partition(":")[0] for problem in problems] == ["name", "price"]
 
 
-def test_a_base_price_above_the_cap_is_refused():
+def test_base_price_above_cap_is_rejected():
     price = {"base": 2, "per_gigafuel": 0, "max_total": 1}
 
     assert problems_of(json.dumps(MINIMAL | {"price": price}).encode()) == (
-        "price: base is more than max_total (2 and 1)",
+        "price: base (2) exceeds max_total (1)",
     )
 
 
@@ -164,7 +164,7 @@ FAULTS = tuple(FailureTerms.model_fields)
 NEVER_PAID = sorted(ERROR_CODES - set(FAULTS))
 
 
-def test_a_failed_task_costs_nothing_unless_its_terms_say_so():
+def test_failures_are_free_by_default():
     terms = manifest().price
 
     assert {terms.price(10**15, code) for code in ERROR_CODES} == {0}
@@ -174,9 +174,7 @@ def test_a_failed_task_costs_nothing_unless_its_terms_say_so():
 @pytest.mark.parametrize(
     ("rate", "price"), [("none", 0), ("base", 10), ("metered", 16)]
 )
-def test_a_failure_of_the_modules_own_costs_what_the_terms_give_for_it(
-    fault, rate, price
-):
+def test_module_failure_is_priced_at_its_rate(fault, rate, price):
     terms = PriceTerms(base=10, per_gigafuel=5, max_total=100, on_failure={fault: rate})
 
     assert terms.price(GIGAFUEL + 1, fault) == price
@@ -193,7 +191,7 @@ ALL_METERED = PriceTerms(
 
 
 @pytest.mark.parametrize("code", [*NEVER_PAID, "rate", "model_config", "no such"])
-def test_what_is_not_the_modules_fault_is_never_paid(code):
+def test_non_billable_outcome_is_free(code):
     assert ALL_METERED.price(10**15, code) == 0
 
 
@@ -206,14 +204,14 @@ def test_what_is_not_the_modules_fault_is_never_paid(code):
         ("metered", "price.on_failure"),
     ],
 )
-def test_terms_for_failures_that_nobody_may_be_paid_for_are_refused(on_failure, field):
+def test_invalid_failure_terms_are_rejected(on_failure, field):
     price = MINIMAL["price"] | {"on_failure": on_failure}
     (problem,) = problems_of(json.dumps(MINIMAL | {"price": price}).encode())
 
     assert problem.startswith(f"{field}: ")
 
 
-def test_negative_fuel_is_a_mistake_of_the_caller():
+def test_negative_fuel_raises_value_error():
     with pytest.raises(ValueError, match="negative"):
         manifest().price.price(-1)
 
@@ -227,9 +225,7 @@ AMOUNTS = st.integers(0, 2**63 - 1)
     st.integers(0, 10**15),
     st.integers(0, 10**6),
 )
-def test_a_price_is_an_integer_that_never_falls_as_fuel_rises(
-    amounts, per_gigafuel, fuel, more
-):
+def test_price_is_integer_and_monotonic_in_fuel(amounts, per_gigafuel, fuel, more):
     base, cap = amounts
     terms = PriceTerms(base=base, per_gigafuel=per_gigafuel, max_total=cap)
 
@@ -263,9 +259,7 @@ def any_terms(draw):
     st.integers(0, 10**15),
     st.integers(0, 10**6),
 )
-def test_a_failure_never_costs_more_than_a_good_result_nor_less_as_fuel_rises(
-    terms, code, fuel, more
-):
+def test_failure_price_is_monotonic_and_at_most_success_price(terms, code, fuel, more):
     price = terms.price(fuel, code)
 
     assert type(price) is int

@@ -1,4 +1,4 @@
-"""docs/manifest.schema.json: what it says is what the code takes."""
+"""docs/manifest.schema.json matches the manifest model."""
 
 import json
 
@@ -18,7 +18,7 @@ MINIMAL = {
 }
 
 
-def is_taken(document):
+def is_accepted(document):
     try:
         load_manifest(json.dumps(document).encode())
     except ManifestError:
@@ -26,7 +26,7 @@ def is_taken(document):
     return True
 
 
-def test_the_published_schema_is_the_one_of_the_code():
+def test_published_schema_is_up_to_date():
     assert manifest_schema() == PUBLISHED
     Draft202012Validator.check_schema(PUBLISHED)
 
@@ -65,13 +65,13 @@ def test_the_published_schema_is_the_one_of_the_code():
     ],
     ids=str,
 )
-def test_schema_and_code_agree_on_what_is_a_manifest(change):
+def test_schema_and_model_accept_same_documents(change):
     document = MINIMAL | change
 
-    assert Draft202012Validator(PUBLISHED).is_valid(document) == is_taken(document)
+    assert Draft202012Validator(PUBLISHED).is_valid(document) == is_accepted(document)
 
 
-def test_every_field_is_described():
+def test_every_field_has_description():
     undescribed = [
         f"{name}.{field}"
         for name, part in {"Manifest": PUBLISHED, **PUBLISHED["$defs"]}.items()

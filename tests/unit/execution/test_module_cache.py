@@ -1,4 +1,4 @@
-"""execution.modules: native code is read back as it was written, or not at all."""
+"""Integrity and eviction of the on-disk module cache."""
 
 import os
 
@@ -20,7 +20,7 @@ KEY = bytes(32)
 ONE, TWO, THREE = ("1" * 64, "2" * 64, "3" * 64)
 
 
-def opened(directory, *, key=KEY, max_entries=10, max_bytes=10_000):
+def open_cache(directory, *, key=KEY, max_entries=10, max_bytes=10_000):
     return ModuleCache(directory, key=key, max_entries=max_entries, max_bytes=max_bytes)
 
 
@@ -33,42 +33,42 @@ def directory(tmp_path):
     return tmp_path / "modules"
 
 
-def test_what_was_written_is_read_back_also_after_a_restart(directory):
-    cache = opened(directory)
+def test_entry_round_trips_across_restart(directory):
+    cache = open_cache(directory)
     cache.write(ONE, b"code")
 
     assert cache.read(ONE) == b"code"
-    assert opened(directory).read(ONE) == b"code"
-    assert opened(directory).contains(ONE)
+    assert open_cache(directory).read(ONE) == b"code"
+    assert open_cache(directory).contains(ONE)
     assert cache.read(TWO) is None
     assert (cache.counts.hits, cache.counts.misses) == (1, 1)
 
 
-def test_the_directory_and_its_files_are_of_this_user_alone(directory):
-    opened(directory).write(ONE, b"code")
+def test_directory_and_files_are_private(directory):
+    open_cache(directory).write(ONE, b"code")
 
     assert directory.stat().st_mode & 0o777 == 0o700
     assert entry(directory, ONE).stat().st_mode & 0o077 == 0
 
 
-def test_a_directory_that_others_may_use_is_refused(directory):
+def test_shared_directory_is_rejected(directory):
     directory.mkdir(mode=0o755)
 
     with pytest.raises(ConfigError, match="chmod 700"):
-        opened(directory)
+        open_cache(directory)
 
 
-def test_a_directory_that_cannot_be_made_is_refused(tmp_path):
+def test_uncreatable_directory_is_rejected(tmp_path):
     (tmp_path / "file").write_bytes(b"")
 
     with pytest.raises(ConfigError, match=r"execution\.cache_dir"):
-        opened(tmp_path / "file" / "below")
+        open_cache(tmp_path / "file" / "below")
 
 
 @given(position=st.integers(0, 100), change=st.integers(1, 255))
-def test_a_changed_byte_is_never_read_back(tmp_path_factory, position, change):
+def test_modified_entry_is_rejected_and_deleted(tmp_path_factory, position, change):
     directory = tmp_path_factory.mktemp("cache") / "modules"
-    cache = opened(directory)
+    cache = open_cache(directory)
     cache.write(ONE, b"native code")
     path = entry(directory, ONE)
     data = bytearray(path.read_bytes())
@@ -81,16 +81,16 @@ def test_a_changed_byte_is_never_read_back(tmp_path_factory, position, change):
 
 
 @pytest.mark.parametrize("length", [0, 1, MAC_BYTES - 1, MAC_BYTES, MAC_BYTES + 3])
-def test_a_file_that_was_cut_off_is_never_read_back(directory, length):
-    cache = opened(directory)
+def test_truncated_entry_is_rejected(directory, length):
+    cache = open_cache(directory)
     cache.write(ONE, b"code")
     entry(directory, ONE).write_bytes(entry(directory, ONE).read_bytes()[:length])
 
     assert cache.read(ONE) is None
 
 
-def test_code_in_another_ones_place_is_refused(directory):
-    cache = opened(directory)
+def test_renamed_entry_is_rejected(directory):
+    cache = open_cache(directory)
     cache.write(ONE, b"code")
     entry(directory, ONE).rename(entry(directory, TWO))
 
@@ -98,14 +98,14 @@ def test_code_in_another_ones_place_is_refused(directory):
     assert cache.counts.refused == 1
 
 
-def test_what_another_node_wrote_is_refused(directory):
-    opened(directory).write(ONE, b"code")
+def test_entry_from_another_node_is_rejected(directory):
+    open_cache(directory).write(ONE, b"code")
 
-    assert opened(directory, key=b"another" * 4).read(ONE) is None
+    assert open_cache(directory, key=b"another" * 4).read(ONE) is None
 
 
-def test_beyond_the_entries_the_one_used_longest_ago_goes(directory):
-    cache = opened(directory, max_entries=2)
+def test_entry_limit_evicts_least_recently_used(directory):
+    cache = open_cache(directory, max_entries=2)
     cache.write(ONE, b"1")
     cache.write(TWO, b"2")
     cache.read(ONE)
@@ -116,8 +116,8 @@ def test_beyond_the_entries_the_one_used_longest_ago_goes(directory):
     assert len(list(directory.iterdir())) == 2
 
 
-def test_beyond_the_bytes_the_one_used_longest_ago_goes(directory):
-    cache = opened(directory, max_bytes=2 * (MAC_BYTES + 100))
+def test_size_limit_evicts_least_recently_used(directory):
+    cache = open_cache(directory, max_bytes=2 * (MAC_BYTES + 100))
     cache.write(ONE, bytes(100))
     cache.write(TWO, bytes(100))
     cache.write(THREE, bytes(1))
@@ -126,28 +126,28 @@ def test_beyond_the_bytes_the_one_used_longest_ago_goes(directory):
     assert cache.contains(TWO)
 
 
-def test_what_is_larger_than_all_room_is_not_kept(directory):
-    cache = opened(directory, max_bytes=100)
+def test_entry_larger_than_cache_is_not_stored(directory):
+    cache = open_cache(directory, max_bytes=100)
     cache.write(ONE, bytes(100))
 
     assert list(directory.iterdir()) == []
 
 
-def test_a_restart_with_less_room_makes_room_by_age(directory):
-    cache = opened(directory)
+def test_restart_with_lower_limit_evicts_oldest(directory):
+    cache = open_cache(directory)
     for age, key in enumerate((ONE, TWO, THREE)):
         cache.write(key, b"code")
         os.utime(entry(directory, key), ns=(0, age))
 
-    smaller = opened(directory, max_entries=1)
+    smaller = open_cache(directory, max_entries=1)
 
     assert smaller.read(THREE) == b"code"
     assert not smaller.contains(ONE)
     assert len(list(directory.iterdir())) == 1
 
 
-def test_a_disk_that_takes_nothing_costs_only_the_cache(directory):
-    cache = opened(directory)
+def test_write_failure_is_counted_but_not_raised(directory):
+    cache = open_cache(directory)
     directory.rmdir()
 
     cache.write(ONE, b"code")
@@ -156,25 +156,25 @@ def test_a_disk_that_takes_nothing_costs_only_the_cache(directory):
     assert cache.read(ONE) is None
 
 
-def test_other_files_in_the_directory_are_left_alone(directory):
-    opened(directory)
+def test_unrelated_files_are_ignored(directory):
+    open_cache(directory)
     note = directory / "note.txt"
     note.write_text("mine")
 
-    opened(directory, max_entries=0)
+    open_cache(directory, max_entries=0)
 
     assert note.read_text() == "mine"
 
 
-def test_a_key_names_module_engine_and_its_stack():
+def test_cache_key_depends_on_module_and_stack_size():
     keys = {cache_key(ONE, 1 << 16), cache_key(ONE, 1 << 17), cache_key(TWO, 1 << 16)}
 
     assert len(keys) == 3
     assert cache_key(ONE, 1 << 16) in keys
 
 
-def test_a_mac_key_belongs_to_one_identity_and_stays():
-    one, other = Identity(bytes(32)), Identity(b"x" * 32)
+def test_mac_key_is_stable_and_unique_per_identity():
+    identity, other = Identity(bytes(32)), Identity(b"x" * 32)
 
-    assert mac_key(one) == mac_key(Identity(bytes(32)))
-    assert mac_key(one) != mac_key(other)
+    assert mac_key(identity) == mac_key(Identity(bytes(32)))
+    assert mac_key(identity) != mac_key(other)

@@ -1,4 +1,4 @@
-"""execution.module_check: what no worker would run is refused before it is asked to."""
+"""Local validation of modules before submission."""
 
 import pytest
 from wasmtime import wat2wasm
@@ -13,12 +13,12 @@ TRAPS = '(module (func (export "_start") unreachable))'
 @pytest.mark.parametrize(
     "module", [word_count_module(), bytes(wat2wasm(TRAPS))], ids=["counts", "traps"]
 )
-def test_a_command_is_taken_and_not_run(module):
+def test_valid_command_is_accepted_without_running(module):
     check_module(module)
 
 
 @pytest.mark.parametrize(
-    ("module", "says"),
+    ("module", "message"),
     [
         (TRAPS.encode(), "wat2wasm"),
         (b"", "an empty file"),
@@ -39,6 +39,6 @@ def test_a_command_is_taken_and_not_run(module):
     ],
     ids=["text", "empty", "cut", "no export", "no function", "parameters", "import"],
 )
-def test_what_cannot_be_run_is_told_with_the_reason(module, says):
-    with pytest.raises(ModuleError, match=says):
+def test_invalid_module_is_rejected_with_reason(module, message):
+    with pytest.raises(ModuleError, match=message):
         check_module(bytes(module))

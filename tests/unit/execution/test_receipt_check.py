@@ -1,4 +1,4 @@
-"""execution.receipt_check: what a receipt proves, from bytes alone."""
+"""Offline receipt verification."""
 
 import dataclasses
 import hashlib
@@ -21,14 +21,14 @@ def sha256(data):
     return hashlib.sha256(data).hexdigest()
 
 
-ASKED = Manifest(
+TERMS = Manifest(
     name="task",
     version="1",
     module_sha256=sha256(MODULE),
     limits=Limits(fuel=5_000_000_000, memory_bytes=1 << 20),
     price=PriceTerms(base=10, per_gigafuel=5, max_total=100),
 )
-MANIFEST = seal_manifest(REQUESTER, ASKED)
+MANIFEST = seal_manifest(REQUESTER, TERMS)
 RECEIPT = Receipt(
     task_id="task-" + "1" * 32,
     trace_id="a" * 32,
@@ -53,29 +53,29 @@ RECEIPT = Receipt(
 )
 
 
-def check(receipt=RECEIPT, **given):
-    everything = {
+def check(receipt=RECEIPT, **overrides):
+    defaults = {
         "manifest": MANIFEST,
         "module": MODULE,
         "task_input": INPUT,
         "output": OUTPUT,
     }
-    return check_receipt(seal_receipt(EXECUTOR, receipt), **(everything | given))
+    return check_receipt(seal_receipt(EXECUTOR, receipt), **(defaults | overrides))
 
 
-def test_a_receipt_that_agrees_with_everything_is_proven():
-    found = check()
+def test_consistent_receipt_is_proven():
+    result = check()
 
-    assert found.is_proven
-    assert (found.receipt, found.manifest) == (RECEIPT, ASKED)
+    assert result.is_proven
+    assert (result.receipt, result.manifest) == (RECEIPT, TERMS)
 
 
-def test_what_is_not_given_is_not_held_against_it():
+def test_omitted_data_is_not_checked():
     assert check(module=None, task_input=None, output=None).is_proven
 
 
-def test_a_manifest_that_was_not_sealed_is_read_as_it_is():
-    plain = ASKED.canonical_bytes()
+def test_unsealed_manifest_is_accepted():
+    plain = TERMS.canonical_bytes()
 
     assert check(changed(manifest_sha256=sha256(plain)), manifest=plain).is_proven
 
@@ -85,21 +85,21 @@ def changed(**fields):
 
 
 @pytest.mark.parametrize(
-    ("given", "field"),
+    ("overrides", "field"),
     [
-        ({"manifest": ASKED.canonical_bytes()}, "manifest_sha256"),
+        ({"manifest": TERMS.canonical_bytes()}, "manifest_sha256"),
         ({"module": b"another"}, "module_sha256"),
         ({"task_input": b"another"}, "input_sha256"),
         ({"output": b"another"}, "output_sha256"),
     ],
 )
-def test_other_bytes_than_the_receipt_names_speak_against_it(given, field):
-    (problem,) = check(**given).problems
+def test_hash_mismatch_is_reported(overrides, field):
+    (problem,) = check(**overrides).problems
 
     assert problem.startswith(f"{field}: ")
 
 
-def test_a_length_that_the_bytes_do_not_have_speaks_against_it():
+def test_length_mismatch_is_reported():
     lengths = {"input_bytes": len(INPUT), "output_bytes": len(OUTPUT)}
     assert check(changed(**lengths)).is_proven
 
@@ -122,14 +122,14 @@ def test_a_length_that_the_bytes_do_not_have_speaks_against_it():
         ({"memory_peak_bytes": 1 << 21}, ["memory_peak_bytes"]),
     ],
 )
-def test_what_cannot_be_true_together_speaks_against_it(fields, expected):
-    found = check(changed(**fields))
+def test_inconsistent_fields_are_reported(fields, expected):
+    result = check(changed(**fields))
 
-    assert [one.partition(":")[0] for one in found.problems] == expected
-    assert not found.is_proven
+    assert [problem.partition(":")[0] for problem in result.problems] == expected
+    assert not result.is_proven
 
 
-PAYS_FAILURES = ASKED.model_copy(
+PAYS_FAILURES = TERMS.model_copy(
     update={
         "price": PriceTerms(
             base=10,
@@ -142,7 +142,7 @@ PAYS_FAILURES = ASKED.model_copy(
 TRAPPED = changed(
     outcome="trap", output_sha256=sha256(b""), fuel_used=5_000_000_000, price=30
 )
-LEFT = {"outcome": "exit_code", "exit_code": 3}
+EXITED = {"outcome": "exit_code", "exit_code": 3}
 
 
 @pytest.mark.parametrize(
@@ -152,45 +152,43 @@ LEFT = {"outcome": "exit_code", "exit_code": 3}
         ({"fuel_used": 2_000_000_000, "price": 20}, []),
         ({"price": 31}, ["price"]),
         ({"price": 0}, ["price"]),
-        ({**LEFT, "price": 10}, []),
-        ({**LEFT, "price": 30}, ["price"]),
-        ({**LEFT, "price": 10, "exit_code": 0}, ["exit_code"]),
+        ({**EXITED, "price": 10}, []),
+        ({**EXITED, "price": 30}, ["price"]),
+        ({**EXITED, "price": 10, "exit_code": 0}, ["exit_code"]),
         ({"outcome": "out_of_fuel", "price": 10}, ["price"]),
         ({"outcome": "worker_lost", "price": 10}, ["price"]),
         ({"outcome": "worker_lost", "price": 0}, []),
     ],
 )
-def test_a_failed_task_costs_what_the_signed_terms_give_for_such_a_failure(
-    fields, expected
-):
+def test_failure_price_must_match_signed_terms(fields, expected):
     sealed = seal_manifest(REQUESTER, PAYS_FAILURES)
     receipt = dataclasses.replace(TRAPPED, manifest_sha256=sha256(sealed), **fields)
-    found = check(receipt, manifest=sealed, output=b"")
+    result = check(receipt, manifest=sealed, output=b"")
 
-    assert [one.partition(":")[0] for one in found.problems] == expected
+    assert [problem.partition(":")[0] for problem in result.problems] == expected
 
 
-def test_another_module_than_the_manifest_asks_for_speaks_against_it():
+def test_module_differing_from_manifest_is_reported():
     receipt = changed(module_sha256=sha256(b"another"))
 
     (problem,) = check(receipt, module=b"another").problems
 
-    assert problem == f"module_sha256: the manifest asks for {sha256(MODULE)}"
+    assert problem == f"module_sha256: the manifest specifies {sha256(MODULE)}"
 
 
-def test_a_manifest_that_another_than_the_requester_signed_speaks_against_it():
-    sealed = seal_manifest(EXECUTOR, ASKED)
+def test_manifest_signed_by_non_requester_is_reported():
+    sealed = seal_manifest(EXECUTOR, TERMS)
 
-    found = check(changed(manifest_sha256=sha256(sealed)), manifest=sealed)
+    result = check(changed(manifest_sha256=sha256(sealed)), manifest=sealed)
 
-    assert found.manifest is None
-    assert found.problems[0].startswith("manifest: signature: ")
+    assert result.manifest is None
+    assert result.problems[0].startswith("manifest: signature: ")
 
 
-def test_all_problems_come_at_once():
-    found = check(changed(exit_code=1, price=1), module=b"", output=b"")
+def test_all_problems_are_reported_together():
+    result = check(changed(exit_code=1, price=1), module=b"", output=b"")
 
-    assert [one.partition(":")[0] for one in found.problems] == [
+    assert [problem.partition(":")[0] for problem in result.problems] == [
         "module_sha256",
         "output_sha256",
         "exit_code",
@@ -198,7 +196,7 @@ def test_all_problems_come_at_once():
     ]
 
 
-def test_what_is_no_signed_receipt_is_an_error():
+def test_invalid_envelope_raises():
     sealed = bytearray(seal_receipt(EXECUTOR, RECEIPT))
     sealed[-1] ^= 1
 

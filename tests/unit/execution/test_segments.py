@@ -1,4 +1,4 @@
-"""_wasmtime.segments: which modules get fewer data segments."""
+"""Conditions for merging data segments."""
 
 import pytest
 from wasmtime import Engine, wat2wasm
@@ -22,7 +22,7 @@ def module_of(count, *, every_bytes=5, place="i32.const {}", extra=""):
     return bytes(wat2wasm(f"(module {extra} (memory 1) {data})"))
 
 
-def test_many_neighbours_become_one(engine):
+def test_adjacent_segments_are_merged(engine):
     wasm = module_of(MERGE_THRESHOLD + 1)
 
     merged = merge_segments(engine, wasm)
@@ -45,7 +45,7 @@ def test_many_neighbours_become_one(engine):
         module_of(MERGE_THRESHOLD + 1, extra="(func (data.drop 0))"),
         bytes(wat2wasm("(module)")),
     ],
-    ids=["few", "mostly gaps", "far apart", "somewhere", "referred to", "none"],
+    ids=["few", "mostly gaps", "far apart", "variable offset", "referenced", "none"],
 )
-def test_other_modules_stay_as_they_are(engine, wasm):
+def test_unmergeable_module_is_unchanged(engine, wasm):
     assert merge_segments(engine, wasm) is wasm

@@ -1,4 +1,4 @@
-"""execution.signed_manifest: what a requester signed, and nobody else."""
+"""Sealing and opening signed manifests."""
 
 import json
 
@@ -37,7 +37,7 @@ def problems_of(data):
     return caught.value.problems
 
 
-def test_a_sealed_manifest_opens_as_it_was():
+def test_sealed_manifest_round_trips():
     sealed = seal_manifest(REQUESTER, MANIFEST)
 
     assert open_manifest(sealed, requester=REQUESTER.peer_id) == MANIFEST
@@ -46,24 +46,28 @@ def test_a_sealed_manifest_opens_as_it_was():
     assert manifest_sha256(sealed) != MANIFEST.sha256()
 
 
-def test_a_manifest_that_another_one_signed_is_refused():
+def test_manifest_signed_by_non_requester_is_rejected():
     (problem,) = problems_of(seal_manifest(OTHER, MANIFEST))
 
     assert problem == (
-        f"signature: {OTHER.peer_id} signed, but {REQUESTER.peer_id} asks for the task"
+        f"signature: signed by {OTHER.peer_id}, but the requester is {REQUESTER.peer_id}"
     )
 
 
-def test_the_wrong_signer_comes_with_all_that_is_wrong_inside():
+def test_wrong_signer_is_reported_with_field_problems():
     document = json.loads(MANIFEST.canonical_bytes()) | {"name": "?", "args": 1}
 
     problems = problems_of(seal_document(OTHER, json.dumps(document).encode()))
 
-    assert [one.partition(":")[0] for one in problems] == ["signature", "name", "args"]
+    assert [problem.partition(":")[0] for problem in problems] == [
+        "signature",
+        "name",
+        "args",
+    ]
 
 
 @given(st.integers(0, 10_000), st.integers(1, 255))
-def test_a_changed_byte_never_gives_another_manifest(position, change):
+def test_modified_envelope_never_yields_different_manifest(position, change):
     sealed = bytearray(seal_manifest(REQUESTER, MANIFEST))
     sealed[position % len(sealed)] ^= change
 
@@ -74,7 +78,7 @@ def test_a_changed_byte_never_gives_another_manifest(position, change):
     assert opened == MANIFEST
 
 
-def test_a_signature_made_for_another_purpose_does_not_count():
+def test_signature_from_another_domain_is_rejected():
     payload = MANIFEST.canonical_bytes()
     message = seal(
         REQUESTER,
@@ -87,7 +91,7 @@ def test_a_signature_made_for_another_purpose_does_not_count():
     assert DOMAIN == "zerostate-manifest"
 
 
-def test_what_is_too_large_is_neither_looked_at_nor_sealed():
+def test_oversized_manifest_is_rejected_on_open_and_seal():
     (problem,) = problems_of(bytes(MAX_SEALED_BYTES + 1))
     assert "the limit is" in problem
 
@@ -109,5 +113,5 @@ def test_what_is_too_large_is_neither_looked_at_nor_sealed():
         (b"anything else", True),
     ],
 )
-def test_an_envelope_is_told_from_the_document_itself(data, expected):
+def test_is_sealed_distinguishes_envelope_from_json(data, expected):
     assert is_sealed(data) is expected

@@ -1,4 +1,4 @@
-"""_wasmtime: what a module prints is kept, and standard error counts towards no limit."""
+"""Capture and limits of a module's standard output and standard error."""
 
 import pytest
 from wasmtime import wat2wasm
@@ -29,36 +29,38 @@ PRINTS = """(module
 
 def run_of(*vectors, stream, times=1, ending=""):
     """Run a module that writes two buffers, each an address and a length."""
-    numbers = b"".join(one.to_bytes(4, "little") for pair in vectors for one in pair)
+    numbers = b"".join(
+        value.to_bytes(4, "little") for pair in vectors for value in pair
+    )
     text = "".join(f"\\{byte:02x}" for byte in numbers)
     module = PRINTS.format(vectors=text, stream=stream, times=times, ending=ending)
     artefact = compile_module(bytes(wat2wasm(module)), stack_bytes=STACK_BYTES)
-    given = RunInputs(arguments=["test"], seed=b"seed")
-    run = Run(CompiledModule(artefact, stack_bytes=STACK_BYTES), LIMITS, given)
+    inputs = RunInputs(arguments=["test"], seed=b"seed")
+    run = Run(CompiledModule(artefact, stack_bytes=STACK_BYTES), LIMITS, inputs)
     run.instantiate("_start")
     return run, run.execute()
 
 
-def test_standard_error_is_kept_apart_and_counts_towards_no_limit():
-    run, ended = run_of((100, 10), (100, 16), stream=2)
+def test_stderr_is_separate_and_exempt_from_output_limit():
+    run, result = run_of((100, 10), (100, 16), stream=2)
 
-    assert ended.outcome == "ok"
+    assert result.outcome == "ok"
     assert run.stderr == b"01234567890123456789abcdef"
     assert (run.stdout, run.output, run.measure().output_bytes) == (b"", b"", 0)
 
 
 @pytest.mark.parametrize("times", [1, 3])
-def test_of_standard_error_the_end_is_kept(times):
-    run, ended = run_of(
+def test_only_tail_of_stderr_is_retained(times):
+    run, result = run_of(
         (200, MAX_STDERR_BYTES), (100, 16), stream=2, times=times, ending="unreachable"
     )
 
-    assert ended.trap == "unreachable"
+    assert result.trap == "unreachable"
     assert run.stderr == bytes(MAX_STDERR_BYTES - 16) + b"0123456789abcdef"
 
 
-def test_standard_output_is_kept_up_to_its_limit():
-    run, ended = run_of((100, 2), (101, 3), stream=1, times=3)
+def test_stdout_is_retained_up_to_output_limit():
+    run, result = run_of((100, 2), (101, 3), stream=1, times=3)
 
-    assert ended.outcome == "output_limit"
+    assert result.outcome == "output_limit"
     assert run.stdout == b"01123" * 2

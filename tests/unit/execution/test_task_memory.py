@@ -1,4 +1,4 @@
-"""A task's memory, as the system sees it."""
+"""Kernel mapping flags of a task's linear memory."""
 
 from pathlib import Path
 
@@ -9,22 +9,22 @@ from zerostate.execution._wasmtime.memory import MemoryCreator, MemoryLedger
 
 
 def flags_at(address):
-    """Return the flags of this process's mapping that begins at `address`."""
-    is_it = False
+    """Return the flags of this process's mapping that starts at `address`."""
+    is_match = False
     for line in Path("/proc/self/smaps").read_text().splitlines():
         first = line.split()[0]
         if "-" in first:
-            is_it = int(first.partition("-")[0], 16) == address
-        elif is_it and first == "VmFlags:":
+            is_match = int(first.partition("-")[0], 16) == address
+        elif is_match and first == "VmFlags:":
             return line.split()[1:]
-    raise AssertionError(f"nothing begins at {address:#x}")
+    raise AssertionError(f"no mapping starts at {address:#x}")
 
 
 @pytest.mark.skipif(
     not Path("/sys/kernel/mm/transparent_hugepage").exists(),
-    reason="this kernel has no large pages",
+    reason="this kernel has no transparent huge pages",
 )
-def test_the_system_is_asked_for_large_pages():
+def test_linear_memory_requests_huge_pages():
     config, memories = Config(), MemoryCreator()
     memories.install(config)
     engine, ledger = Engine(config), MemoryLedger(limit_bytes=1 << 20)

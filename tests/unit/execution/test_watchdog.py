@@ -1,4 +1,4 @@
-"""execution._wasmtime.deadline: late blocks are told, others never."""
+"""The deadline watchdog."""
 
 import time
 from threading import Event, active_count
@@ -8,14 +8,14 @@ import pytest
 from zerostate.execution._wasmtime.deadline import Watchdog
 
 
-def test_a_block_that_takes_too_long_is_told_while_it_runs():
+def test_callback_fires_while_block_overruns():
     passed = Event()
 
     with Watchdog().guard(0.01, passed.set):
         assert passed.wait(10)
 
 
-def test_a_block_that_ends_in_time_is_not_told_and_the_next_one_is():
+def test_callback_fires_only_for_block_that_overruns():
     watchdog, early, late = Watchdog(), Event(), Event()
 
     with watchdog.guard(0.05, early.set):
@@ -26,7 +26,7 @@ def test_a_block_that_ends_in_time_is_not_told_and_the_next_one_is():
     assert not early.is_set()
 
 
-def test_a_shorter_block_after_a_longer_one_is_told_in_time():
+def test_earlier_deadline_wakes_sleeping_watchdog():
     watchdog, passed = Watchdog(), Event()
     with watchdog.guard(600, passed.set):
         pass
@@ -37,14 +37,14 @@ def test_a_shorter_block_after_a_longer_one_is_told_in_time():
     assert time.monotonic() - started < 10
 
 
-def test_a_block_without_time_is_told_at_once():
+def test_zero_timeout_fires_immediately():
     passed = Event()
 
     with Watchdog().guard(0, passed.set):
         assert passed.wait(10)
 
 
-def test_many_blocks_take_one_thread():
+def test_all_blocks_share_one_thread():
     watchdog = Watchdog()
     before = active_count()
 
@@ -55,7 +55,7 @@ def test_many_blocks_take_one_thread():
     assert active_count() <= before + 1
 
 
-def test_a_block_that_fails_is_not_told_later():
+def test_exception_disarms_watchdog():
     watchdog, first, second = Watchdog(), Event(), Event()
 
     with pytest.raises(ValueError, match="inside"), watchdog.guard(0.05, first.set):

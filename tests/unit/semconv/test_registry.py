@@ -1,4 +1,4 @@
-"""The registry's generated files are current, and a registry with a fault is refused."""
+"""Registry validation and freshness of the generated files."""
 
 import re
 import shutil
@@ -15,7 +15,7 @@ from zerostate.semconv.sensitivity import SENSITIVITY
 TOOL = registry_tool()
 
 
-def test_the_generated_files_are_what_the_registry_says():
+def test_generated_files_are_up_to_date():
     result = subprocess.run(
         [sys.executable, ROOT / "tools" / "generate_semconv.py", "--check"],
         capture_output=True,
@@ -27,7 +27,7 @@ def test_the_generated_files_are_what_the_registry_says():
     assert (result.returncode, result.stderr) == (0, "")
 
 
-def test_the_constants_are_the_registered_names():
+def test_constants_match_registry():
     registry = TOOL.load()
     values = {v for k, v in vars(attributes).items() if k.isupper()}
     events = {event.name for event in registry.events if event.constant}
@@ -42,7 +42,7 @@ def test_the_constants_are_the_registered_names():
     assert {k: a.sensitivity for k, a in registry.attributes.items()} == SENSITIVITY
 
 
-def test_only_signed_records_are_evidence_and_they_are_bytes():
+def test_evidence_attributes_are_signed_byte_records():
     registry = TOOL.load()
 
     assert {
@@ -66,12 +66,17 @@ def test_only_signed_records_are_evidence_and_they_are_bytes():
         ("task", "name: {note: task.result}", "name: {note: task.run}", "given twice"),
         ("task", "constant: TASK_RESULT", "constant: TASK_RUN", "given twice"),
         ("common", "key: guild.id", "key: task.id", "task.id is defined twice"),
-        ("common", "brief: The guild.", "note: The guild.", "'brief' is a required"),
+        (
+            "common",
+            "brief: The guild id.",
+            "note: The guild id.",
+            "'brief' is a required",
+        ),
         ("p2p", "{ref: gossip.peers, ", "{ref: gossip.sequence, ", "twice"),
         ("p2p", "file_format: definition/2", "version: '2'", "'file_format' is a"),
     ],
 )
-def test_a_faulty_registry_is_refused_with_the_place(
+def test_invalid_registry_is_rejected_with_location(
     tmp_path, file, right, wrong, complaint
 ):
     folder = tmp_path / "registry"

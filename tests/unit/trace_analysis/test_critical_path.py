@@ -1,4 +1,4 @@
-"""The critical path of small traces, each as people would draw it."""
+"""Critical paths of small example traces."""
 
 import pytest
 
@@ -6,44 +6,44 @@ from zerostate.trace_analysis.clock_skew import TimedSpan
 from zerostate.trace_analysis.critical_path import critical_path, time_on_path
 
 
-def _spans(drawn):
+def _spans(diagram):
     """Read lines of ``name<parent start-end [clock] [consumer]``."""
     spans = []
-    for line in drawn.strip().splitlines():
+    for line in diagram.strip().splitlines():
         names, times, *more = line.split()
         name, _, parent = names.partition("<")
         start, end = map(int, times.split("-"))
-        clock = next((one for one in more if one != "consumer"), "x")
+        clock = next((word for word in more if word != "consumer"), "x")
         spans.append(
             TimedSpan(name, parent or None, start, end, clock, "consumer" in more)
         )
     return spans
 
 
-def _path(drawn):
-    spans = _spans(drawn)
+def _path(diagram):
+    spans = _spans(diagram)
     return " ".join(
-        f"{spans[one.span].span_id}:{one.start_ns}-{one.end_ns}"
-        for one in critical_path(spans)
+        f"{spans[segment.span].span_id}:{segment.start_ns}-{segment.end_ns}"
+        for segment in critical_path(spans)
     )
 
 
 _CASES = {
-    "a span alone": ("a 5-9", "a:5-9"),
+    "single span": ("a 5-9", "a:5-9"),
     "no spans": ("", ""),
-    "one after the other": (
+    "sequential children": (
         """a 0-100
         b<a 10-40
         c<a 40-90""",
         "a:0-10 b:10-40 c:40-90 a:90-100",
     ),
-    "of two at once, the slower one": (
+    "slower of two concurrent children": (
         """a 0-100
         b<a 10-40
         c<a 10-90""",
         "a:0-10 c:10-90 a:90-100",
     ),
-    "what still ran when the last one began was not waited for": (
+    "child overlapping the last child is skipped": (
         """main 0-500
         foo1<main 0-100
         foo2<main 0-250
@@ -62,14 +62,14 @@ _CASES = {
         task<b 20-90""",
         "a:0-10 b:10-20 task:20-90 a:90-100",
     ),
-    "a task that nobody awaited, beside a sibling of its parent": (
+    "unawaited task concurrent with its parent's sibling": (
         """a 0-100
         b<a 0-30
         task<b 20-60
         c<a 30-100""",
         "b:0-30 c:30-100",
     ),
-    "work that goes on after the answer": (
+    "work that continues after the response": (
         """request 0-50
         job<request 40-500""",
         "request:0-40 job:40-500",
@@ -79,18 +79,18 @@ _CASES = {
         receive<send 30-80 y consumer""",
         "send:0-5 receive:30-80",
     ),
-    "a message whose answer somebody waited for": (
+    "a message awaited by an ancestor": (
         """a 0-100
         send<a 10-15
         receive<send 30-80 y consumer""",
         "a:0-10 send:10-15 a:15-30 receive:30-80 a:80-100",
     ),
-    "several roots, one after the other": (
+    "sequential roots": (
         """a 0-40
         b 50-90""",
         "a:0-40 b:50-90",
     ),
-    "several roots at once": (
+    "overlapping roots": (
         """a 0-60
         b 50-90""",
         "a:0-50 b:50-90",
@@ -113,30 +113,30 @@ _CASES = {
         query<serve 20-80 y""",
         "a:1000-1010 call:1010-1020 query:1020-1080 call:1080-1090 a:1090-1100",
     ),
-    "a call there and back, between two clocks": (
+    "a callback across two clocks": (
         """a 1000-1100 x
         serve<a 0-80 y
         back<serve 1030-1050 x""",
         "a:1000-1010 serve:1010-1030 back:1030-1050 serve:1050-1090 a:1090-1100",
     ),
-    "a child that began before its parent, by the same clock": (
+    "a child that starts before its parent, on the same clock": (
         """a 10-100
         queued<a 0-30""",
         "queued:10-30 a:30-100",
     ),
-    "a span that ended before it began": (
+    "a span that ends before it starts": (
         """a 0-100
         b<a 50-20""",
         "a:0-100",
     ),
-    "spans that are their own ancestors": (
+    "parent cycles": (
         """a 0-100
         b<c 0-50
         c<b 0-50
         d<d 0-50""",
         "a:0-100",
     ),
-    "an id that came twice": (
+    "duplicate span id": (
         """a 0-100
         b<a 0-50
         b<a 60-100""",
@@ -145,12 +145,12 @@ _CASES = {
 }
 
 
-@pytest.mark.parametrize(("drawn", "path"), _CASES.values(), ids=_CASES)
-def test_the_critical_path_is(drawn, path):
-    assert _path(drawn) == path
+@pytest.mark.parametrize(("diagram", "path"), _CASES.values(), ids=_CASES)
+def test_critical_path_matches_expected(diagram, path):
+    assert _path(diagram) == path
 
 
-def test_a_segment_tells_how_to_find_it_by_the_spans_own_clock():
+def test_segment_reports_clock_offset():
     spans = _spans("a 1000-1100 x\nb<a 10-90 y")
     [_, segment, _] = critical_path(spans)
 
@@ -158,13 +158,13 @@ def test_a_segment_tells_how_to_find_it_by_the_spans_own_clock():
     assert segment.end_ns - segment.clock_offset_ns == 90
 
 
-def test_the_time_of_a_span_is_that_of_all_its_segments():
+def test_time_on_path_sums_segments_per_span():
     spans = _spans("a 0-100\nb<a 10-40")
 
     assert time_on_path(critical_path(spans)) == {0: 70, 1: 30}
 
 
-def test_a_long_chain_of_messages_takes_no_longer_for_its_length():
+def test_long_message_chain_is_processed_in_linear_time():
     count = 20_000
     chain = [TimedSpan(0, None, 0, 10 * count, "x")]
     chain += [TimedSpan(n, n - 1, 10 * n, 10 * n + 5, "x") for n in range(1, count)]

@@ -1,4 +1,4 @@
-"""OTLP-JSON becomes spans."""
+"""Parsing of OTLP/JSON traces."""
 
 import pytest
 
@@ -18,7 +18,7 @@ def attribute(key, **value):
     return {"key": key, "value": value}
 
 
-def test_a_span_keeps_everything():
+def test_all_span_fields_are_parsed():
     raw = {
         "traceId": TRACE,
         "spanId": "B7AD6B7169203331",
@@ -58,7 +58,7 @@ def test_a_span_keeps_everything():
 
 
 @pytest.mark.parametrize("name", [{}, {"stringValue": ""}, {"intValue": "7"}])
-def test_a_service_without_a_name_is_called_as_the_stack_calls_it(name):
+def test_missing_service_name_defaults_to_unknown_service(name):
     resource = [attribute("service.name", **name)]
 
     [span] = parse_trace(document({"spanId": "01"}, resource=resource), TRACE).spans
@@ -83,7 +83,7 @@ def test_a_service_without_a_name_is_called_as_the_stack_calls_it(name):
         ({}, None),
     ],
 )
-def test_each_type_of_value_is_read(value, parsed):
+def test_each_attribute_value_type_is_parsed(value, parsed):
     raw = {"spanId": "01", "attributes": [{"key": "k", "value": value}]}
 
     [span] = parse_trace(document(raw), TRACE).spans
@@ -95,14 +95,14 @@ def test_each_type_of_value_is_read(value, parsed):
 @pytest.mark.parametrize(
     "parent", [{}, {"parentSpanId": ""}, {"parentSpanId": "0" * 16}]
 )
-def test_a_span_without_a_parent_is_a_root(parent):
+def test_span_without_parent_is_root(parent):
     trace = parse_trace(document({"spanId": "01", **parent}), TRACE)
 
     assert [span.span_id for span in trace.roots()] == ["01"]
     assert not trace.missing_parents()
 
 
-def test_enums_come_as_numbers_or_names_and_defaults_are_left_out():
+def test_enums_are_parsed_from_names_and_default_when_omitted():
     named = {
         "spanId": "01",
         "kind": "SPAN_KIND_CLIENT",
@@ -115,13 +115,13 @@ def test_enums_come_as_numbers_or_names_and_defaults_are_left_out():
     assert (second.kind, second.status) == ("UNSPECIFIED", "UNSET")
 
 
-def test_an_unknown_kind_is_unspecified():
+def test_unknown_kind_is_unspecified():
     [span] = parse_trace(document({"spanId": "01", "kind": 99}), TRACE).spans
 
     assert span.kind == "UNSPECIFIED"
 
 
-def test_spans_come_by_start_and_missing_parents_are_counted():
+def test_spans_are_sorted_by_start_and_missing_parents_counted():
     trace = parse_trace(
         document(
             {"spanId": "02", "parentSpanId": "99", "startTimeUnixNano": "5"},
@@ -135,7 +135,7 @@ def test_spans_come_by_start_and_missing_parents_are_counted():
     assert trace.missing_parents() == {"99": 2}
 
 
-def test_a_span_that_ends_before_it_starts_lasts_no_time():
+def test_negative_duration_is_clamped_to_zero():
     raw = {"spanId": "01", "startTimeUnixNano": "9", "endTimeUnixNano": "3"}
 
     [span] = parse_trace(document(raw), TRACE).spans
@@ -144,7 +144,7 @@ def test_a_span_that_ends_before_it_starts_lasts_no_time():
 
 
 @pytest.mark.parametrize(
-    "answer",
+    "response",
     [
         None,
         [],
@@ -159,6 +159,6 @@ def test_a_span_that_ends_before_it_starts_lasts_no_time():
         document({"spanId": "01", "links": [{}]}),
     ],
 )
-def test_anything_else_is_refused(answer):
+def test_malformed_response_is_rejected(response):
     with pytest.raises(QueryError):
-        parse_trace(answer, TRACE)
+        parse_trace(response, TRACE)

@@ -1,4 +1,4 @@
-"""What compiles keeps nobody waiting who needs no compiling."""
+"""Compilation does not block tasks whose modules are already compiled."""
 
 import time
 
@@ -17,27 +17,27 @@ def runner(own_runner):
     return own_runner
 
 
-async def served(bench, runner):
-    """Run a task and return where its module came from."""
+async def run_and_get_origin(bench, runner):
+    """Run a task and return the origin of its native code."""
     with trio.fail_after(10):
         done = await runner.execute(bench.order("word_count", stdin=b"a"))
     assert done.output == b"0 1 1\n"
-    # Of those that are under way, none has ended.
+    # The stalled tasks have not ended their compile spans.
     return bench.recorder.named("execution.wasm.compile").attributes["wasm.code.origin"]
 
 
 @pytest.mark.parametrize("others", [["sha256"], ["sha256", "trap", "sha256"]])
-async def test_what_waits_to_be_compiled_holds_no_worker(
+async def test_task_queued_for_compilation_holds_no_worker(
     bench, runner, compiling, others
 ):
     await runner.execute(bench.order("word_count"))
     bench.recorder.clear()
 
     async with compiling(runner, *map(bench.order, others)):
-        assert await served(bench, runner) == "held"
+        assert await run_and_get_origin(bench, runner) == "held"
 
 
-async def test_a_kept_module_is_loaded_while_another_one_compiles(
+async def test_cached_module_loads_during_another_compilation(
     bench, tmp_path, compiling
 ):
     async with bench.open(cache_dir=tmp_path / "modules") as runner:
@@ -48,21 +48,19 @@ async def test_a_kept_module_is_loaded_while_another_one_compiles(
         bench.open(cache_dir=tmp_path / "modules") as runner,
         compiling(runner, bench.order("sha256")),
     ):
-        assert await served(bench, runner) == "kept"
+        assert await run_and_get_origin(bench, runner) == "kept"
 
 
-async def test_a_module_that_only_the_worker_has_is_not_compiled_again(
-    bench, compiling
-):
+async def test_module_loaded_in_worker_is_not_recompiled(bench, compiling):
     async with bench.open(max_cache_entries=0) as runner:
         await runner.execute(bench.order("word_count"))
         bench.recorder.clear()
 
         async with compiling(runner, bench.order("sha256")):
-            assert await served(bench, runner) == "held"
+            assert await run_and_get_origin(bench, runner) == "held"
 
 
-async def test_a_task_whose_kept_module_is_damaged_gives_its_worker_back(
+async def test_task_with_corrupt_cache_entry_releases_its_worker(
     bench, tmp_path, compiling
 ):
     directory = tmp_path / "modules"
@@ -76,39 +74,37 @@ async def test_a_task_whose_kept_module_is_damaged_gives_its_worker_back(
         bench.recorder.clear()
         async with compiling(runner, bench.order("sha256")):
             assert runner.cache_counts.refused == 1
-            assert await served(bench, runner) == "held"
+            assert await run_and_get_origin(bench, runner) == "held"
         assert (await runner.execute(bench.order("sha256"))).output
 
 
-async def test_what_waits_for_the_compiler_is_compiled_in_turn_and_once(
-    bench, runner, compiling
-):
-    orders = [bench.order("sha256", stdin=bytes([each])) for each in range(3)]
+async def test_queued_tasks_share_one_compilation(bench, runner, compiling):
+    orders = [bench.order("sha256", stdin=bytes([index])) for index in range(3)]
     await runner.execute(bench.order("word_count"))
     bench.recorder.clear()
-    ended = []
+    finished = []
 
     async def run(order):
         await runner.execute(order)
-        ended.append(order)
+        finished.append(order)
 
     async with trio.open_nursery() as nursery:
         async with compiling(runner, bench.order("trap")):
             for order in orders:
                 nursery.start_soon(run, order)
             await trio.testing.wait_all_tasks_blocked(0.01)
-            assert ended == []
+            assert finished == []
 
-    assert len(ended) == 3
-    counted = [
+    assert len(finished) == 3
+    origins = [
         span.attributes.get("wasm.code.origin")
         for span in bench.recorder.spans
         if span.name == "execution.wasm.compile"
     ]
-    assert counted.count("compiled") == 1
+    assert origins.count("compiled") == 1
 
 
-async def test_a_module_is_compiled_while_every_worker_is_busy(bench, tmp_path):
+async def test_module_compiles_while_all_workers_are_busy(bench, tmp_path):
     busy = bench.when_ended("execution.wasm.instantiate")
     directory = tmp_path / "modules"
     async with (
@@ -125,9 +121,7 @@ async def test_a_module_is_compiled_while_every_worker_is_busy(bench, tmp_path):
         nursery.cancel_scope.cancel()
 
 
-async def test_the_wait_for_a_worker_after_compiling_is_not_the_tasks_time(
-    bench, runner
-):
+async def test_wall_time_excludes_wait_for_worker_after_compilation(bench, runner):
     busy = bench.when_ended("execution.wasm.instantiate")
     done = []
 
@@ -146,7 +140,7 @@ async def test_the_wait_for_a_worker_after_compiling_is_not_the_tasks_time(
     assert done[0].usage.wall_time_ns / 1e9 < took_s - LOOP_S / 2
 
 
-async def test_a_task_that_ends_while_it_is_compiled_has_used_no_worker(bench, runner):
+async def test_compile_failure_bills_no_fuel_or_memory(bench, runner):
     with pytest.raises(ModuleError):
         await runner.execute(bench.order(b"no module"))
 
@@ -154,7 +148,7 @@ async def test_a_task_that_ends_while_it_is_compiled_has_used_no_worker(bench, r
     assert usage["wasm.fuel.used"] == usage["wasm.memory.peak"] == 0
 
 
-async def test_a_module_that_failed_to_compile_fails_at_once_the_next_time(
+async def test_cached_compile_failure_is_raised_without_queueing(
     bench, runner, compiling
 ):
     with pytest.raises(ModuleError) as first:

@@ -1,4 +1,4 @@
-"""What a module has printed comes back with its end, however that was."""
+"""Capture of a module's stdout and stderr on success and failure."""
 
 import pytest
 
@@ -16,25 +16,29 @@ from zerostate.evidence.receipt import open_receipt
     [(PRINTS_AND_TRAPS, "execute"), (TRAPS_BEFORE_ITS_START, "instantiate")],
     ids=["running", "starting"],
 )
-async def test_a_failure_carries_what_was_printed(bench, runner, module, phase):
+async def test_execution_error_carries_stdout_and_stderr(bench, runner, module, phase):
     with pytest.raises(ExecutionError) as caught:
         await runner.execute(bench.order(module))
 
     failure = caught.value
     assert (failure.code, failure.stdout, failure.stderr) == ("trap", b"half", b"panic")
     span = bench.recorder.named(f"execution.wasm.{phase}")
-    (event,) = [each for each in span.events if each.name == "wasm.stderr_written"]
+    (event,) = [
+        candidate
+        for candidate in span.events
+        if candidate.name == "wasm.stderr_written"
+    ]
     assert event.attributes == {"wasm.stderr": "panic"}
 
 
-async def test_a_good_end_keeps_standard_error_apart_from_the_output(bench, runner):
+async def test_successful_run_separates_stderr_from_output(bench, runner):
     done = await runner.execute(bench.order(PRINTS, output_bytes=4))
 
     assert (done.output, done.stderr) == (b"half", b"panic")
     assert done.usage.output_bytes == 4
 
 
-async def test_the_next_task_of_a_worker_has_printed_nothing(bench, runner):
+async def test_captured_output_does_not_leak_into_next_task(bench, runner):
     with pytest.raises(ExecutionError):
         await runner.execute(bench.order(PRINTS_AND_TRAPS))
     with pytest.raises(ExecutionError) as caught:

@@ -1,4 +1,4 @@
-"""Orders that are refused before anything is run, and the order of concurrent ones."""
+"""Order validation, admission control and concurrent tasks."""
 
 import dataclasses
 import json
@@ -19,12 +19,12 @@ async def problems_of(runner, order):
     return caught.value.problems
 
 
-async def test_another_module_than_the_manifest_names_is_refused(bench, runner):
+async def test_module_hash_mismatch_is_rejected(bench, runner):
     order = dataclasses.replace(bench.order("trap"), module=b"\0asm\x01\0\0\0")
 
     (problem,) = await problems_of(runner, order)
 
-    assert problem.startswith("module_sha256: the module that came has ")
+    assert problem.startswith("module_sha256: the received module has hash ")
     assert_trace(
         bench.recorder.spans,
         """
@@ -34,7 +34,7 @@ async def test_another_module_than_the_manifest_names_is_refused(bench, runner):
     )
 
 
-async def test_all_that_does_not_fit_this_executor_is_named_at_once(bench):
+async def test_all_exceeded_executor_limits_are_reported_together(bench):
     order = bench.order("sha256", stdin=b"12345", wall_s=5.5, memory_bytes=65537)
     manifest = json.loads(order.manifest) | {"capabilities": ["wasm", "gpu"]}
     order = dataclasses.replace(order, manifest=json.dumps(manifest).encode())
@@ -56,7 +56,7 @@ async def test_all_that_does_not_fit_this_executor_is_named_at_once(bench):
     )
 
 
-async def test_one_task_too_many_is_refused_while_the_others_wait(bench):
+async def test_task_is_rejected_when_queue_is_full(bench):
     endless = bench.order("loop", fuel=10**13, wall_s=60.0)
     running = bench.when_ended("execution.wasm.instantiate")
 
@@ -69,7 +69,7 @@ async def test_one_task_too_many_is_refused_while_the_others_wait(bench):
             nursery.cancel_scope.cancel()
 
 
-async def test_a_task_that_is_compiled_counts_as_one_that_waits(bench, compiling):
+async def test_compiling_task_counts_towards_queue_limit(bench, compiling):
     async with bench.open(max_waiting=0) as runner:
         await runner.execute(bench.order("word_count"))
         async with compiling(runner, bench.order("sha256")):
@@ -80,7 +80,7 @@ async def test_a_task_that_is_compiled_counts_as_one_that_waits(bench, compiling
     assert done.output == b"0 1 1\n"
 
 
-async def test_tasks_run_at_once_each_in_its_own_trace(bench):
+async def test_concurrent_tasks_have_separate_traces(bench):
     tracer = LayerTracer("test", bench.recorder.provider)
 
     async def run(runner, word):

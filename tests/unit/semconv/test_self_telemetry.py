@@ -1,4 +1,4 @@
-"""What the telemetry library says of itself is registered too."""
+"""The telemetry library's self-metrics and attributes match the registry."""
 
 from kit.semconv_source import registry
 from zerostate.semconv import attributes as attr
@@ -12,10 +12,10 @@ from zerostate.telemetry.export.snapshot import (
 )
 from zerostate.testing import SpanRecorder
 
-TOOK = Histogram(bounds=(1.0,), counts=(1, 0), sum=0.5)
+DURATIONS = Histogram(bounds=(1.0,), counts=(1, 0), sum=0.5)
 
 
-def a_ledger_in_which_everything_happened():
+def populated_ledger():
     destination = DestinationSnapshot(
         exported=3,
         queued=1,
@@ -27,7 +27,7 @@ def a_ledger_in_which_everything_happened():
         component_type="otlp_http_span_exporter",
         server_address="127.0.0.1",
         server_port=4318,
-        durations={"": TOOK, "timeout": TOOK},
+        durations={"": DURATIONS, "timeout": DURATIONS},
     )
     return LedgerSnapshot(
         started=6,
@@ -41,16 +41,14 @@ def a_ledger_in_which_everything_happened():
     )
 
 
-def test_the_metrics_are_the_registered_ones():
+def test_emitted_metrics_match_registry():
     registered = {m.name: (m.kind, m.unit) for m in registry().metrics}
 
     assert {k.name: (k.instrument, k.unit) for k in KINDS} == registered
 
 
-def test_metrics_carry_the_attributes_that_are_registered_for_them():
-    points = list(
-        metric_points(a_ledger_in_which_everything_happened(), {"shutdown": 1})
-    )
+def test_metric_attributes_match_registry():
+    points = list(metric_points(populated_ledger(), {"shutdown": 1}))
 
     for metric in registry().metrics:
         registered = {use.key for use in metric.uses}
@@ -60,7 +58,7 @@ def test_metrics_carry_the_attributes_that_are_registered_for_them():
         assert all(keys >= required for keys in emitted), metric.name
 
 
-def test_the_marks_are_registered():
+def test_span_attribute_helpers_match_registry():
     (group,) = [group for group in registry().groups if group.name == "zerostate.marks"]
 
     recorder = SpanRecorder()
