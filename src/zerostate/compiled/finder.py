@@ -80,6 +80,14 @@ def why_plain() -> str:
     return ""
 
 
+class _Loader(ExtensionFileLoader):
+    def exec_module(self, module: ModuleType) -> None:  # type: ignore[explicit-override]  # setup.py has no typing_extensions
+        super().exec_module(module)
+        # mypyc sets its own loader. Python 3.15 warns whenever it formats a
+        # traceback through a module whose loader differs from that of its spec.
+        module.__loader__ = module.__spec__.loader if module.__spec__ else self
+
+
 class _Finder:
     @staticmethod
     def find_spec(
@@ -90,6 +98,4 @@ class _Finder:
         if fullname not in MODULES or why_plain():
             return None
         file = str(FOLDER / file_name(fullname))
-        return spec_from_file_location(
-            fullname, file, loader=ExtensionFileLoader(fullname, file)
-        )
+        return spec_from_file_location(fullname, file, loader=_Loader(fullname, file))

@@ -21,6 +21,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, final
 
+from zerostate._base.pidfd import pidfd_open
 from zerostate.execution._wasmtime.warm_up import prepare
 from zerostate.execution.confinement import die_with_parent
 from zerostate.execution.worker import work
@@ -104,7 +105,7 @@ class _ForkLoop:
             # then.
             with suppress(ProcessLookupError):
                 kill(pid, signal.SIGKILL)
-        pidfd = os.pidfd_open(pid)
+        pidfd = pidfd_open(pid)
         self._when_readable(pidfd, partial(self._reap, pid, pidfd, control_fd))
 
     def _reap(self, pid: int, pidfd: int, control_fd: int) -> None:

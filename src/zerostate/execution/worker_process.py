@@ -13,6 +13,7 @@ from typing import IO, Any, Final, Self, final
 import trio
 
 from zerostate import errors
+from zerostate._base.pidfd import pidfd_open
 from zerostate.errors import WorkerLostError
 from zerostate.evidence.receipt import OUTCOME_OK
 from zerostate.execution.fork_server import ForkServer
@@ -131,7 +132,7 @@ class WorkerProcess:
     ) -> None:
         self.pid: Final = pid
         self._control = control
-        self._pidfd = os.pidfd_open(pid)
+        self._pidfd = pidfd_open(pid)
         self._to_worker = trio.lowlevel.FdStream(to_worker)
         self._from_worker = trio.lowlevel.FdStream(from_worker)
         self._stderr = stderr
