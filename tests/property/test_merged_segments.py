@@ -1,4 +1,4 @@
-"""Merging data segments preserves a module's initial memory."""
+"""_wasmtime.segments: a module with merged data segments fills its memory alike."""
 
 import pytest
 from hypothesis import example, given
@@ -36,8 +36,8 @@ def escaped(content):
     return "".join(f"\\{byte:02x}" for byte in content)
 
 
-def initial_memory(engine, wasm):
-    """Return the memory of a new instance, or its trap code."""
+def ending_of(engine, wasm):
+    """Return the memory of a new instance, or how it trapped."""
     store = Store(engine)
     try:
         exports = Instance(store, Module(engine, wasm), []).exports(store)
@@ -50,16 +50,16 @@ def initial_memory(engine, wasm):
 @example([(0, b"abc"), (2, b"xyz"), (1, b"-")])
 @example([(100, b"abc"), (10, b"x"), (150, b"z")])
 @example([(PAGE_BYTES - 4, b"abc"), (PAGE_BYTES + 1, b"")])
-def test_merging_preserves_initial_memory(engine, placed):
+def test_a_module_with_merged_segments_begins_alike(engine, placed):
     wasm = module_of(placed)
 
-    merged = merge_segments(engine, wasm, threshold=0)
+    merged = merge_segments(engine, wasm, few=0)
 
-    assert initial_memory(engine, merged) == initial_memory(engine, wasm)
+    assert ending_of(engine, merged) == ending_of(engine, wasm)
 
 
 @given(segments, st.sampled_from([USES_A_SEGMENT, '(data "passive")']))
-def test_module_that_references_segments_is_unchanged(engine, placed, extra):
+def test_a_module_that_uses_its_segments_is_left_alone(engine, placed, extra):
     wasm = module_of(placed, extra=extra)
 
-    assert merge_segments(engine, wasm, threshold=0) is wasm
+    assert merge_segments(engine, wasm, few=0) is wasm
