@@ -1,4 +1,4 @@
-"""Any receipt survives the wire, and no changed byte does."""
+"""Round-trip and tamper resistance properties of receipts."""
 
 import pytest
 from hypothesis import given
@@ -43,12 +43,12 @@ RECEIPTS = st.builds(
 
 
 @given(RECEIPTS)
-def test_a_receipt_survives_the_wire(receipt):
+def test_receipt_round_trips(receipt):
     assert open_receipt(seal_receipt(EXECUTOR, receipt)) == receipt
 
 
 @given(RECEIPTS, st.data())
-def test_a_changed_byte_never_gives_another_receipt(receipt, data):
+def test_modified_envelope_never_yields_different_receipt(receipt, data):
     sealed = bytearray(seal_receipt(EXECUTOR, receipt))
     position = data.draw(st.integers(0, len(sealed) - 1))
     sealed[position] ^= data.draw(st.integers(1, 255))
@@ -57,11 +57,11 @@ def test_a_changed_byte_never_gives_another_receipt(receipt, data):
         opened = open_receipt(bytes(sealed))
     except (EvidenceError, WireError):
         return
-    # Protobuf lets a reader skip fields it does not know: what was signed stands.
+    # Protobuf skips unknown fields, so the change may leave the signed fields intact.
     assert opened == receipt
 
 
 @given(st.binary(max_size=200))
-def test_noise_is_refused_with_an_error_of_ours(noise):
+def test_random_bytes_raise_zerostate_error(noise):
     with pytest.raises((EvidenceError, WireError)):
         open_receipt(noise)

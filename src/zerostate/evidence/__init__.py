@@ -1,5 +1,5 @@
-"""Pure codecs and verification of signed evidence: envelopes, receipts, channel states.
+"""Codecs and verification for signed evidence: envelopes, receipts and channel states.
 
-No I/O and no clock, so both halves may import it: a node to make evidence, the stack
-to verify it without trusting what a span claims.
+The package performs no I/O and reads no clock. Nodes use it to create evidence, and the
+stack uses it to verify evidence independently of span attributes.
 """

@@ -1,7 +1,7 @@
-"""Address bindings: records signed with both keys, a payment address's and a peer's.
+"""Address bindings, which link a payment address to a peer id.
 
-The envelope is signed by the peer's Ed25519 key over the address; inside it is the
-address's own signature over the peer id. So neither key's holder can claim the other.
+The peer's Ed25519 key signs an envelope that contains the address and the address's
+signature over the peer id. A binding therefore requires both keys.
 """
 
 from typing import Final
@@ -29,14 +29,11 @@ BINDING_TYPE: Final = b"/zerostate/address-binding/1"
 """Payload type of the envelope."""
 
 MAX_BINDING_BYTES: Final = 512
-"""Largest binding looked at; they have about 290 bytes."""
+"""Maximum size of a binding; a typical one has about 290 bytes."""
 
 
 def make_binding(identity: Identity, key: EthKey) -> bytes:
-    """Return the binding of `key`'s address to `identity`.
-
-    Deterministic: the same keys give the same bytes.
-    """
+    """Create a deterministic binding of `key`'s address to `identity`."""
     payload = pb.AddressBinding(
         address=address_bytes(key.address),
         signature=key.sign(_claim_digest(identity.peer_id)).signature,
@@ -47,12 +44,12 @@ def make_binding(identity: Identity, key: EthKey) -> bytes:
 
 
 def verify_binding(data: bytes) -> tuple[PeerId, EthAddress]:
-    """Return the peer id and the address that `data` ties together.
+    """Verify a binding and return its peer id and address.
 
     Raises:
-        EnvelopeError: Not an envelope of this type, or not signed by its peer's key.
-        EvidenceError: Too large, malformed, or the address's key did not sign the
-            peer id.
+        EnvelopeError: The envelope is malformed, has another type or an invalid signature.
+        EvidenceError: The binding is too large or malformed, or the address did not
+            sign the peer id.
     """
     if len(data) > MAX_BINDING_BYTES:
         raise EvidenceError(
@@ -71,7 +68,7 @@ def verify_binding(data: bytes) -> tuple[PeerId, EthAddress]:
 
 
 def _claim_digest(peer_id: PeerId) -> bytes:
-    # EIP-191, version 0x45: can be neither a transaction nor typed data.
+    # EIP-191 version 0x45 cannot be confused with a transaction or typed data.
     text = f"ZeroState: this address belongs to the peer {peer_id}".encode()
     prefix = b"\x19Ethereum Signed Message:\n" + str(len(text)).encode()
     return keccak256(prefix + text)

@@ -1,28 +1,27 @@
-"""Channel states as evidence: what both ends of a payment channel signed.
+"""Co-signed payment channel states: encoding and verification.
 
-A channel is a deposit and a chain of states, each signed by both parties. With a chain
-the contract `Channel.vy` holds the deposit and takes the newest state; without one the
-channel is unfunded, and the contract's address is zero. Either way no signature can be
-replayed on another chain, contract or channel. EIP-712 typed data::
+A channel is a deposit and a sequence of states, each signed by both parties. On chain,
+the contract `Channel.vy` holds the deposit and settles the latest state. Without a chain,
+the channel is unfunded and the contract address is zero. In both cases a signature cannot
+be replayed on another chain, contract or channel. The EIP-712 types are::
 
     EIP712Domain(string name,string version,uint256 chainId,address verifyingContract)
     ChannelState(bytes32 channelId,uint64 nonce,int256 net,Payment payment)
     Payment(string taskId,bytes32 receiptHash,uint256 amount)
 
-Why this shape:
+Rationale:
 
-* ``nonce`` and ``net`` (total paid, payer to payee) are all that the contract has to
-  understand: later deposits never invalidate a signed state.
-* ``Payment`` ties the state to a task and the SHA-256 of its receipt, or to several
-  (`zerostate.evidence.channel_update`). It is a nested struct because EIP-712 encodes it
-  as one word: the contract passes it on unread, while a wallet shows it in full.
-  ``amount`` makes each state tell by itself what it paid.
-* A final state (cooperative close) and a withdrawal are other struct types
-  (`zerostate.payment.contract`) rather than flags, so that no running state can ever be
-  taken for one.
-* The channel id is the hash of what never changes: chain, contract, the payer's
-  address, the payee's peer id, the deposit and a salt. So a co-signed state
-  cannot be shown with another deposit than the one that both agreed to.
+* The contract interprets only ``nonce`` and ``net`` (the cumulative amount paid to the
+  payee), so later deposits never invalidate a signed state.
+* ``Payment`` binds the state to one or more tasks and their receipt hashes (see
+  `zerostate.evidence.channel_update`). EIP-712 encodes a nested struct as one word, so
+  the contract treats it as opaque while a wallet can display it. ``amount`` makes each
+  state self-describing.
+* Final states (cooperative close) and withdrawals are separate struct types rather than
+  flags (see `zerostate.payment.contract`), so a regular state can never pass for one.
+* The channel id hashes the immutable terms: chain, contract, payer address, payee peer
+  id, deposit and salt. A co-signed state therefore cannot be presented with a different
+  deposit.
 """
 
 from dataclasses import dataclass, field, replace
@@ -55,10 +54,10 @@ from zerostate.ids import ChannelId, PeerId, TaskId, parse_task_id
 from zerostate.units import Minor
 
 MAX_STATE_BYTES: Final = 4096
-"""Largest signed state looked at; they have about 1 KiB. What an event may carry."""
+"""Maximum size of a signed state, which must fit in a span event; typically about 1 KiB."""
 
 SALT_BYTES: Final = 32
-"""Length of a channel's salt; random, so that no two channels share an id."""
+"""Length of the random salt that makes channel ids unique."""
 
 EIP712_NAME: Final = "ZeroState Channel"
 """Name in the signed domain."""
@@ -82,29 +81,29 @@ _NAME_HASH: Final = keccak256(EIP712_NAME.encode())
 _VERSION_HASH: Final = keccak256(EIP712_VERSION.encode())
 _WORD_BYTES: Final = 32
 _TERMS_TAG: Final = b"\x0a"
-"""What an encoded state with terms begins with: field 1, of bytes."""
+"""Protobuf tag of the ``terms`` field, with which an encoded state starts."""
 
 
 @dataclass(frozen=True, slots=True)
 class ChannelTerms:
-    """What never changes in a channel's life."""
+    """The immutable parameters of a channel."""
 
     chain_id: int
     contract: EthAddress
-    """Verifying contract; the zero address while there is none."""
+    """The verifying contract, or the zero address if there is none."""
 
     payer: PeerId
     payer_address: EthAddress
     payer_binding: bytes
-    """Proof that `payer_address` is `payer`'s (see `zerostate.evidence.binding`)."""
+    """Proof that `payer` controls `payer_address`; see `zerostate.evidence.binding`."""
 
     payee: PeerId
     deposit: Minor
-    """What the payer is to lock; the most the channel can pay."""
+    """The amount that the payer locks, which is the most that the channel can pay."""
 
     salt: bytes
     payee_address: EthAddress | None = None
-    """None until the payee has answered with its binding."""
+    """None until the payee has responded with its binding."""
 
     payee_binding: bytes = b""
 
@@ -117,7 +116,7 @@ class ChannelTerms:
 
 @dataclass(frozen=True, slots=True)
 class SignedState:
-    """A state as it travels and is stored; nothing about it is verified yet."""
+    """An unverified state, as transmitted and stored."""
 
     terms: bytes
     """Encoded terms, as received; see `open_terms`."""
@@ -130,37 +129,37 @@ class SignedState:
 
 @dataclass(frozen=True, slots=True)
 class ChannelStateEvidence:
-    """A state that both parties are proven to have signed."""
+    """A state with valid signatures from both parties."""
 
     channel_id: ChannelId
     terms: ChannelTerms
     update: ChannelUpdate
 
     def for_task(self, task_id: TaskId) -> "ChannelStateEvidence":
-        """Return what it proves of one of the tasks that it pays for.
+        """Narrow the state to one task's payment.
 
-        Itself if it does not pay for that task, or for no other.
+        Returns `self` if the state does not pay for that task, or pays for no other task.
         """
-        found = self.update.payment_of(task_id)
-        if found is None or not self.update.others:
+        payment = self.update.payment_of(task_id)
+        if payment is None or not self.update.others:
             return self
         update = ChannelUpdate(
             self.update.nonce,
             self.update.net,
-            found.task_id,
-            found.receipt_sha256,
-            found.amount,
+            payment.task_id,
+            payment.receipt_sha256,
+            payment.amount,
         )
         return replace(self, update=update)
 
     @property
     def balance_payer(self) -> Minor:
-        """What is left to the payer."""
+        """The payer's remaining balance."""
         return Minor(self.terms.deposit - self.update.net)
 
     @property
     def balance_payee(self) -> Minor:
-        """What the payee has earned."""
+        """The payee's earnings."""
         return self.update.net
 
 
@@ -169,7 +168,7 @@ def state_digest(terms: ChannelTerms, update: ChannelUpdate) -> bytes:
     return _state_digest(terms.chain_id, terms.contract, terms.channel_id, update)
 
 
-# Each step from a proposal to its counter-signature asks for the digest again.
+# Cached because each step from proposal to counter-signature needs the digest.
 @lru_cache(maxsize=1024)
 def _state_digest(
     chain_id: int, contract: EthAddress, channel_id: ChannelId, update: ChannelUpdate
@@ -185,7 +184,7 @@ def _state_digest(
 
 
 def encode_terms(terms: ChannelTerms) -> bytes:
-    """Return `terms` as bytes; the same terms always give the same bytes."""
+    """Serialise `terms` deterministically."""
     return pb.ChannelTerms(
         chain_id=terms.chain_id,
         contract=address_bytes(terms.contract),
@@ -197,15 +196,14 @@ def encode_terms(terms: ChannelTerms) -> bytes:
     ).SerializeToString(deterministic=True)
 
 
-# A channel's terms are opened again with each of its states; verifying both bindings
-# takes three times as long as verifying both signatures of a state.
+# Cached because every state repeats its channel's terms, and verifying their two
+# bindings takes three times as long as verifying the state's two signatures.
 @lru_cache(maxsize=256)
 def open_terms(data: bytes) -> ChannelTerms:
     """Decode terms and verify the bindings in them.
 
     Raises:
-        EvidenceError: Malformed, out of bounds, or a binding does not prove what it
-            should.
+        EvidenceError: The terms are malformed or out of range, or a binding is invalid.
     """
     try:
         message = pb.ChannelTerms.FromString(data)
@@ -221,7 +219,7 @@ def open_terms(data: bytes) -> ChannelTerms:
             salt=message.salt,
         )
     except (DecodeError, ValueError, EnvelopeError) as exc:
-        raise EvidenceError(f"not the terms of a channel: {exc}") from exc
+        raise EvidenceError(f"invalid channel terms: {exc}") from exc
     if len(terms.salt) != SALT_BYTES or not 0 < terms.deposit <= MAX_AMOUNT:
         raise EvidenceError("channel terms: salt or deposit out of bounds")
     return with_payee(terms, message.payee_binding) if message.payee_binding else terms
@@ -231,22 +229,24 @@ def with_payee(terms: ChannelTerms, payee_binding: bytes) -> ChannelTerms:
     """Return `terms` with the payee's address, taken from its verified binding.
 
     Raises:
-        EvidenceError: The binding is not the payee's, or both parties have one address
-            (then two signatures would be worth one).
+        EvidenceError: The binding is not the payee's, or both parties have the same
+            address, in which case one key could produce both signatures.
     """
     try:
         payee, payee_address = verify_binding(payee_binding)
     except EnvelopeError as exc:
-        raise EvidenceError(f"the payee's address binding: {exc}") from exc
+        raise EvidenceError(f"invalid payee address binding: {exc}") from exc
     if payee != terms.payee:
-        raise EvidenceError(f"address binding of {payee}; the payee is {terms.payee}")
+        raise EvidenceError(
+            f"the address binding is for {payee}, but the payee is {terms.payee}"
+        )
     if payee_address == terms.payer_address:
         raise EvidenceError(f"payer and payee have the same address {payee_address}")
     return replace(terms, payee_address=payee_address, payee_binding=payee_binding)
 
 
 def encode_state(state: SignedState) -> bytes:
-    """Return `state` as bytes; the same state always gives the same bytes."""
+    """Serialise `state` deterministically."""
     update = state.update
     return pb.SignedState(
         terms=state.terms,
@@ -259,21 +259,21 @@ def encode_state(state: SignedState) -> bytes:
         payee_signature=state.payee_signature,
         others=[
             pb.TaskPayment(
-                task_id=one.task_id,
-                receipt_sha256=bytes.fromhex(one.receipt_sha256),
-                amount=one.amount,
+                task_id=payment.task_id,
+                receipt_sha256=bytes.fromhex(payment.receipt_sha256),
+                amount=payment.amount,
             )
-            for one in update.others
+            for payment in update.others
         ],
     ).SerializeToString(deterministic=True)
 
 
 def decode_state(data: bytes) -> SignedState:
-    """Decode a proposal or a co-signed state; verifies no signature.
+    """Decode a proposal or a co-signed state without verifying signatures.
 
     Raises:
-        EvidenceError: Malformed, larger than `MAX_STATE_BYTES`, or says something that
-            no state can say.
+        EvidenceError: The state is malformed, inconsistent or larger than
+            `MAX_STATE_BYTES`.
     """
     if len(data) > MAX_STATE_BYTES:
         raise EvidenceError(f"{len(data)} bytes; the limit is {MAX_STATE_BYTES}")
@@ -285,7 +285,7 @@ def decode_state(data: bytes) -> SignedState:
             task_id=parse_task_id(message.task_id) if message.task_id else None,
             receipt_sha256=message.receipt_sha256.hex(),
             amount=Minor(message.amount),
-            others=_others(message),
+            others=_decode_other_payments(message),
         )
     except (DecodeError, ValueError) as exc:
         raise EvidenceError(f"not a channel state: {exc}") from exc
@@ -296,40 +296,41 @@ def decode_state(data: bytes) -> SignedState:
 
 
 def without_terms(state: bytes, terms: bytes) -> bytes:
-    """Return an encoded state without its terms, to be kept beside them.
+    """Strip `terms` from an encoded state, so that they can be stored separately.
 
-    A state of other terms is returned as it is. `with_terms` undoes both.
+    A state with different terms is returned unchanged. `with_terms` reverses both cases.
     """
     return state.removeprefix(_terms_field(terms))
 
 
 def with_terms(kept: bytes, terms: bytes) -> bytes:
-    """Return the state of which `without_terms` has left `kept`."""
+    """Restore a state that `without_terms` returned."""
     return kept if kept.startswith(_TERMS_TAG) else _terms_field(terms) + kept
 
 
 @lru_cache(maxsize=256)
 def _terms_field(terms: bytes) -> bytes:
-    # The first field of a state, which `encode_state` writes first.
+    # `encode_state` writes this field first.
     return pb.SignedState(terms=terms).SerializeToString(deterministic=True)
 
 
 def verify_cosigned(data: bytes) -> ChannelStateEvidence:
-    """Verify a co-signed state, from its bytes alone.
+    """Verify a co-signed state offline.
 
-    Proves that the peers named in the terms, through the addresses bound to them, both
-    signed the state. Proves nothing about a chain, and not that the state is the
-    latest.
+    Proves that both peers in the terms signed the state with their bound addresses. It
+    does not check the chain or prove that the state is the latest.
 
     Raises:
-        EvidenceError: The bytes do not prove that.
+        EvidenceError: Verification failed.
     """
     state = decode_state(data)
     terms = open_terms(state.terms)
     if terms.payee_address is None:
         raise EvidenceError("the payee has not signed this channel's terms")
     if state.update.net > terms.deposit:
-        raise EvidenceError(f"pays {state.update.net} out of {terms.deposit}")
+        raise EvidenceError(
+            f"net amount {state.update.net} exceeds the deposit of {terms.deposit}"
+        )
     digest = state_digest(terms, state.update)
     _check_signer("payer", digest, state.payer_signature, terms.payer_address)
     _check_signer("payee", digest, state.payee_signature, terms.payee_address)
@@ -342,18 +343,20 @@ def _check_signer(
     try:
         recovered = recover(digest, signature)
     except SignatureError as exc:
-        raise EvidenceError(f"the {role}'s signature: {exc}") from exc
+        raise EvidenceError(f"the {role}'s signature is invalid: {exc}") from exc
     if recovered.signer != address:
         raise EvidenceError(f"the {role} ({address}) did not sign this state")
     return recovered
 
 
-def _others(message: pb.SignedState) -> tuple[TaskPayment, ...]:
+def _decode_other_payments(message: pb.SignedState) -> tuple[TaskPayment, ...]:
     return tuple(
         TaskPayment(
-            parse_task_id(one.task_id), one.receipt_sha256.hex(), Minor(one.amount)
+            parse_task_id(payment.task_id),
+            payment.receipt_sha256.hex(),
+            Minor(payment.amount),
         )
-        for one in message.others
+        for payment in message.others
     )
 
 

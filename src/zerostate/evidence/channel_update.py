@@ -1,16 +1,16 @@
-"""What one state of a payment channel says, and what of it is signed.
+"""The signed contents of a payment channel state.
 
-A state pays for one task, or for several that were to be paid at the same time: then one
-pair of signatures serves all of them. What is signed of its payments is always one
-EIP-712 struct, so the contract does not know the difference::
+A state pays for one task, or for a batch of concurrent tasks under one pair of
+signatures. Either way its payments are signed as a single EIP-712 struct, so the contract
+handles both cases alike::
 
     Payment(string taskId,bytes32 receiptHash,uint256 amount)
 
-For one task these are its id, the SHA-256 of its receipt, and what it was paid so far.
-For several, `taskId` says how many there are (``"3 tasks"``, which is no task's id),
-`amount` is the sum, and `receiptHash` is the SHA-256 over all payments in order: of each
-the length of the task's id (two bytes), the id, the receipt's SHA-256 and the amount
-(eight bytes), numbers big-endian.
+For one task, the fields are its id, the SHA-256 of its receipt and its cumulative amount.
+For a batch, `taskId` is the count (``"3 tasks"``, never a valid task id), `amount` is the
+sum, and `receiptHash` is the SHA-256 of the concatenated payments. Each is encoded as the
+length of the task id (two bytes), the id, the receipt's SHA-256 and the amount (eight
+bytes), with big-endian integers.
 """
 
 import hashlib
@@ -23,12 +23,13 @@ from zerostate.ids import TaskId
 from zerostate.units import Minor
 
 MAX_AMOUNT: Final = (1 << 63) - 1
-"""Largest deposit, total and nonce: the largest integer of SQLite and of an OTLP
-attribute. The signed type is wider (int256), so raising it breaks no signature."""
+"""Maximum deposit, total and nonce: the largest integer in SQLite and in OTLP attributes.
+
+The EIP-712 type is wider (int256), so raising the limit invalidates no signature.
+"""
 
 MAX_SHARED: Final = 16
-"""Most tasks that one state pays for; each takes 85 bytes of it, and every task keeps
-a copy."""
+"""Maximum number of tasks per state. Each adds 85 bytes, and every task stores a copy."""
 
 RECEIPT_HASH_BYTES: Final = 32
 """Length of a SHA-256."""
@@ -38,46 +39,46 @@ PAYMENT_FIELDS: Final = b"Payment(string taskId,bytes32 receiptHash,uint256 amou
 
 _PAYMENT_TYPE: Final = keccak256(PAYMENT_FIELDS)
 _WORD_BYTES: Final = 32
-_NOTHING: Final = Minor(0)
+_ZERO: Final = Minor(0)
 
 
 @dataclass(frozen=True, slots=True)
 class TaskPayment:
-    """What a state pays for one task."""
+    """A state's payment for one task."""
 
     task_id: TaskId
     receipt_sha256: str
     """SHA-256 of the task's signed receipt, hex."""
 
     amount: Minor
-    """What was paid for the task so far, this state included."""
+    """Cumulative amount paid for the task, including this state."""
 
 
 @dataclass(frozen=True, slots=True)
 class ChannelUpdate:
-    """What one state of a channel says; the part that is signed."""
+    """The signed part of a channel state."""
 
     nonce: int
-    """0 opens the channel; each payment is one more."""
+    """0 for the opening state, and incremented with each payment."""
 
     net: Minor
-    """Paid in total, this state's payments included."""
+    """Cumulative amount paid on the channel, including this state."""
 
     task_id: TaskId | None = None
-    """The task that this state pays for, of several the first; None in state 0."""
+    """The task that this state pays for, or the first of a batch; None in state 0."""
 
     receipt_sha256: str = ""
     """SHA-256 of the task's signed receipt, hex; empty in state 0."""
 
-    amount: Minor = _NOTHING
-    """What was paid for its task so far, this state included; 0 in state 0."""
+    amount: Minor = _ZERO
+    """Cumulative amount paid for that task, including this state; 0 in state 0."""
 
     others: tuple[TaskPayment, ...] = ()
-    """What else it pays for: none of these tasks was paid before."""
+    """The remaining payments of a batch; none of these tasks was paid before."""
 
     @property
     def payments(self) -> tuple[TaskPayment, ...]:
-        """What it pays for; empty in state 0."""
+        """All payments in this state; empty in state 0."""
         if self.task_id is None:
             return ()
         first = TaskPayment(self.task_id, self.receipt_sha256, self.amount)
@@ -85,17 +86,19 @@ class ChannelUpdate:
 
     @property
     def total(self) -> Minor:
-        """What its tasks were paid so far, together."""
+        """The sum of the cumulative amounts of this state's tasks."""
         if not self.others:
             return self.amount
-        return Minor(self.amount + sum(one.amount for one in self.others))
+        return Minor(self.amount + sum(payment.amount for payment in self.others))
 
     def payment_of(self, task_id: TaskId) -> TaskPayment | None:
-        """Return what it pays for a task, if it does."""
-        return next((one for one in self.payments if one.task_id == task_id), None)
+        """Return the payment for `task_id`, or None."""
+        return next(
+            (payment for payment in self.payments if payment.task_id == task_id), None
+        )
 
 
-OPENING: Final = ChannelUpdate(nonce=0, net=_NOTHING)
+OPENING: Final = ChannelUpdate(nonce=0, net=_ZERO)
 """The state that opens every channel."""
 
 
@@ -105,7 +108,7 @@ def payment_hash(update: ChannelUpdate) -> bytes:
     receipt = bytes.fromhex(update.receipt_sha256) or bytes(_WORD_BYTES)
     if update.others:
         name = f"{len(update.payments)} tasks"
-        receipt = _shared_sha256(update.payments)
+        receipt = _batch_sha256(update.payments)
     return keccak256(
         _PAYMENT_TYPE
         + keccak256(name.encode())
@@ -115,12 +118,12 @@ def payment_hash(update: ChannelUpdate) -> bytes:
 
 
 def check_update(update: ChannelUpdate) -> None:
-    """Check that a state can say this.
+    """Check that an update is internally consistent.
 
     Raises:
-        EvidenceError: It cannot.
+        EvidenceError: The update is invalid.
     """
-    # Each amount is above 0, as is checked below, so the sum is not below any of them.
+    # Amounts are checked to be positive below, so limiting the sum limits each of them.
     if max(update.nonce, update.net, update.total) > MAX_AMOUNT:
         raise EvidenceError("a number in the channel state is above 2^63 - 1")
     if update.nonce == 0:
@@ -129,22 +132,26 @@ def check_update(update: ChannelUpdate) -> None:
         return
     payments = update.payments
     if not payments or update.total > update.net:
-        raise EvidenceError("a state after state 0 pays an amount for a task")
+        raise EvidenceError(
+            "a state after state 0 must pay for a task, and no more than its net amount"
+        )
     if len(payments) > MAX_SHARED:
-        raise EvidenceError(f"pays for {len(payments)} tasks; at most {MAX_SHARED}")
-    if len({one.task_id for one in payments}) < len(payments):
+        raise EvidenceError(
+            f"the state pays for {len(payments)} tasks; at most {MAX_SHARED} are allowed"
+        )
+    if len({payment.task_id for payment in payments}) < len(payments):
         raise EvidenceError("a state pays twice for one task")
-    for one in payments:
-        if one.amount <= 0:
-            raise EvidenceError("a state after state 0 pays an amount for a task")
-        if len(one.receipt_sha256) != 2 * RECEIPT_HASH_BYTES:
-            raise EvidenceError("the state names no receipt (a SHA-256)")
+    for payment in payments:
+        if payment.amount <= 0:
+            raise EvidenceError("each payment in a state must have a positive amount")
+        if len(payment.receipt_sha256) != 2 * RECEIPT_HASH_BYTES:
+            raise EvidenceError("missing or malformed receipt hash in the state")
 
 
-def _shared_sha256(payments: tuple[TaskPayment, ...]) -> bytes:
+def _batch_sha256(payments: tuple[TaskPayment, ...]) -> bytes:
     parts: list[bytes] = []
-    for one in payments:
-        name = one.task_id.encode()
-        parts += (len(name).to_bytes(2), name, bytes.fromhex(one.receipt_sha256))
-        parts.append(one.amount.to_bytes(8))
+    for payment in payments:
+        name = payment.task_id.encode()
+        parts += (len(name).to_bytes(2), name, bytes.fromhex(payment.receipt_sha256))
+        parts.append(payment.amount.to_bytes(8))
     return hashlib.sha256(b"".join(parts)).digest()

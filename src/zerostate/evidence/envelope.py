@@ -1,8 +1,8 @@
-"""Signed envelopes: libp2p's RFC 0002, byte for byte.
+"""Signed envelopes, wire-compatible with libp2p RFC 0002.
 
-``signature = sign(len(domain) domain len(type) type len(payload) payload)``, each
-length an unsigned varint. The domain keeps a signature made for one purpose from being
-valid for another.
+``signature = sign(len(domain) domain len(type) type len(payload) payload)``, where each
+length is an unsigned varint. The domain prevents a signature from being reused for
+another purpose.
 """
 
 from dataclasses import dataclass
@@ -17,7 +17,7 @@ from zerostate.evidence.identity import Identity, peer_id_of, verify_signature
 from zerostate.ids import PeerId
 
 MAX_ENVELOPE_BYTES: Final = 17 << 20
-"""Largest envelope that is looked at: the largest direct message plus its frame."""
+"""Maximum envelope size: the largest direct message plus its framing."""
 
 _KEY_TYPE_ED25519: Final = 1
 _VARINT_MORE: Final = 0x80
@@ -28,13 +28,12 @@ class SignedEnvelope:
     """A verified envelope."""
 
     author: PeerId
-    """Whose key signed it."""
+    """The peer that signed the envelope."""
 
     public_key: bytes
-    """That key, 32 bytes of Ed25519."""
+    """The author's 32-byte Ed25519 public key."""
 
     payload: bytes
-    """What was signed."""
 
 
 def seal(
@@ -44,7 +43,7 @@ def seal(
 
     Deterministic: the same arguments give the same bytes.
     """
-    to_sign = _to_sign(domain, payload_type, payload)
+    to_sign = _signing_input(domain, payload_type, payload)
     return pb.Envelope(
         public_key=pb.PublicKey(type=_KEY_TYPE_ED25519, data=identity.public_key),
         payload_type=payload_type,
@@ -57,8 +56,8 @@ def unseal(data: bytes, *, domain: str, payload_type: bytes) -> SignedEnvelope:
     """Verify the envelope `data`, on the bytes as received.
 
     Raises:
-        EnvelopeError: Not an envelope, of another type, too large, not of an Ed25519
-            key, or its signature does not match.
+        EnvelopeError: The envelope is malformed or too large, has another payload type
+            or a key other than Ed25519, or its signature is invalid.
     """
     if len(data) > MAX_ENVELOPE_BYTES:
         raise EnvelopeError(f"{len(data)} bytes; the limit is {MAX_ENVELOPE_BYTES}")
@@ -67,23 +66,25 @@ def unseal(data: bytes, *, domain: str, payload_type: bytes) -> SignedEnvelope:
     except DecodeError as exc:
         raise EnvelopeError("not a signed envelope") from exc
     if envelope.public_key.type != _KEY_TYPE_ED25519:
-        raise EnvelopeError(f"key type {envelope.public_key.type}; only Ed25519 (1)")
+        raise EnvelopeError(
+            f"unsupported key type {envelope.public_key.type}; expected Ed25519 (1)"
+        )
     if envelope.payload_type != payload_type:
         raise EnvelopeError(
             f"payload type {envelope.payload_type[:40]!r}; expected {payload_type!r}"
         )
     public_key = envelope.public_key.data
     author = peer_id_of(public_key)
-    to_verify = _to_sign(domain, payload_type, envelope.payload)
+    to_verify = _signing_input(domain, payload_type, envelope.payload)
     verify_signature(public_key, envelope.signature, to_verify)
     return SignedEnvelope(author, public_key, envelope.payload)
 
 
 def unverified_payload(data: bytes) -> bytes:
-    """Return what stands in an envelope, whoever signed it or nobody.
+    """Return an envelope's payload without verifying its signature.
 
     Raises:
-        EnvelopeError: Not an envelope.
+        EnvelopeError: The envelope is malformed.
     """
     try:
         return pb.Envelope.FromString(data).payload
@@ -91,14 +92,14 @@ def unverified_payload(data: bytes) -> bytes:
         raise EnvelopeError("not a signed envelope") from exc
 
 
-def _to_sign(domain: str, payload_type: bytes, payload: bytes) -> bytes:
-    purpose = _purpose(domain, payload_type)
-    return b"".join((purpose, _varint(len(payload)), payload))
+def _signing_input(domain: str, payload_type: bytes, payload: bytes) -> bytes:
+    prefix = _signing_prefix(domain, payload_type)
+    return b"".join((prefix, _varint(len(payload)), payload))
 
 
-# There are a handful of purposes, and every message has one of them.
+# There are only a few distinct prefixes, and every message needs one.
 @lru_cache(maxsize=64)
-def _purpose(domain: str, payload_type: bytes) -> bytes:
+def _signing_prefix(domain: str, payload_type: bytes) -> bytes:
     parts = (domain.encode(), payload_type)
     return b"".join(_varint(len(part)) + part for part in parts)
 

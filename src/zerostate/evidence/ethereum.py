@@ -32,13 +32,13 @@ SECRET_BYTES: Final = 32
 """Length of a secret key."""
 
 DIGEST_BYTES: Final = 32
-"""Length of what is signed."""
+"""Length of a signed digest."""
 
 SIGNATURE_BYTES: Final = 65
 """Length of a signature: r (32), s (32), v (1)."""
 
 ZERO_ADDRESS: Final = EthAddress("0x" + "00" * ADDRESS_BYTES)
-"""Stands for the contract while there is none."""
+"""Placeholder for the contract address of an unfunded channel."""
 
 _ORDER: Final = 0xFFFFFFFFFFFFFFFFFFFFFFFFFFFFFFFEBAAEDCE6AF48A03BBFD25E8CD0364141
 _HALF_ORDER: Final = _ORDER // 2
@@ -49,9 +49,9 @@ _ADDRESS_OF_KEY_ONE: Final = "0x7e5f4552091a69125d5dfcb7b8c2659029395bdf"
 
 @dataclass(frozen=True, slots=True)
 class RecoveredSignature:
-    """A signature together with what `recover` found out about it.
+    """A signature with its digest and its recovered signer.
 
-    Holding one means that `signer` signed `digest`; make it with `recover` only.
+    An instance attests that `signer` signed `digest`, so create it only through `recover`.
     """
 
     signature: bytes
@@ -64,10 +64,12 @@ class EthKey:
     """A secp256k1 secret key. Its ``repr`` shows the address only."""
 
     def __init__(self, secret: bytes) -> None:
-        from coincurve import PrivateKey  # noqa: PLC0415  # only peers have it
+        from coincurve import PrivateKey  # noqa: PLC0415  # only peers install it
 
         if len(secret) != SECRET_BYTES:
-            raise ValueError(f"secret of {len(secret)} bytes; secp256k1 has 32")
+            raise ValueError(
+                f"a secp256k1 secret must have 32 bytes, got {len(secret)}"
+            )
         self._key = PrivateKey(secret)
         self._secret = secret
         self.address: Final = _address_of(
@@ -77,7 +79,7 @@ class EthKey:
     @classmethod
     def generate(cls) -> Self:
         """Return a fresh random key."""
-        from coincurve import PrivateKey  # noqa: PLC0415  # only peers have it
+        from coincurve import PrivateKey  # noqa: PLC0415  # only peers install it
 
         return cls(PrivateKey().secret)
 
@@ -89,7 +91,7 @@ class EthKey:
     def sign(self, digest: bytes) -> RecoveredSignature:
         """Sign a 32-byte digest (RFC 6979: the same digest gives the same bytes).
 
-        The s is always in the lower half of the order, as the contract demands.
+        The signature has a low s value, as the contract requires.
 
         Raises:
             ValueError: `digest` is not 32 bytes.
@@ -110,16 +112,16 @@ def keccak256(data: bytes) -> bytes:
 
 
 def recover(digest: bytes, signature: bytes) -> RecoveredSignature:
-    """Return who signed `digest`.
+    """Recover the signer of `digest`.
 
     Any well-formed signature recovers to *some* address: the caller must compare it.
 
     Raises:
-        SignatureError: Not 65 bytes, v neither 27 nor 28, s in the upper half of the
-            order (a second, malleable form of a valid signature), or no key fits.
+        SignatureError: The signature is not 65 bytes, v is not 27 or 28, s is high (the
+            malleable form of a valid signature), or no key can be recovered.
     """
     if len(signature) != SIGNATURE_BYTES:
-        raise SignatureError(f"signature of {len(signature)} bytes; r, s, v are 65")
+        raise SignatureError(f"a signature must have 65 bytes, got {len(signature)}")
     if signature[64] not in _V_VALUES:
         raise SignatureError(f"v is {signature[64]}; only 27 and 28 are valid")
     if int.from_bytes(signature[32:64]) > _HALF_ORDER:
@@ -128,7 +130,7 @@ def recover(digest: bytes, signature: bytes) -> RecoveredSignature:
     try:
         point = _recover_point(digest, compact)
     except ValueError as exc:
-        raise SignatureError("no key can have made this signature") from exc
+        raise SignatureError("cannot recover a public key from the signature") from exc
     return RecoveredSignature(signature, digest, _address_of(point))
 
 
@@ -144,23 +146,22 @@ def address_from_bytes(raw: bytes) -> EthAddress:
         ValueError: `raw` is not 20 bytes.
     """
     if len(raw) != ADDRESS_BYTES:
-        raise ValueError(f"address of {len(raw)} bytes; Ethereum's have 20")
+        raise ValueError(f"an address must have 20 bytes, got {len(raw)}")
     return EthAddress("0x" + raw.hex())
 
 
 def check_backend() -> None:
-    """Prove, in well under a millisecond, that keys and hashes are what we think.
+    """Run a known-answer test of the signing and hash backends, in under a millisecond.
 
     Raises:
-        InternalError: The address of a known key, or the round trip of a signature,
-            came out wrong; nothing may be signed in this process.
+        InternalError: The test failed; this process must not sign anything.
     """
     key = EthKey((1).to_bytes(SECRET_BYTES))
     digest = keccak256(b"zerostate")
     if key.address != _ADDRESS_OF_KEY_ONE:
         raise InternalError(f"key 1 has the address {key.address}: broken Keccak-256")
     if recover(digest, key.sign(digest).signature).signer != key.address:
-        raise InternalError("libsecp256k1 does not recover what it signed")
+        raise InternalError("libsecp256k1 failed to recover its own signature")
 
 
 # The task list verifies the same signatures on every refresh, at milliseconds each.
@@ -192,7 +193,7 @@ def _recover_point(digest: bytes, compact: bytes) -> bytes:
     return key.format(compressed=False)[1:]
 
 
-# The same few parties sign again and again.
+# Cached because the same few parties sign repeatedly.
 @lru_cache(maxsize=1024)
 def _address_of(point: bytes) -> EthAddress:
     return address_from_bytes(keccak256(point)[-ADDRESS_BYTES:])

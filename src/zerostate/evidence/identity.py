@@ -1,7 +1,7 @@
-"""Ed25519 identities and the libp2p peer ids that belong to them.
+"""Ed25519 identities and their libp2p peer ids.
 
-By libsodium, which py-libp2p brings along: it verifies in half of OpenSSL's time, and
-every message between peers waits for that twice.
+Uses libsodium, a dependency of py-libp2p, which verifies twice as fast as OpenSSL.
+Every message between peers waits for two verifications.
 """
 
 from functools import lru_cache
@@ -22,8 +22,7 @@ PUBLIC_KEY_BYTES: Final = 32
 """Length of an Ed25519 public key."""
 
 MAX_KNOWN_KEYS: Final = 1024
-"""Public keys whose decoded forms are remembered: base58 alone takes a third of the
-time of a verification."""
+"""Size of the decoded key caches; base58 alone costs a third of a verification."""
 
 _ED25519: Final = b"\x08\x01\x12\x20"
 _IDENTITY_MULTIHASH: Final = b"\x00\x24"
@@ -39,7 +38,9 @@ def peer_id_of(public_key: bytes) -> PeerId:
         EnvelopeError: `public_key` is not 32 bytes.
     """
     if len(public_key) != PUBLIC_KEY_BYTES:
-        raise EnvelopeError(f"public key of {len(public_key)} bytes; Ed25519 has 32")
+        raise EnvelopeError(
+            f"an Ed25519 public key must have 32 bytes, got {len(public_key)}"
+        )
     return _peer_id_of(public_key)
 
 
@@ -69,7 +70,7 @@ def verify_signature(public_key: bytes, signature: bytes, data: bytes) -> None:
     """Check an Ed25519 signature.
 
     Raises:
-        EnvelopeError: The key or the signature is wrong.
+        EnvelopeError: The key or the signature is invalid.
     """
     try:
         _key_of(public_key).verify(data, signature)

@@ -1,7 +1,7 @@
-"""Receipts: what an executor signs about one task.
+"""Task receipts, signed by the executor.
 
-The signature is checked on the bytes as received and the hash is taken of the same
-bytes: nothing is ever serialised again to be compared.
+Signatures and hashes cover the bytes as received; a receipt is never re-serialised for
+comparison.
 """
 
 import hashlib
@@ -32,16 +32,16 @@ PAYLOAD_TYPE: Final = b"/zerostate/receipt/1"
 """Payload type of a receipt's envelope; the digit is the version."""
 
 MAX_RECEIPT_BYTES: Final = 4096
-"""Largest sealed receipt, so that it fits a span event (design, section 3)."""
+"""Maximum size of a sealed receipt, so that it fits in a span event."""
 
 OUTCOME_OK: Final = "ok"
-"""Outcome of a task that ended with exit code 0."""
+"""Outcome of a task that exited with code 0."""
 
 MAX_UINT: Final = 2**63 - 1
-"""Largest number in a receipt: what every reader's signed 64 bits can hold."""
+"""Maximum integer in a receipt, so that it fits in a signed 64-bit type."""
 
 MAX_ENGINE_VERSION_CHARS: Final = 64
-"""Longest engine version, such as ``wasmtime 50.0.1``."""
+"""Maximum length of an engine version, such as ``wasmtime 50.0.1``."""
 
 _SHA256_HEX: Final = re.compile(r"[0-9a-f]{64}")
 _TRACE_ID_HEX: Final = re.compile(r"[0-9a-f]{32}")
@@ -67,82 +67,78 @@ _OPTIONAL_UINT_FIELDS: Final = ("input_bytes", "output_bytes")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Receipt:
-    """What was run for whom, how it ended, what it used and what it costs.
+    """A task's parties, inputs, outcome, resource usage and price.
 
     Hashes are SHA-256 as 64 lower-case hex digits.
 
     Raises:
-        ValueError: A field is not of its form or out of its range.
+        ValueError: A field is malformed or out of range.
     """
 
     task_id: TaskId
-    """The task."""
 
     trace_id: TraceIdHex
-    """The trace that tells the task's story."""
+    """The task's trace."""
 
     guild_id: GuildId
-    """The guild in which it was asked for."""
+    """The guild in which the task was requested."""
 
     requester: PeerId
-    """Who asked."""
 
     executor: PeerId
-    """Who ran it and signs."""
+    """The peer that ran the task and signs the receipt."""
 
     manifest_sha256: str
-    """Of the manifest's bytes as received."""
+    """Hash of the manifest as received."""
 
     module_sha256: str
-    """Of the WebAssembly module."""
 
     input_sha256: str
-    """Of the input."""
 
     output_sha256: str
-    """Of the output; of nothing, unless the outcome is ``ok``."""
+    """Hash of the output; of empty bytes unless the outcome is ``ok``."""
 
     outcome: str
     """``ok``, or the code of the error with which the task failed."""
 
     exit_code: int
-    """The module's exit code; 0 where it did not end by itself."""
+    """The module's exit code; 0 if it did not exit by itself."""
 
     fuel_used: int
-    """Fuel that is billed; the whole budget after a trap, whose fuel is unknown."""
+    """Billed fuel; the full budget after a trap, when the actual usage is unknown."""
 
     memory_peak_bytes: int
-    """Largest linear memory; its limit, if the worker died with the measurement."""
+    """Peak size of linear memory; the limit if the worker died before measurement."""
 
     cpu_time_ns: int
-    """CPU time of the worker process for this task, compiling included."""
+    """Worker CPU time for this task, including compilation."""
 
     wall_time_ns: int
-    """From the start of compiling to the end of running."""
+    """Time from the start of compilation to the end of the run."""
 
     started_unix_ns: int
-    """Start of compiling, by the executor's clock."""
+    """Start of compilation, on the executor's clock."""
 
     ended_unix_ns: int
-    """End of measuring, by the executor's clock."""
+    """End of measurement, on the executor's clock."""
 
     engine_version: str
-    """Engine and version: fuel can be compared for equal ones only."""
+    """Engine name and version. Fuel is comparable only if these match."""
 
     engine_config_sha256: str
-    """Of the engine's settings and host functions, with the same meaning."""
+    """Hash of the engine settings and host function version, which must also match."""
 
     price: Minor
-    """What the executor asks for."""
+    """The amount that the executor charges."""
 
     trap: str = ""
-    """Why the module trapped, by the engine's name for it; empty where it did not."""
+    """The engine's name for the trap; empty if there was none."""
 
     input_bytes: int | None = None
-    """Length of the input; None in receipts of peers that did not sign it yet."""
+    """Size of the input; None in receipts from older peers."""
 
     output_bytes: int | None = None
-    """Length of what `output_sha256` is of; None as for `input_bytes`."""
+    """Size of the output; None in receipts from older peers."""
 
     def __post_init__(self) -> None:
         parse_task_id(self.task_id)
@@ -150,22 +146,26 @@ class Receipt:
         parse_peer_id(self.requester)
         parse_peer_id(self.executor)
         if _TRACE_ID_HEX.fullmatch(self.trace_id) is None:
-            raise ValueError(f"trace_id: not 32 hex digits: {self.trace_id[:80]!r}")
+            raise ValueError(
+                f"trace_id: expected 32 hex digits, got {self.trace_id[:80]!r}"
+            )
         for name in _HEX_FIELDS:
             if _SHA256_HEX.fullmatch(getattr(self, name)) is None:
-                raise ValueError(f"{name}: not 64 lower-case hex digits")
+                raise ValueError(f"{name}: expected 64 lower-case hex digits")
         for name in (*_UINT_FIELDS, *_OPTIONAL_UINT_FIELDS):
-            # None is no number, which only the optional ones may be without.
+            # The optional fields may be None.
             if not 0 <= (getattr(self, name) or 0) <= MAX_UINT:
-                raise ValueError(f"{name}: not within 0 to 2**63 - 1")
+                raise ValueError(f"{name}: must be between 0 and 2**63 - 1")
         if not -(2**31) <= self.exit_code < 2**31:
-            raise ValueError("exit_code: not 32 bits")
+            raise ValueError("exit_code: must fit in 32 bits")
         if self.outcome != OUTCOME_OK and self.outcome not in ERROR_CODES:
-            raise ValueError(f"outcome: not a known code: {self.outcome[:80]!r}")
+            raise ValueError(f"outcome: unknown error code {self.outcome[:80]!r}")
         if self.trap and _TRAP_NAME.fullmatch(self.trap) is None:
-            raise ValueError(f"trap: not an engine's name: {self.trap[:80]!r}")
+            raise ValueError(f"trap: invalid trap name {self.trap[:80]!r}")
         if len(self.engine_version) > MAX_ENGINE_VERSION_CHARS:
-            raise ValueError(f"engine_version: over {MAX_ENGINE_VERSION_CHARS} chars")
+            raise ValueError(
+                f"engine_version: longer than {MAX_ENGINE_VERSION_CHARS} characters"
+            )
 
 
 def seal_receipt(identity: Identity, receipt: Receipt) -> bytes:
@@ -185,46 +185,48 @@ def seal_receipt(identity: Identity, receipt: Receipt) -> bytes:
 
 
 def open_receipt(data: bytes) -> Receipt:
-    """Return the receipt in `data` after checking who signed it.
+    """Verify a receipt's signature and decode it.
 
-    What the receipt says is proven to be said by its executor, not to be true.
+    This proves that the executor signed the contents, not that they are true.
 
     Raises:
-        EnvelopeError: Not an envelope of a receipt, or a wrong signature.
-        EvidenceError: Over 4 KiB, malformed inside, or signed by another than the
-            executor that it names.
+        EnvelopeError: `data` is not a receipt envelope, or its signature is invalid.
+        EvidenceError: The receipt exceeds 4 KiB or is malformed, or the signer is not
+            its executor.
     """
     if len(data) > MAX_RECEIPT_BYTES:
-        raise EvidenceError(f"{len(data)} bytes; a receipt has up to 4096")
+        raise EvidenceError(
+            f"receipt of {len(data)} bytes; the limit is {MAX_RECEIPT_BYTES}"
+        )
     envelope = unseal(data, domain=DOMAIN, payload_type=PAYLOAD_TYPE)
-    receipt = _decoded(envelope.payload)
+    receipt = _decode_payload(envelope.payload)
     if receipt.executor != envelope.author:
         raise EvidenceError(
-            f"names executor {receipt.executor}, but {envelope.author} signed it"
+            f"the receipt names executor {receipt.executor}, but {envelope.author} signed it"
         )
     return receipt
 
 
 def read_unproven(data: bytes) -> Receipt:
-    """Return the receipt in `data` without checking who signed it: it proves nothing.
-
-    For showing what a forged receipt says.
+    """Decode a receipt without verifying its signature, to display a forged one.
 
     Raises:
-        EnvelopeError: Not an envelope.
-        EvidenceError: Over 4 KiB, or no receipt in it.
+        EnvelopeError: The envelope is malformed.
+        EvidenceError: The receipt exceeds 4 KiB or is malformed.
     """
     if len(data) > MAX_RECEIPT_BYTES:
-        raise EvidenceError(f"{len(data)} bytes; a receipt has up to 4096")
-    return _decoded(unverified_payload(data))
+        raise EvidenceError(
+            f"receipt of {len(data)} bytes; the limit is {MAX_RECEIPT_BYTES}"
+        )
+    return _decode_payload(unverified_payload(data))
 
 
 def receipt_sha256(data: bytes) -> str:
-    """Return the hash that a payment names: of the sealed bytes, in hex."""
+    """Return the hex SHA-256 of a sealed receipt, by which payments refer to it."""
     return hashlib.sha256(data).hexdigest()
 
 
-def _decoded(payload: bytes) -> Receipt:
+def _decode_payload(payload: bytes) -> Receipt:
     try:
         return _from_message(pb.Receipt.FromString(payload))
     except (DecodeError, ValueError) as exc:

@@ -1,8 +1,8 @@
-"""Witnesses: what a peer signs that has seen a receipt, and has no part in it.
+"""Witness statements: third-party attestations of a receipt.
 
-It signs the hash of the receipt's bytes and when it saw them. So an executor cannot date
-a receipt back, or sign a second one for the same task, without being contradicted by a
-third.
+A witness signs the receipt's hash and the time at which it saw the receipt. An executor
+that backdates a receipt, or signs a second one for the same task, contradicts that
+statement.
 """
 
 from dataclasses import dataclass
@@ -24,27 +24,27 @@ PAYLOAD_TYPE: Final = b"/zerostate/receipt-witness/1"
 """Payload type of a statement's envelope; the digit is the version."""
 
 MAX_STATEMENT_BYTES: Final = 512
-"""Largest statement looked at; they have about 320 bytes."""
+"""Maximum size of a statement; a typical one has about 320 bytes."""
 
 _SHA256_BYTES: Final = 32
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReceiptWitness:
-    """That a receipt was seen, by whom and when."""
+    """A verified witness statement."""
 
     receipt_sha256: str
-    """Of the sealed receipt's bytes, hex."""
+    """Hex SHA-256 of the sealed receipt."""
 
     task_id: TaskId
     executor: PeerId
-    """Who signed the receipt."""
+    """The signer of the receipt."""
 
     seen_unix_ns: int
-    """By the witness's clock."""
+    """When the witness saw the receipt, on its own clock."""
 
     witness: PeerId
-    """Who says so, and signed it."""
+    """The signer of this statement."""
 
 
 def seal_witness(
@@ -54,17 +54,16 @@ def seal_witness(
     seen_unix_ns: int,
     opened: Receipt | None = None,
 ) -> bytes:
-    """Return the statement that `identity` has seen the sealed `receipt`.
+    """Sign a deterministic statement that `identity` has seen the sealed `receipt`.
 
-    Deterministic: the same receipt and time give the same bytes. A caller that has `opened`
-    the receipt passes that too, so that it is not verified again.
+    Pass the already verified receipt as `opened` to avoid verifying it again.
 
     Raises:
-        EvidenceError: It is malformed, or `identity` has a part in it.
-        EnvelopeError: It is not a signed receipt.
+        EvidenceError: The receipt is malformed, or `identity` is a party to the task.
+        EnvelopeError: `receipt` is not a validly signed receipt.
     """
     opened = opened or open_receipt(receipt)
-    _check_no_part(identity.peer_id, opened.executor, opened.requester)
+    _check_third_party(identity.peer_id, opened.executor, opened.requester)
     payload = pb.ReceiptWitness(
         receipt_sha256=bytes.fromhex(receipt_sha256(receipt)),
         task_id=opened.task_id,
@@ -77,42 +76,42 @@ def seal_witness(
 def open_witness(
     data: bytes, *, receipt: bytes, opened: Receipt | None = None
 ) -> ReceiptWitness:
-    """Return the statement in `data`, if it is about the sealed `receipt`.
+    """Verify that `data` is a witness statement about the sealed `receipt`.
 
-    It is proven that the witness says so, not that its clock was right. `opened` is as in
-    `seal_witness`.
+    This proves that the witness signed the statement, not that its clock was correct.
+    For `opened`, see `seal_witness`.
 
     Raises:
-        EnvelopeError: One of both is not the signed envelope that it should be.
-        EvidenceError: It is malformed, about another receipt, or signed by one that has
-            a part in it.
+        EnvelopeError: Either envelope is malformed or has an invalid signature.
+        EvidenceError: The statement is malformed, refers to another receipt, or was
+            signed by a party to the task.
     """
     if len(data) > MAX_STATEMENT_BYTES:
         raise EvidenceError(
-            f"{len(data)} bytes; a witness's statement has up to {MAX_STATEMENT_BYTES}"
+            f"witness statement of {len(data)} bytes; the limit is {MAX_STATEMENT_BYTES}"
         )
     envelope = unseal(data, domain=DOMAIN, payload_type=PAYLOAD_TYPE)
     try:
         message = pb.ReceiptWitness.FromString(envelope.payload)
-        found = _from_message(message, envelope.author)
+        statement = _from_message(message, envelope.author)
     except (DecodeError, ValueError) as exc:
-        raise EvidenceError(f"not a witness's statement: {exc}") from exc
+        raise EvidenceError(f"invalid witness statement: {exc}") from exc
     opened = opened or open_receipt(receipt)
-    _check_no_part(found.witness, opened.executor, opened.requester)
-    seen = (found.receipt_sha256, found.task_id, found.executor)
+    _check_third_party(statement.witness, opened.executor, opened.requester)
+    seen = (statement.receipt_sha256, statement.task_id, statement.executor)
     if seen != (receipt_sha256(receipt), opened.task_id, opened.executor):
         raise EvidenceError(
-            f"the witness saw receipt {found.receipt_sha256} of {found.task_id}, by"
-            f" {found.executor}: another one"
+            f"the witness saw a different receipt: {statement.receipt_sha256} of"
+            f" {statement.task_id}, signed by {statement.executor}"
         )
-    return found
+    return statement
 
 
 def _from_message(message: pb.ReceiptWitness, witness: PeerId) -> ReceiptWitness:
     if len(message.receipt_sha256) != _SHA256_BYTES:
-        raise ValueError("receipt_sha256: not 32 bytes")
+        raise ValueError("receipt_sha256: expected 32 bytes")
     if message.seen_unix_ns > MAX_UINT:
-        raise ValueError("seen_unix_ns: not within 0 to 2**63 - 1")
+        raise ValueError("seen_unix_ns: must be between 0 and 2**63 - 1")
     return ReceiptWitness(
         receipt_sha256=message.receipt_sha256.hex(),
         task_id=parse_task_id(message.task_id),
@@ -122,8 +121,6 @@ def _from_message(message: pb.ReceiptWitness, witness: PeerId) -> ReceiptWitness
     )
 
 
-def _check_no_part(witness: PeerId, executor: PeerId, requester: PeerId) -> None:
+def _check_third_party(witness: PeerId, executor: PeerId, requester: PeerId) -> None:
     if witness in {executor, requester}:
-        raise EvidenceError(
-            f"{witness} has a part in the task, and is no witness of it"
-        )
+        raise EvidenceError(f"{witness} is a party to the task and cannot witness it")

@@ -113,11 +113,11 @@ class RunHandler:
             return {**_OK, "is_loaded": False}, b""
         self._loaded.move_to_end(key)
         self._compiled = self._loaded[key]
-        while self._is_over_capacity():
+        while self._exceeds_capacity():
             self._loaded.popitem(last=False)
         return {**_OK, "is_loaded": True}, b""
 
-    def _is_over_capacity(self) -> bool:
+    def _exceeds_capacity(self) -> bool:
         loaded_bytes = sum(module.size_bytes for module in self._loaded.values())
         return len(self._loaded) > MAX_LOADED_MODULES or loaded_bytes > MAX_LOADED_BYTES
 

@@ -142,7 +142,7 @@ amounts = st.integers(min_value=0, max_value=MAX_AMOUNT).map(Minor)
         amount=amounts,
     ),
 )
-def test_digest_and_signature_are_those_of_eth_account(chain_id, contract, update):
+def test_digest_and_signature_match_eth_account(chain_id, contract, update):
     from eth_account import Account
     from eth_account.messages import encode_typed_data
     from eth_utils import keccak
@@ -152,17 +152,17 @@ def test_digest_and_signature_are_those_of_eth_account(chain_id, contract, updat
     digest = keccak(b"\x19" + message.version + message.header + message.body)
     assert state_digest(terms, update) == digest
 
-    ours = PAYER_KEY.sign(digest).signature
-    theirs = Account.sign_message(message, PAYER_KEY.secret).signature
-    assert ours == bytes(theirs)
-    assert recover(digest, ours).signer == PAYER_KEY.address
+    actual = PAYER_KEY.sign(digest).signature
+    expected = Account.sign_message(message, PAYER_KEY.secret).signature
+    assert actual == bytes(expected)
+    assert recover(digest, actual).signer == PAYER_KEY.address
     assert (
-        Account.recover_message(message, signature=ours).lower()
-        == recover(digest, bytes(theirs)).signer
+        Account.recover_message(message, signature=actual).lower()
+        == recover(digest, bytes(expected)).signer
     )
 
 
-def test_the_binding_is_a_personal_signature_of_eth_account():
+def test_binding_contains_eip191_personal_signature():
     from eth_account import Account
     from eth_account.messages import encode_defunct
 
@@ -171,11 +171,11 @@ def test_the_binding_is_a_personal_signature_of_eth_account():
     assert bytes(signed.signature) in make_binding(PAYER, PAYER_KEY)
 
 
-def test_the_backend_is_checked_with_a_known_answer():
+def test_backend_passes_known_answer_test():
     check_backend()
 
 
-def test_every_part_of_a_state_is_under_the_signature():
+def test_digest_covers_every_field():
     terms = make_terms()
     digests = [
         state_digest(terms, UPDATE),
@@ -204,7 +204,7 @@ def test_every_part_of_a_state_is_under_the_signature():
     assert len(set(digests)) == len(digests) == 12
 
 
-def test_a_cosigned_state_proves_who_pays_whom_what_for_which_receipt():
+def test_cosigned_state_yields_parties_and_update():
     data = cosigned()
     evidence = verify_cosigned(data)
     assert len(data) < MAX_STATE_BYTES
@@ -222,11 +222,20 @@ def test_a_cosigned_state_proves_who_pays_whom_what_for_which_receipt():
         (lambda: cosigned(payer_key=OTHER_KEY), "the payer .* did not sign"),
         (lambda: cosigned(payee_key=OTHER_KEY), "the payee .* did not sign"),
         (lambda: cosigned(payee_key=PAYER_KEY), "the payee .* did not sign"),
-        (lambda: cosigned(replace(UPDATE, net=Minor(1001))), "pays 1001 out of 1000"),
-        (lambda: cosigned(replace(UPDATE, amount=Minor(31))), "pays an amount"),
-        (lambda: cosigned(replace(UPDATE, amount=Minor(0))), "pays an amount"),
-        (lambda: cosigned(replace(UPDATE, task_id=None)), "pays an amount"),
-        (lambda: cosigned(replace(UPDATE, receipt_sha256="ab")), "names no receipt"),
+        (
+            lambda: cosigned(replace(UPDATE, net=Minor(1001))),
+            "1001 exceeds the deposit of 1000",
+        ),
+        (
+            lambda: cosigned(replace(UPDATE, amount=Minor(31))),
+            "no more than its net amount",
+        ),
+        (lambda: cosigned(replace(UPDATE, amount=Minor(0))), "positive amount"),
+        (lambda: cosigned(replace(UPDATE, task_id=None)), "must pay for a task"),
+        (
+            lambda: cosigned(replace(UPDATE, receipt_sha256="ab")),
+            "malformed receipt hash",
+        ),
         (lambda: cosigned(replace(OPENING, net=Minor(1))), "cannot pay"),
         (lambda: cosigned(replace(UPDATE, nonce=1 << 63)), "above"),
         (
@@ -247,19 +256,19 @@ def test_a_cosigned_state_proves_who_pays_whom_what_for_which_receipt():
             ),
             "the same address",
         ),
-        (lambda: b"", "pays an amount|not the terms|cannot pay"),
+        (lambda: b"", "must pay for a task|invalid channel terms|cannot pay"),
         (lambda: b"\xff" * 10, "not a channel state"),
         (lambda: b"x" * (MAX_STATE_BYTES + 1), "the limit is"),
     ],
 )
-def test_what_is_not_signed_by_both_for_these_terms_is_no_evidence(data, reason):
+def test_invalid_cosigned_state_is_rejected(data, reason):
     with pytest.raises(EvidenceError, match=reason):
         verify_cosigned(data())
 
 
 @settings(max_examples=60, deadline=None)
 @given(st.data())
-def test_no_flipped_bit_passes_as_another_state(data):
+def test_bit_flip_never_yields_different_valid_state(data):
     good = bytearray(cosigned())
     at = data.draw(st.integers(min_value=0, max_value=len(good) * 8 - 1))
     good[at // 8] ^= 1 << at % 8
@@ -272,7 +281,7 @@ def test_no_flipped_bit_passes_as_another_state(data):
 
 @settings(max_examples=50, deadline=None)
 @given(st.binary(max_size=300))
-def test_any_bytes_are_a_state_or_an_evidence_error(data):
+def test_decoders_raise_only_evidence_error(data):
     for reader in (decode_state, open_terms, verify_cosigned):
         try:
             reader(data)
@@ -280,21 +289,21 @@ def test_any_bytes_are_a_state_or_an_evidence_error(data):
             continue
 
 
-def test_states_round_trip_and_encode_the_same_each_time():
+def test_state_round_trips_deterministically():
     state = decode_state(cosigned())
     assert encode_state(state) == cosigned()
     assert open_terms(state.terms) == make_terms()
 
 
-def test_terms_that_are_kept_beside_a_state_are_put_back():
+def test_with_terms_restores_stripped_state():
     state, terms = cosigned(), encode_terms(make_terms())
-    kept = without_terms(state, terms)
-    assert kept == encode_state(replace(decode_state(state), terms=b""))
-    assert with_terms(kept, terms) == with_terms(state, terms) == state
+    stripped = without_terms(state, terms)
+    assert stripped == encode_state(replace(decode_state(state), terms=b""))
+    assert with_terms(stripped, terms) == with_terms(state, terms) == state
     assert without_terms(state, b"terms of another channel") == state
 
 
-def test_a_malleated_signature_is_refused():
+def test_malleated_signature_is_rejected():
     digest = state_digest(make_terms(), UPDATE)
     good = PAYER_KEY.sign(digest).signature
     s = int.from_bytes(good[32:64])
@@ -307,19 +316,19 @@ def test_a_malleated_signature_is_refused():
     "signature",
     [b"", b"\x01" * 64, b"\x01" * 64 + b"\x00", b"\x00" * 64 + b"\x1b", b"\xff" * 66],
 )
-def test_what_is_no_signature_is_refused(signature):
+def test_malformed_signature_is_rejected(signature):
     with pytest.raises(SignatureError):
         recover(b"\x01" * 32, signature)
 
 
-def test_a_binding_ties_a_peer_to_an_address():
+def test_binding_links_peer_to_address():
     assert verify_binding(make_binding(PAYER, PAYER_KEY)) == (
         PAYER.peer_id,
         PAYER_KEY.address,
     )
 
 
-def test_nobody_binds_an_address_without_its_key_or_a_peer_without_its_key():
+def test_binding_requires_both_keys():
     stolen = make_binding(PAYER, PAYER_KEY)
     payload = stolen[stolen.index(bytes.fromhex(PAYER_KEY.address[2:])) - 2 :][:89]
     resealed = seal(
@@ -335,7 +344,7 @@ def test_nobody_binds_an_address_without_its_key_or_a_peer_without_its_key():
         verify_binding(bytes(600))
 
 
-def test_secrets_do_not_show():
+def test_key_hides_secret_and_validates_length():
     assert PAYER_KEY.secret.hex() not in repr(PAYER_KEY)
-    with pytest.raises(ValueError, match="secp256k1 has 32"):
+    with pytest.raises(ValueError, match="must have 32 bytes"):
         EthKey(b"short")

@@ -1,4 +1,4 @@
-"""zerostate.evidence.envelope and identity: what a signature covers."""
+"""Signed envelopes and identities."""
 
 import pytest
 from hypothesis import given
@@ -19,7 +19,7 @@ def sealed(payload=b"payload"):
 
 
 @given(st.binary(max_size=300))
-def test_what_was_sealed_comes_out_with_its_author(payload):
+def test_envelope_round_trips_payload_and_author(payload):
     opened = unseal(sealed(payload), domain=DOMAIN, payload_type=TYPE)
 
     assert opened.payload == payload
@@ -27,7 +27,7 @@ def test_what_was_sealed_comes_out_with_its_author(payload):
 
 
 @given(st.data())
-def test_no_other_bytes_have_a_valid_signature_for_another_payload(data):
+def test_modified_envelope_never_yields_different_payload(data):
     original = bytearray(sealed())
     position = data.draw(st.integers(0, len(original) - 1))
     original[position] ^= data.draw(st.integers(1, 255))
@@ -36,27 +36,27 @@ def test_no_other_bytes_have_a_valid_signature_for_another_payload(data):
         opened = unseal(bytes(original), domain=DOMAIN, payload_type=TYPE)
     except EnvelopeError:
         return
-    # Unknown fields may be renamed without harm; what is read must be what was signed.
+    # Changes to unknown fields are harmless, as long as the signed fields are intact.
     assert (opened.author, opened.payload) == (IDENTITY.peer_id, b"payload")
 
 
 @given(st.binary(max_size=200))
-def test_garbage_is_refused(data):
+def test_garbage_is_rejected(data):
     with pytest.raises(EnvelopeError):
         unseal(data, domain=DOMAIN, payload_type=TYPE)
 
 
-def test_a_signature_of_another_domain_is_refused():
+def test_signature_from_another_domain_is_rejected():
     with pytest.raises(EnvelopeError, match="signature"):
         unseal(sealed(), domain="zerostate-other", payload_type=TYPE)
 
 
-def test_another_payload_type_is_refused():
+def test_wrong_payload_type_is_rejected():
     with pytest.raises(EnvelopeError, match="payload type"):
         unseal(sealed(), domain=DOMAIN, payload_type=b"/other/1")
 
 
-def test_a_key_that_is_not_ed25519_is_refused():
+def test_non_ed25519_key_is_rejected():
     envelope = pb.Envelope.FromString(sealed())
     envelope.public_key.type = 2
 
@@ -64,22 +64,22 @@ def test_a_key_that_is_not_ed25519_is_refused():
         unseal(envelope.SerializeToString(), domain=DOMAIN, payload_type=TYPE)
 
 
-def test_an_oversized_envelope_is_refused_before_it_is_parsed():
+def test_oversized_envelope_is_rejected_before_parsing():
     with pytest.raises(EnvelopeError, match="the limit is"):
         unseal(bytes(MAX_ENVELOPE_BYTES + 1), domain=DOMAIN, payload_type=TYPE)
 
 
-def test_an_identity_does_not_show_its_seed():
+def test_identity_repr_hides_seed():
     assert IDENTITY.seed.hex() not in repr(IDENTITY)
 
 
 @pytest.mark.parametrize("text", ["", "0OIl", "12D3KooW", "Qm" + "a" * 44, "x" * 65])
-def test_what_is_not_a_peer_id_is_refused(text):
+def test_malformed_peer_id_is_rejected(text):
     with pytest.raises(
         ValueError, match=r"not a peer id|not the peer id|base58|Invalid"
     ):
         parse_peer_id(text)
 
 
-def test_a_peer_id_is_accepted():
+def test_valid_peer_id_is_accepted():
     assert parse_peer_id(IDENTITY.peer_id) == IDENTITY.peer_id

@@ -1,4 +1,4 @@
-"""evidence.receipt: who signed what about a task."""
+"""Sealing and opening receipts."""
 
 import dataclasses
 
@@ -44,7 +44,7 @@ RECEIPT = Receipt(
 )
 
 
-def test_a_sealed_receipt_opens_as_it_was():
+def test_sealed_receipt_round_trips():
     sealed = seal_receipt(EXECUTOR, RECEIPT)
 
     assert open_receipt(sealed) == RECEIPT
@@ -52,12 +52,12 @@ def test_a_sealed_receipt_opens_as_it_was():
     assert seal_receipt(EXECUTOR, RECEIPT) == sealed
 
 
-def test_nobody_signs_a_receipt_in_anothers_name():
+def test_only_executor_can_seal_receipt():
     with pytest.raises(EvidenceError, match="must not sign"):
         seal_receipt(REQUESTER, RECEIPT)
 
 
-def test_a_receipt_signed_by_another_than_its_executor_is_refused():
+def test_receipt_signed_by_non_executor_is_rejected():
     payload = receipt_payload(RECEIPT)
     forged = seal(REQUESTER, domain=DOMAIN, payload_type=PAYLOAD_TYPE, payload=payload)
 
@@ -65,7 +65,7 @@ def test_a_receipt_signed_by_another_than_its_executor_is_refused():
         open_receipt(forged)
 
 
-def test_a_signature_made_for_another_purpose_does_not_count():
+def test_signature_from_another_domain_is_rejected():
     payload = receipt_payload(RECEIPT)
     message = seal(
         EXECUTOR,
@@ -78,12 +78,12 @@ def test_a_signature_made_for_another_purpose_does_not_count():
         open_receipt(message)
 
 
-def test_a_receipt_over_4_kib_is_not_looked_at():
+def test_oversized_receipt_is_rejected():
     with pytest.raises(EvidenceError, match="4096"):
         open_receipt(bytes(MAX_RECEIPT_BYTES + 1))
 
 
-def test_a_payload_that_is_no_receipt_is_refused():
+def test_malformed_payload_is_rejected():
     for payload in (b"", b"\xff\xff\xff"):
         sealed = seal(
             EXECUTOR, domain=DOMAIN, payload_type=PAYLOAD_TYPE, payload=payload
@@ -109,32 +109,38 @@ def test_a_payload_that_is_no_receipt_is_refused():
         ("trap", "x" * 65),
     ],
 )
-def test_a_field_out_of_form_is_refused(field, value):
-    with pytest.raises(ValueError):  # noqa: PT011  # parsers of ids word their own
+def test_malformed_field_is_rejected(field, value):
+    with pytest.raises(ValueError):  # noqa: PT011  # the message differs by field
         dataclasses.replace(RECEIPT, **{field: value})
 
 
-def test_the_hash_is_of_the_sealed_bytes():
+def test_receipt_hash_covers_sealed_bytes():
     sealed = seal_receipt(EXECUTOR, RECEIPT)
 
     assert len(receipt_sha256(sealed)) == 64
     assert receipt_sha256(sealed) != receipt_sha256(sealed + b"\0")
 
 
-def test_a_trap_is_one_more_field_at_the_end_of_what_was_always_signed():
-    untold = dataclasses.replace(RECEIPT, outcome="trap")
-    told = dataclasses.replace(untold, trap="unreachable")
+def test_trap_field_is_appended_to_original_encoding():
+    without_trap = dataclasses.replace(RECEIPT, outcome="trap")
+    with_trap = dataclasses.replace(without_trap, trap="unreachable")
 
-    assert receipt_payload(told) == receipt_payload(untold) + b"\xaa\x01\x0bunreachable"
-    assert open_receipt(seal_receipt(EXECUTOR, told)) == told
-    assert open_receipt(seal_receipt(EXECUTOR, untold)).trap == ""
+    assert (
+        receipt_payload(with_trap)
+        == receipt_payload(without_trap) + b"\xaa\x01\x0bunreachable"
+    )
+    assert open_receipt(seal_receipt(EXECUTOR, with_trap)) == with_trap
+    assert open_receipt(seal_receipt(EXECUTOR, without_trap)).trap == ""
 
 
-def test_lengths_are_further_fields_that_older_peers_left_out():
-    told = dataclasses.replace(RECEIPT, input_bytes=0, output_bytes=5)
+def test_size_fields_are_optional_and_appended():
+    with_sizes = dataclasses.replace(RECEIPT, input_bytes=0, output_bytes=5)
 
-    assert receipt_payload(told) == receipt_payload(RECEIPT) + b"\xb0\x01\0\xb8\x01\x05"
-    assert open_receipt(seal_receipt(EXECUTOR, told)) == told
+    assert (
+        receipt_payload(with_sizes)
+        == receipt_payload(RECEIPT) + b"\xb0\x01\0\xb8\x01\x05"
+    )
+    assert open_receipt(seal_receipt(EXECUTOR, with_sizes)) == with_sizes
     assert open_receipt(seal_receipt(EXECUTOR, RECEIPT)).input_bytes is None
 
 

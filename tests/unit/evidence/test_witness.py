@@ -1,4 +1,4 @@
-"""evidence.witness: that a third has seen a receipt, and cannot be made to have."""
+"""Signing and verification of witness statements."""
 
 from dataclasses import replace
 
@@ -46,7 +46,7 @@ SEALED = seal_receipt(EXECUTOR, RECEIPT)
 STATEMENT = seal_witness(WITNESS, SEALED, seen_unix_ns=SEEN_NS)
 
 
-def test_a_statement_says_who_saw_which_receipt_when():
+def test_statement_round_trips():
     assert open_witness(STATEMENT, receipt=SEALED) == ReceiptWitness(
         receipt_sha256=receipt_sha256(SEALED),
         task_id=RECEIPT.task_id,
@@ -58,24 +58,24 @@ def test_a_statement_says_who_saw_which_receipt_when():
 
 
 @pytest.mark.parametrize("party", [EXECUTOR, REQUESTER], ids=["executor", "requester"])
-def test_who_has_a_part_in_the_task_is_no_witness(party):
-    with pytest.raises(EvidenceError, match="has a part in the task"):
+def test_party_to_task_cannot_witness(party):
+    with pytest.raises(EvidenceError, match="is a party to the task"):
         seal_witness(party, SEALED, seen_unix_ns=SEEN_NS)
     payload = unseal(STATEMENT, domain=DOMAIN, payload_type=PAYLOAD_TYPE).payload
     forged = seal(party, domain=DOMAIN, payload_type=PAYLOAD_TYPE, payload=payload)
-    with pytest.raises(EvidenceError, match="has a part in the task"):
+    with pytest.raises(EvidenceError, match="is a party to the task"):
         open_witness(forged, receipt=SEALED)
 
 
-def test_what_is_no_receipt_is_not_witnessed():
+def test_invalid_receipt_cannot_be_witnessed():
     with pytest.raises((EnvelopeError, EvidenceError)):
         seal_witness(WITNESS, b"a receipt", seen_unix_ns=SEEN_NS)
 
 
-def test_a_statement_about_another_receipt_is_refused():
+def test_statement_about_another_receipt_is_rejected():
     other = seal_receipt(EXECUTOR, replace(RECEIPT, price=8))
 
-    with pytest.raises(EvidenceError, match="another one"):
+    with pytest.raises(EvidenceError, match="a different receipt"):
         open_witness(STATEMENT, receipt=other)
 
 
@@ -92,7 +92,7 @@ def test_a_statement_about_another_receipt_is_refused():
     ],
     ids=str,
 )
-def test_a_signed_statement_that_says_something_else_is_refused(fields):
+def test_statement_with_wrong_field_is_rejected(fields):
     message = pb.ReceiptWitness.FromString(
         unseal(STATEMENT, domain=DOMAIN, payload_type=PAYLOAD_TYPE).payload
     )
@@ -106,7 +106,7 @@ def test_a_signed_statement_that_says_something_else_is_refused(fields):
 
 
 @pytest.mark.parametrize("position", range(0, len(STATEMENT), 7))
-def test_a_statement_that_was_changed_anywhere_is_refused(position):
+def test_modified_statement_is_rejected(position):
     changed = bytearray(STATEMENT)
     changed[position] ^= 1
 
@@ -114,6 +114,6 @@ def test_a_statement_that_was_changed_anywhere_is_refused(position):
         open_witness(bytes(changed), receipt=SEALED)
 
 
-def test_too_many_bytes_are_not_looked_at():
-    with pytest.raises(EvidenceError, match="has up to 512"):
+def test_oversized_statement_is_rejected():
+    with pytest.raises(EvidenceError, match="the limit is 512"):
         open_witness(b"\0" * (MAX_STATEMENT_BYTES + 1), receipt=SEALED)

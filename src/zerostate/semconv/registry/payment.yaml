@@ -145,7 +145,7 @@ spans:
     brief: Pay an amount on a channel
     note: >-
       One span per task. If a channel state pays for several tasks, each has this span in
-      its own trace, starting when it began to wait for the channel, and all carry the same
+      its own trace, starting when it started to wait for the channel, and all carry the same
       state and nonce. The message to the payee is a child of the first task's span.
     stability: development
     annotations: {constant: PAYMENT_TRANSACTION}

@@ -52,8 +52,8 @@ def task(number):
     return TaskId(f"task-{number:032x}")
 
 
-def paying(*amounts, first=0):
-    """Return the payments of so many tasks."""
+def make_payments(*amounts, first=0):
+    """Return one payment per amount, each for a different task."""
     return tuple(
         TaskPayment(task(number), f"{number:064x}", Minor(amount))
         for number, amount in enumerate(amounts, first)
@@ -64,7 +64,7 @@ def update_of(payments, *, nonce=3, before=0):
     first, *others = payments
     return ChannelUpdate(
         nonce,
-        Minor(before + sum(one.amount for one in payments)),
+        Minor(before + sum(payment.amount for payment in payments)),
         first.task_id,
         first.receipt_sha256,
         first.amount,
@@ -107,12 +107,12 @@ def cosigned(update, terms=TERMS):
 
 
 @st.composite
-def updates(draw, least=1):
-    """Return any state that may be, of one task or of several."""
+def updates(draw, min_tasks=1):
+    """Draw a valid update for one or more tasks."""
     ids = draw(
         st.lists(
             st.integers(0, 2**128 - 1),
-            min_size=least,
+            min_size=min_tasks,
             max_size=MAX_SHARED,
             unique=True,
         )
@@ -126,45 +126,54 @@ def updates(draw, least=1):
         for number in ids
     ]
     nonce = draw(st.integers(1, MAX_AMOUNT))
-    before = draw(st.integers(0, MAX_AMOUNT - sum(one.amount for one in payments)))
+    before = draw(
+        st.integers(0, MAX_AMOUNT - sum(payment.amount for payment in payments))
+    )
     return update_of(payments, nonce=nonce, before=before)
 
 
 @settings(max_examples=60, deadline=None)
 @given(updates())
-def test_what_both_signed_for_several_tasks_is_read_as_it_was_written(update):
+def test_batched_state_round_trips(update):
     data = cosigned(update)
 
     evidence = verify_cosigned(data)
 
     assert evidence.update == update
     assert encode_state(decode_state(data)) == data
-    assert update.total == sum(one.amount for one in update.payments)
+    assert update.total == sum(payment.amount for payment in update.payments)
 
 
 @settings(max_examples=40, deadline=None)
 @given(updates())
-def test_of_each_task_a_state_proves_what_it_pays_for_that_one(update):
+def test_for_task_narrows_state_to_each_payment(update):
     evidence = verify_cosigned(cosigned(update))
 
-    for one in update.payments:
-        part = evidence.for_task(one.task_id)
-        assert part.update == ChannelUpdate(
-            update.nonce, update.net, one.task_id, one.receipt_sha256, one.amount
+    for payment in update.payments:
+        narrowed = evidence.for_task(payment.task_id)
+        assert narrowed.update == ChannelUpdate(
+            update.nonce,
+            update.net,
+            payment.task_id,
+            payment.receipt_sha256,
+            payment.amount,
         )
-        assert (part.channel_id, part.terms) == (evidence.channel_id, evidence.terms)
-        assert part.balance_payee == evidence.balance_payee
+        assert (narrowed.channel_id, narrowed.terms) == (
+            evidence.channel_id,
+            evidence.terms,
+        )
+        assert narrowed.balance_payee == evidence.balance_payee
 
 
-def test_a_state_is_itself_for_a_task_that_it_does_not_pay_for():
-    evidence = verify_cosigned(cosigned(update_of(paying(5, 6))))
+def test_for_task_returns_state_unchanged_for_unrelated_task():
+    evidence = verify_cosigned(cosigned(update_of(make_payments(5, 6))))
 
     assert evidence.for_task(task(9)) is evidence
     assert evidence.update.payment_of(task(9)) is None
 
 
-def test_a_state_for_one_task_has_the_bytes_that_it_always_had():
-    update = update_of(paying(5))
+def test_single_task_state_keeps_original_encoding():
+    update = update_of(make_payments(5))
 
     data = cosigned(update)
 
@@ -223,22 +232,22 @@ def _oracle():
 
 
 @settings(max_examples=25, deadline=None)
-@given(updates(least=2))
-def test_a_wallet_signs_how_many_tasks_the_sum_and_one_hash_of_all(update):
+@given(updates(min_tasks=2))
+def test_batch_signature_matches_eth_account(update):
     from eth_account import Account
     from eth_account.messages import encode_typed_data
 
-    listed = b"".join(
+    encoded = b"".join(
         b"\x00\x25"
-        + one.task_id.encode("ascii")
-        + bytes.fromhex(one.receipt_sha256)
-        + one.amount.to_bytes(8, "big")
-        for one in update.payments
+        + entry.task_id.encode("ascii")
+        + bytes.fromhex(entry.receipt_sha256)
+        + entry.amount.to_bytes(8, "big")
+        for entry in update.payments
     )
     payment = {
         "taskId": f"{len(update.payments)} tasks",
-        "receiptHash": hashlib.sha256(listed).digest(),
-        "amount": sum(one.amount for one in update.payments),
+        "receiptHash": hashlib.sha256(encoded).digest(),
+        "amount": sum(entry.amount for entry in update.payments),
     }
     message = encode_typed_data(full_message=typed_data(TERMS, update, payment))
 
@@ -247,20 +256,20 @@ def test_a_wallet_signs_how_many_tasks_the_sum_and_one_hash_of_all(update):
     assert decode_state(cosigned(update)).payer_signature == bytes(signed.signature)
 
 
-def test_what_is_signed_for_several_tasks_names_no_task():
+def test_batch_label_is_not_valid_task_id():
     with pytest.raises(ValueError, match="not a task id"):
         parse_task_id("3 tasks")
 
 
-def test_every_part_of_every_payment_is_under_the_signature():
-    parts = paying(5, 6, 7)
+def test_payment_hash_covers_every_field_of_every_payment():
+    parts = make_payments(5, 6, 7)
     update = update_of(parts)
     changed = [
         update,
         update_of((parts[0], parts[2], parts[1])),
         update_of((parts[1], parts[0], parts[2])),
         update_of(parts[:2], before=7),
-        update_of((*parts, *paying(1, first=3))),
+        update_of((*parts, *make_payments(1, first=3))),
     ]
     for at, part in enumerate(parts):
         for change in (
@@ -272,17 +281,17 @@ def test_every_part_of_every_payment_is_under_the_signature():
             others[at] = replace(part, **change)
             changed.append(replace(update_of(others), net=update.net))
 
-    # From one task to another the sum stays the same.
+    # Move an amount between two tasks, leaving the sum unchanged.
     moved = (replace(parts[0], amount=Minor(6)), replace(parts[1], amount=Minor(5)))
     changed.append(update_of((*moved, parts[2])))
 
-    assert len({payment_hash(one) for one in changed}) == len(changed) == 15
+    assert len({payment_hash(variant) for variant in changed}) == len(changed) == 15
 
 
 @settings(max_examples=60, deadline=None)
 @given(st.data())
-def test_no_flipped_bit_passes_as_another_shared_state(data):
-    update = update_of(paying(5, 6, 7))
+def test_bit_flip_never_yields_different_valid_batch(data):
+    update = update_of(make_payments(5, 6, 7))
     good = bytearray(cosigned(update))
     at = data.draw(st.integers(min_value=0, max_value=len(good) * 8 - 1))
     good[at // 8] ^= 1 << at % 8
@@ -294,45 +303,60 @@ def test_no_flipped_bit_passes_as_another_shared_state(data):
 
 
 def changed_other(**changes):
-    one, two, three = paying(5, 6, 7)
-    return replace(update_of((one, replace(two, **changes), three)), net=Minor(100))
+    first, second, third = make_payments(5, 6, 7)
+    return replace(
+        update_of((first, replace(second, **changes), third)), net=Minor(100)
+    )
 
 
-REFUSED = {
-    "17 tasks": (update_of(paying(*[1] * (MAX_SHARED + 1))), "17 tasks; at most 16"),
+INVALID_UPDATES = {
+    "17 tasks": (
+        update_of(make_payments(*[1] * (MAX_SHARED + 1))),
+        "17 tasks; at most 16",
+    ),
     "a task twice": (changed_other(task_id=task(2)), "twice for one task"),
     "the first task again": (changed_other(task_id=task(0)), "twice for one task"),
-    "nothing for another": (changed_other(amount=Minor(0)), "pays an amount"),
-    "nothing for the first": (
-        replace(update_of(paying(5, 6)), amount=Minor(0)),
-        "pays an amount",
+    "zero amount": (changed_other(amount=Minor(0)), "positive amount"),
+    "zero first amount": (
+        replace(update_of(make_payments(5, 6)), amount=Minor(0)),
+        "positive amount",
     ),
     "a number too large": (changed_other(amount=Minor(MAX_AMOUNT + 1)), "above 2"),
     "a sum too large": (
-        replace(update_of(paying(*[MAX_AMOUNT // 2] * 3)), net=Minor(MAX_AMOUNT)),
+        replace(
+            update_of(make_payments(*[MAX_AMOUNT // 2] * 3)), net=Minor(MAX_AMOUNT)
+        ),
         "above 2",
     ),
-    "more than in all": (
-        replace(update_of(paying(5, 6)), net=Minor(10)),
-        "pays an amount",
+    "total above net": (
+        replace(update_of(make_payments(5, 6)), net=Minor(10)),
+        "no more than its net amount",
     ),
     "no first task": (
         replace(
-            update_of(paying(5, 6)), task_id=None, receipt_sha256="", amount=Minor(0)
+            update_of(make_payments(5, 6)),
+            task_id=None,
+            receipt_sha256="",
+            amount=Minor(0),
         ),
-        "pays an amount",
+        "must pay for a task",
     ),
     "in state 0": (
-        ChannelUpdate(0, Minor(0), others=paying(5)),
+        ChannelUpdate(0, Minor(0), others=make_payments(5)),
         "state 0 opens",
     ),
-    "half a receipt": (changed_other(receipt_sha256="5e" * 16), "names no receipt"),
-    "no receipt": (changed_other(receipt_sha256=""), "names no receipt"),
+    "short receipt hash": (
+        changed_other(receipt_sha256="5e" * 16),
+        "malformed receipt hash",
+    ),
+    "no receipt": (changed_other(receipt_sha256=""), "malformed receipt hash"),
 }
 
 
-@pytest.mark.parametrize(("update", "reason"), REFUSED.values(), ids=REFUSED)
-def test_what_no_state_can_say_is_refused_whoever_signed_it(update, reason):
+@pytest.mark.parametrize(
+    ("update", "reason"), INVALID_UPDATES.values(), ids=INVALID_UPDATES
+)
+def test_inconsistent_update_is_rejected(update, reason):
     with pytest.raises(EvidenceError, match=reason):
         check_update(update)
 
@@ -341,16 +365,16 @@ def test_what_no_state_can_say_is_refused_whoever_signed_it(update, reason):
         decode_state(encoded)
 
 
-def test_another_task_needs_a_tasks_id():
-    named = pb.SignedState.FromString(cosigned(update_of(paying(5, 6, 7))))
+def test_batched_payment_requires_valid_task_id():
+    named = pb.SignedState.FromString(cosigned(update_of(make_payments(5, 6, 7))))
     for name in ("", "3 tasks", "task-5"):
         named.others[0].task_id = name
         with pytest.raises(EvidenceError, match="not a task id"):
             decode_state(named.SerializeToString())
 
 
-def test_sixteen_tasks_are_as_many_as_a_state_pays_for():
-    update = update_of(paying(*[1] * MAX_SHARED))
+def test_batch_of_sixteen_tasks_is_accepted():
+    update = update_of(make_payments(*[1] * MAX_SHARED))
 
     check_update(update)
 
@@ -358,35 +382,39 @@ def test_sixteen_tasks_are_as_many_as_a_state_pays_for():
 
 
 def padded(identity, key):
-    """Return a binding as long as one may be: with a field that nobody reads."""
+    """Return a binding padded to the maximum size with an unknown field."""
     own = make_binding(identity, key)
     payload = unseal(own, domain=BINDING_DOMAIN, payload_type=BINDING_TYPE).payload
     for size in range(127, MAX_BINDING_BYTES):
-        unread = b"\x7a" + (size & 0x7F | 0x80).to_bytes(1) + (size >> 7).to_bytes(1)
-        made = seal(
+        field_header = (
+            b"\x7a" + (size & 0x7F | 0x80).to_bytes(1) + (size >> 7).to_bytes(1)
+        )
+        binding = seal(
             identity,
             domain=BINDING_DOMAIN,
             payload_type=BINDING_TYPE,
-            payload=payload + unread + bytes(size),
+            payload=payload + field_header + bytes(size),
         )
-        if len(made) == MAX_BINDING_BYTES:
-            return made
+        if len(binding) == MAX_BINDING_BYTES:
+            return binding
     raise AssertionError("no size gives the longest binding")
 
 
-def test_the_largest_state_has_room_in_an_event():
-    each = MAX_AMOUNT // MAX_SHARED
+def test_largest_state_fits_in_span_event():
+    amount = MAX_AMOUNT // MAX_SHARED
     terms = make_terms(
         2**64 - 1, MAX_AMOUNT, padded(PAYER, PAYER_KEY), padded(PAYEE, PAYEE_KEY)
     )
     largest = update_of(
-        paying(*[each] * MAX_SHARED), nonce=MAX_AMOUNT, before=MAX_AMOUNT % MAX_SHARED
+        make_payments(*[amount] * MAX_SHARED),
+        nonce=MAX_AMOUNT,
+        before=MAX_AMOUNT % MAX_SHARED,
     )
-    one = replace(largest, others=())
+    single = replace(largest, others=())
 
     data = cosigned(largest, terms)
 
     assert verify_cosigned(data).update == largest
     assert len(data) < MAX_STATE_BYTES
-    # What the bound's reason says that each more takes.
-    assert len(data) - len(cosigned(one, terms)) <= 85 * (MAX_SHARED - 1)
+    # The per-task size documented on MAX_SHARED.
+    assert len(data) - len(cosigned(single, terms)) <= 85 * (MAX_SHARED - 1)
