@@ -1,10 +1,10 @@
-"""The telemetry library: what a Python service needs to be traced.
+"""Tracing library for Python services.
 
-Receives spans from the program that uses it, hands them to OTLP endpoints. Loads
-neither the network, nor WebAssembly, nor the tracing stack, nor the OpenTelemetry SDK.
+Records the application's spans and exports them to OTLP endpoints. Importing it does not
+load the peer-to-peer network, WebAssembly, the tracing stack or the OpenTelemetry SDK.
 
-Exporters and vendors' presets are in `zerostate.telemetry.export`, samplers in
-`zerostate.telemetry.sampling`, logs in `zerostate.telemetry.logs`.
+See `zerostate.telemetry.export` for exporters and vendor presets,
+`zerostate.telemetry.sampling` for samplers and `zerostate.telemetry.logs` for logging.
 """
 
 import typing as _typing
@@ -12,7 +12,7 @@ import typing as _typing
 from zerostate import _compat
 
 try:
-    # Loaded by the modules below anyway. Who does not have it has no version that works.
+    # The imports below need this name; if it is missing, OpenTelemetry is too old.
     from opentelemetry.util.types import AnyValue as _AnyValue  # noqa: F401  # see above
 except ImportError:
     from zerostate.telemetry.versions import check_opentelemetry as _check

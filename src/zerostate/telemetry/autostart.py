@@ -1,4 +1,4 @@
-"""What ``opentelemetry-instrument`` starts a program with: this library, not the SDK."""
+"""Configurator that makes ``opentelemetry-instrument`` use this library instead of the SDK."""
 
 import logging
 import os
@@ -17,18 +17,17 @@ _LOG_HANDLER_VARIABLE: Final = "OTEL_PYTHON_LOGGING_AUTO_INSTRUMENTATION_ENABLED
 
 @final
 class Configurator:
-    """Starts tracing as the environment says; the program need not call `init_tracer`.
+    """Configurator that starts tracing from environment variables.
 
-    If it does, its own settings hold from then on. Metrics and logs, which this library
-    leaves to the SDK, are started as the SDK's configurator does, if exporters are named
-    for them.
+    The application need not call `init_tracer`; if it does, its settings take over. Metrics
+    and logs are delegated to the SDK, and only started if their exporters are configured.
     """
 
     def configure(self, auto_instrumentation_version: str | None = None) -> None:
-        """Do it; called once, before the instrumentations are loaded.
+        """Start tracing. Called once, before the instrumentations are loaded.
 
         Args:
-            auto_instrumentation_version: Becomes ``telemetry.auto.version``.
+            auto_instrumentation_version: Value of ``telemetry.auto.version``.
         """
         resource = {}
         if auto_instrumentation_version:
@@ -37,9 +36,9 @@ class Configurator:
         if not any(map(os.environ.get, _EXPORTER_VARIABLES)):
             return
         try:
-            _start_metrics_and_logs(telemetry.provider.resource)  # type: ignore[attr-defined]  # ours has it
+            _start_metrics_and_logs(telemetry.provider.resource)  # type: ignore[attr-defined]  # defined by our provider
         except Exception:
-            _LOGGER.exception("telemetry: metrics and logs cannot be started")
+            _LOGGER.exception("telemetry: failed to start metrics and logs")
 
 
 def _start_metrics_and_logs(resource: "Resource") -> None:

@@ -1,10 +1,9 @@
-"""Has ``opentelemetry-instrument`` start this library, whatever else is installed.
+"""Import hook that selects this library's configurator for ``opentelemetry-instrument``.
 
-Of several configurators that are installed the command takes the first it finds, in the
-order of a directory, so that beside ``opentelemetry-distro`` chance would decide. But
-before it starts the program it imports what is registered under
-``opentelemetry_environment_variables``, which is this module and nothing else's business.
-A choice that the user made stands.
+If several configurators are installed (such as ``opentelemetry-distro``), the command picks
+the first in directory order, which is arbitrary. Before starting the application it imports
+the ``opentelemetry_environment_variables`` entry points, so this module is registered there
+to set a default. An explicit choice by the user takes precedence.
 """
 
 import os

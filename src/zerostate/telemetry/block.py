@@ -1,12 +1,12 @@
-"""A span as a ``with`` block, whose outcome is decided once, when the block is left.
+"""Span context manager that determines the span's outcome once, on exit.
 
-Why not ``with tracer.start_span(...)``:
+``with tracer.start_span(...)`` is unsuitable because:
 
-* it records ``trio.Cancelled`` as an ERROR; a cancelled task is not a failed one;
-* a nursery raises ``ExceptionGroup``; recorded as is, ``exception.type`` would be
-  "ExceptionGroup" for every failure in the system;
-* a status of OK is final in OpenTelemetry, so success must not be written while a
-  failure can still follow.
+* it records ``trio.Cancelled`` as an ERROR, although cancellation is not a failure;
+* nurseries raise ``ExceptionGroup``, which would become the ``exception.type`` of every
+  failure;
+* an OK status is final in OpenTelemetry, so it must not be set while the block can still
+  fail.
 """
 
 from collections.abc import Mapping, Sequence
@@ -35,21 +35,22 @@ if TYPE_CHECKING:
     from contextvars import Token
 
 _OPEN_BLOCKS: Final[dict[int, "SpanBlock"]] = {}
-"""The innermost open block of each recording span, by the span's ``id()``. Its size is
-that of the spans open now; a block holds its span, so an id is not used again."""
+"""Innermost open block of each recording span, keyed by ``id(span)``.
+
+The block holds a reference to its span, so the id cannot be reused.
+"""
 
 
 @final
 class SpanBlock(AbstractContextManager[Span]):
-    """Opens one span, makes it current, and ends it. For one use.
+    """Single-use context manager that starts a span, makes it current and ends it.
 
-    An exception that is a failure makes the status ERROR with ``error.type``;
-    cancellation sets ``zerostate.cancelled`` and leaves the status unset. The domain
-    ids among `attributes` are bound to log lines for the length of the block. While
-    tracing is suppressed no span is started.
+    A failure sets the status to ERROR with ``error.type``; cancellation sets
+    ``zerostate.cancelled`` and leaves the status unset. Domain ids in `attributes` are
+    bound
+    to log lines inside the block. No span is started while tracing is suppressed.
 
-    Not for use around a ``yield``: a generator would leave the span current in its
-    consumer.
+    Do not use around a ``yield``: the span would stay current in the generator's consumer.
     """
 
     __slots__ = (
@@ -79,17 +80,13 @@ class SpanBlock(AbstractContextManager[Span]):
         links: Sequence[Link] = (),
         is_context_attached: bool = False,
     ) -> None:
-        """Open nothing yet.
+        """Store the arguments; the span starts on entry.
 
         Args:
-            tracer: Who starts the span.
-            name: Its name, of low cardinality.
-            kind: Its kind.
-            attributes: Set at start, so that samplers can see them.
-            context: Parent context; None: the current one.
-            links: Spans elsewhere that this one has to do with.
-            is_context_attached: Whether all of `context` (its baggage too) is current
-                inside, not only the new span.
+            attributes: Set at span start, so that samplers can see them.
+            context: Parent context; defaults to the current context.
+            is_context_attached: Attach all of `context`, including baggage, inside the
+                block.
         """
         self._tracer = tracer
         self._name = name
@@ -106,9 +103,8 @@ class SpanBlock(AbstractContextManager[Span]):
 
     @override
     def __enter__(self) -> Span:
-        """Start the span; it is current inside."""
         if is_suppressed():
-            span = self._stand_in()
+            span = self._enter_suppressed()
         else:
             if self._context_inside is not None:
                 self._outer_token = attach(self._context_inside)
@@ -127,7 +123,6 @@ class SpanBlock(AbstractContextManager[Span]):
         exc: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Decide the outcome, end the span; the exception goes on."""
         try:
             if exc is not None and self._span.is_recording():
                 record_ending(self._span, exc)
@@ -147,7 +142,7 @@ class SpanBlock(AbstractContextManager[Span]):
             set_status_on_exception=False,
         )
 
-    def _stand_in(self) -> Span:
+    def _enter_suppressed(self) -> Span:
         span = suppressed_span(self._context)
         self._context_inside = set_span_in_context(span, self._context_inside)
         self._outer_token = attach(self._context_inside)
@@ -155,7 +150,7 @@ class SpanBlock(AbstractContextManager[Span]):
 
     def _confirm_success(self) -> None:
         status = getattr(self._span, "status", None)
-        # A span that does not tell its status may have failed: OK would hide that.
+        # If the span does not expose its status, OK could overwrite an error.
         if status is not None and status.status_code is not StatusCode.ERROR:
             self._span.set_status(Status(StatusCode.OK))
 
@@ -167,19 +162,16 @@ class SpanBlock(AbstractContextManager[Span]):
         if self._span_token is not None:
             detach(self._span_token)
             self._span.end()
-        # Another context is current when a generator is finalised elsewhere; there is
-        # nothing to give back there, and trying would be logged as a failure.
+        # A generator may be finalised in a different context, where detaching would log
+        # an error.
         if self._outer_token is not None and get_current() is self._context_inside:
             detach(self._outer_token)
 
     def adopt(self, name: str, attributes: Mapping[str, AttributeValue]) -> bool:
-        """Let somebody else's call have this block's span, if it is about the same.
+        """Try to reuse this block's span for an equivalent nested span; return whether it worked.
 
-        Only once, only by the same name, and only if no attribute that both know
-        differs; those that only the caller knows are added to the span.
-
-        Returns:
-            Whether the span is the caller's now.
+        A span can be adopted once, if the names match and no shared attribute differs.
+        Additional `attributes` are set on the span.
         """
         if self._adopted or self._name != name:
             return False
@@ -191,16 +183,16 @@ class SpanBlock(AbstractContextManager[Span]):
         return True
 
     def succeed(self) -> None:
-        """Have the status become OK at the end of the block, if nothing fails."""
+        """Set the status to OK on exit unless a failure is recorded."""
         self._succeeded = True
 
 
 @final
-class QuietBlock(AbstractContextManager[Span]):
-    """Stands for a `SpanBlock` where nothing is recorded, at a third of its cost.
+class NoOpBlock(AbstractContextManager[Span]):
+    """No-op replacement for `SpanBlock` when tracing is off, at a third of the cost.
 
-    `span` is the current one, which records nothing either. Binds the domain ids just
-    the same. For one use.
+    Yields `span`, the current non-recording span, and still binds the domain ids.
+    Single use.
     """
 
     __slots__ = ("_attributes", "_ids_token", "_span")
@@ -227,5 +219,5 @@ class QuietBlock(AbstractContextManager[Span]):
 
 
 def open_block(span: Span) -> SpanBlock | None:
-    """Return the block that will end `span`; None if there is none."""
+    """Return the open block that owns `span`, or None."""
     return _OPEN_BLOCKS.get(id(span))

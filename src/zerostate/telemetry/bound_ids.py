@@ -1,6 +1,6 @@
-"""The domain ids that log lines carry: which task, guild, peer and channel this is about.
+"""Context-local domain ids (task, guild, peer, channel) that are added to log lines.
 
-They go with the running task, whether or not its trace is sampled.
+They follow the running task whether or not its trace is sampled.
 """
 
 from collections.abc import Iterator, Mapping
@@ -14,7 +14,7 @@ from zerostate.semconv import attributes as attr
 DOMAIN_IDS: Final = frozenset(
     {attr.TASK_ID, attr.GUILD_ID, attr.PEER_ID, attr.CHANNEL_ID, attr.MESSAGE_TYPE}
 )
-"""Attributes of a span that log lines inside it carry too."""
+"""Span attributes that are also added to log lines written inside the span."""
 
 _Ids = Mapping[str, str]
 
@@ -31,20 +31,20 @@ def bind_ids(
     channel_id: str | None = None,
     message_type: str | None = None,
 ) -> Iterator[None]:
-    """Put these ids on every log line written inside the block.
+    """Add these ids to every log line written inside the block.
 
-    Added to those bound around it; an id given again is replaced. A span opened with
-    one of these as an attribute, by `LayerTracer`, `TraceHelper` or `traced`, binds it
-    by itself. Goes into tasks started inside, as `suppress_tracing` does.
+    The ids extend or override those of enclosing blocks. Spans opened by `LayerTracer`,
+    `TraceHelper` or `traced` bind these attributes automatically. Tasks started inside the
+    block inherit the ids, as with `suppress_tracing`.
     """
-    given = {
+    ids = {
         attr.TASK_ID: task_id,
         attr.GUILD_ID: guild_id,
         attr.PEER_ID: peer_id,
         attr.CHANNEL_ID: channel_id,
         attr.MESSAGE_TYPE: message_type,
     }
-    token = bind({key: value for key, value in given.items() if value is not None})
+    token = bind({key: value for key, value in ids.items() if value is not None})
     try:
         yield
     finally:
@@ -52,7 +52,7 @@ def bind_ids(
 
 
 def bound_ids() -> Mapping[str, str]:
-    """Return the ids bound here, by attribute name."""
+    """Return the currently bound ids, keyed by attribute name."""
     return _IDS.get()
 
 
@@ -66,20 +66,20 @@ def ids_in(attributes: Mapping[str, object]) -> dict[str, str]:
 
 
 def bind(ids: Mapping[str, str]) -> Token[_Ids]:
-    """Bind `ids` until `unbind` is called with what this returns."""
+    """Bind `ids` and return a token for `unbind`."""
     return _IDS.set({**_IDS.get(), **ids})
 
 
 def bind_new(ids: Mapping[str, str]) -> Token[_Ids] | None:
-    """As `bind`; None if all of them are bound already, or there are none."""
+    """Bind `ids` and return a token, or return None if that would change nothing."""
     if not ids or ids.items() <= _IDS.get().items():
         return None
     return bind(ids)
 
 
 def unbind(token: Token[_Ids]) -> None:
-    """Go back to what was bound before; no effect in another task's context."""
-    # Each span comes by here; `suppress` would cost more than all the rest.
+    """Restore the previous ids. Has no effect if `token` is from another context."""
+    # Hot path: runs for every span.
     try:  # noqa: SIM105  # suppress() takes four times as long
         _IDS.reset(token)
     except ValueError:

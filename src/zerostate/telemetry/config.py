@@ -1,8 +1,8 @@
-"""What a user of the telemetry library may set.
+"""User-facing configuration of the telemetry library.
 
-Precedence: an argument, then the ``OTEL_*`` variable, then the default. A field left at
-None was not given. `zerostate.telemetry.effective` applies the precedence and checks: an
-invalid argument is an error, an invalid variable is ignored with a warning.
+Arguments take precedence over ``OTEL_*`` variables, which take precedence over defaults.
+None means unset. `zerostate.telemetry.effective` resolves and validates the values: an
+invalid argument is an error, while an invalid variable is ignored with a warning.
 """
 
 import logging
@@ -18,63 +18,69 @@ if TYPE_CHECKING:
     from zerostate.telemetry.sanitising import SanitiseConfig
 
 Protocol = Literal["http/protobuf", "http/json", "grpc"]
-"""Transports of OTLP (OTEL_EXPORTER_OTLP_PROTOCOL)."""
+"""OTLP transport (OTEL_EXPORTER_OTLP_PROTOCOL)."""
 
 Compression = Literal["none", "gzip", "zstd"]
-"""Compressions of what is exported (OTEL_EXPORTER_OTLP_COMPRESSION)."""
+"""Compression of export requests (OTEL_EXPORTER_OTLP_COMPRESSION)."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BatchConfig:
-    """How finished spans are gathered before they are exported."""
+    """Batching settings for finished spans."""
 
     max_queue_spans: int = 2048
-    """Spans held while waiting. When full, new spans are dropped and counted
-    (OTEL_BSP_MAX_QUEUE_SIZE)."""
+    """Queue capacity in spans.
+
+    When the queue is full, new spans are dropped and counted (OTEL_BSP_MAX_QUEUE_SIZE).
+    """
 
     max_batch_spans: int = 512
     """Spans per export, at most `max_queue_spans` (OTEL_BSP_MAX_EXPORT_BATCH_SIZE)."""
 
     delay_s: float = 5.0
-    """Longest wait before a partial batch is sent, in seconds
-    (OTEL_BSP_SCHEDULE_DELAY, there in milliseconds)."""
+    """Maximum delay before a partial batch is sent, in seconds
+    (OTEL_BSP_SCHEDULE_DELAY, which is in milliseconds).
+    """
 
     max_queue_bytes: int = 8 << 20
-    """Encoded bytes that wait for the endpoint, at least 64 KiB. When full, batches go
-    to the spool, or are dropped and counted."""
+    """Maximum size of encoded batches awaiting delivery, at least 64 KiB. Beyond it,
+    batches are spooled, or dropped and counted.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TelemetryConfig:
-    """How a process traces itself."""
+    """Tracing configuration of a process."""
 
     service_name: str | None = None
-    """Becomes ``service.name`` (OTEL_SERVICE_NAME). The default is
+    """Value of ``service.name`` (OTEL_SERVICE_NAME). The default is
     ``unknown_service:python``."""
 
     service_version: str | None = None
-    """Becomes ``service.version``."""
+    """Value of ``service.version``."""
 
     otlp_endpoint: str | None = None
     """``host:port`` or a base URL; for HTTP ``/v1/traces`` is appended
-    (OTEL_EXPORTER_OTLP_ENDPOINT). OTEL_EXPORTER_OTLP_TRACES_ENDPOINT is taken as is.
+    (OTEL_EXPORTER_OTLP_ENDPOINT). OTEL_EXPORTER_OTLP_TRACES_ENDPOINT is used as is.
     gRPC also accepts targets such as ``dns:///host:port``. A gRPC endpoint without
-    ``http://`` or ``https://`` is encrypted unless it is on this machine or
+    ``http://`` or ``https://`` is encrypted unless it is local or
     OTEL_EXPORTER_OTLP_INSECURE is true."""
 
     jaeger_ui: str | None = None
-    """Base URL of the page that shows traces; makes ``handle.trace_url`` work."""
+    """Base URL of the trace viewer, used by ``handle.trace_url``."""
 
     enabled: bool | None = None
-    """False: nothing is recorded, context is still forwarded (OTEL_SDK_DISABLED)."""
+    """If False, nothing is recorded but context is still propagated (OTEL_SDK_DISABLED)."""
 
     sampling_rate: float | None = None
-    """Share of traces to record, from 0 (none) to 1 (all, the default), where this
-    process starts them; a parent's decision is followed (OTEL_TRACES_SAMPLER,
-    OTEL_TRACES_SAMPLER_ARG)."""
+    """Fraction of root traces to record, from 0 to 1 (the default).
+
+    Child spans follow their parent's decision (OTEL_TRACES_SAMPLER,
+    OTEL_TRACES_SAMPLER_ARG).
+    """
 
     sampler: "Sampler | None" = None
-    """Which spans to record, in place of `sampling_rate`."""
+    """Custom sampler; mutually exclusive with `sampling_rate`."""
 
     protocol: Protocol | None = None
     """``http/protobuf``, ``http/json`` or ``grpc`` (OTEL_EXPORTER_OTLP_PROTOCOL). The
@@ -82,49 +88,53 @@ class TelemetryConfig:
     ``http/protobuf``."""
 
     headers: Mapping[str, str] | None = None
-    """Sent with every export (OTEL_EXPORTER_OTLP_HEADERS)."""
+    """Headers sent with every export request (OTEL_EXPORTER_OTLP_HEADERS)."""
 
     compression: Compression | None = None
     """``none`` (the default), ``gzip`` or ``zstd`` (OTEL_EXPORTER_OTLP_COMPRESSION)."""
 
     timeout_s: float | None = None
-    """Longest that one export may take, in seconds; 10 by default
-    (OTEL_EXPORTER_OTLP_TIMEOUT, or OTEL_BSP_EXPORT_TIMEOUT if that is shorter; there in
-    milliseconds; 0 means ten minutes)."""
+    """Timeout of one export request, in seconds; 10 by default.
+
+    Set by OTEL_EXPORTER_OTLP_TIMEOUT, or OTEL_BSP_EXPORT_TIMEOUT if that is shorter;
+    both are in milliseconds, and 0 means ten minutes.
+    """
 
     ca_file: Path | None = None
-    """Certificates that an https endpoint's must be signed by
-    (OTEL_EXPORTER_OTLP_CERTIFICATE)."""
+    """CA certificates for verifying the endpoint (OTEL_EXPORTER_OTLP_CERTIFICATE)."""
 
     client_certificate_file: Path | None = None
-    """Our own certificate (OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE)."""
+    """Client certificate for mutual TLS (OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE)."""
 
     client_key_file: Path | None = None
-    """Its key (OTEL_EXPORTER_OTLP_CLIENT_KEY)."""
+    """Private key of the client certificate (OTEL_EXPORTER_OTLP_CLIENT_KEY)."""
 
     spool_dir: Path | None = None
-    """Where batches wait on disk that would be dropped otherwise; they are delivered
-    after a restart too (ZEROSTATE_SPOOL_DIR). None: no spool."""
+    """Directory that buffers batches which would otherwise be dropped; they survive a
+    restart (ZEROSTATE_SPOOL_DIR). None disables the spool.
+    """
 
     destinations: "tuple[DestinationConfig, ...] | None" = None
-    """Where spans go in place of the endpoint: a vendor, a file. None: to the endpoint
-    that the settings above describe, or as OTEL_TRACES_EXPORTER says: ``console``,
-    ``otlp/stdout`` or ``none``."""
+    """Destinations that replace the endpoint, such as a vendor or a file.
+
+    By default spans go to the endpoint configured above, or to the exporter named by
+    OTEL_TRACES_EXPORTER: ``console``, ``otlp/stdout`` or ``none``.
+    """
 
     more_destinations: "tuple[DestinationConfig, ...]" = ()
-    """Where spans go besides the endpoint: another endpoint, a vendor, a file."""
+    """Destinations in addition to the endpoint: another endpoint, a vendor or a file."""
 
     batch: BatchConfig | None = None
-    """How spans are gathered; None takes OTEL_BSP_* and their defaults."""
+    """Batching settings; None uses OTEL_BSP_* and their defaults."""
 
     limits: "SpanLimits | None" = None
-    """How much one span may hold; None takes OTEL_*_LIMIT and their defaults."""
+    """Per-span limits; None uses OTEL_*_LIMIT and their defaults."""
 
     sanitising: "SanitiseConfig | None" = None
-    """What is masked before export; None masks known shapes of secrets."""
+    """Redaction applied before export; None redacts known secret patterns."""
 
     resource_attributes: Mapping[str, str] = field(default_factory=dict)
-    """More about this process, beside OTEL_RESOURCE_ATTRIBUTES."""
+    """Resource attributes in addition to OTEL_RESOURCE_ATTRIBUTES."""
 
     logger: logging.Logger | None = None
-    """Where telemetry speaks of itself; None takes ``zerostate.telemetry``."""
+    """Logger for the library's own diagnostics; defaults to ``zerostate.telemetry``."""

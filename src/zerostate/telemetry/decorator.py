@@ -1,4 +1,4 @@
-"""`traced`: a span for each call of a function."""
+"""The `traced` decorator, which wraps each call of a function in a span."""
 
 import functools
 import inspect
@@ -36,24 +36,21 @@ def traced(
     kind: SpanKind = SpanKind.INTERNAL,
     provider: TracerProvider | None = None,
 ) -> Callable[P, R] | Callable[[Callable[P, R]], Callable[P, R]]:
-    """Cover each call of a function with a span, current inside it.
+    """Run each call of the decorated function in a new current span.
 
-    ``@traced``, or ``@traced("orders.charge", {"shop.id": "7"})``. For plain functions
-    and methods and for ``async def``; the outcome is decided as for
-    `TraceHelper.start_span`, and what the function raises goes on unchanged. Arguments
-    and results are not recorded. The instrumentation scope is the function's module.
+    Use as ``@traced`` or ``@traced("orders.charge", {"shop.id": "7"})`` on synchronous or
+    ``async`` functions and methods. The outcome is recorded as in `TraceHelper.start_span`,
+    and exceptions propagate unchanged. Arguments and return values are not recorded. The
+    instrumentation scope is the function's module.
 
     Args:
-        function_or_name: The span's name; None: ``<module>.<qualified name>``.
-        options: Attributes to start each span with.
-        kind: The spans' kind.
-        provider: Where spans go; None: the process's provider, also when `init_tracer`
-            is called only later, or again.
+        function_or_name: Span name; defaults to ``<module>.<qualified name>``.
+        options: Initial span attributes.
+        provider: Defaults to the global provider, even if `init_tracer` is called later.
 
     Raises:
-        TypeError: For a generator function: its span would stay current in whoever
-            iterates. Also for a class, a ``staticmethod`` or ``classmethod`` object, and
-            a callable object.
+        TypeError: The target is a generator function (its span would stay current in the
+            consumer), a class, a callable object, or a ``staticmethod`` or ``classmethod``.
     """
     if function_or_name is not None and not isinstance(function_or_name, str):
         return _wrap(function_or_name, None, options, kind, provider)
@@ -72,7 +69,7 @@ def _wrap(
     kind: SpanKind,
     provider: TracerProvider | None,
 ) -> Callable[P, R]:
-    _refuse_what_a_span_cannot_cover(function)
+    _check_traceable(function)
     span_name = name or _default_name(function)
     attributes = merged(options)
     tracer = trace.get_tracer(function.__module__, tracer_provider=provider)
@@ -98,24 +95,24 @@ def _wrap(
 
 
 def _default_name(function: Callable[..., object]) -> str:
-    # "<locals>." says where it was defined, which is no part of what it does.
+    # "<locals>." only adds noise to a span name.
     qualified = function.__qualname__.replace("<locals>.", "")
     return f"{function.__module__}.{qualified}"
 
 
-def _refuse_what_a_span_cannot_cover(function: object) -> None:
+def _check_traceable(function: object) -> None:
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
         raise TypeError(
             f"@traced: {function.__qualname__} is a generator function, and its span"
-            " would stay current in whoever iterates; open a span inside it, around"
-            " the work on one item: with TraceHelper(...).start_span(...)"
+            " would stay current in the consumer; instead wrap the work on each"
+            " item in TraceHelper(...).start_span(...)"
         )
     if isinstance(function, staticmethod | classmethod):
         raise TypeError(
-            f"@traced: put it below @{type(function).__name__}, next to the function"
+            f"@traced: must be placed below @{type(function).__name__}, next to the function"
         )
     if not inspect.isroutine(function):
         raise TypeError(
-            f"@traced: {function!r} is no function or method; decorate the method that"
-            " does the work"
+            f"@traced: {function!r} is not a function or method; decorate one of its"
+            " methods instead"
         )

@@ -1,4 +1,4 @@
-"""Creates the export destinations that the settings describe."""
+"""Construction of export destinations from the effective configuration."""
 
 from base64 import b64encode
 from collections.abc import Mapping
@@ -31,25 +31,27 @@ def destinations(config: EffectiveConfig) -> tuple[DestinationConfig, ...]:
         ConfigError: `TelemetryConfig.destinations` is empty.
     """
     if config.destinations is None:
-        taken = {destination.name for destination in config.more_destinations}
-        main = tuple(_destination(name, config, taken) for name in config.exporters)
+        used_names = {destination.name for destination in config.more_destinations}
+        main = tuple(
+            _destination(name, config, used_names) for name in config.exporters
+        )
         return (*main, *config.more_destinations)
-    given = (*config.destinations, *config.more_destinations)
-    if not given:
-        raise ConfigError("destinations: none; give at least one")
-    return given
+    configured = (*config.destinations, *config.more_destinations)
+    if not configured:
+        raise ConfigError("destinations: must not be empty")
+    return configured
 
 
 def logs_destination(config: EffectiveConfig) -> DestinationConfig:
-    """Return the destination of log records: that of spans, without its spool."""
+    """Return the destination for log records: the span destination without its spool."""
     return replace(_otlp(config), name="logs", target=logs_target(config), spool=None)
 
 
 def logs_target(config: EffectiveConfig) -> Target:
-    """Return where log records go: to the receiver of spans.
+    """Return the logs target on the receiver that spans are exported to.
 
     Raises:
-        ConfigError: The receiver's address is one for spans only.
+        ConfigError: The logs URL cannot be derived from the traces URL.
     """
     target, url = _target(config), config.traces_url
     if config.protocol == "grpc":
@@ -61,20 +63,20 @@ def logs_target(config: EffectiveConfig) -> Target:
         return replace(cast("GrpcTarget", target), method=LOGS_METHOD)
     if not url.endswith(TRACES_PATH) or not isinstance(target, HttpTarget):
         raise ConfigError(
-            f"logs: {url} does not end in {TRACES_PATH}, so it is not known where its "
-            "receiver takes logs"
+            f"logs: {url} does not end in {TRACES_PATH}, so the logs URL cannot be "
+            "derived from it"
         )
     logs_url = target.url.removesuffix(TRACES_PATH) + LOGS_PATH
-    # JSON is made from the spans' protobuf; receivers take either for each signal.
+    # The JSON encoder only supports spans; receivers accept protobuf for every signal.
     return replace(target, url=logs_url, is_json=False)
 
 
 class Hop(NamedTuple):
-    """The first machine that an export connects to."""
+    """Address that the exporter connects to: the receiver or a proxy."""
 
     host: str
     port: int
-    """0 for a Unix socket; `host` is its path then."""
+    """0 for a Unix socket, in which case `host` is the socket path."""
     is_proxy: bool
 
 
@@ -89,14 +91,13 @@ def first_hop(config: EffectiveConfig) -> Hop:
 
 
 def _destination(
-    exporter: str, config: EffectiveConfig, taken: set[str]
+    exporter: str, config: EffectiveConfig, used_names: set[str]
 ) -> DestinationConfig:
     if exporter == "otlp":
         return _otlp(config)
     name = exporter.replace("/", "-")
-    while (
-        name in taken
-    ):  # a variable must not clash with the program's own destinations
+    # An exporter named in the environment must not collide with configured destinations.
+    while name in used_names:
         name += "-"
     target = export.ConsoleTarget(is_otlp=exporter == "otlp/stdout")
     return DestinationConfig(name=name, target=target)
@@ -115,12 +116,12 @@ def _otlp(config: EffectiveConfig) -> DestinationConfig:
 
 
 def _target(config: EffectiveConfig) -> Target:
-    url, headers = _without_user(config.traces_url, config.headers)
+    url, headers = _extract_credentials(config.traces_url, config.headers)
     compression = Compression(config.compression)
     tls = TlsConfig(
-        ca_file=_text(config.ca_file),
-        client_certificate_file=_text(config.client_certificate_file),
-        client_key_file=_text(config.client_key_file),
+        ca_file=_optional_str(config.ca_file),
+        client_certificate_file=_optional_str(config.client_certificate_file),
+        client_key_file=_optional_str(config.client_key_file),
     )
     if config.protocol == "grpc":
         return export.GrpcTarget(
@@ -139,20 +140,20 @@ def _target(config: EffectiveConfig) -> Target:
     )
 
 
-def _without_user(
+def _extract_credentials(
     url: str, headers: Mapping[str, str]
 ) -> tuple[str, Mapping[str, str]]:
-    """Turn a user and password in the URL into an Authorization header."""
+    """Move credentials from the URL into an Authorization header."""
     parts = urlsplit(url)
     if parts.username is None:
         return url, headers
-    plain = parts._replace(netloc=parts.netloc.rpartition("@")[2]).geturl()
+    bare_url = parts._replace(netloc=parts.netloc.rpartition("@")[2]).geturl()
     if any(name.lower() == "authorization" for name in headers):
-        return plain, headers
+        return bare_url, headers
     user = f"{unquote(parts.username)}:{unquote(parts.password or '')}"
     basic = b64encode(user.encode()).decode("ascii")
-    return plain, {**headers, "authorization": f"Basic {basic}"}
+    return bare_url, {**headers, "authorization": f"Basic {basic}"}
 
 
-def _text(path: object) -> str | None:
+def _optional_str(path: object) -> str | None:
     return None if path is None else str(path)

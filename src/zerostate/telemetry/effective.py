@@ -1,4 +1,4 @@
-"""Which settings hold: arguments, environment and defaults, checked, with their origin."""
+"""Resolution and validation of settings from arguments, environment and defaults."""
 
 import logging
 import os
@@ -40,21 +40,19 @@ if TYPE_CHECKING:
     from zerostate.telemetry.sanitising import SanitiseConfig
 
 MAX_TIMEOUT_S: Final = 600.0
-"""Longest export that may be asked for, in seconds."""
 
 MAX_DELAY_S: Final = 86_400.0
-"""Longest wait before a partial batch is sent, in seconds."""
 
 MIN_QUEUE_BYTES: Final = 64 << 10
-"""Least that `BatchConfig.max_queue_bytes` may be: some 300 spans."""
+"""Minimum of `BatchConfig.max_queue_bytes`; holds about 300 spans."""
 
 UNKNOWN_SERVICE: Final = "unknown_service"
-"""How the name of a service begins that nobody named (OpenTelemetry semantic conventions,
-"Service")."""
+"""Prefix of the default service name (OpenTelemetry semantic conventions, "Service")."""
 
-DOUBTFUL_TIMEOUT_S: Final = 0.1
-"""A shorter timeout, in seconds, was probably meant in seconds rather than milliseconds:
-that is how the OpenTelemetry SDK for Python reads the variable."""
+SUSPICIOUS_TIMEOUT_S: Final = 0.1
+"""A timeout below this was probably meant in seconds rather than milliseconds, which is
+how the OpenTelemetry SDK for Python interprets the variable.
+"""
 
 _LIMITS: Final = {
     "OTEL_ATTRIBUTE_COUNT_LIMIT": str(DEFAULT_COUNT),
@@ -66,12 +64,12 @@ _LIMITS: Final = {
     "OTEL_EVENT_ATTRIBUTE_COUNT_LIMIT": str(DEFAULT_COUNT),
     "OTEL_LINK_ATTRIBUTE_COUNT_LIMIT": str(DEFAULT_COUNT),
 }
-"""The variables for span limits, with their defaults."""
+"""Span limit variables and their defaults."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EffectiveConfig:
-    """A `TelemetryConfig` with environment and defaults applied, and checked."""
+    """A validated `TelemetryConfig` with environment variables and defaults applied."""
 
     service_name: str
     service_version: str | None
@@ -113,8 +111,7 @@ def resolve(
     Invalid variables are treated as unset and listed in `ignored`.
 
     Raises:
-        ConfigError: With every problem of `config` at once, each saying what to write
-            instead.
+        ConfigError: `config` is invalid; lists every problem.
     """
     settings = Settings(environ)
     service_name = _service_name(config, settings)
@@ -205,8 +202,8 @@ def _service_name(config: TelemetryConfig, settings: Settings) -> str:
         if pair.strip() and "=" not in pair:
             reason = f"entry {number} is not a key=value pair"
             settings.ignore("OTEL_RESOURCE_ATTRIBUTES", reason, "skipping it")
-    found = (pair.partition("=") for pair in pairs)
-    in_resource = next((v for k, _, v in found if k.strip() == "service.name"), "")
+    entries = (pair.partition("=") for pair in pairs)
+    in_resource = next((v for k, _, v in entries if k.strip() == "service.name"), "")
     return settings.pick(
         "service_name",
         config.service_name or config.resource_attributes.get("service.name") or None,
@@ -223,9 +220,9 @@ def _unknown_service() -> str:
 
 def _timeout(config: TelemetryConfig, settings: Settings) -> float:
     parse = parse_timeout(MAX_TIMEOUT_S)
-    longest_s = MAX_TIMEOUT_S
+    limit_s = MAX_TIMEOUT_S
     if config.timeout_s is None and settings.text("OTEL_BSP_EXPORT_TIMEOUT"):
-        longest_s = settings.pick(
+        limit_s = settings.pick(
             "batch.export_timeout_s",
             None,
             ("OTEL_BSP_EXPORT_TIMEOUT",),
@@ -243,17 +240,17 @@ def _timeout(config: TelemetryConfig, settings: Settings) -> float:
     )
     if not is_number(timeout_s) or not 0 < timeout_s <= MAX_TIMEOUT_S:
         settings.problems.append(
-            f"timeout_s: {timeout_s!r} is not above 0, up to {MAX_TIMEOUT_S:g} s"
+            f"timeout_s: must be > 0 and <= {MAX_TIMEOUT_S:g}, got {timeout_s!r}"
         )
         return MAX_TIMEOUT_S
     variable = settings.variable("timeout_s")
-    if variable and timeout_s < DOUBTFUL_TIMEOUT_S:
+    if variable and timeout_s < SUSPICIOUS_TIMEOUT_S:
         text = settings.text(variable)
         reason = f"{text!r} means {text} ms, too short for most exports"
         settings.ignore(
             variable, reason, f"use {as_ms(parse_number(text))} for {text} s"
         )
-    return min(timeout_s, longest_s)
+    return min(timeout_s, limit_s)
 
 
 def _jaeger_ui(config: TelemetryConfig, settings: Settings) -> str | None:
@@ -263,11 +260,11 @@ def _jaeger_ui(config: TelemetryConfig, settings: Settings) -> str | None:
     return url.rstrip("/") if url else None
 
 
-def _batch(given: BatchConfig | None, settings: Settings) -> BatchConfig:
+def _batch(batch: BatchConfig | None, settings: Settings) -> BatchConfig:
     default = BatchConfig()
     queue_spans = settings.pick(
         "batch.max_queue_spans",
-        None if given is None else given.max_queue_spans,
+        None if batch is None else batch.max_queue_spans,
         ("OTEL_BSP_MAX_QUEUE_SIZE",),
         parse_count,
         default.max_queue_spans,
@@ -282,20 +279,20 @@ def _batch(given: BatchConfig | None, settings: Settings) -> BatchConfig:
         max_queue_spans=queue_spans,
         max_batch_spans=settings.pick(
             "batch.max_batch_spans",
-            None if given is None else given.max_batch_spans,
+            None if batch is None else batch.max_batch_spans,
             ("OTEL_BSP_MAX_EXPORT_BATCH_SIZE",),
             parse_batch,
             min(default.max_batch_spans, queue_spans),
         ),
         delay_s=settings.pick(
             "batch.delay_s",
-            None if given is None else given.delay_s,
+            None if batch is None else batch.delay_s,
             ("OTEL_BSP_SCHEDULE_DELAY",),
             parse_delay(MAX_DELAY_S),
             default.delay_s,
             show=as_ms,
         ),
-        max_queue_bytes=(given or default).max_queue_bytes,
+        max_queue_bytes=(batch or default).max_queue_bytes,
     )
 
 
@@ -303,9 +300,9 @@ def _sampler(config: TelemetryConfig, settings: Settings, service_name: str) -> 
     rate = config.sampling_rate
     if config.sampler is not None:
         if rate is not None:
-            settings.problems.append("sampler: give either sampler or sampling_rate")
+            settings.problems.append("sampler: cannot be combined with sampling_rate")
         settings.origins.append(Origin("sampler", repr(config.sampler), "argument"))
-        return _own_sampler(config.sampler, settings)
+        return _adapt_sampler(config.sampler, settings)
     if rate is None:
         return sampler_setting(settings, service_name)
     settings.origins.append(Origin("sampling_rate", str(rate), "argument"))
@@ -315,32 +312,34 @@ def _sampler(config: TelemetryConfig, settings: Settings, service_name: str) -> 
     return AlwaysOff()
 
 
-def _own_sampler(given: object, settings: Settings) -> Sampler:
-    """Return `given` as a sampler of ours; the SDK's are taken too."""
-    if callable(getattr(given, "decide", None)):
-        return cast("Sampler", given)
-    if callable(getattr(given, "should_sample", None)):
+def _adapt_sampler(sampler: object, settings: Settings) -> Sampler:
+    """Return `sampler` as a `Sampler`, adapting an OpenTelemetry SDK sampler if necessary."""
+    if callable(getattr(sampler, "decide", None)):
+        return cast("Sampler", sampler)
+    if callable(getattr(sampler, "should_sample", None)):
         from zerostate.telemetry.sampling.adapters import (  # noqa: PLC0415  # loads the SDK
             FromSdk,
         )
 
-        return FromSdk(cast("Any", given))
+        return FromSdk(cast("Any", sampler))
     settings.problems.append(
-        f"sampler: {given!r} is neither a Sampler of ours nor the SDK's"
+        f"sampler: {sampler!r} is not a zerostate or OpenTelemetry SDK sampler"
     )
     return AlwaysOff()
 
 
-def _limits(given: SpanLimits | None, settings: Settings) -> SpanLimits:
-    if given is not None:
-        return given
+def _limits(limits: SpanLimits | None, settings: Settings) -> SpanLimits:
+    if limits is not None:
+        return limits
     return settings.build(SpanLimits.from_environ, settings.environ, _LIMITS)[0]
 
 
 def _check(effective: EffectiveConfig, problems: list[str]) -> None:
     batch = effective.batch
     if batch.max_queue_spans < 1:
-        problems.append(f"batch.max_queue_spans: {batch.max_queue_spans} is below 1")
+        problems.append(
+            f"batch.max_queue_spans: must be >= 1, got {batch.max_queue_spans}"
+        )
     if not 1 <= batch.max_batch_spans <= batch.max_queue_spans:
         problems.append(
             f"batch.max_batch_spans: {batch.max_batch_spans} is not between 1 and"
@@ -348,15 +347,15 @@ def _check(effective: EffectiveConfig, problems: list[str]) -> None:
         )
     if not 0 < batch.delay_s <= MAX_DELAY_S:
         problems.append(
-            f"batch.delay_s: {batch.delay_s} is not above 0, up to {MAX_DELAY_S:g}"
+            f"batch.delay_s: must be > 0 and <= {MAX_DELAY_S:g}, got {batch.delay_s}"
         )
     if batch.max_queue_bytes < MIN_QUEUE_BYTES:
         problems.append(
-            f"batch.max_queue_bytes: {batch.max_queue_bytes} is below {MIN_QUEUE_BYTES}"
+            f"batch.max_queue_bytes: must be >= {MIN_QUEUE_BYTES}, got {batch.max_queue_bytes}"
         )
     if effective.protocol not in PROTOCOLS:
         problems.append(f"protocol: {effective.protocol!r} is not one of {PROTOCOLS}")
     if effective.compression not in COMPRESSIONS:
         problems.append(
-            f"compression: {effective.compression!r} is none of {COMPRESSIONS}"
+            f"compression: {effective.compression!r} is not one of {COMPRESSIONS}"
         )

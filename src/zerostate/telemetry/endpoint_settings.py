@@ -1,4 +1,4 @@
-"""Turns the configured endpoint into a complete URL and decides about encryption."""
+"""Resolution of the configured endpoint into a full URL and a TLS decision."""
 
 import re
 from collections.abc import Callable
@@ -29,9 +29,8 @@ DEFAULT_HTTP_ENDPOINT: Final = "http://localhost:4318"
 """OpenTelemetry protocol exporter specification, "Endpoint URLs for OTLP/HTTP"."""
 
 DEFAULT_GRPC_ENDPOINT: Final = "http://localhost:4317"
-"""The same, for OTLP/gRPC."""
 
-# For traces first, then for all signals.
+# The trace-specific variable takes precedence over the generic one.
 _ENDPOINT: Final = ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "OTEL_EXPORTER_OTLP_ENDPOINT")
 _INSECURE: Final = ("OTEL_EXPORTER_OTLP_TRACES_INSECURE", "OTEL_EXPORTER_OTLP_INSECURE")
 
@@ -92,7 +91,7 @@ def _grpc_target(settings: Settings) -> Callable[[str], tuple[str, bool]]:
     """Return a function that completes a gRPC endpoint.
 
     Headers often carry API keys, so an endpoint without a scheme is encrypted unless it
-    is on this machine or OTEL_EXPORTER_OTLP_INSECURE is true.
+    is local or OTEL_EXPORTER_OTLP_INSECURE is true.
     """
     variables = tuple(v for v in _INSECURE if settings.text(v))
     insecure = None
@@ -102,8 +101,8 @@ def _grpc_target(settings: Settings) -> Callable[[str], tuple[str, bool]]:
     def complete(text: str) -> tuple[str, bool]:
         if is_grpc_name(text):
             host, port = parse_grpc_name(text)
-            is_here = port == 0 or is_local(host)
-            return text, is_here if insecure is None else insecure
+            is_loopback = port == 0 or is_local(host)
+            return text, is_loopback if insecure is None else insecure
         if "://" in text:
             return _checked(text, text)
         is_plain = insecure
@@ -115,14 +114,14 @@ def _grpc_target(settings: Settings) -> Callable[[str], tuple[str, bool]]:
 
 
 def source_of_grpc(config: TelemetryConfig, settings: Settings) -> str | None:
-    """Return which argument or variable holds a gRPC endpoint; None if none does.
+    """Return the name of the argument or variable that holds a gRPC endpoint, or None.
 
-    The OpenTelemetry SDK for Python defaults to gRPC, so many configurations set port
-    4317 and no protocol.
+    The OpenTelemetry SDK for Python defaults to gRPC, so many configurations set port 4317
+    without a protocol.
     """
-    given = [(_NAME, config.otlp_endpoint or "")]
-    given += [(variable, settings.text(variable)) for variable in _ENDPOINT]
-    source, text = next((pair for pair in given if pair[1]), ("", ""))
+    candidates = [(_NAME, config.otlp_endpoint or "")]
+    candidates += [(variable, settings.text(variable)) for variable in _ENDPOINT]
+    source, text = next((pair for pair in candidates if pair[1]), ("", ""))
     return source if is_grpc_name(text) or _GRPC_ENDPOINT.fullmatch(text) else None
 
 
@@ -141,9 +140,9 @@ def check_route(
             parse_proxy(settings.environ[variable])
         except ConfigError as exc:
             settings.ignore(variable, str(exc), "sending spans without a proxy")
-    text = next(one.value for one in settings.origins if one.name == _NAME)
-    is_chosen = "://" in text or parts.scheme != "http" or is_local(host)
-    if has_headers and not is_chosen:
+    text = next(origin.value for origin in settings.origins if origin.name == _NAME)
+    is_intended = "://" in text or parts.scheme != "http" or is_local(host)
+    if has_headers and not is_intended:
         settings.ignore(
             settings.variable(_NAME) or _NAME,
             f"{text!r} has no scheme, so headers are sent unencrypted",

@@ -1,7 +1,7 @@
-"""Trace context for child processes, in environment variables.
+"""Trace context propagation to child processes through environment variables.
 
-The names are those of the OpenTelemetry specification ("Environment Variables as
-Context Propagation Carriers"): the headers' names in upper case.
+Variable names are the upper-case header names, as in the OpenTelemetry specification
+("Environment Variables as Context Propagation Carriers").
 """
 
 import os
@@ -22,20 +22,16 @@ CONTEXT_VARIABLES: Final = {
     TRACESTATE: "TRACESTATE",
     BAGGAGE: "BAGGAGE",
 }
-"""Which variable carries which header."""
+"""Environment variable for each header."""
 
 
 def child_environment(
     environ: Mapping[str, str] = os.environ, context: Context | None = None
 ) -> dict[str, str]:
-    """Return a copy of `environ` for a child process that continues `context`.
+    """Return a copy of `environ` that propagates `context` to a child process.
 
-    Variables that `environ` has from our own parent are replaced, or removed: a child
-    never continues a span that is not ours.
-
-    Args:
-        environ: What the child gets besides; this process's environment by default.
-        context: Whose span and baggage go along; None takes the current one.
+    Context variables inherited from this process's parent are replaced or removed, so the
+    child never continues an unrelated span. `context` defaults to the current context.
     """
     names = set(CONTEXT_VARIABLES.values())
     child = {name: value for name, value in environ.items() if name not in names}
@@ -45,7 +41,7 @@ def child_environment(
 
 
 def carrier_from_environment(environ: Mapping[str, str] = os.environ) -> TraceCarrier:
-    """Return the carrier in `environ`; garbage is dropped and counted as in headers."""
+    """Return the carrier in `environ`. Malformed values are dropped and counted."""
     headers = {
         header: value
         for header, name in CONTEXT_VARIABLES.items()
@@ -55,8 +51,8 @@ def carrier_from_environment(environ: Mapping[str, str] = os.environ) -> TraceCa
 
 
 def context_from_environment(environ: Mapping[str, str] = os.environ) -> Context:
-    """Return the context in which our parent process started us.
+    """Return the trace context inherited from the parent process.
 
-    Holds nothing else; attach it, or give it to the first span.
+    The result contains nothing else; attach it or pass it to the first span.
     """
     return carrier_from_environment(environ).extract()

@@ -1,4 +1,4 @@
-"""Resolves the settings for exporting spans: protocol, endpoint, headers, TLS."""
+"""Resolution of span export settings: protocol, endpoint, headers and TLS."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -65,10 +65,10 @@ TlsFiles = tuple[Path | None, Path | None, Path | None]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ExportSettings:
-    """How spans are exported unless `TelemetryConfig.destinations` is given."""
+    """Export settings that apply unless `TelemetryConfig.destinations` is set."""
 
     exporters: tuple[str, ...]
-    """Some of `EXPORTERS`."""
+    """A subset of `EXPORTERS`."""
     protocol: str
     traces_url: str
     """A URL, or a gRPC target such as ``dns:///host:port``."""
@@ -80,7 +80,7 @@ class ExportSettings:
 
 
 def export_settings(config: TelemetryConfig, settings: Settings) -> ExportSettings:
-    """Resolve them; problems are recorded in `settings`."""
+    """Resolve the export settings, recording any problems in `settings`."""
     exporters = _exporters(config, settings)
     protocol = _protocol(config, settings)
     is_grpc = protocol == "grpc"
@@ -156,14 +156,14 @@ def _implied_protocol(
 def _parse_protocol(text: str) -> str:
     protocol = one_of(PROTOCOLS)(text)
     if protocol == "grpc":
-        _need("grpc", of="grpc", extra="grpc")
+        _require_package("grpc", of="grpc", extra="grpc")
     return protocol
 
 
-def _need(module: str, *, of: str, extra: str) -> None:
+def _require_package(module: str, *, of: str, extra: str) -> None:
     if find_spec(module) is None:
         raise ValueError(
-            f"{of!r} needs the package {module!r} (pip install 'zerostate[{extra}]')"
+            f"{of!r} requires the package {module!r} (pip install 'zerostate[{extra}]')"
         )
 
 
@@ -173,8 +173,8 @@ def _headers(
     problems: list[str] = []
 
     def parse(text: str) -> Mapping[str, str]:
-        headers, wrong = usable_headers(text, is_grpc=is_grpc)
-        problems.extend(wrong)
+        headers, invalid = usable_headers(text, is_grpc=is_grpc)
+        problems.extend(invalid)
         return headers
 
     headers = settings.pick(
@@ -190,9 +190,9 @@ def _compression(config: TelemetryConfig, settings: Settings, *, is_grpc: bool) 
     def parse(text: str) -> str:
         compression = one_of(COMPRESSIONS)(text)
         if compression == "zstd" and is_grpc:
-            raise ValueError("gRPC has no 'zstd'")
+            raise ValueError("gRPC does not support 'zstd'")
         if compression == "zstd":
-            _need("zstandard", of="zstd", extra="zstd")
+            _require_package("zstandard", of="zstd", extra="zstd")
         return compression
 
     return settings.pick("compression", config.compression, _COMPRESSION, parse, "none")
@@ -201,14 +201,14 @@ def _compression(config: TelemetryConfig, settings: Settings, *, is_grpc: bool) 
 def _tls(
     config: TelemetryConfig, settings: Settings, *, is_grpc: bool, is_used: bool
 ) -> TlsFiles:
-    """Return the files. If TLS is used, files named by variables are checked."""
+    """Return the TLS file paths. If TLS is in use, validate those set by variables."""
 
     def parse(text: str) -> Path:
-        if is_used and (fault := _fault(TlsConfig(ca_file=text))):
-            raise ValueError(fault)
+        if is_used and (error := _tls_error(TlsConfig(ca_file=text))):
+            raise ValueError(error)
         return Path(text)
 
-    authorities = settings.pick(
+    ca_file = settings.pick(
         "ca_file",
         config.ca_file,
         _CERTIFICATE if is_grpc else (*_CERTIFICATE, *_BUNDLE),
@@ -216,10 +216,10 @@ def _tls(
         None,
         show=lambda path: str(path or "the system's CA certificates"),
     )
-    return authorities, *_own_certificate(config, settings, is_used=is_used)
+    return ca_file, *_client_certificate(config, settings, is_used=is_used)
 
 
-def _own_certificate(
+def _client_certificate(
     config: TelemetryConfig, settings: Settings, *, is_used: bool
 ) -> tuple[Path | None, Path | None]:
     certificate = settings.pick(
@@ -235,23 +235,25 @@ def _own_certificate(
     key_variable = settings.variable("client_key_file")
     variable = settings.variable("client_certificate_file")
     if key_variable and certificate is None:
-        settings.ignore(key_variable, "has no certificate", _NO_CERTIFICATE)
+        settings.ignore(
+            key_variable, "set without a client certificate", _NO_CERTIFICATE
+        )
         return None, None
     if variable and key is None:
         key = certificate  # a single file may contain both
     if is_used and variable and config.client_key_file is None:
-        fault = _fault(
+        error = _tls_error(
             TlsConfig(
                 client_certificate_file=str(certificate), client_key_file=str(key)
             )
         )
-        if fault:
-            settings.ignore(variable, fault, _NO_CERTIFICATE)
+        if error:
+            settings.ignore(variable, error, _NO_CERTIFICATE)
             return None, None
     return certificate, key
 
 
-def _fault(files: TlsConfig) -> str:
+def _tls_error(files: TlsConfig) -> str:
     try:
         files.context()
     except ConfigError as exc:

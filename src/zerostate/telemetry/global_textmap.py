@@ -1,18 +1,18 @@
-"""OpenTelemetry's module of the global propagator, whatever OTEL_PROPAGATORS names.
+"""Safe import of ``opentelemetry.propagate``.
 
-``opentelemetry.propagate`` refuses to be imported while the variable names a propagator
-that is not installed, which would take the program down with it.
+That module raises on import if OTEL_PROPAGATORS names a propagator that is not installed,
+which would crash the application.
 """
 
 import os
 from typing import Final
 
 PROPAGATORS_VARIABLE: Final = "OTEL_PROPAGATORS"
-"""Names of propagators, with commas between them."""
+"""Comma-separated propagator names."""
 
 try:
     from opentelemetry import propagate
-except Exception:  # noqa: BLE001  # whatever a propagator's module raises; told later
+except Exception:  # noqa: BLE001  # third-party code; reported later
     _names = os.environ.pop(PROPAGATORS_VARIABLE)
     try:
         from opentelemetry import propagate
@@ -20,4 +20,3 @@ except Exception:  # noqa: BLE001  # whatever a propagator's module raises; told
         os.environ[PROPAGATORS_VARIABLE] = _names
 
 __all__ = ["PROPAGATORS_VARIABLE", "propagate"]
-"""`propagate` is ``opentelemetry.propagate``."""

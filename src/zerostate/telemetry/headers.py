@@ -1,8 +1,8 @@
-"""Trace headers: reading them out of any framework's headers, and W3C Baggage.
+"""Framework-independent header lookup, and the W3C Baggage codec.
 
-Of baggage here are the header's grammar, its limits and its percent-encoding. Values meet
-OpenTelemetry's baggage API as plain text. Properties (``k=v;p=1``), which that API does not
-know, ride on the value and go out with it again.
+Values are percent-decoded before they reach OpenTelemetry's baggage API. That API has no
+notion of properties (``k=v;p=1``), so they are attached to the value and re-emitted
+with it.
 """
 
 import re
@@ -17,20 +17,20 @@ from opentelemetry.propagators.textmap import Getter
 from typing_extensions import override
 
 _MULTI_DICT_METHODS: Final = ("getlist", "getall", "get_all")
-"""How multi-dicts give all fields of a name: Django and Werkzeug, aiohttp, and the
-standard library's messages."""
+"""Multi-dict methods that return all values of a name: in Django and Werkzeug, aiohttp,
+and `email.message`.
+"""
 
 _MAX_FIELDS: Final = 64
-"""Most fields of one name that are read; a tracestate has at most 32 members."""
+"""Maximum number of fields read per header name; a tracestate has at most 32 members."""
 
 MAX_BAGGAGE_CHARS: Final = 8192
-"""Longest baggage that is propagated, in characters, which are all ASCII (W3C Baggage,
-section 3.3.2: at least that much)."""
+"""Maximum propagated baggage length (the minimum required by W3C Baggage, section 3.3.2)."""
 
 MAX_BAGGAGE_MEMBERS: Final = 64
-"""Most members that are propagated (section 3.3.2: at least that many)."""
+"""Maximum number of propagated members (the minimum required by section 3.3.2)."""
 
-# Possessive quantifiers: no text makes these backtrack.
+# Possessive quantifiers prevent backtracking.
 _NAME: Final = r"[!#$%&'*+\-.^_`|~0-9A-Za-z]++"
 _VALUE: Final = r"[\x21\x23-\x2b\x2d-\x3a\x3c-\x5b\x5d-\x7e]*+"
 _PROPERTY: Final = rf"[ \t]*+;[ \t]*+{_NAME}(?:[ \t]*+=[ \t]*+{_VALUE})?+"
@@ -40,21 +40,22 @@ _IS_MEMBER: Final = re.compile(
 ).fullmatch
 
 _LITERAL: Final = "!#$&'()*-./:<=>?@[]^_`{|}~"
-"""Left as they are in a value. "+" could be, and is not: OpenTelemetry's Python SDK
-reads it as a space."""
+"""Characters that are not percent-encoded. "+" is encoded although the grammar allows
+it, because OpenTelemetry's Python SDK decodes it as a space.
+"""
 
 
 @final
 class HeaderGetter(Getter[object]):
-    """Yields every field of a name, whatever its case, from any kind of headers.
+    """Case-insensitive getter that returns every value of a header.
 
-    Takes mappings of text, bytes or lists of these, multi-dicts, and pairs as ASGI has
-    them. Never raises: what is none of these holds no headers.
+    Accepts mappings of strings, bytes or lists of these, multi-dicts, and ASGI-style pairs.
+    Never raises: any other carrier is treated as empty.
     """
 
     @override
     def get(self, carrier: object, key: str) -> list[str] | None:
-        """Return the values of all fields called `key` in order; None without any."""
+        """Return all values of header `key` in order, or None if it is absent."""
         try:
             if carrier.__class__ is dict:
                 value = carrier.get(key)
@@ -63,7 +64,7 @@ class HeaderGetter(Getter[object]):
                 if value is None and _is_absent(carrier, key):
                     return None
             return list(islice(_fields(carrier, key), _MAX_FIELDS)) or None
-        except Exception:  # noqa: BLE001  # a foreign mapping's fault: no headers, then
+        except Exception:  # noqa: BLE001  # a broken mapping counts as empty
             return None
 
     @override
@@ -71,17 +72,16 @@ class HeaderGetter(Getter[object]):
         """Return the names of all fields, in lower case."""
         try:
             return [name.lower() for name, _ in _pairs(carrier)]
-        except Exception:  # noqa: BLE001  # a foreign mapping's fault: no headers, then
+        except Exception:  # noqa: BLE001  # a broken mapping counts as empty
             return []
 
 
 HEADER_GETTER: Final = HeaderGetter()
-"""The one there needs to be."""
 
 
 def _is_absent(carrier: dict[object, object], key: str) -> bool:
-    # Most requests lack some of our headers. Joining all names is the cheapest way to
-    # find that none is the key in another case; False only means "look closer".
+    # Most requests lack some trace headers. Joining all names is the cheapest
+    # case-insensitive absence check; False only means that the key may be present.
     try:
         return key not in "".join(carrier).lower()  # type: ignore[arg-type]  # else raises
     except TypeError:
@@ -92,13 +92,15 @@ def _fields(carrier: object, key: str) -> Iterable[str]:
     for method in () if carrier.__class__ is dict else _MULTI_DICT_METHODS:
         get_all = getattr(carrier, method, None)
         if get_all is not None:
-            yield from _texts(get_all(key) if method != "getall" else get_all(key, []))
+            yield from _strings(
+                get_all(key) if method != "getall" else get_all(key, [])
+            )
             return
     length = len(key)
     for name, value in _pairs(carrier):
-        # Most names differ in length already, and this runs for each header.
+        # Hot path: comparing lengths first rules out most names.
         if len(name) == length and name.lower() == key:
-            yield from _texts(value)
+            yield from _strings(value)
 
 
 def _pairs(carrier: object) -> Iterable[tuple[str, object]]:
@@ -110,7 +112,7 @@ def _pairs(carrier: object) -> Iterable[tuple[str, object]]:
         yield name if name.__class__ is str else _text(name), value
 
 
-def _texts(value: object) -> Iterable[str]:
+def _strings(value: object) -> Iterable[str]:
     if isinstance(value, str | bytes):
         yield _text(value)
     elif isinstance(value, Iterable):
@@ -119,8 +121,8 @@ def _texts(value: object) -> Iterable[str]:
 
 
 def _text(value: object) -> str:
-    # Bytes of HTTP headers are Latin-1 (RFC 9110, section 5.5); what is no text at all
-    # becomes text that no grammar accepts.
+    # HTTP header bytes are Latin-1 (RFC 9110, section 5.5). Other types map to a string
+    # that every grammar rejects.
     if isinstance(value, str):
         return value
     return value.decode("latin-1") if isinstance(value, bytes) else "\0"
@@ -128,10 +130,10 @@ def _text(value: object) -> str:
 
 @final
 class BaggageValue(str):
-    """A baggage value that came with properties.
+    """A baggage value with properties.
 
     Attributes:
-        properties: As on the wire, ``;p=1;q``; opaque.
+        properties: Opaque wire form, such as ``;p=1;q``.
     """
 
     __slots__ = ("properties",)
@@ -140,13 +142,13 @@ class BaggageValue(str):
 
 
 class ParsedBaggage(NamedTuple):
-    """What was good in a baggage header."""
+    """The valid members of a baggage header."""
 
     members: list[re.Match[str]]
-    """Each with the groups key, value (encoded) and properties."""
+    """Matches with the groups key, encoded value and properties."""
 
     is_complete: bool
-    """Whether nothing was left out."""
+    """False if any member was dropped."""
 
     def render(self) -> str:
         """Return the members as a header value."""
@@ -165,10 +167,10 @@ class ParsedBaggage(NamedTuple):
 
 
 def parse_baggage(value: str) -> ParsedBaggage:
-    """Return the well-formed members of a combined header, as far as the limits go."""
+    """Return the well-formed members of a combined header, up to the limits."""
     is_complete = True
     if len(value) > MAX_BAGGAGE_CHARS:
-        # The comma after the last whole member may be the first character too many.
+        # The comma after the last complete member may be just past the limit.
         value = value[: MAX_BAGGAGE_CHARS + 1].rpartition(",")[0]
         is_complete = False
     members: list[re.Match[str]] = []
@@ -185,10 +187,11 @@ def parse_baggage(value: str) -> ParsedBaggage:
 
 
 def encode_baggage(entries: Mapping[str, object]) -> tuple[str, bool]:
-    """Return `entries` as a header value, and whether all of them are in it.
+    """Return `entries` as a header value, and whether all entries were included.
 
-    A key that is no token (RFC 7230, section 3.2.6) cannot go; of more than the limits
-    allow, the first go.
+    Keys that are not tokens (RFC 7230, section 3.2.6) are skipped, and so are entries
+    beyond
+    the limits.
     """
     members: list[str] = []
     length = -1
@@ -216,5 +219,5 @@ def _encode(key: object, value: object) -> str | None:
 def _as_text(value: object) -> str | None:
     try:
         return str(value)
-    except Exception:  # noqa: BLE001  # foreign code; its caller counts the loss
+    except Exception:  # noqa: BLE001  # user code; the caller counts the loss
         return None

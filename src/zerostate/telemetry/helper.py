@@ -1,4 +1,4 @@
-"""`TraceHelper`: spans for a component of a user's own program, as in the guide."""
+"""`TraceHelper`, the span API for application components."""
 
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager
@@ -14,19 +14,16 @@ from zerostate.telemetry.block import SpanBlock
 from zerostate.telemetry.suppression import is_suppressed, suppressed_span
 
 SpanOption = Mapping[str, AttributeValue]
-"""Attributes that a span starts with. `with_task_id` and the others make them; any
-mapping does."""
+"""Initial span attributes: any mapping, such as the result of `with_task_id`."""
 
 
 @final
 class TraceHelper:
-    """Opens spans for one component. Safe to share between tasks and threads.
+    """Span factory for one component. Safe to share between tasks and threads.
 
     Args:
-        component: Name of the component; the instrumentation scope is
-            ``zerostate.<component>``, as for our own layers.
-        provider: Where spans go; None: the process's provider, also when `init_tracer`
-            is called only later, or again.
+        component: Component name; the instrumentation scope is ``zerostate.<component>``.
+        provider: Defaults to the global provider, even if `init_tracer` is called later.
 
     Raises:
         ValueError: `component` is empty.
@@ -36,7 +33,7 @@ class TraceHelper:
         self, component: str, *, provider: TracerProvider | None = None
     ) -> None:
         if not component:
-            raise ValueError("component: empty; name the part of the program")
+            raise ValueError("component: must not be empty")
         self._tracer = trace.get_tracer(
             f"zerostate.{component}", tracer_provider=provider
         )
@@ -49,22 +46,19 @@ class TraceHelper:
         context: Context | None = None,
         links: Sequence[Link] = (),
     ) -> AbstractContextManager[Span]:
-        """Open a span for the length of a ``with`` block, in which it is current.
+        """Return a context manager that starts a span, makes it current and yields it.
 
-        The outcome is decided when the block is left: a failure makes it ERROR with
-        ``error.type`` (looking into exception groups), cancellation does not. Not for
-        use around a ``yield``.
+        The outcome is recorded on exit: a failure sets the status to ERROR with
+        ``error.type`` (unwrapping exception groups), while cancellation does not. Do
+        not use
+        around a ``yield``.
 
         Args:
-            name: Of low cardinality: what varies goes in attributes.
-            options: Attributes to start with; later ones win.
-            kind: The span's kind.
-            context: Where it belongs, for example what `extract_trace_context`
-                returned, baggage included; None: under the current span.
-            links: Spans elsewhere that this one has to do with.
-
-        Returns:
-            A context manager that yields the span.
+            name: Low-cardinality span name; put variable data in attributes.
+            options: Initial attributes; later options override earlier ones.
+            context: Parent context including baggage, for example from
+                `extract_trace_context`. Defaults to the current context.
+            links: Links to related spans.
         """
         return SpanBlock(
             self._tracer,
@@ -84,10 +78,10 @@ class TraceHelper:
         context: Context | None = None,
         links: Sequence[Link] = (),
     ) -> Span:
-        """Start a span that the caller ends with ``span.end()``; it is not current.
+        """Start a span without making it current; the caller must call ``span.end()``.
 
-        For work that begins in one function and ends in another. Without ``end()`` it
-        is never exported; failures are for the caller to record, with `record_error`.
+        Use this for work that starts and ends in different functions. A span that is never
+        ended is not exported. Record failures with `record_error`.
         """
         if is_suppressed():
             return suppressed_span(context)
@@ -101,32 +95,32 @@ class TraceHelper:
 
 
 def with_task_id(task_id: str) -> SpanOption:
-    """Start the span with ``task.id``."""
+    """Return a span option that sets ``task.id``."""
     return {attr.TASK_ID: task_id}
 
 
 def with_peer_id(peer_id: str) -> SpanOption:
-    """Start the span with ``peer.id``."""
+    """Return a span option that sets ``peer.id``."""
     return {attr.PEER_ID: peer_id}
 
 
 def with_guild_id(guild_id: str) -> SpanOption:
-    """Start the span with ``guild.id``."""
+    """Return a span option that sets ``guild.id``."""
     return {attr.GUILD_ID: guild_id}
 
 
 def with_channel_id(channel_id: str) -> SpanOption:
-    """Start the span with ``channel.id``."""
+    """Return a span option that sets ``channel.id``."""
     return {attr.CHANNEL_ID: channel_id}
 
 
 def with_message_type(message_type: str) -> SpanOption:
-    """Start the span with ``message.type``."""
+    """Return a span option that sets ``message.type``."""
     return {attr.MESSAGE_TYPE: message_type}
 
 
 def merged(options: Sequence[SpanOption]) -> dict[str, AttributeValue]:
-    """Return the attributes of all `options`; later ones win."""
+    """Merge `options` into one dictionary; later options override earlier ones."""
     attributes: dict[str, AttributeValue] = {}
     for option in options:
         attributes.update(option)

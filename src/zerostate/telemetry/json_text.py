@@ -1,4 +1,4 @@
-"""Recognises JSON text and shortens it without making it invalid.
+"""JSON detection, and truncation that keeps a document valid.
 
 Works on slices of the source, so numbers, escapes and duplicate keys that are kept stay
 exactly as they were written.
@@ -9,11 +9,13 @@ import re
 from typing import Final
 
 MAX_JSON_CHARS: Final = 1 << 24
-"""Longest text treated as JSON. Validation builds the whole document in memory."""
+"""Maximum length of a string treated as JSON. Validation loads the entire document."""
 
 MAX_DEPTH: Final = 32
-"""Deepest level that is shortened; each level scans its text again. A deeper value that
-does not fit is omitted."""
+"""Maximum nesting depth that is shortened, since each level rescans its text.
+
+A deeper value that does not fit is omitted.
+"""
 
 ELLIPSIS: Final = "[...]"
 """Replaces the characters removed from a string."""
@@ -28,7 +30,7 @@ _MIN_ELEMENT_CHARS: Final = 200
 """Old array elements are omitted instead of being shortened below this length."""
 
 _MIN_MEMBER_CHARS: Final = 24
-"""The same for object members. Any double fits."""
+"""Equivalent minimum for object members; large enough for any double."""
 
 # Numbers are not converted: int() rejects more than 4,300 digits.
 DECODER: Final = json.JSONDecoder(parse_int=len, parse_float=len)
@@ -56,7 +58,7 @@ def shorten_json(text: str, max_chars: int, *, keeps_ends: bool = False) -> str 
     newest message of a conversation, stays complete if it fits.
 
     Args:
-        text: Any text.
+        text: String to shorten.
         max_chars: Maximum length of the result.
         keeps_ends: Remove the middle of a string instead of its end. Only for redacted
             text: the end could hold a secret whose name was in the middle.
@@ -65,7 +67,7 @@ def shorten_json(text: str, max_chars: int, *, keeps_ends: bool = False) -> str 
 
 
 class _Shortener:
-    """Each method returns JSON of at most `budget` characters, or None if none fits."""
+    """JSON truncator. Methods return at most `budget` characters, or None if nothing fits."""
 
     def __init__(self, *, keeps_ends: bool) -> None:
         self._keeps_ends = keeps_ends
@@ -156,7 +158,7 @@ class _Shortener:
     def _share(
         self, values: list[str], capacity: int, depth: int, *, is_newest: bool
     ) -> list[str | None]:
-        """Divide `capacity` equally; what a short value leaves goes to the longer ones."""
+        """Shorten `values` to equal shares of `capacity`, passing unused space to longer ones."""
         results: list[str | None] = [None] * len(values)
         by_length = sorted(range(len(values)), key=lambda index: len(values[index]))
         for done, index in enumerate(by_length):

@@ -1,4 +1,4 @@
-"""Finds environment variables that are misspelt or not supported."""
+"""Detection of misspelt and unsupported environment variables."""
 
 from collections.abc import Iterator, Mapping
 from typing import Final
@@ -24,8 +24,12 @@ _BATCH: Final = (
 )
 
 READ_HERE: Final = frozenset(
-    [f"OTEL_EXPORTER_OTLP_{of}{what}" for of in ("", "TRACES_") for what in _OTLP]
-    + [f"OTEL_BSP_{what}" for what in _BATCH]
+    [
+        f"OTEL_EXPORTER_OTLP_{signal}{suffix}"
+        for signal in ("", "TRACES_")
+        for suffix in _OTLP
+    ]
+    + [f"OTEL_BSP_{suffix}" for suffix in _BATCH]
     + [
         "OTEL_ATTRIBUTE_COUNT_LIMIT",
         "OTEL_ATTRIBUTE_VALUE_LENGTH_LIMIT",
@@ -59,7 +63,7 @@ READ_HERE: Final = frozenset(
         "ZEROSTATE_OPEN_OTLP",
         "ZEROSTATE_OTLP_GRPC",
         "ZEROSTATE_OTLP_HTTP",
-        "ZEROSTATE_PARENT_PID",  # a former one, which older programs may still set
+        "ZEROSTATE_PARENT_PID",  # obsolete, but older programs may still set it
         "ZEROSTATE_PAYMENT_PASSPHRASE",
         "ZEROSTATE_REQUIRE_TOKENS",
         "ZEROSTATE_SPOOL_DIR",
@@ -78,9 +82,9 @@ READ_HERE: Final = frozenset(
 _SIGNALS: Final = ("METRICS", "LOGS", "PROFILES")
 
 FOR_OTHER_SIGNALS: Final = frozenset(
-    [f"OTEL_EXPORTER_OTLP_{of}_{what}" for of in _SIGNALS for what in _OTLP]
-    + [f"OTEL_{of}_EXPORTER" for of in _SIGNALS]
-    + [f"OTEL_BLRP_{what}" for what in _BATCH]
+    [f"OTEL_EXPORTER_OTLP_{signal}_{suffix}" for signal in _SIGNALS for suffix in _OTLP]
+    + [f"OTEL_{signal}_EXPORTER" for signal in _SIGNALS]
+    + [f"OTEL_BLRP_{suffix}" for suffix in _BATCH]
     + [
         "OTEL_LOGRECORD_ATTRIBUTE_COUNT_LIMIT",
         "OTEL_LOGRECORD_ATTRIBUTE_VALUE_LENGTH_LIMIT",
@@ -94,43 +98,50 @@ They are valid for other programs, so they cause no warning."""
 _AS_OTLP: Final = "sending spans as OTLP"
 _BY_VARIABLES: Final = "using the other variables"
 
-_WITHOUT_EFFECT: Final = {
+_UNSUPPORTED: Final = {
     "OTEL_CONFIG_FILE": ("configuration files are not supported", _BY_VARIABLES),
     "OTEL_EXPERIMENTAL_CONFIG_FILE": (
         "configuration files are not supported",
         _BY_VARIABLES,
     ),
     "OTEL_ENTITIES": ("entities are not supported", "use OTEL_RESOURCE_ATTRIBUTES"),
-    "OTEL_EXPORTER_JAEGER_": ("Jaeger's own format is not supported", _AS_OTLP),
-    "OTEL_EXPORTER_ZIPKIN_": ("Zipkin's format is not supported", _AS_OTLP),
+    "OTEL_EXPORTER_JAEGER_": ("the Jaeger format is not supported", _AS_OTLP),
+    "OTEL_EXPORTER_ZIPKIN_": ("the Zipkin format is not supported", _AS_OTLP),
 }
-"""Unsupported variables for traces, by prefix: the reason, and what happens instead."""
+"""Unsupported trace variables by prefix, with the reason and the fallback."""
 
-_LEAST_LIKENESS_RATIO: Final = 0.88
+_MIN_SIMILARITY_RATIO: Final = 0.88
 """Names at least this similar count as misspelt. That allows for a wrong letter or two, or
 a missing short word. The names that other SDKs use are less similar."""
 
 
 def strange_variables(environ: Mapping[str, str]) -> Iterator[VariableProblem]:
-    """Yield variables that have no effect although someone probably expects one."""
+    """Yield a problem for each variable that is unsupported or looks misspelt."""
     for name, value in environ.items():
         upper = name.upper()
         if not value.strip() or not upper.startswith(("OTEL_", "ZEROSTATE_")):
             continue
-        told = next(
-            (t for s, t in _WITHOUT_EFFECT.items() if upper.startswith(s)), None
+        unsupported = next(
+            (
+                message
+                for prefix, message in _UNSUPPORTED.items()
+                if upper.startswith(prefix)
+            ),
+            None,
         )
-        if told is not None:
-            yield VariableProblem(name, *told)
-        elif name not in READ_HERE and (meant := _nearest(upper)):
-            yield VariableProblem(name, "unknown variable", f"did you mean {meant}?")
+        if unsupported is not None:
+            yield VariableProblem(name, *unsupported)
+        elif name not in READ_HERE and (suggestion := _closest_match(upper)):
+            yield VariableProblem(
+                name, "unknown variable", f"did you mean {suggestion}?"
+            )
 
 
-def _nearest(name: str) -> str | None:
+def _closest_match(name: str) -> str | None:
     if name in FOR_OTHER_SIGNALS:
         return None
     from difflib import get_close_matches  # noqa: PLC0415  # rarely needed
 
     known = READ_HERE | FOR_OTHER_SIGNALS
-    found = get_close_matches(name, known, 1, _LEAST_LIKENESS_RATIO)
-    return found[0] if found and found[0] in READ_HERE else None
+    matches = get_close_matches(name, known, 1, _MIN_SIMILARITY_RATIO)
+    return matches[0] if matches and matches[0] in READ_HERE else None

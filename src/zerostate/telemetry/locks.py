@@ -1,4 +1,4 @@
-"""A lock that a fork cannot leave locked for ever."""
+"""Fork-safe mutex."""
 
 import os
 import threading
@@ -9,10 +9,11 @@ from typing import Final, final
 
 @final
 class ForkSafeLock:
-    """A mutex whose state does not survive a fork.
+    """A mutex that is reset in a forked child.
 
-    Another thread of the parent may hold it at the moment of the fork; that thread does
-    not exist in the child, where nobody would ever release it.
+    Another thread may hold the lock during the fork. That thread does not exist in the
+    child,
+    so the lock would never be released.
     """
 
     __slots__ = ("__weakref__", "_lock")
@@ -22,11 +23,10 @@ class ForkSafeLock:
         _alive.add(self)
 
     def renew(self) -> None:
-        """Become unlocked, whoever held it."""
+        """Reset the lock to the unlocked state."""
         self._lock = threading.Lock()
 
     def __enter__(self) -> None:
-        """Wait for the lock."""
         self._lock.acquire()
 
     def __exit__(
@@ -35,7 +35,6 @@ class ForkSafeLock:
         exc: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Release the lock."""
         self._lock.release()
 
 

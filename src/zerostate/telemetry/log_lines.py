@@ -1,4 +1,4 @@
-"""A log record as one line of JSON, with the trace and the domain ids it belongs to."""
+"""JSON Lines log formatter that adds trace context and domain ids."""
 
 import itertools
 import json
@@ -22,64 +22,64 @@ from zerostate.telemetry.outcome import error_type, first_failure, message_of
 from zerostate.telemetry.truncation import CutText
 
 Sanitise = Callable[[str, AttributeValue], AttributeValue | None]
-"""Given an attribute's name and value, returns the value to write; None: drop it."""
+"""Callback that maps an attribute name and value to the value to write, or None to drop it."""
 
 JsonScalar = bool | int | float | str | None
 JsonValue = JsonScalar | Sequence["JsonValue"] | Mapping[str, "JsonValue"]
 
 MAX_TEXT_CHARS: Final = 8192
-"""Longest text of a field, in characters; a log line is for reading."""
+"""Maximum length of a string field."""
 
 MAX_ITEMS: Final = 64
-"""Most items kept of a mapping or sequence, and most fields of a line."""
+"""Maximum number of items per mapping or sequence, and of fields per line."""
 
 MAX_DEPTH: Final = 4
-"""Deepest nesting kept; below it values become text. Also ends cycles."""
+"""Maximum nesting depth. Deeper values are converted to strings, which also breaks cycles."""
 
 MAX_BYTES_SHOWN: Final = 64
-"""Most bytes of a ``bytes`` value shown, as hex."""
+"""Maximum number of bytes shown (as hex) of a ``bytes`` value."""
 
 MAX_STACK_CHARS: Final = 16384
-"""Longest stack trace of a line, in characters; the end is kept, where the cause is."""
+"""Maximum stack trace length. Truncation preserves the end, which holds the cause."""
 
 MAX_INNER_EXCEPTIONS: Final = 16
-"""Most exceptions of a group that are listed one by one."""
+"""Maximum number of exceptions listed for an exception group."""
 
 _MAX_INT_BITS: Final = 64
 _NOT_SANITISED: Final = "[removed: the sanitiser failed]"
 
-_OWN_ATTRIBUTES: Final = frozenset(
+_RECORD_ATTRIBUTES: Final = frozenset(
     vars(logging.LogRecord("", 0, "", 0, "", None, None))
 ) | {"message", "asctime", "taskName", "_logger", "_name"}
-"""What a record has of itself; anything else came in with ``extra``."""
+"""Standard `LogRecord` attributes; all others were passed in ``extra``."""
 
 _RESERVED: Final = frozenset(
     {"trace_id", "span_id", "trace_sampled", attr.ERROR_TYPE, "exception", "stack"}
 )
-"""Names that only we give to a field, even on lines that lack it."""
+"""Field names reserved for the formatter, even on lines that do not use them."""
 
 _NOT_FIELDS: Final = frozenset(
     {"event", "exc_info", "stack", "stack_info", "positional_args"}
 )
-"""What structlog puts beside the fields in its event dictionary."""
+"""Keys of a structlog event dictionary that are not user fields."""
 
 
 @final
 class Cleaner:
-    """Makes values fit for a log line, and passes them through `sanitise`.
+    """Converter from arbitrary values to size-limited, sanitised JSON values.
 
     Args:
-        sanitise: Sees every value that is left after bounding, nested ones under
-            ``outer.inner``. If it raises, the value is left out and counted.
+        sanitise: Called with each value after truncation; nested values are named
+            ``outer.inner``. If it raises, the value is replaced and counted.
     """
 
     def __init__(self, sanitise: Sanitise | None = None) -> None:
         self._sanitise = sanitise
         self.failed_values = 0
-        """Values whose own code, or whose sanitising, raised."""
+        """Number of values whose conversion or sanitisation raised."""
 
     def field(self, key: str, value: object, depth: int = 0) -> JsonValue:
-        """Return `value` as JSON can hold it; None also if it is to be dropped."""
+        """Return `value` as a JSON value, or None if it should be dropped."""
         if depth < MAX_DEPTH:
             if isinstance(value, Mapping):
                 return self._mapping(key, value, depth)
@@ -95,14 +95,14 @@ class Cleaner:
         return "[removed]" if cleaned is None else str(cleaned)
 
     def describe(self, value: object) -> str:
-        """Return `value` as bounded text, not sanitised yet: itself, or its repr."""
+        """Return `value` or its repr as a truncated, unsanitised string."""
         if isinstance(value, str):
             return shortened(str.__str__(value))
         if isinstance(value, bytes | bytearray):
             return _hex(bytes(value[:MAX_BYTES_SHOWN]), len(value))
         try:
             return shortened(str.__str__(repr(value)))
-        except Exception as exc:  # noqa: BLE001  # a value's own code; counted
+        except Exception as exc:  # noqa: BLE001  # user code; counted
             return self._unreadable(value, exc)
 
     def _mapping(
@@ -110,7 +110,7 @@ class Cleaner:
     ) -> JsonValue:
         try:
             pairs = list(itertools.islice(value.items(), MAX_ITEMS))
-        except Exception as exc:  # noqa: BLE001  # a value's own code; counted
+        except Exception as exc:  # noqa: BLE001  # user code; counted
             return self._unreadable(value, exc)
         cleaned: dict[str, JsonValue] = {}
         for inner, item in pairs:
@@ -126,7 +126,7 @@ class Cleaner:
     ) -> JsonValue:
         try:
             items = list(itertools.islice(value, MAX_ITEMS))
-        except Exception as exc:  # noqa: BLE001  # a value's own code; counted
+        except Exception as exc:  # noqa: BLE001  # user code; counted
             return self._unreadable(value, exc)
         return [self.field(key, item, depth + 1) for item in items]
 
@@ -145,7 +145,7 @@ class Cleaner:
             return value
         try:
             cleaned = self._sanitise(key, value)
-        except Exception:  # noqa: BLE001  # foreign code; counted, and nothing leaks
+        except Exception:  # noqa: BLE001  # user code; fail closed
             self.failed_values += 1
             return _NOT_SANITISED
         if cleaned is None:
@@ -166,9 +166,9 @@ class Cleaner:
 
 
 def shortened(text: str, limit_chars: int = MAX_TEXT_CHARS) -> str:
-    """Return `text`, cut to `limit_chars` with a note of its length.
+    """Truncate `text` to `limit_chars` and append its original length.
 
-    JSON stays valid. It has no room for the note, so it is returned as a `CutText`.
+    JSON input stays valid JSON and is marked by the returned type instead of a suffix.
     """
     if len(text) <= limit_chars:
         return text
@@ -180,7 +180,7 @@ def shortened(text: str, limit_chars: int = MAX_TEXT_CHARS) -> str:
 def _integer(value: int) -> int | str:
     plain = int.__int__(value)
     bits = plain.bit_length()
-    # JSON readers keep at most 64 bits, and Python refuses to print huge integers.
+    # JSON parsers support at most 64 bits, and Python cannot format huge integers.
     return plain if bits <= _MAX_INT_BITS else f"<integer of {bits} bits>"
 
 
@@ -191,22 +191,20 @@ def _hex(shown: bytes, length: int) -> str:
 
 @final
 class JsonLineFormatter(logging.Formatter):
-    """Writes records of the standard library and of structlog alike.
+    """JSON Lines formatter for both `logging` and structlog records.
 
-    Fields of a line, in this order: ``timestamp`` (UTC, microseconds), ``level``,
-    ``logger``, ``message``, ``service``; ``trace_id``, ``span_id`` and
-    ``trace_sampled`` inside a span, sampled or not; the domain ids that are bound
-    (``task.id`` …); `fields`; what the call gave, under its own names, or under
-    ``field.<name>`` where the name is one of these; ``error.type``, ``exception`` and
-    ``stack``.
+    Fields, in order: ``timestamp`` (UTC, microseconds), ``level``, ``logger``, ``message``,
+    ``service``; ``trace_id``, ``span_id`` and ``trace_sampled`` inside any span, sampled or
+    not; the bound domain ids (``task.id`` etc.); `fields`; the fields of the logging call,
+    renamed to ``field.<name>`` on a collision; ``error.type``, ``exception`` and ``stack``.
 
-    `format` never raises: what cannot be written is described, and counted in
-    `failed_values`.
+    `format` never raises: a value that cannot be formatted is replaced by a description and
+    counted in `failed_values`.
 
     Args:
-        service: ``service.name``.
-        fields: The same on every line.
-        sanitise: Sees every value that a call, an exception or an id brings.
+        service: Value of ``service.name``.
+        fields: Constant fields added to every line.
+        sanitise: Applied to every value from the logging call, exception or bound ids.
     """
 
     def __init__(
@@ -223,52 +221,52 @@ class JsonLineFormatter(logging.Formatter):
 
     @property
     def failed_values(self) -> int:
-        """How many values could not be written as they were."""
+        """Number of values that could not be formatted."""
         return self._cleaner.failed_values
 
     @override
     def format(self, record: logging.LogRecord) -> str:
-        """Return `record` as one line, without its line break."""
+        """Return `record` as one JSON line without a trailing newline."""
         try:
             return _dump(self._entry(record))
         except Exception as exc:  # noqa: BLE001  # a log call must not fail its caller
-            return _dump(self._instead(record, exc))
+            return _dump(self._fallback_entry(record, exc))
 
     def entry(self, record: logging.LogRecord) -> dict[str, JsonValue]:
-        """Return the fields of the line for `record`; never raises either."""
+        """Return the fields of the line for `record`. Never raises."""
         try:
             return self._entry(record)
         except Exception as exc:  # noqa: BLE001  # a log call must not fail its caller
-            return self._instead(record, exc)
+            return self._fallback_entry(record, exc)
 
-    def _instead(
+    def _fallback_entry(
         self, record: logging.LogRecord, exc: Exception
     ) -> dict[str, JsonValue]:
         self._cleaner.failed_values += 1
         head = _head(record)
-        head["message"] = f"[a record that cannot be written: {error_type(exc)}]"
+        head["message"] = f"[failed to format log record: {error_type(exc)}]"
         return head
 
     def _entry(self, record: logging.LogRecord) -> dict[str, JsonValue]:
         event = record.msg if hasattr(record, "_logger") else None
         is_structlog = isinstance(event, dict)
-        given = event if isinstance(event, dict) else vars(record)
+        call_fields = event if isinstance(event, dict) else vars(record)
         entry = _head(record)
-        entry["message"] = self._message(record, given if is_structlog else None)
+        entry["message"] = self._message(record, call_fields if is_structlog else None)
         entry["service"] = self._service
         entry |= _trace_fields()
         for key, value in bound_ids().items():
             entry[key] = self._cleaner.field(key, value)
         entry |= self._fields
-        skipped = _NOT_FIELDS if is_structlog else _OWN_ATTRIBUTES
-        self._add_given(entry, given, skipped)
-        exc = _exception(given.get("exc_info"))
+        skipped = _NOT_FIELDS if is_structlog else _RECORD_ATTRIBUTES
+        self._add_call_fields(entry, call_fields, skipped)
+        exc = _exception(call_fields.get("exc_info"))
         if exc is not None:
             self._add_exception(entry, exc)
-        if stack := given.get("stack" if is_structlog else "stack_info"):
-            entry["stack"] = self._cleaner.text("stack", _end_of(str(stack)))
-        if cut := [key for key, value in entry.items() if _has_cut(value)]:
-            entry[attr.TRUNCATED] = cut
+        if stack := call_fields.get("stack" if is_structlog else "stack_info"):
+            entry["stack"] = self._cleaner.text("stack", _truncate_stack(str(stack)))
+        if truncated := [key for key, value in entry.items() if _has_truncated(value)]:
+            entry[attr.TRUNCATED] = truncated
         return {key: value for key, value in entry.items() if value is not None}
 
     def _message(
@@ -284,37 +282,37 @@ class JsonLineFormatter(logging.Formatter):
     def _interpolated(self, text: str, args: object) -> str:
         try:
             return shortened(text % args)
-        except Exception:  # noqa: BLE001  # a wrong placeholder, or a value's own code
+        except Exception:  # noqa: BLE001  # bad placeholder, or user code
             self._cleaner.failed_values += 1
             return f"{text} {self._cleaner.describe(args)}"
 
-    def _add_given(
+    def _add_call_fields(
         self,
         entry: dict[str, JsonValue],
-        given: Mapping[str, object],
+        call_fields: Mapping[str, object],
         skipped: Collection[str],
     ) -> None:
-        taken = _RESERVED | entry.keys()
-        names = [key for key in given if key not in skipped]
+        reserved = _RESERVED | entry.keys()
+        names = [key for key in call_fields if key not in skipped]
         for key in names[:MAX_ITEMS]:
             name = self._cleaner.describe(key)
-            value = self._cleaner.field(name, given[key])
-            if name not in taken:
+            value = self._cleaner.field(name, call_fields[key])
+            if name not in reserved:
                 entry[name] = value
             elif entry.get(name) != value:
                 entry[f"field.{name}"] = value
 
     def _add_exception(self, entry: dict[str, JsonValue], exc: BaseException) -> None:
         entry[attr.ERROR_TYPE] = error_type(first_failure(exc) or exc)
-        described: dict[str, JsonValue] = dict(self._described(exc))
+        described: dict[str, JsonValue] = dict(self._exception_fields(exc))
         if isinstance(exc, BaseExceptionGroup):
             inner = itertools.islice(_leaves(exc), MAX_INNER_EXCEPTIONS)
-            described["exceptions"] = [self._described(leaf) for leaf in inner]
-        trace_text = _end_of("".join(traceback.format_exception(exc)))
+            described["exceptions"] = [self._exception_fields(leaf) for leaf in inner]
+        trace_text = _truncate_stack("".join(traceback.format_exception(exc)))
         described["stacktrace"] = self._cleaner.text("exception.stacktrace", trace_text)
         entry["exception"] = described
 
-    def _described(self, exc: BaseException) -> dict[str, str]:
+    def _exception_fields(self, exc: BaseException) -> dict[str, str]:
         kind = type(exc)
         return {
             "type": f"{kind.__module__}.{kind.__qualname__}".removeprefix("builtins."),
@@ -322,11 +320,11 @@ class JsonLineFormatter(logging.Formatter):
         }
 
 
-def _has_cut(value: JsonValue) -> bool:
+def _has_truncated(value: JsonValue) -> bool:
     if isinstance(value, dict):
-        return any(map(_has_cut, value.values()))
+        return any(map(_has_truncated, value.values()))
     if isinstance(value, list):
-        return any(map(_has_cut, value))
+        return any(map(_has_truncated, value))
     return type(value) is CutText
 
 
@@ -354,9 +352,10 @@ def _exception(exc_info: object) -> BaseException | None:
     if isinstance(exc_info, BaseException):
         return exc_info
     if isinstance(exc_info, tuple):
-        found = (part for part in exc_info if isinstance(part, BaseException))
-        return next(found, None)
-    # structlog's exc_info=True: this runs inside the logging call, in its except block.
+        exceptions = (part for part in exc_info if isinstance(part, BaseException))
+        return next(exceptions, None)
+    # structlog's exc_info=True: formatting runs synchronously in the caller's except
+    # block.
     return sys.exc_info()[1] if exc_info else None
 
 
@@ -368,12 +367,12 @@ def _leaves(exc: BaseException) -> Iterator[BaseException]:
         yield exc
 
 
-def _end_of(text: str) -> str:
+def _truncate_stack(text: str) -> str:
     if len(text) <= MAX_STACK_CHARS:
         return text
     return f"({len(text)} characters) …{text[-MAX_STACK_CHARS:]}"
 
 
 def _dump(entry: Mapping[str, JsonValue]) -> str:
-    # ASCII only: no terminal, encoding or line splitter can be upset by what is in it.
+    # ASCII output is safe for any terminal, encoding and line splitter.
     return json.dumps(entry, ensure_ascii=True, allow_nan=False)

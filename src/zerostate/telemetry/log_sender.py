@@ -1,4 +1,4 @@
-"""Sends what a process logs over OTLP, to where its spans go."""
+"""Logging handler that exports log records over OTLP to the span receiver."""
 
 import logging
 from collections.abc import Callable, Mapping, Sequence
@@ -41,12 +41,12 @@ _SEVERITIES: Final = (
     (logging.INFO, 9),
     (logging.DEBUG, 5),
 )
-"""``SeverityNumber`` from each level on (OpenTelemetry, "Logs Data Model")."""
+"""Minimum logging level of each ``SeverityNumber`` (OpenTelemetry, "Logs Data Model")."""
 
 _HEAD: Final = frozenset(
     {"timestamp", "level", "logger", "message", "service", "exception"}
 )
-"""Fields of a line that are something else than attributes here."""
+"""Log line fields that are not exported as attributes."""
 
 _IDS: Final = ("trace_id", "span_id", "trace_sampled")
 _pack_times: Final = Struct("<BQBQ").pack
@@ -55,13 +55,13 @@ _pack_flags: Final = Struct("<BI").pack
 
 @final
 class LogSender(logging.Handler):
-    """Encodes log records and hands them to an export pipeline of their own.
+    """Handler that encodes log records and queues them in a dedicated export pipeline.
 
     Never blocks or fails the caller. Retries, forks and the exit of the process are
     handled as for spans.
 
     Args:
-        destination: Where records go.
+        destination: Export destination.
         resource: Returns the redacted resource, which changes after a fork.
         lines: Selects and redacts the fields of a record.
         logger: Receives the pipeline's own messages, which are not exported.
@@ -110,29 +110,27 @@ def encode_request(resource: bytes, batch: Sequence[tuple[str, bytes]]) -> bytes
     """Return an ``ExportLogsServiceRequest``.
 
     Args:
-        resource: The field of ``ResourceLogs``.
-        batch: Records behind the names of their loggers.
+        resource: Encoded ``ResourceLogs.resource`` field.
+        batch: Pairs of logger name and encoded record.
     """
-    of_logger: dict[str, list[bytes]] = {}
+    by_logger: dict[str, list[bytes]] = {}
     for name, record in batch:
-        of_logger.setdefault(name, []).append(record)
+        by_logger.setdefault(name, []).append(record)
     scopes = [
         delimited(
             b"\x12",
             delimited(b"\x0a", delimited(b"\x0a", text_bytes(name)))
             + b"".join(records),
         )
-        for name, records in of_logger.items()
+        for name, records in by_logger.items()
     ]
     return delimited(b"\x0a", resource + b"".join(scopes))
 
 
 def encode_record(record: logging.LogRecord, entry: Mapping[str, JsonValue]) -> bytes:
-    """Return a ``LogRecord`` as the field of its scope.
+    """Encode `record` as a ``ScopeLogs.log_records`` field.
 
-    Args:
-        record: The record.
-        entry: What `JsonLineFormatter.entry` made of it.
+    `entry` is the result of `JsonLineFormatter.entry` for the record.
     """
     time_ns = int(record.created * NS_PER_S)
     severity = next((n for level, n in _SEVERITIES if record.levelno >= level), 1)

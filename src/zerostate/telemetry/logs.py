@@ -1,7 +1,7 @@
-"""Logs that know their trace: one JSON object a line, from structlog and ``logging``.
+"""Trace-correlated JSON logging for structlog and ``logging``.
 
-`configure_stdlib_logs` needs nothing beyond the telemetry library. `configure_logs` sends
-structlog the same way and needs structlog (the extra ``logs``).
+`configure_stdlib_logs` has no extra dependencies. `configure_logs` also configures
+structlog and requires the ``logs`` extra.
 """
 
 import logging
@@ -20,7 +20,7 @@ _LEVELS: Final = ("DEBUG", "INFO", "WARNING", "ERROR", "CRITICAL")
 
 @final
 class LogOutput:
-    """Where the process's log goes, from ``configure_…`` to `close`."""
+    """Handle to the installed log handler; `close` removes it."""
 
     def __init__(self, handler: "_LineHandler", level_before: int) -> None:
         self._handler = handler
@@ -28,23 +28,22 @@ class LogOutput:
 
     @property
     def lost_lines(self) -> int:
-        """Lines that the stream did not take."""
+        """Number of lines that could not be written to the stream."""
         return self._handler.lost_lines
 
     @property
     def failed_values(self) -> int:
-        """Values that could not be written as they were, or that no sanitiser saw."""
+        """Number of values that could not be formatted or sanitised."""
         return self._handler.lines.failed_values
 
     def close(self) -> None:
-        """Stop writing, and give the root logger its level back. May be repeated."""
+        """Remove the handler and restore the root logger's level. Idempotent."""
         root = logging.getLogger()
         if self._handler in root.handlers:
             root.removeHandler(self._handler)
             root.setLevel(self._level_before)
 
     def __enter__(self) -> Self:
-        """Return the output itself."""
         return self
 
     def __exit__(
@@ -53,7 +52,6 @@ class LogOutput:
         exc: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Close."""
         self.close()
 
 
@@ -65,14 +63,14 @@ def configure_logs(
     fields: Mapping[str, str] | None = None,
     sanitise: Sanitise | None = None,
 ) -> LogOutput:
-    """Write what structlog and the standard library log as lines of JSON.
+    """Configure structlog and ``logging`` to write JSON lines.
 
-    As `configure_stdlib_logs`, and ``structlog.get_logger()`` writes there too, with
-    what ``structlog.contextvars`` holds. Replaces structlog's configuration.
+    Like `configure_stdlib_logs`, but also replaces structlog's configuration so that
+    ``structlog.get_logger()`` uses the same output and includes ``structlog.contextvars``.
 
     Raises:
-        ConfigError: structlog is missing or too old, or as `configure_stdlib_logs`; nothing was
-            changed.
+        ConfigError: structlog is missing or too old, or an argument is invalid. Logging is
+            left unchanged.
     """
     try:
         import structlog  # noqa: PLC0415  # an optional package, and slow to import
@@ -96,7 +94,7 @@ def configure_logs(
         ],
         logger_factory=structlog.stdlib.LoggerFactory(),
         wrapper_class=structlog.stdlib.BoundLogger,
-        # The chain is the same each time; what may differ is in the handler.
+        # Safe to cache: the processors never change, only the handler does.
         cache_logger_on_first_use=True,
     )
     return output
@@ -110,26 +108,25 @@ def configure_stdlib_logs(
     fields: Mapping[str, str] | None = None,
     sanitise: Sanitise | None = None,
 ) -> LogOutput:
-    """Write what the standard library logs as lines of JSON.
+    """Configure ``logging`` to write JSON lines using `JsonLineFormatter`.
 
-    The lines are those of `JsonLineFormatter`. The handler goes to the root logger, in
-    place of one from an earlier call; handlers of others stay. After this, logging
-    raises nothing: what cannot be written is counted on the returned output.
+    Adds a handler to the root logger, replacing one from an earlier call but no others. The
+    handler never raises; failures are counted on the returned `LogOutput`.
 
     Args:
-        service: ``service.name``, on every line.
-        level: Least severe level that is written.
-        stream: Where to; None: standard error.
-        fields: More for every line, such as ``service.version``.
-        sanitise: Sees every value before it is written, with its name; returns what to
-            write, or None to drop it.
+        service: Value of ``service.name`` on every line.
+        level: Minimum level to write.
+        stream: Output stream; defaults to standard error.
+        fields: Constant fields for every line, such as ``service.version``.
+        sanitise: Called with each field name and value; returns the value to write, or None
+            to drop it.
 
     Raises:
-        ConfigError: `service` is empty or `level` no level; nothing was changed.
+        ConfigError: `service` is empty or `level` is invalid. Logging is left unchanged.
     """
     number = _level_number(level)
     if not service:
-        raise ConfigError("logs: service: empty; give the service's name")
+        raise ConfigError("logs: service: must not be empty")
     lines = JsonLineFormatter(service=service, fields=fields, sanitise=sanitise)
     root = logging.getLogger()
     for handler in [h for h in root.handlers if isinstance(h, _LineHandler)]:
@@ -143,7 +140,7 @@ def configure_stdlib_logs(
 
 @final
 class _LineHandler(logging.Handler):
-    """Writes a line at once, or counts it as lost."""
+    """Unbuffered handler that counts failed writes."""
 
     def __init__(self, stream: TextIO, lines: JsonLineFormatter) -> None:
         super().__init__()
@@ -156,8 +153,8 @@ class _LineHandler(logging.Handler):
         try:
             self._stream.write(self.lines.format(record) + "\n")
             self._stream.flush()
-        except Exception:  # noqa: BLE001  # a full disk or closed pipe is no reason to
-            self.lost_lines += 1  # fail whoever logs; counted, as nobody can be told
+        except Exception:  # noqa: BLE001  # a full disk must not fail the caller
+            self.lost_lines += 1
 
 
 def _level_number(level: int | str) -> int:

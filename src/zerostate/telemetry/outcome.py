@@ -1,4 +1,4 @@
-"""What an exception says about a span: failed, or only told to stop."""
+"""Recording of exceptions on spans, distinguishing failure from cancellation."""
 
 from typing import Final
 
@@ -9,17 +9,15 @@ from zerostate.semconv import attributes as attr
 from zerostate.telemetry.truncation import truncate
 
 MAX_MESSAGE_CHARS: Final = 1024
-"""Longest status message and exception message that is kept, in characters."""
+"""Maximum length of a status or exception message."""
 
 
 def record_error(span: Span, failure: BaseException) -> None:
-    """Mark `span` failed with `failure`.
+    """Record `failure` on `span` and set its status to ERROR.
 
-    Args:
-        span: The span to mark; if it has ended, nothing happens.
-        failure: What went wrong; ``error.type`` becomes its ``code`` (for an error that
-            another peer answered with, that peer's code), or its class name when it is
-            not one of ours.
+    ``error.type`` is the ``code`` of a ZeroState error (the peer's code for a remote
+    error),
+    or the class name of any other exception. Has no effect on a span that has ended.
     """
     span.record_exception(failure)
     span.set_attribute(attr.ERROR_TYPE, error_type(failure))
@@ -27,11 +25,10 @@ def record_error(span: Span, failure: BaseException) -> None:
 
 
 def record_ending(span: Span, exc: BaseException) -> None:
-    """Say on `span` how the block that `exc` left has ended.
+    """Record on `span` that its block exited with `exc`.
 
-    A failure makes the status ERROR with ``error.type``; being told to stop
-    (cancellation, ``KeyboardInterrupt``) sets ``zerostate.cancelled`` and leaves the
-    status unset.
+    A failure sets the status to ERROR with ``error.type``. Cancellation and
+    ``KeyboardInterrupt`` set ``zerostate.cancelled`` and leave the status unset.
     """
     failure = first_failure(exc)
     if failure is None:
@@ -43,11 +40,11 @@ def record_ending(span: Span, exc: BaseException) -> None:
 def message_of(failure: BaseException) -> str:
     """Return the message of `failure`, at most `MAX_MESSAGE_CHARS` characters.
 
-    Never raises, though ``str(failure)`` runs the exception's own code.
+    Never raises, even if ``str(failure)`` does.
     """
     try:
         message = str(failure)
-    except Exception as exc:  # noqa: BLE001  # somebody's __str__ may raise anything
+    except Exception as exc:  # noqa: BLE001  # __str__ may raise anything
         return f"<{type(failure).__name__}; its str() raised {type(exc).__name__}>"
     if len(message) <= MAX_MESSAGE_CHARS:
         return message
@@ -64,13 +61,12 @@ def error_type(failure: BaseException) -> str:
 
 
 def first_failure(exc: BaseException) -> Exception | None:
-    """Return the first real failure in `exc`, depth first.
+    """Return the first `Exception` leaf of `exc` in depth-first order.
 
-    Returns:
-        The first leaf that is an `Exception`; None if `exc` only asks us to stop
-        (`trio.Cancelled`, `KeyboardInterrupt`), alone or in a group.
+    Returns None if `exc` contains only cancellations (`trio.Cancelled`,
+    `KeyboardInterrupt`).
     """
     if isinstance(exc, BaseExceptionGroup):
-        found = (first_failure(inner) for inner in exc.exceptions)
-        return next((failure for failure in found if failure is not None), None)
+        failures = (first_failure(inner) for inner in exc.exceptions)
+        return next((failure for failure in failures if failure is not None), None)
     return exc if isinstance(exc, Exception) else None

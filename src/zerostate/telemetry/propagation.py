@@ -1,8 +1,8 @@
-"""Trace context on the wire: W3C Trace Context level 2 and W3C Baggage, strictly.
+"""Strict W3C Trace Context (level 2) and W3C Baggage propagation.
 
-Nothing here raises on what a peer sent: what breaks the grammar is dropped and counted
-in `dropped_headers`, what breaks a limit is trimmed and counted in `trimmed_headers`,
-and the message that carried it survives.
+Peer input never raises or causes its message to be rejected. Malformed headers are dropped
+and counted in `dropped_headers`; oversized ones are trimmed and counted in
+`trimmed_headers`.
 """
 
 import re
@@ -49,20 +49,19 @@ TRACESTATE: Final = "tracestate"
 BAGGAGE: Final = "baggage"
 
 MAX_TRACEPARENT_CHARS: Final = 256
-"""Longest traceparent looked at. Version 00 has 55; later versions may be longer."""
+"""Maximum traceparent length. Version 00 has 55 characters; later versions may be longer."""
 
 MAX_CARRIER_BYTES: Final = 16 << 10
-"""Longest text form of a carrier that is looked at, in bytes (16 KiB): more than the
-three headers at their limits."""
+"""Maximum size of a serialised carrier; enough for all three headers at their limits."""
 
 BINARY_BYTES: Final = 26
 """Length of `TraceCarrier.to_binary`: version, trace id, span id, flags."""
 
 _RANDOM: Final = 0x02
-"""W3C's flag of random trace ids, for which OpenTelemetry has a name from 1.42 on."""
+"""The W3C random-trace-id flag. OpenTelemetry only defines a constant for it from 1.42."""
 
 _KNOWN_FLAGS: Final = TraceFlags.SAMPLED | _RANDOM
-"""The others "MUST be set to zero" by who sends version 00 (section 3.2.2.5)."""
+"""All other flags "MUST be set to zero" in version 00 (section 3.2.2.5)."""
 
 _TRACEPARENT: Final = re.compile(
     r"[ \t]*+([0-9a-f]{2})-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-f]{2})(-.*)?[ \t]*",
@@ -71,26 +70,29 @@ _TRACEPARENT: Final = re.compile(
 _FLAGS: Final = tuple(TraceFlags(value) for value in range(_KNOWN_FLAGS + 1))
 
 dropped_headers: Final[Counter[str]] = Counter()
-"""Headers that were dropped as malformed, by header name."""
+"""Number of malformed headers dropped, by header name."""
 
 trimmed_headers: Final[Counter[str]] = Counter()
-"""Headers of which a part was left out, by header name: over a limit, repeated keys of a
-tracestate, or malformed members of a baggage."""
+"""Number of partially dropped headers, by header name.
+
+Causes: an exceeded limit, duplicate tracestate keys, or malformed baggage members.
+"""
 
 _lock: Final = ForkSafeLock()
 
 
 @final
 class W3CPropagator(TextMapPropagator):
-    """Trace Context and Baggage in one; what `init_tracer` makes the process's format.
+    """Combined Trace Context and Baggage propagator, installed by `init_tracer`.
 
-    Stricter than OpenTelemetry's own: two traceparents are none, fields sent several
-    times are joined, limits hold. Of flags only the defined ones are kept: sampled and,
-    from version 00, random.
+    Stricter than OpenTelemetry's: duplicate traceparent headers are rejected, other
+    repeated
+    headers are joined, and limits are enforced. Only defined flags are preserved: sampled
+    and, in version 00, random.
 
     Args:
-        carries_span: False leaves out Trace Context.
-        carries_baggage: False leaves out Baggage.
+        carries_span: Propagate Trace Context.
+        carries_baggage: Propagate Baggage.
     """
 
     def __init__(
@@ -104,15 +106,14 @@ class W3CPropagator(TextMapPropagator):
         self,
         carrier: CarrierT,
         context: Context | None = None,
-        getter: Getter[CarrierT] = HEADER_GETTER,  # type: ignore[assignment]  # it takes any carrier
+        getter: Getter[CarrierT] = HEADER_GETTER,  # type: ignore[assignment]  # accepts any carrier
     ) -> Context:
-        """Return `context` with the remote span and baggage that `carrier` holds.
+        """Return `context` with the remote span and baggage from `carrier`.
 
-        Args:
-            carrier: Where the headers are.
-            context: None takes an empty one, never the current one: a handler's task
-                may have inherited the span of somebody else.
-            getter: Reads the carrier; one that fails counts as ``getter``.
+        `context` defaults to an empty context rather than the current one, because a
+        handler
+        task may have inherited an unrelated span. Getter failures are counted as
+        ``getter``.
         """
         if context is None or not is_context(context):
             context = Context()
@@ -134,10 +135,10 @@ class W3CPropagator(TextMapPropagator):
         context: Context | None = None,
         setter: Setter[CarrierT] = default_setter,
     ) -> None:
-        """Write the span and baggage of `context` (None: the current one).
+        """Write the span and baggage of `context` (default: the current context).
 
-        Without a valid span, traceparent and tracestate are not written. What is no
-        context counts as ``context``, and nothing is written.
+        Without a valid span, traceparent and tracestate are omitted. An invalid `context`
+        writes nothing and is counted as ``context``.
         """
         if not is_context(context):
             return
@@ -152,7 +153,7 @@ class W3CPropagator(TextMapPropagator):
                 text = _format_baggage(entries)
                 if text:
                     setter.set(carrier, BAGGAGE, text)
-        except Exception:  # noqa: BLE001  # the carrier is foreign code; the call goes on
+        except Exception:  # noqa: BLE001  # user code must not fail the request
             _count(dropped_headers, "setter")
 
     @property
@@ -164,21 +165,21 @@ class W3CPropagator(TextMapPropagator):
 
 
 PROPAGATOR: Final = W3CPropagator()
-"""What `init_tracer` installs, also when tracing is disabled, unless OTEL_PROPAGATORS
-asks for something else."""
+"""Default propagator of `init_tracer`, even if tracing is disabled. OTEL_PROPAGATORS overrides it.
+"""
 
 
 def install_propagator() -> None:
-    """Make W3C Trace Context and Baggage the process's propagation format."""
+    """Install the W3C propagator globally."""
     propagate.set_global_textmap(PROPAGATOR)
 
 
 @dataclass(frozen=True, slots=True)
 class TraceCarrier:
-    """A trace context outside of any task: on the wire, or in a queue.
+    """Serialisable trace context, for use on the wire or in a queue.
 
-    A memory channel, a queue and a libp2p stream handler carry no context of their
-    own; put a carrier beside the item.
+    Memory channels, queues and libp2p stream handlers do not propagate context, so send a
+    carrier along with each item.
     """
 
     traceparent: str = ""
@@ -187,11 +188,12 @@ class TraceCarrier:
 
     @classmethod
     def inject(cls, context: Context | None = None) -> Self:
-        """Return the carrier of `context` (None: the current one).
+        """Return a carrier for `context` (default: the current context).
 
-        Without a valid span in it, ``traceparent`` is empty. Never raises: what is no
-        context, or holds a span that cannot be read, gives an empty carrier and counts
-        as ``context`` in `dropped_headers`.
+        ``traceparent`` is empty if there is no valid span. Never raises: an invalid
+        context or
+        unreadable span yields an empty carrier, counted as ``context`` in
+        `dropped_headers`.
         """
         if not is_context(context):
             return cls()
@@ -203,17 +205,18 @@ class TraceCarrier:
                 return cls(baggage=baggage)
             state = _format_state(span.trace_state) if span.trace_state else ""
             return cls(_format_span(span), state, baggage)
-        except Exception:  # noqa: BLE001  # a span of foreign code; the call goes on
+        except Exception:  # noqa: BLE001  # third-party span implementation
             _count(dropped_headers, "context")
             return cls()
 
     @classmethod
     def from_headers(cls, headers: Mapping[str, str]) -> Self:
-        """Take the three headers out of `headers`; drop and count malformed ones.
+        """Build a carrier from `headers`, dropping and counting malformed values.
 
-        A malformed traceparent takes tracestate with it, as W3C Trace Context section
-        4.3 has it; baggage stands alone. What is kept is in the form in which it goes
-        out again: version 00, without optional whitespace, within the limits.
+        A malformed traceparent also discards tracestate (W3C Trace Context section
+        4.3), but
+        not baggage. Values are normalised: version 00, no optional whitespace, within
+        limits.
         """
         baggage = _values(headers, BAGGAGE, HEADER_GETTER)
         text = _clean_baggage(",".join(baggage)) if baggage else ""
@@ -234,17 +237,18 @@ class TraceCarrier:
         return {name: value for name, value in pairs if value}
 
     def to_bytes(self) -> bytes:
-        """Return the carrier as ASCII text: the headers' values, one a line.
+        """Serialise the carrier as ASCII, with one header value per line.
 
-        Lines that are empty at the end are left out, so that without tracestate and
-        baggage it is the bare traceparent.
+        Trailing empty lines are omitted, so a carrier without tracestate or baggage is
+        a bare
+        traceparent.
         """
         lines = (self.traceparent, self.tracestate, self.baggage)
         return "\n".join(lines).rstrip("\n").encode("ascii", "replace")
 
     @classmethod
     def from_bytes(cls, data: bytes) -> Self:
-        """Read what `to_bytes` wrote; garbage gives an empty carrier and is counted."""
+        """Parse the output of `to_bytes`. Malformed input is counted and yields an empty carrier."""
         lines = data[: MAX_CARRIER_BYTES + 1].decode("latin-1").split("\n")
         names = (TRACEPARENT, TRACESTATE, BAGGAGE)
         if len(data) > MAX_CARRIER_BYTES or len(lines) > len(names):
@@ -253,10 +257,10 @@ class TraceCarrier:
         return cls.from_headers(dict(zip(names, lines, strict=False)))
 
     def to_binary(self) -> bytes:
-        """Return the span alone in `BINARY_BYTES` bytes; empty if none is carried.
+        """Serialise the span context in `BINARY_BYTES` bytes; empty if there is no span.
 
-        Version 0, trace id, span id and flags, big-endian, for formats that have no
-        room for text. Tracestate and baggage do not go along.
+        The layout is version 0, trace id, span id and flags, big-endian. Tracestate and
+        baggage are not included.
         """
         parent = _read_parent([self.traceparent])
         if parent is None:
@@ -267,9 +271,9 @@ class TraceCarrier:
 
     @classmethod
     def from_binary(cls, data: bytes) -> Self:
-        """Read what `to_binary` wrote; garbage gives an empty carrier and is counted.
+        """Parse the output of `to_binary`. Malformed input is counted and yields an empty carrier.
 
-        Of a later version the first 26 bytes are read, as of the header.
+        For later versions only the first 26 bytes are read, as with the header.
         """
         if not data:
             return cls()
@@ -279,10 +283,10 @@ class TraceCarrier:
         return cls.from_headers({TRACEPARENT: text})
 
     def extract(self) -> Context:
-        """Return a context with the remote span and baggage, and nothing else.
+        """Return a new context containing only the remote span and baggage.
 
-        Built on an empty context, never on the current one: a stream handler's task
-        may have inherited the span of whoever dialled, for ever.
+        The current context is not used as a base, because a stream handler's task may have
+        permanently inherited the span that opened the connection.
         """
         context = Context()
         span = self.span_context()
@@ -291,14 +295,14 @@ class TraceCarrier:
         return _with_baggage(self.baggage, context) if self.baggage else context
 
     def span_context(self) -> SpanContext:
-        """Return the carried span; an invalid one if none is carried."""
+        """Return the span context, which is invalid if the carrier has no span."""
         parent = _read_parent([self.traceparent])
         if parent is None:
             return trace.INVALID_SPAN_CONTEXT
         return _received_span(parent, [self.tracestate] if self.tracestate else [])
 
     def link(self, attributes: Mapping[str, AttributeValue]) -> tuple[Link, ...]:
-        """Return a link to the carried span; none if no span is carried."""
+        """Return a tuple with a link to the carried span; empty if there is no span."""
         span = self.span_context()
         return (Link(span, dict(attributes)),) if span.is_valid else ()
 
@@ -309,11 +313,11 @@ class TraceCarrier:
 
 
 def is_context(context: object) -> bool:
-    """Return whether `context` is a context or None; count it if it is neither.
+    """Return whether `context` is a context or None, counting invalid values.
 
-    For callers' mistakes, which must not end what they were doing.
+    Lets propagation tolerate a caller's mistake instead of raising.
     """
-    # A Context is a dictionary, and a plain one serves OpenTelemetry as well.
+    # Context subclasses dict, and OpenTelemetry also accepts a plain dict.
     if context is None or isinstance(context, dict):
         return True
     _count(dropped_headers, "context")
@@ -325,7 +329,7 @@ _Parent = tuple[int, int, int]
 
 
 def _read_parent(fields: Sequence[str]) -> _Parent | None:
-    """Return what the one field says; None, and counted, for garbage or two of them."""
+    """Parse a single traceparent. Count malformed or duplicate headers and return None."""
     parent = _parse_traceparent(fields[0]) if len(fields) == 1 else None
     if parent is None and fields[0]:
         _count(dropped_headers, TRACEPARENT)
@@ -343,7 +347,8 @@ def _parse_traceparent(value: str) -> _Parent | None:
     if version != "00":
         if version == "ff":
             return None
-        # Of later versions only the sampled bit is certain to mean the same (3.2.4).
+        # In later versions only the sampled bit has a guaranteed meaning (section
+        # 3.2.4).
         flags &= TraceFlags.SAMPLED
     elif rest is not None:
         return None
@@ -365,7 +370,7 @@ def _received_state(value: str) -> W3CTraceState:
         return EMPTY_TRACESTATE
     if len(value) > MAX_TRACESTATE_CHARS:
         members = trim(members)
-    # Each member has one equals sign, also those that are not kept.
+    # Every member, including a dropped one, has exactly one equals sign.
     if len(members) < value.count("="):
         _count(trimmed_headers, TRACESTATE)
     return W3CTraceState(checked=members) if members else EMPTY_TRACESTATE
@@ -407,20 +412,20 @@ def _format_baggage(entries: Mapping[str, object]) -> str:
 
 def _values(carrier: CarrierT, name: str, getter: Getter[CarrierT]) -> list[str]:
     try:
-        found = getter.get(carrier, name)
-        return _texts(found) if found else []
-    except Exception:  # noqa: BLE001  # the getter is foreign code; nothing was received
+        values = getter.get(carrier, name)
+        return _strings(values) if values else []
+    except Exception:  # noqa: BLE001  # user code; treated as absent
         _count(dropped_headers, "getter")
         return []
 
 
-def _texts(found: object) -> list[str]:
-    if isinstance(found, str):
-        return [found]
-    if not isinstance(found, Iterable):
+def _strings(values: object) -> list[str]:
+    if isinstance(values, str):
+        return [values]
+    if not isinstance(values, Iterable):
         return []
-    # What is no text becomes text that no grammar accepts.
-    return [value if isinstance(value, str) else "\0" for value in found]
+    # Other types map to a string that every grammar rejects.
+    return [value if isinstance(value, str) else "\0" for value in values]
 
 
 def _count(counter: Counter[str], name: str) -> None:

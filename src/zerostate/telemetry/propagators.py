@@ -1,6 +1,6 @@
-"""Which propagation format the process speaks to others: OTEL_PROPAGATORS, or a user's.
+"""Selection of the global propagator from OTEL_PROPAGATORS.
 
-What this package puts into its own messages does not depend on it, and is W3C always.
+ZeroState's peer-to-peer messages always use W3C formats, regardless of this setting.
 """
 
 import os
@@ -19,9 +19,9 @@ if TYPE_CHECKING:
     from importlib.metadata import EntryPoints
 
 NO_PROPAGATOR: Final = W3CPropagator(carries_span=False, carries_baggage=False)
-"""For ``none``: nothing is sent, and what arrives is not looked at."""
+"""No-op propagator for ``none``."""
 
-_OURS: Final[Mapping[str, TextMapPropagator]] = {
+_BUILT_IN: Final[Mapping[str, TextMapPropagator]] = {
     "tracecontext": W3CPropagator(carries_baggage=False),
     "baggage": W3CPropagator(carries_span=False),
     "none": NO_PROPAGATOR,
@@ -43,14 +43,15 @@ _installed: TextMapPropagator = PROPAGATOR
 def install_configured_propagator(
     logger: Logger, environ: Mapping[str, str] = os.environ
 ) -> None:
-    """Make what OTEL_PROPAGATORS names the process's propagation format.
+    """Install the propagator configured by OTEL_PROPAGATORS.
 
-    Leaves a propagator alone that somebody installed with ``set_global_textmap``.
+    Does not replace a propagator that the application installed with
+    ``set_global_textmap``.
     """
-    global _installed  # noqa: PLW0603  # there is one format a process
+    global _installed  # noqa: PLW0603  # process-wide state
     current = propagate.get_global_textmap()
     configured = configured_propagator(logger, environ)
-    if current in (PROPAGATOR, _installed) or _is_the_apis_own(current, configured):
+    if current in (PROPAGATOR, _installed) or _is_api_default(current, configured):
         propagate.set_global_textmap(configured)
         _installed = configured
 
@@ -58,30 +59,34 @@ def install_configured_propagator(
 def configured_propagator(
     logger: Logger, environ: Mapping[str, str] = os.environ
 ) -> TextMapPropagator:
-    """Return what OTEL_PROPAGATORS names: W3C Trace Context and Baggage by default.
+    """Return the propagator configured by OTEL_PROPAGATORS; W3C by default.
 
-    A name that cannot be used is left out, with a warning that says what to install.
+    Unavailable propagators are skipped with a warning that names the package to install.
     """
     names = _names(environ)
     if "none" in names:
         return NO_PROPAGATOR
     if set(names) == {"tracecontext", "baggage"}:
         return PROPAGATOR
-    found = [each for name in names if (each := _named(name, logger)) is not None]
-    if len(found) == 1:
-        return found[0]
-    return CompositePropagator(found) if found else PROPAGATOR
+    propagators = [
+        loaded
+        for name in names
+        if (loaded := _load_propagator(name, logger)) is not None
+    ]
+    if len(propagators) == 1:
+        return propagators[0]
+    return CompositePropagator(propagators) if propagators else PROPAGATOR
 
 
-def _named(name: str, logger: Logger) -> TextMapPropagator | None:
-    if name in _OURS:
-        return _OURS[name]
+def _load_propagator(name: str, logger: Logger) -> TextMapPropagator | None:
+    if name in _BUILT_IN:
+        return _BUILT_IN[name]
     try:
-        for entry_point in _installed_as(name):
-            made: TextMapPropagator = entry_point.load()()
-            return made
-    except Exception:  # a package of somebody else's; logged, and the others go on
-        logger.exception("telemetry: %s: %r fails", PROPAGATORS_VARIABLE, name)
+        for entry_point in _entry_points(name):
+            propagator: TextMapPropagator = entry_point.load()()
+            return propagator
+    except Exception:  # third-party code; the other propagators still load
+        logger.exception("telemetry: %s: failed to load %r", PROPAGATORS_VARIABLE, name)
         return None
     logger.warning("telemetry: %s", _missing(name))
     return None
@@ -90,14 +95,14 @@ def _named(name: str, logger: Logger) -> TextMapPropagator | None:
 def missing_propagators(
     environ: Mapping[str, str] = os.environ,
 ) -> Iterator[VariableProblem]:
-    """Yield what `configured_propagator` warns of, without a warning."""
+    """Yield the problems that `configured_propagator` would warn about."""
     for name in _names(environ):
-        if name not in _OURS and not _installed_as(name):
+        if name not in _BUILT_IN and not _entry_points(name):
             yield _missing(name)
 
 
-def _installed_as(name: str) -> "EntryPoints":
-    from importlib.metadata import entry_points  # noqa: PLC0415  # 2.5 MB; seldom
+def _entry_points(name: str) -> "EntryPoints":
+    from importlib.metadata import entry_points  # noqa: PLC0415  # 2.5 MB; rarely needed
 
     return entry_points(group=_GROUP, name=name)
 
@@ -109,13 +114,18 @@ def _names(environ: Mapping[str, str]) -> dict[str, None]:
 
 def _missing(name: str) -> VariableProblem:
     package = _PACKAGES.get(name)
-    what = f"install the package {package}" if package else "no package here has it"
-    return VariableProblem(PROPAGATORS_VARIABLE, f"{name!r} is left out", what)
+    remedy = (
+        f"install the package {package}"
+        if package
+        else "no installed package provides it"
+    )
+    return VariableProblem(PROPAGATORS_VARIABLE, f"{name!r} is not available", remedy)
 
 
-def _is_the_apis_own(current: TextMapPropagator, configured: TextMapPropagator) -> bool:
-    # The API makes one from the same variable when it is imported. A user's can only be
-    # taken for it if it was there before this module, and speaks the same formats.
+def _is_api_default(current: TextMapPropagator, configured: TextMapPropagator) -> bool:
+    # The API builds a default propagator from the same variable on import. A user's
+    # propagator is only mistaken for it if it predates this module and has the same
+    # fields.
     return (
         current is _at_import
         and type(current) is CompositePropagator

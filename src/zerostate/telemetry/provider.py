@@ -1,8 +1,8 @@
-"""The process's tracer provider, which `init_tracer` may install more than once.
+"""Replaceable global tracer provider.
 
-OpenTelemetry lets the global provider be set only once, but a process may shut tracing
-down and start it again (tests do, and servers that reload). So the one that is set is
-a switch in front of the current one.
+OpenTelemetry allows the global provider to be set only once, but tests and reloading
+servers shut tracing down and restart it. The installed provider is therefore a proxy that
+delegates to the current one.
 """
 
 import threading
@@ -26,9 +26,9 @@ if TYPE_CHECKING:
 
 @final
 class OffProvider(trace.NoOpTracerProvider):
-    """Records nothing, and has what the SDK's provider has besides tracers.
+    """No-op provider with the additional methods of the SDK's provider.
 
-    So that a program that adds a processor or flushes runs with tracing off as well.
+    Lets applications that add processors or flush run with tracing disabled.
     """
 
     def __init__(self, resource_attributes: Mapping[str, AnyValue]) -> None:
@@ -36,57 +36,53 @@ class OffProvider(trace.NoOpTracerProvider):
 
     @property
     def resource(self) -> "Resource":
-        """What would be traced. Loads the SDK."""
-        from opentelemetry.sdk.resources import (  # noqa: PLC0415  # heavy; seldom
+        """The resource of this process. Imports the SDK."""
+        from opentelemetry.sdk.resources import (  # noqa: PLC0415  # heavy; rarely needed
             Resource,
         )
 
         return Resource(self.resource_attributes)
 
     def add_span_processor(self, span_processor: "SpanProcessor") -> None:
-        """Do nothing: there are no spans to see."""
+        """Ignore the processor."""
 
-    def force_flush(self, timeout_millis: int = 30_000) -> bool:  # noqa: ARG002  # as the SDK has it
-        """Return True: there is nothing to hand over."""
+    def force_flush(self, timeout_millis: int = 30_000) -> bool:  # noqa: ARG002  # SDK signature
         return True
 
     def shutdown(self) -> bool:
-        """Return True: there is nothing to stop."""
         return True
 
 
 @final
 class SwitchProvider(TracerProvider):
-    """Hands every call to the provider that is current when the call is made.
+    """Proxy that delegates every call to the current provider.
 
-    Whatever else that provider has is had from here too: `resource`,
-    `add_span_processor`, `force_flush` and `shutdown`, as the SDK's, and more.
+    This includes SDK attributes such as `resource`, `add_span_processor` and `force_flush`.
     """
 
     def __init__(self) -> None:
         self._current: TracerProvider = OffProvider({})
         self.generation = 0
 
-    def __getattr__(self, name: str) -> Any:  # noqa: ANN401  # whatever the current one has
-        """Return what the current provider has under `name`."""
+    def __getattr__(self, name: str) -> Any:  # noqa: ANN401  # delegated
         if name.startswith("_"):
             raise AttributeError(name)
         return getattr(self._current, name)
 
     def switch(self, provider: TracerProvider) -> None:
-        """Make `provider` the current one, also for tracers that exist already."""
+        """Delegate to `provider` from now on, including from existing tracers."""
         self._current = provider
         self.generation += 1
 
     def switch_off(self) -> None:
-        """Record nothing from now on; what is traced stays known."""
+        """Stop recording, but retain the resource attributes."""
         self.switch(OffProvider(getattr(self._current, "resource_attributes", {})))
 
     def shutdown(self) -> bool:
-        """Hand over what is left, and record nothing until another one is installed.
+        """Flush and stop recording until another provider is installed.
 
         Returns:
-            True if that was done within the current provider's own timeout.
+            True if the flush completed within the current provider's timeout.
         """
         stopped: Any = self._current
         self.switch_off()
@@ -94,7 +90,6 @@ class SwitchProvider(TracerProvider):
 
     @property
     def current(self) -> TracerProvider:
-        """The provider that spans go to now."""
         return self._current
 
     @override
@@ -110,7 +105,7 @@ class SwitchProvider(TracerProvider):
 
 
 def is_off(provider: TracerProvider) -> bool:
-    """Return whether `provider` is known to record nothing now."""
+    """Return whether `provider` is currently a known no-op provider."""
     if isinstance(provider, SwitchProvider):
         provider = provider.current
     return isinstance(provider, trace.NoOpTracerProvider | trace.ProxyTracerProvider)
@@ -192,11 +187,7 @@ _LOCK: Final = threading.Lock()
 
 
 def install(provider: TracerProvider) -> bool:
-    """Make `provider` the process's provider.
-
-    Returns:
-        False if somebody else's provider is installed already; it is left alone.
-    """
+    """Install `provider` globally; return False if a third-party provider is already set."""
     with _LOCK:
         installed = trace.get_tracer_provider()
         if isinstance(installed, trace.ProxyTracerProvider):
@@ -208,14 +199,14 @@ def install(provider: TracerProvider) -> bool:
 
 
 def uninstall(provider: TracerProvider) -> None:
-    """Stop sending the process's spans to `provider`, if it is the current one."""
+    """Uninstall `provider` if it is the current global provider."""
     with _LOCK:
         if _SWITCH.current is provider:
             _SWITCH.switch_off()
 
 
 def foreign_provider() -> str | None:
-    """Return the class of somebody else's installed provider; None if there is none."""
+    """Return the class name of an installed third-party provider, or None."""
     installed = trace.get_tracer_provider()
     if installed is _SWITCH or isinstance(installed, trace.ProxyTracerProvider):
         return None

@@ -1,11 +1,11 @@
-"""Trace context inside one's own messages: the guide's inject, extract and remote span.
+"""Trace context injection and extraction for application-defined messages.
 
-Form of the text and of the bytes: the values of ``traceparent``, ``tracestate`` and
-``baggage``, one a line, trailing empty lines left out. Without tracestate and baggage
-that is the bare traceparent, which is what the guide's Go library sends and reads.
+The string and bytes forms hold the ``traceparent``, ``tracestate`` and ``baggage`` values,
+one per line, without trailing empty lines. With no tracestate or baggage this is a bare
+traceparent, which is compatible with the Go library described in the guide.
 
-Whoever extracts continues the sender's trace with the sender's sampling decision and
-baggage. For messages of strangers there is `zerostate.telemetry.trust`.
+Extraction trusts the sender's trace id, sampling decision and baggage. For untrusted
+senders use `zerostate.telemetry.trust`.
 """
 
 from collections.abc import Mapping
@@ -19,55 +19,51 @@ from zerostate.telemetry.helper import SpanOption, TraceHelper
 from zerostate.telemetry.propagation import TraceCarrier, is_context
 
 TraceContext = str | bytes | Mapping[str, str] | TraceCarrier | None
-"""A trace context as a message may hold it; None: the message has none."""
+"""Accepted forms of a message's trace context; None if it has none."""
 
 
 def inject_trace_context(context: Context | None = None) -> str:
-    """Return `context` (None: the current one) as ASCII text, to go into a message.
+    """Serialise `context` (default: the current context) as an ASCII string. Never raises.
 
-    Empty if there is neither a span nor baggage. Holds line breaks when there is
-    tracestate or baggage: in HTTP headers use `inject_trace_context_map`. Never raises,
-    as `zerostate.telemetry.propagation.TraceCarrier.inject` has it.
+    The result is empty if there is no span or baggage. It contains newlines if there is
+    tracestate or baggage, so use `inject_trace_context_map` for HTTP headers.
     """
     return inject_trace_context_bytes(context).decode("ascii")
 
 
 def inject_trace_context_bytes(context: Context | None = None) -> bytes:
-    """Return what `inject_trace_context` does, as bytes."""
+    """Serialise `context` like `inject_trace_context`, but as bytes."""
     return TraceCarrier.inject(context).to_bytes()
 
 
 def inject_trace_context_map(context: Context | None = None) -> dict[str, str]:
-    """Return `context` (None: the current one) as W3C headers, empty ones left out."""
+    """Return `context` (default: the current context) as W3C headers, omitting empty ones."""
     return TraceCarrier.inject(context).headers()
 
 
 def extract_trace_context(text: str, context: Context | None = None) -> Context:
-    """Return a context with the span and baggage that `text` holds.
+    """Return a context with the span and baggage serialised in `text`.
 
-    Never raises: what is malformed is dropped and counted in
+    Never raises: malformed values are dropped and counted in
     `zerostate.telemetry.propagation.dropped_headers`.
 
     Args:
-        text: From `inject_trace_context`, or a bare traceparent.
-        context: What to add them to; None: an empty context, not the current one,
-            since the task that receives a message may be inside somebody else's span.
+        text: Output of `inject_trace_context`, or a bare traceparent.
+        context: Base context. Defaults to an empty context rather than the current one,
+            because the receiving task may be inside an unrelated span.
     """
     return _extract(text, context)
 
 
 def extract_trace_context_bytes(data: bytes, context: Context | None = None) -> Context:
-    """Return a context with what `data` holds; otherwise as `extract_trace_context`."""
+    """Extract a context from bytes; see `extract_trace_context`."""
     return _extract(data, context)
 
 
 def extract_trace_context_map(
     headers: Mapping[str, str], context: Context | None = None
 ) -> Context:
-    """Return a context with what the W3C headers among `headers` hold.
-
-    Otherwise as `extract_trace_context`.
-    """
+    """Extract a context from W3C headers; see `extract_trace_context`."""
     return _extract(headers, context)
 
 
@@ -79,20 +75,19 @@ def with_remote_span(
     kind: SpanKind = SpanKind.SERVER,
     provider: TracerProvider | None = None,
 ) -> AbstractContextManager[Span]:
-    """Open a span under the one that `trace_context` holds, for a ``with`` block.
+    """Return a context manager that starts and yields a child of the remote span.
 
-    The block yields the span, so that attributes and errors can be recorded on it; the
-    sender's baggage is current inside, and nothing else of the receiving task's
-    context. Without a usable context the span starts a trace of its own. Outcome as for
+    Inside the block the sender's baggage replaces the receiving task's context. Without a
+    valid `trace_context` the span starts a new trace. The outcome is recorded as in
     `TraceHelper.start_span`.
 
     Args:
-        tracer_name: The component, as for `TraceHelper`.
-        operation: The span's name, of low cardinality.
-        trace_context: As the message holds it: text, bytes, headers or a carrier.
-        options: Attributes to start with.
+        tracer_name: Component name, as for `TraceHelper`.
+        operation: Low-cardinality span name.
+        trace_context: A string, bytes, headers or a carrier.
+        options: Initial span attributes.
         kind: SERVER for a request, CONSUMER for a message from a queue or topic.
-        provider: Where the span goes; None: the process's provider.
+        provider: Defaults to the global provider.
     """
     return TraceHelper(tracer_name, provider=provider).start_span(
         operation, *options, kind=kind, context=_extract(trace_context, None)

@@ -1,4 +1,4 @@
-"""What is traced: the attributes of this process."""
+"""Resource attributes that describe this process."""
 
 import os
 import socket
@@ -13,10 +13,9 @@ import zerostate
 from zerostate.telemetry.effective import EffectiveConfig
 
 ResourceValue = str | int | Sequence[str]
-"""What describes a process."""
 
 MAX_RESOURCE_ATTRIBUTES: Final = 128
-"""Attributes taken from OTEL_RESOURCE_ATTRIBUTES; what comes after is left out."""
+"""Maximum number of attributes read from OTEL_RESOURCE_ATTRIBUTES; the rest are ignored."""
 
 _PID: Final = "process.pid"
 _INSTANCE: Final = "service.instance.id"
@@ -26,10 +25,10 @@ _DETECTORS: Final = "OTEL_EXPERIMENTAL_RESOURCE_DETECTORS"
 def resource_attributes(
     config: EffectiveConfig, environ: Mapping[str, str] = os.environ
 ) -> dict[str, ResourceValue]:
-    """Return the resource of this process's spans.
+    """Return the resource attributes of this process.
 
-    What is found out about the process first, then the environment, the configuration,
-    and the service's name and version (OpenTelemetry semantic conventions, "Resource").
+    In increasing precedence: detected values, the environment, the configuration, and the
+    service name and version (OpenTelemetry semantic conventions, "Resource").
     """
     attributes: dict[str, ResourceValue] = {
         "host.name": socket.gethostname(),
@@ -50,18 +49,18 @@ def resource_attributes(
 
 
 def _detected() -> Mapping[str, ResourceValue]:
-    from opentelemetry.sdk.resources import (  # noqa: PLC0415  # heavy; for who asks for it
+    from opentelemetry.sdk.resources import (  # noqa: PLC0415  # heavy; opt-in
         Resource,
     )
 
-    # Runs the detectors that the variable names, which are the SDK's and other packages'.
+    # Runs the SDK and third-party detectors that the variable names.
     return cast("Mapping[str, ResourceValue]", Resource.create().attributes)
 
 
 def of_this_process(attributes: Mapping[str, AnyValue]) -> Mapping[str, AnyValue]:
-    """Return a parent's `attributes` as they are in a forked child."""
+    """Return `attributes` with the pid and instance id updated for a forked child."""
     changed: dict[str, AnyValue] = {}
-    # As text it came from a user, who knows better.
+    # A string pid was set by the user and is preserved.
     if isinstance(attributes.get(_PID), int):
         changed[_PID] = os.getpid()
     if attributes.get(_INSTANCE) in _INSTANCE_IDS.values():
@@ -70,7 +69,7 @@ def of_this_process(attributes: Mapping[str, AnyValue]) -> Mapping[str, AnyValue
 
 
 _INSTANCE_IDS: Final[dict[int, str]] = {}
-"""Random ids, by pid: this process's, and those that its parents had when they forked."""
+"""Random instance ids by pid, including those inherited from forking ancestors."""
 
 
 def _instance_id() -> str:

@@ -1,4 +1,4 @@
-"""What a setting's text may be, and how it is shown."""
+"""Parsers and formatters for setting values."""
 
 import logging
 from collections.abc import Callable
@@ -9,9 +9,9 @@ from urllib.parse import urlsplit
 from zerostate.units import parse_integer, parse_number
 
 MAX_SHOWN_CHARS: Final = 80
-"""How much of an invalid value a message repeats."""
+"""Maximum length of an invalid value quoted in a message."""
 
-SHORTEST_DELAY_S: Final = 0.1
+MIN_DELAY_S: Final = 0.1
 """Used for a delay of 0, in seconds; a real 0 would keep a core busy."""
 
 _LOG_LEVELS: Final = {
@@ -44,15 +44,15 @@ def without_password(url: str) -> str:
 
 
 def parse_spool_dir(text: str) -> Path:
-    """Return `text` as a path, after a spool has been opened there.
+    """Return `text` as a path after verifying that a spool can be opened there.
 
     Raises:
-        ConfigError: It cannot be.
+        ConfigError: The spool cannot be opened.
     """
     from zerostate.telemetry.export.destination import SpoolConfig  # noqa: PLC0415  # rarely needed
     from zerostate.telemetry.export.spool import Spool  # noqa: PLC0415  # rarely needed
 
-    # Only a trial tells: a variable must not stop the program later.
+    # Open it now, so that an invalid variable cannot crash the application later.
     Spool(SpoolConfig(directory=text), "otlp").close()
     return Path(text)
 
@@ -68,7 +68,7 @@ def is_http_url(url: str) -> bool:
 
 
 def is_number(value: object) -> bool:
-    """Whether `value` is an int or a float, and no bool."""
+    """Return whether `value` is an int or a float, excluding bool."""
     return isinstance(value, int | float) and not isinstance(value, bool)
 
 
@@ -84,12 +84,12 @@ def parse_disabled(text: str) -> bool:
     return not parse_boolean(text)
 
 
-def one_of(words: tuple[str, ...]) -> Callable[[str], str]:
-    """Return a parser that accepts `words` in any case; others raise `ValueError`."""
+def one_of(choices: tuple[str, ...]) -> Callable[[str], str]:
+    """Return a parser that accepts `choices` in any case; others raise `ValueError`."""
 
     def parse(text: str) -> str:
-        if text.lower() not in words:
-            raise ValueError(f"{quoted(text)} is not one of {', '.join(words)}")
+        if text.lower() not in choices:
+            raise ValueError(f"{quoted(text)} is not one of {', '.join(choices)}")
         return text.lower()
 
     return parse
@@ -101,10 +101,10 @@ def parse_log_level(text: str) -> int:
 
 
 def parse_count(text: str) -> int:
-    """Return a whole number above 0; `ValueError` for anything else."""
-    count = parse_integer(text, "a whole number above 0")
+    """Parse a positive integer; raise `ValueError` for anything else."""
+    count = parse_integer(text, "a positive integer")
     if count < 1:
-        raise ValueError(f"{quoted(text)} is not a whole number above 0")
+        raise ValueError(f"{quoted(text)} is not a positive integer")
     return count
 
 
@@ -112,23 +112,23 @@ def _parse_ms(text: str) -> float:
     return parse_number(text, "a number of milliseconds") / _MS_PER_S
 
 
-def parse_timeout(longest_s: float) -> Callable[[str], float]:
-    """Return a parser that converts milliseconds to seconds, capped at `longest_s`.
+def parse_timeout(max_s: float) -> Callable[[str], float]:
+    """Return a parser that converts milliseconds to seconds, capped at `max_s`.
 
     0 means no limit, as the OpenTelemetry specification says.
     """
 
     def parse(text: str) -> float:
-        return min(_parse_ms(text) or longest_s, longest_s)
+        return min(_parse_ms(text) or max_s, max_s)
 
     return parse
 
 
-def parse_delay(longest_s: float) -> Callable[[str], float]:
-    """Return a parser that converts milliseconds to seconds, capped at `longest_s`."""
+def parse_delay(max_s: float) -> Callable[[str], float]:
+    """Return a parser that converts milliseconds to seconds, capped at `max_s`."""
 
     def parse(text: str) -> float:
-        return min(_parse_ms(text) or SHORTEST_DELAY_S, longest_s)
+        return min(_parse_ms(text) or MIN_DELAY_S, max_s)
 
     return parse
 

@@ -1,7 +1,7 @@
-"""What to say on a span that is open: success, ids, sizes. The guide's ``Record…``.
+"""Helpers that record success, ids and sizes on an open span.
 
-Failure is `zerostate.telemetry.outcome.record_error`. Each works on any OpenTelemetry span, and has no effect on one that has ended or does not
-record.
+They accept any OpenTelemetry span and have no effect on an ended or non-recording span. For
+failures see `zerostate.telemetry.outcome.record_error`.
 """
 
 from opentelemetry.trace import Span
@@ -11,18 +11,14 @@ from zerostate.telemetry.block import open_block
 
 
 def record_success(span: Span, duration_ms: float | None = None) -> None:
-    """Say that the work of `span` succeeded, as far as its caller knows.
+    """Mark `span` as successful unless a failure is recorded before or after this call.
 
-    A failure always wins, before this call or after it. The status OK, which
-    OpenTelemetry never lets go of, is therefore written only when the block that
-    opened the span (`TraceHelper.start_span`, `with_remote_span`, `traced`,
-    `LayerTracer.span`) is left without a failure. A span opened in any other way keeps
-    the status unset: OpenTelemetry's own way to say "no error".
+    An OK status is final in OpenTelemetry, so it is only set when the block that opened the
+    span (`TraceHelper.start_span`, `with_remote_span`, `traced`, `LayerTracer.span`) exits
+    without a failure. Spans opened any other way stay unset, which also means "no error".
 
     Args:
-        span: The span.
-        duration_ms: How long the work took by the caller's own clock, in milliseconds,
-            where that differs from the span's duration.
+        duration_ms: Duration measured by the caller, if it differs from the span's.
     """
     if duration_ms is not None:
         span.set_attribute(attr.DURATION_MS, duration_ms)
@@ -32,35 +28,35 @@ def record_success(span: Span, duration_ms: float | None = None) -> None:
 
 
 def record_peer_id(span: Span, peer_id: str) -> None:
-    """Say which other peer this is about (``peer.id``)."""
+    """Set ``peer.id`` to the id of the remote peer."""
     span.set_attribute(attr.PEER_ID, peer_id)
 
 
 def record_guild_id(span: Span, guild_id: str) -> None:
-    """Say which guild this is about (``guild.id``)."""
+    """Set ``guild.id`` on `span`."""
     span.set_attribute(attr.GUILD_ID, guild_id)
 
 
 def record_task_id(span: Span, task_id: str) -> None:
-    """Say which task this is about (``task.id``)."""
+    """Set ``task.id`` on `span`."""
     span.set_attribute(attr.TASK_ID, task_id)
 
 
 def record_channel_id(span: Span, channel_id: str) -> None:
-    """Say which payment channel this is about (``channel.id``)."""
+    """Set ``channel.id`` to the id of the payment channel."""
     span.set_attribute(attr.CHANNEL_ID, channel_id)
 
 
 def record_message_type(span: Span, message_type: str) -> None:
-    """Say which type of message this is about (``message.type``), of low cardinality."""
+    """Set ``message.type``, which should have low cardinality."""
     span.set_attribute(attr.MESSAGE_TYPE, message_type)
 
 
 def record_size(span: Span, size_bytes: int) -> None:
-    """Say how large what was handled is, in bytes (``size.bytes``)."""
+    """Set ``size.bytes`` to the size of the processed data."""
     span.set_attribute(attr.SIZE_BYTES, size_bytes)
 
 
 def record_count(span: Span, count: int) -> None:
-    """Say how many things were handled (``count``)."""
+    """Set ``count`` to the number of processed items."""
     span.set_attribute(attr.COUNT, count)

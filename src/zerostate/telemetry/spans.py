@@ -1,7 +1,7 @@
-"""The one way our layers open a span. `SpanBlock` says why there is one way only.
+"""`LayerTracer`, the span API for ZeroState's own layers, built on `SpanBlock`.
 
-Success leaves the status unset, as the OpenTelemetry specification asks of
-instrumentation.
+Success leaves the status unset, as the OpenTelemetry specification requires of
+instrumentation libraries.
 """
 
 from collections.abc import Mapping, Sequence
@@ -20,7 +20,7 @@ from opentelemetry.trace import (
 from opentelemetry.util.types import AttributeValue
 
 from zerostate.semconv.spans import SpanSpec
-from zerostate.telemetry.block import QuietBlock, SpanBlock, open_block
+from zerostate.telemetry.block import NoOpBlock, SpanBlock, open_block
 from zerostate.telemetry.outcome import (
     MAX_MESSAGE_CHARS,
     error_type,
@@ -39,15 +39,14 @@ __all__ = [
 
 
 class LayerTracer:
-    """Opens spans for one layer ("p2p", "guild", "execution", "payment", "node").
+    """Span factory for one layer ("p2p", "guild", "execution", "payment", "node").
 
-    Subclassed in each layer's ``tracing.py``, which gives every span of the layer a
-    typed method. Safe to share between tasks and threads.
+    Each layer subclasses it in ``tracing.py`` with a typed method per span. Safe to share
+    between tasks and threads.
 
     Args:
-        layer: Name of the layer; the instrumentation scope is ``zerostate.<layer>``.
-        provider: Where spans go; None: the process's provider, also when `init_tracer`
-            is called only later, or again.
+        layer: Layer name; the instrumentation scope is ``zerostate.<layer>``.
+        provider: Defaults to the global provider, even if `init_tracer` is called later.
     """
 
     def __init__(self, layer: str, provider: TracerProvider | None = None) -> None:
@@ -64,28 +63,22 @@ class LayerTracer:
         adopts: bool = False,
         **fields: str,
     ) -> AbstractContextManager[Span]:
-        """Open the span that `spec` describes, current inside the block.
+        """Return a context manager that starts the span `spec`, makes it current and yields it.
 
-        The outcome is decided once, when the block is left: an exception that is a
-        failure makes the status ERROR with ``error.type``; cancellation sets
-        ``zerostate.cancelled`` and leaves the status unset.
-
-        Not for use around a ``yield``: an async generator would leave the span current
-        in its consumer.
+        The outcome is recorded on exit: a failure sets the status to ERROR with
+        ``error.type``; cancellation sets ``zerostate.cancelled`` and leaves the status
+        unset.
+        Do not use around a ``yield``: the span would stay current in the consumer.
 
         Args:
-            spec: Which span, from `zerostate.semconv.spans`.
-            attributes: Values to set at start, so that samplers can see them.
-            context: Parent context; None takes the current one, an empty `Context`
-                starts a trace of its own.
-            links: Spans elsewhere that this one has to do with.
-            adopts: Take over the current span if the caller opened the same one by
-                hand around this call, so that there is one span and not two; the
-                caller's block then decides the outcome.
+            spec: Span definition from `zerostate.semconv.spans`.
+            attributes: Set at span start, so that samplers can see them.
+            context: Parent context; defaults to the current context. An empty `Context`
+                starts a new trace.
+            links: Links to related spans.
+            adopts: Reuse the current span if the caller already opened an equivalent one,
+                avoiding a duplicate. The caller's block then records the outcome.
             fields: Values for the placeholders in ``spec.name``.
-
-        Returns:
-            A context manager that yields the span, already current.
         """
         name = spec.name.format(**fields)
         if context is None:
@@ -93,7 +86,7 @@ class LayerTracer:
             if type(current) is NonRecordingSpan and is_off(
                 self._provider or trace.get_tracer_provider()
             ):
-                return QuietBlock(current, attributes)
+                return NoOpBlock(current, attributes)
             if adopts:
                 block = open_block(current)
                 if block is not None and block.adopt(name, attributes):

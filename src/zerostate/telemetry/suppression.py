@@ -1,4 +1,4 @@
-"""Sections of a program in which no spans are started."""
+"""Context-local suppression of tracing."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -11,59 +11,57 @@ from opentelemetry.trace import NonRecordingSpan, Span, TracerProvider
 
 from zerostate.telemetry.provider import SwitchProvider
 
-# Not a key of OpenTelemetry's own context: a span opened on an empty context, or on one
-# that came from another peer, must be suppressed too.
+# Not stored in OpenTelemetry's context, because spans started on an empty or remote
+# context must be suppressed too.
 _SUPPRESSED: Final = ContextVar("zerostate.tracing_suppressed", default=False)
 
 
 @contextmanager
 def suppress_tracing() -> Iterator[None]:
-    """Start no spans inside the block, for a section in which they cost too much.
+    """Suppress new spans inside the block, for code where tracing is too expensive.
 
-    What is opened inside does not record, and stands for the span around the block:
-    what is sent from inside still carries that span's context, and attributes set
-    inside do not end up on it. Goes with the task: into tasks and coroutines started
-    inside (trio, asyncio) and into ``to_thread.run_sync`` and ``asyncio.to_thread``;
-    into a bare thread only with ``contextvars.copy_context().run``.
+    Spans opened inside are non-recording and carry the enclosing span's context: outgoing
+    messages still propagate it, but attributes set inside are discarded. Suppression is
+    inherited by trio and asyncio tasks, ``to_thread.run_sync`` and ``asyncio.to_thread``; a
+    plain thread inherits it only through ``contextvars.copy_context().run``.
     """
     token = _SUPPRESSED.set(True)
     try:
         yield
     finally:
-        # Left in another context than entered (a generator finalised elsewhere), there
-        # is nothing to restore here.
+        # A generator may be finalised in a different context, with nothing to restore.
         with suppress(ValueError):
             _SUPPRESSED.reset(token)
 
 
 is_suppressed: Final = _SUPPRESSED.get
-"""Returns whether the caller is inside `suppress_tracing`. Asked for each span, so that
-a Python function around it would be felt."""
+"""Return whether the caller is inside `suppress_tracing`.
+
+A bound method, because a wrapper function would add measurable overhead to every span.
+"""
 
 
 def suppressed_span(context: Context | None = None) -> Span:
-    """Return what to use in place of a new span while suppressed.
+    """Return a non-recording span with the ids of the span in `context`.
 
-    Returns:
-        A span that records nothing and has the ids of the one in `context` (None: the
-        current one), so that propagation goes on.
+    Used instead of a new span while tracing is suppressed, so that propagation continues.
     """
     return NonRecordingSpan(trace.get_current_span(context).get_span_context())
 
 
 def is_tracing_enabled(provider: TracerProvider | None = None) -> bool:
-    """Return whether a span started here and now has somewhere to go.
+    """Return whether a span started now could be recorded.
 
-    For skipping work that only a span needs. A trace that the sampler left out is not
-    looked at: ask ``span.is_recording()`` of the span for that.
+    Use this to skip work that only tracing needs. Sampling is not considered; check
+    ``span.is_recording()`` for that.
 
     Args:
-        provider: Whose spans; None: the process's provider, so False before
-            `init_tracer`, after its shutdown, and with ``enabled=False``.
+        provider: Defaults to the global provider, for which the result is False before
+            `init_tracer`, after shutdown, and with ``enabled=False``.
     """
     if is_suppressed():
         return False
-    asked = trace.get_tracer_provider() if provider is None else provider
-    if isinstance(asked, SwitchProvider):
-        asked = asked.current
-    return not isinstance(asked, trace.NoOpTracerProvider | trace.ProxyTracerProvider)
+    active = trace.get_tracer_provider() if provider is None else provider
+    if isinstance(active, SwitchProvider):
+        active = active.current
+    return not isinstance(active, trace.NoOpTracerProvider | trace.ProxyTracerProvider)

@@ -1,4 +1,4 @@
-"""Token buckets, one or many: so much at once, so much a second."""
+"""Token bucket rate limiters."""
 
 from collections import OrderedDict
 from typing import final
@@ -8,14 +8,9 @@ from zerostate.units import NS_PER_S
 
 @final
 class TokenBucket:
-    """Gives out tokens: `burst` at once, `per_second` in the long run.
+    """Token bucket that starts full, holds `burst` tokens and refills at `per_second`.
 
-    Not safe from several threads; its owner locks.
-
-    Args:
-        per_second: How fast it fills.
-        burst: How many it holds; it begins full.
-        now_ns: The monotonic clock's reading.
+    Not thread-safe. `now_ns` arguments are monotonic clock readings.
     """
 
     __slots__ = ("_burst", "_filled_ns", "_per_ns", "_tokens")
@@ -34,7 +29,7 @@ class TokenBucket:
         return self._tokens >= 1.0
 
     def take(self, now_ns: int) -> bool:
-        """Take one token; return whether there was one."""
+        """Consume one token if available and return whether it was."""
         if not self.has_token(now_ns):
             return False
         self._tokens -= 1.0
@@ -43,15 +38,10 @@ class TokenBucket:
 
 @final
 class BucketTable:
-    """A bucket for each of the names last seen, in bounded memory.
+    """LRU table of up to `max_buckets` token buckets, keyed by name. Not thread-safe.
 
-    A name that was pushed out begins with a full bucket when it returns, so names that
-    cost nothing need a bucket over all of them besides. Not safe from several threads.
-
-    Args:
-        per_second: Of each bucket.
-        burst: Of each bucket.
-        max_buckets: How many are remembered; the one used longest ago goes first.
+    An evicted name returns with a full bucket, so names that are free to create also need a
+    shared bucket.
     """
 
     def __init__(self, per_second: float, burst: float, max_buckets: int) -> None:
@@ -64,12 +54,12 @@ class BucketTable:
         return len(self._buckets)
 
     def has_token(self, name: str, now_ns: int) -> bool:
-        """Return whether `take` would succeed now; remembers nothing new."""
+        """Return whether `take` would succeed now, without creating a bucket."""
         bucket = self._buckets.get(name)
         return self._burst >= 1.0 if bucket is None else bucket.has_token(now_ns)
 
     def take(self, name: str, now_ns: int) -> bool:
-        """Take one token of `name`; return whether there was one."""
+        """Consume one token from the bucket for `name` and return whether it was available."""
         bucket = self._buckets.get(name)
         if bucket is None:
             bucket = TokenBucket(self._per_second, self._burst, now_ns)

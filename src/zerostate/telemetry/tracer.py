@@ -1,4 +1,4 @@
-"""`init_tracer`: start tracing this process, and the handle that ends it."""
+"""`init_tracer` and the handle that controls tracing for the process."""
 
 import logging
 import os
@@ -32,22 +32,22 @@ if TYPE_CHECKING:
     from zerostate.telemetry.log_sender import LogSender
 
 MAX_WAIT_S: Final = 86_400.0
-"""Longest wait that can be asked for, in seconds: a day stands for ever."""
+"""Upper limit for timeouts; one day is treated as infinite."""
 
 _LOGS_TIMEOUT_S: Final = 2.0
-"""Longest that a flush or shutdown waits for log records, in seconds."""
+"""Maximum time that a flush or shutdown waits for log records."""
 
 DEFAULT_TIMEOUT_S: Final = 30.0
-"""Longest that `TelemetryHandle.force_flush` and `shutdown` wait unless told."""
+"""Default timeout of `TelemetryHandle.force_flush` and `shutdown`."""
 
 
 @final
 class TelemetryHandle:
-    """Tracing of this process, from `init_tracer` to `shutdown`.
+    """Handle to the tracing of this process, returned by `init_tracer`.
 
-    Usable as a context manager, which shuts down when the block is left. After
-    `init_tracer` nothing here raises, blocks for longer than it is told, or drops a
-    span without counting it in `stats`.
+    As a context manager it shuts down on exit. Recording and export never raise, block
+    beyond
+    the given timeout, or drop a span without counting it in `stats`.
     """
 
     def __init__(self, config: EffectiveConfig) -> None:
@@ -55,7 +55,7 @@ class TelemetryHandle:
         self._lock = threading.Lock()
         self._is_shut_down = False
         self._ended = threading.Event()
-        self._handed_over = True
+        self._is_flushed = True
         self._logs: LogSender | None = None
         self._ledger = SpanLedger()
         limits = config.limits
@@ -71,7 +71,7 @@ class TelemetryHandle:
         self.provider: Final[TracerProvider] = (
             self._recorder or process_provider.OffProvider(resource_attributes(config))
         )
-        """Give this to layers and instrumentations."""
+        """Tracer provider to pass to layers and instrumentations."""
 
     @property
     def is_enabled(self) -> bool:
@@ -83,10 +83,9 @@ class TelemetryHandle:
         return self.provider.get_tracer(name, version)
 
     def trace_url(self, trace_id: int | str) -> str | None:
-        """Return the page of a trace; None if ``jaeger_ui`` was not configured.
+        """Return the UI URL of a trace, or None if ``jaeger_ui`` is not configured.
 
-        Args:
-            trace_id: As in a span context (int), or 32 hex digits.
+        `trace_id` is an integer, as in a span context, or 32 hex digits.
         """
         if self._config.jaeger_ui is None:
             return None
@@ -94,7 +93,7 @@ class TelemetryHandle:
         return f"{self._config.jaeger_ui}/trace/{text}"
 
     def stats(self) -> LedgerSnapshot:
-        """Return what became of every span so far, to the span."""
+        """Return exact counts of all spans so far, by outcome."""
         return self._ledger.snapshot()
 
     def log_stats(self) -> LedgerSnapshot | None:
@@ -102,34 +101,30 @@ class TelemetryHandle:
         return None if self._logs is None else self._logs.ledger.snapshot()
 
     def metrics(self) -> "Iterator[MetricPoint]":
-        """Yield `stats` as OpenTelemetry's ``otel.sdk.*`` metrics, now."""
+        """Yield the current `stats` as OpenTelemetry ``otel.sdk.*`` metrics."""
         return self._ledger.metrics()
 
     def observe(self, provider: "MeterProvider") -> None:
-        """Report `stats` as metrics of `provider`, from now on.
-
-        Args:
-            provider: An OpenTelemetry meter provider; ours records traces only.
-        """
+        """Register `stats` as observable metrics with an OpenTelemetry meter provider."""
         self._ledger.observe(provider)
 
     def send_logs(self, level: int = logging.NOTSET) -> None:
-        """Send what the process logs to where its spans go, until `shutdown`.
+        """Export this process's log records to the span receiver until `shutdown`.
 
-        Records have the ids of the trace and span that they were written in, and lose the
-        same secrets as spans. Does nothing if telemetry is disabled.
+        Records carry the current trace and span ids and are redacted like spans. Does
+        nothing
+        if telemetry is disabled.
 
         Args:
-            level: The least severe level that is sent. What loggers do not let through is
-                not sent either.
+            level: Minimum level to export. Logger levels still apply.
 
         Raises:
-            ConfigError: It is not known where the receiver takes logs.
+            ConfigError: The logs URL cannot be derived from the traces URL.
         """
         recorder = self._recorder
         if recorder is None or self._is_shut_down or self._logs is not None:
             return
-        from zerostate.telemetry.log_lines import (  # noqa: PLC0415  # most do without
+        from zerostate.telemetry.log_lines import (  # noqa: PLC0415  # rarely needed
             JsonLineFormatter,
         )
         from zerostate.telemetry.log_sender import (  # noqa: PLC0415  # likewise
@@ -148,55 +143,58 @@ class TelemetryHandle:
         logging.getLogger().addHandler(self._logs)
 
     def force_flush(self, timeout_s: float = DEFAULT_TIMEOUT_S) -> bool:
-        """Export what has ended so far, and wait up to 2 seconds for log records.
+        """Export all ended spans, and wait up to 2 seconds for log records.
 
         Returns:
-            True if all spans were handed over within `timeout_s` seconds.
+            True if all spans were exported within `timeout_s` seconds.
         """
         recorder = self._recorder
         if recorder is None:
             return True
         if self._is_shut_down:
-            return self._wait_for_end(timeout_s)
-        deadline_s = monotonic() + _bounded_s(timeout_s)
-        is_flushed = recorder.force_flush(max(1, int(_bounded_s(timeout_s) * 1000)))
+            return self._wait_for_shutdown(timeout_s)
+        deadline_s = monotonic() + _clamp_timeout_s(timeout_s)
+        is_flushed = recorder.force_flush(
+            max(1, int(_clamp_timeout_s(timeout_s) * 1000))
+        )
         if self._logs is not None:
-            left_s = max(0.0, deadline_s - monotonic())
-            self._logs.pipeline.force_flush(min(left_s, _LOGS_TIMEOUT_S))
+            remaining_s = max(0.0, deadline_s - monotonic())
+            self._logs.pipeline.force_flush(min(remaining_s, _LOGS_TIMEOUT_S))
         return is_flushed
 
     def shutdown(self, timeout_s: float = DEFAULT_TIMEOUT_S) -> bool:
-        """Export what is left and stop. Safe to call twice, and from any thread.
+        """Flush pending spans and stop tracing. Idempotent and thread-safe.
 
-        A second call waits for the first and returns the same.
+        A second call waits for the first and returns its result.
 
         Returns:
-            True if all was handed over within `timeout_s` seconds. What was not is
-            in the spool, where there is one, or counted as dropped.
+            True if everything was exported within `timeout_s` seconds. Remaining spans are
+            spooled if a spool is configured, and otherwise counted as dropped.
         """
         with self._lock:
             is_first = not self._is_shut_down
             self._is_shut_down = True
         if not is_first:
-            return self._wait_for_end(timeout_s)
+            return self._wait_for_shutdown(timeout_s)
         if self._logs is not None:
             logging.getLogger().removeHandler(self._logs)
-            self._logs.pipeline.shutdown(min(_bounded_s(timeout_s), _LOGS_TIMEOUT_S))
+            self._logs.pipeline.shutdown(
+                min(_clamp_timeout_s(timeout_s), _LOGS_TIMEOUT_S)
+            )
             self._logs.close()
         try:
             process_provider.uninstall(self.provider)
             reset_warnings()
             if self._recorder is not None:
-                self._handed_over = self._recorder.shutdown(_bounded_s(timeout_s))
+                self._is_flushed = self._recorder.shutdown(_clamp_timeout_s(timeout_s))
         finally:
             self._ended.set()
-        return self._handed_over
+        return self._is_flushed
 
-    def _wait_for_end(self, timeout_s: float) -> bool:
-        return self._ended.wait(_bounded_s(timeout_s)) and self._handed_over
+    def _wait_for_shutdown(self, timeout_s: float) -> bool:
+        return self._ended.wait(_clamp_timeout_s(timeout_s)) and self._is_flushed
 
     def __enter__(self) -> Self:
-        """Return the handle itself."""
         return self
 
     def __exit__(
@@ -205,25 +203,25 @@ class TelemetryHandle:
         exc: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Shut down."""
         self.shutdown()
 
 
 def init_tracer(config: TelemetryConfig | None = None) -> TelemetryHandle:
-    """Start tracing this process, as the ``OTEL_*`` variables say without a `config`.
+    """Start tracing this process, using ``OTEL_*`` variables for anything not in `config`.
 
-    Installs the tracer provider and, also when disabled, the propagator, so that a
-    process that does not trace still forwards context: W3C unless OTEL_PROPAGATORS
-    names others, or ``set_global_textmap`` was called. Where somebody else's provider
-    is installed already, it is left alone and a warning says so; spans made through
-    the returned handle are exported all the same. May be called again after
-    `TelemetryHandle.shutdown`.
+    Installs the global tracer provider and propagator. The propagator is installed even if
+    tracing is disabled, so that context is still forwarded; it is W3C unless
+    OTEL_PROPAGATORS
+    or ``set_global_textmap`` selects another. An existing third-party provider is left in
+    place with a warning, and spans created through the returned handle are still exported.
+    May be called again after `TelemetryHandle.shutdown`.
 
     Invalid ``OTEL_*`` variables are ignored with a warning.
 
     Raises:
-        ConfigError: `config`, or the OpenTelemetry that is there, cannot be used;
-            nothing was installed.
+        ConfigError: `config` is invalid or the installed OpenTelemetry version is
+            unsupported.
+            Nothing is installed in that case.
     """
     from zerostate.telemetry.versions import check_opentelemetry  # noqa: PLC0415  # once
 
@@ -234,7 +232,7 @@ def init_tracer(config: TelemetryConfig | None = None) -> TelemetryHandle:
     install_configured_propagator(effective.logger)
     if not process_provider.install(handle.provider) and effective.enabled:
         effective.logger.warning(
-            "telemetry: another tracer provider is installed already and was left;"
+            "telemetry: another tracer provider is already installed and was not replaced;"
             " use the handle's get_tracer or provider"
         )
     return handle
@@ -251,9 +249,9 @@ def _recorder(
         count_cuts=ledger.truncated,
     )
     pipeline: ExportPipeline[RecordedSpan] | None = None
-    if found := destinations(config):
+    if configured := destinations(config):
         pipeline = ExportPipeline(
-            encoder.encode, found, config.batch, ledger, config.logger
+            encoder.encode, configured, config.batch, ledger, config.logger
         )
     recorder = RecorderProvider(
         resource=resource,
@@ -263,7 +261,9 @@ def _recorder(
         limits=config.limits,
         logger=config.logger,
         sanitiser=sanitiser,
-        export_urls=[getattr(one.target, "url", "") for one in found],
+        export_urls=[
+            getattr(destination.target, "url", "") for destination in configured
+        ],
     )
     _RECORDERS[recorder] = encoder
     return recorder
@@ -285,8 +285,8 @@ if hasattr(os, "register_at_fork"):  # not on Windows, which does not fork
     os.register_at_fork(after_in_child=_after_fork_in_child)
 
 
-def _bounded_s(timeout_s: object) -> float:
-    """Return a wait that every clock takes: nothing here may raise."""
+def _clamp_timeout_s(timeout_s: object) -> float:
+    """Clamp `timeout_s` to a valid timeout without raising."""
     if not isinstance(timeout_s, int | float) or timeout_s != timeout_s:  # noqa: PLR0124  # only NaN differs from itself
         return DEFAULT_TIMEOUT_S
     return min(max(0.0, float(timeout_s)), MAX_WAIT_S)

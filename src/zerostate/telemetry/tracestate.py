@@ -1,4 +1,4 @@
-"""W3C tracestate, level 2: the grammar, the limits, and a `TraceState` that keeps it.
+"""W3C tracestate (level 2): parsing, limits and a compliant `TraceState`.
 
 OpenTelemetry's own `TraceState` validates keys by the level-1 grammar: it drops a
 member such as ``foo@bar@baz`` or ``1a``, which level 2 allows.
@@ -12,18 +12,19 @@ from opentelemetry.trace import TraceState
 from typing_extensions import override
 
 MAX_TRACESTATE_CHARS: Final = 512
-"""Longest tracestate that is propagated (W3C Trace Context level 2, section 3.3.1.5:
-at least that much)."""
+"""Maximum propagated length (the minimum required by W3C Trace Context, section 3.3.1.5)."""
 
 MAX_TRACESTATE_PARSED_CHARS: Final = 8192
-"""Longest tracestate looked at, in characters; common HTTP servers refuse more. What is
-longer than `MAX_TRACESTATE_CHARS` is trimmed by whole members."""
+"""Maximum parsed length; common HTTP servers reject longer headers.
+
+Values above `MAX_TRACESTATE_CHARS` are trimmed by dropping members.
+"""
 
 MAX_TRACESTATE_MEMBERS: Final = 32
-"""Most members of one tracestate (section 3.3.1.1)."""
+"""Maximum number of members (section 3.3.1.1)."""
 
 LARGE_MEMBER_CHARS: Final = 128
-"""Members above this go first when a tracestate is trimmed (section 3.3.1.5)."""
+"""Longer members are dropped first when trimming (section 3.3.1.5)."""
 
 _KEY: Final = r"[a-z0-9][a-z0-9_\-*/@]{0,255}"
 _VALUE: Final = r"[\x20-\x2b\x2d-\x3c\x3e-\x7e]{0,255}[\x21-\x2b\x2d-\x3c\x3e-\x7e]"
@@ -33,15 +34,15 @@ _IS_MEMBER: Final = re.compile(f"({_KEY})=({_VALUE})").fullmatch
 
 
 class W3CTraceState(TraceState):
-    """An immutable tracestate by the level-2 grammar; usable as OpenTelemetry's.
+    """Immutable, OpenTelemetry-compatible tracestate that uses the level 2 grammar.
 
-    Changing it returns another one, with the changed member first, as the
-    specification wants; what would break the grammar or the limits changes nothing.
+    Mutators return a copy with the changed member first, as the specification requires.
+    Changes that would violate the grammar or the limits are ignored.
 
     Args:
-        entries: Members in order. Invalid and repeated ones are left out, and all from
-            the 33rd on.
-        checked: Members known to be valid, taken over without a look.
+        entries: Members in order. Invalid and duplicate members, and any beyond 32, are
+            dropped.
+        checked: Members known to be valid, used without validation.
     """
 
     def __init__(
@@ -55,15 +56,14 @@ class W3CTraceState(TraceState):
 
     @override
     def add(self, key: str, value: str) -> "W3CTraceState":
-        """Return it with a new member in front; itself if `key` is there already."""
+        """Return a copy with a new first member, or self if `key` already exists."""
         return self if key in self else self.update(key, value)
 
     @override
     def update(self, key: str, value: str) -> "W3CTraceState":
-        """Return it with the member `key` set to `value` and moved to the front.
+        """Return a copy with `key` set to `value` and moved to the front.
 
-        Returns:
-            Itself if `key` or `value` is invalid, or `key` would be the 33rd.
+        Returns self if `key` or `value` is invalid, or the member limit would be exceeded.
         """
         if _IS_KEY(key) is None or _IS_VALUE(value) is None:
             return self
@@ -74,7 +74,7 @@ class W3CTraceState(TraceState):
 
     @override
     def delete(self, key: str) -> "W3CTraceState":
-        """Return it without the member `key`; itself if there is none."""
+        """Return a copy without `key`, or self if it is absent."""
         if key not in self:
             return self
         others = {name: old for name, old in self.items() if name != key}
@@ -83,25 +83,22 @@ class W3CTraceState(TraceState):
     @classmethod
     @override
     def from_header(cls, header_list: list[str]) -> Self:
-        """Return the state of one or more header fields; empty if they are malformed.
+        """Parse one or more header fields; the result is empty if they are malformed.
 
-        Longer than `MAX_TRACESTATE_CHARS`, it is kept whole; `trim` shortens it.
+        `MAX_TRACESTATE_CHARS` is not enforced here; see `trim`.
         """
         return cls(checked=parse_tracestate(",".join(header_list)) or {})
 
 
 EMPTY_TRACESTATE: Final = W3CTraceState(checked={})
-"""No members."""
 
 
 def parse_tracestate(value: str) -> dict[str, str] | None:
-    """Return the members of a combined tracestate header, in order.
+    """Return the members of a combined tracestate header in order, or None if it is malformed.
 
-    Of a key that comes twice the first is kept: who writes a member puts it in front,
-    so that one is the latest.
-
-    Returns:
-        None if it is malformed in any place: by section 3.3 it is then dropped whole.
+    Any error invalidates the entire header (section 3.3). For duplicate keys the first
+    wins,
+    because writers move updated members to the front.
     """
     if len(value) > MAX_TRACESTATE_PARSED_CHARS:
         return None
@@ -121,7 +118,7 @@ def parse_tracestate(value: str) -> dict[str, str] | None:
 def trim(members: dict[str, str]) -> dict[str, str]:
     """Return the members that fit into `MAX_TRACESTATE_CHARS`.
 
-    Whole members go, by section 3.3.1.5: the large ones first, then from the end.
+    Large members are dropped first, then members from the end (section 3.3.1.5).
     """
     excess = sum(map(_size, members.items())) - 1 - MAX_TRACESTATE_CHARS
     if excess <= 0:
@@ -143,7 +140,7 @@ def render(members: dict[str, str]) -> str:
 
 
 def _size(item: tuple[str, str]) -> int:
-    # With the "=" and the comma before the next member.
+    # Includes "=" and the separating comma.
     return len(item[0]) + len(item[1]) + 2
 
 

@@ -1,7 +1,7 @@
-"""Values that were too long and were cut.
+"""Marker types for truncated values.
 
-Their class says so until they are exported, when the span gets a mark
-(`zerostate.truncated`). They equal what is left of them.
+The type records the truncation until export, when the span is marked with
+`zerostate.truncated`. Instances compare equal to their remaining content.
 """
 
 from collections.abc import Mapping, Sequence
@@ -12,47 +12,46 @@ from opentelemetry.util.types import AnyValue
 from zerostate.telemetry.json_text import shorten_json
 
 KEEPS_END: Final = ("stacktrace", "stack_trace", "traceback", ".stack")
-"""How the keys of texts end whose last lines matter most: there stands the exception."""
+"""Key suffixes of values whose last lines matter most, because they name the exception."""
 
-_MARK: Final = "\n[... {:,} characters left out ...]\n"
-_LEAST_CHARS_FOR_BOTH: Final = 256
-"""Where fewer characters may stay, in a text of `KEEPS_END` only the end does."""
+_MARKER: Final = "\n[... {:,} characters left out ...]\n"
+_MIN_HEAD_AND_TAIL_CHARS: Final = 256
+"""Below this limit, only the tail of a `KEEPS_END` value is retained."""
 
 
 @final
 class CutText(str):
-    """The beginning of a text, or its beginning and end."""
+    """A truncated string: a prefix, or a prefix and a suffix."""
 
     __slots__ = ()
 
 
 @final
 class CutBytes(bytes):
-    """The beginning of some bytes."""
+    """A truncated byte string."""
 
     __slots__ = ()
 
 
 @final
 class CutSequence(tuple[AnyValue, ...]):
-    """A sequence that lacks some of what it held, perhaps deep inside."""
+    """A sequence that was truncated at any depth."""
 
     __slots__ = ()
 
 
 @final
 class CutMapping(dict[str, AnyValue]):
-    """The same for a mapping."""
+    """A mapping that was truncated at any depth."""
 
     __slots__ = ()
 
 
 CUT_TYPES: Final = frozenset((CutText, CutBytes, CutSequence, CutMapping))
-"""To look a value's class up in."""
 
 
 def as_cut(value: AnyValue) -> AnyValue:
-    """Return `value`, of which something is missing, in the class that says so."""
+    """Wrap `value` in the matching truncation marker type."""
     match value:
         case str():
             return CutText(value)
@@ -71,21 +70,19 @@ def truncate(text: str, max_chars: int) -> CutText:
 
 
 def without_middle(text: str, max_chars: int) -> CutText:
-    """Return beginning and end of `text`, whole lines where it has them, and a mark.
+    """Truncate `text` to `max_chars` by replacing its middle with a marker.
 
-    Args:
-        text: Longer than `max_chars`.
-        max_chars: Longest text returned.
+    Cuts at line boundaries where possible. `text` must be longer than `max_chars`.
     """
     if short := shorten_json(text, max_chars):
         return CutText(short)
-    if max_chars < _LEAST_CHARS_FOR_BOTH:
+    if max_chars < _MIN_HEAD_AND_TAIL_CHARS:
         return CutText(text[len(text) - max_chars :])
-    half = (max_chars - len(_MARK.format(len(text)))) // 2
-    # A line end is looked for nearby only: the exception's own text may be one long line.
+    half = (max_chars - len(_MARKER.format(len(text)))) // 2
+    # Only search for a nearby newline: the exception message may be one long line.
     head_end = text.rfind("\n", half // 2, half)
     tail_start = text.find("\n", len(text) - half, len(text) - half // 2)
     head = text[: half if head_end < 0 else head_end]
     tail = text[len(text) - half if tail_start < 0 else tail_start + 1 :]
-    left_out = len(text) - len(head) - len(tail)
-    return CutText(head + _MARK.format(left_out) + tail)
+    omitted = len(text) - len(head) - len(tail)
+    return CutText(head + _MARKER.format(omitted) + tail)

@@ -1,9 +1,10 @@
-"""Whose trace context is honoured: by who signed it, not by what it says.
+"""Trust policy for incoming trace context, based on the authenticated author.
 
-A caller that is continued without a look can overload us, make us record what it likes,
-write into other people's traces, and put words into our baggage (W3C Trace Context,
-section 7, "Security Considerations"). So each message's author, once authenticated, is
-treated as `TrustPolicy` says; `TrustGate` applies it, charges for it, and counts.
+Blindly continuing a caller's trace lets it overload the tracer, force sampling, inject
+spans
+into other traces and set baggage (W3C Trace Context, section 7, "Security Considerations").
+`TrustPolicy` defines how each author is treated; `TrustGate` enforces it with rate limits
+and counts the decisions.
 """
 
 import dataclasses
@@ -29,132 +30,130 @@ from zerostate.telemetry.token_bucket import BucketTable, TokenBucket
 
 
 class Relation(StrEnum):
-    """What an authenticated peer is to us."""
+    """Relationship of an authenticated peer to this node."""
 
     MEMBER = "member"
-    """Of a guild that we are in."""
+    """A member of one of this node's guilds."""
 
     COUNTERPART = "counterpart"
     """The other party of a payment channel."""
 
     KNOWN = "known"
-    """Named by our operator."""
+    """Listed by the operator."""
 
     STRANGER = "stranger"
-    """Anybody; identities are free."""
+    """Any other peer. Identities cost nothing to create."""
 
     BANNED = "banned"
-    """Not to be heeded."""
+    """A banned peer."""
 
 
 class Treatment(StrEnum):
-    """What becomes of a peer's trace context."""
+    """Handling of a peer's trace context."""
 
     CONTINUE = "continue"
-    """Our span is a child of its span."""
+    """The local span is a child of the peer's span."""
 
     BUDGET = "budget"
-    """Continue within the peer's token bucket; beyond it, restart."""
+    """Continue while the peer's token bucket allows it; otherwise restart."""
 
     RESTART = "restart"
-    """Our span starts a trace of its own, with a link to its span."""
+    """The local span starts a new trace with a link to the peer's span."""
 
     IGNORE = "ignore"
-    """Our span starts a trace of its own, and nothing of the peer's is kept."""
+    """The local span starts a new trace and the peer's context is discarded."""
 
 
-_OUTSIDERS: Final = frozenset({Relation.STRANGER, Relation.BANNED})
-"""Whose links are paid from the strangers' budgets."""
+_UNTRUSTED: Final = frozenset({Relation.STRANGER, Relation.BANNED})
+"""Relations whose links are charged to the stranger rate limits."""
 
 MAX_BUCKETS: Final = 65_536
-"""Upper bound of `TrustPolicy.max_buckets`, some 20 MB of them."""
+"""Upper limit of `TrustPolicy.max_buckets`; about 20 MB of buckets."""
 
 MAX_RATE_PER_S: Final = 1_000_000.0
-"""Upper bound of the rates and bursts: more than one process can act on."""
+"""Upper limit of rates and bursts; more than one process can handle."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TrustPolicy:
-    """How each relation is treated. Plain values, so that a file can hold it."""
+    """Treatment and rate limits for each relation. Serialisable as JSON or YAML."""
 
     member: Treatment = Treatment.CONTINUE
     """Guild members."""
 
     counterpart: Treatment = Treatment.CONTINUE
-    """Parties of our payment channels."""
+    """Payment channel counterparties."""
 
     known: Treatment = Treatment.BUDGET
-    """Peers that our operator named."""
+    """Peers listed by the operator."""
 
     stranger: Treatment = Treatment.RESTART
-    """All others. Only ``restart`` and ``ignore``."""
+    """All other peers. Must be ``restart`` or ``ignore``."""
 
     banned: Treatment = Treatment.IGNORE
-    """Peers that are not to be heeded. Only ``restart`` and ``ignore``."""
+    """Banned peers. Must be ``restart`` or ``ignore``."""
 
     peer_rate_per_s: float = 100.0
-    """Contexts of one peer that are honoured per second: continued under ``budget``, or
-    linked if it is a stranger's."""
+    """Per-peer rate limit for contexts that are continued under ``budget``, or linked
+    in the case of a stranger.
+    """
 
     peer_burst: float = 1000.0
-    """Contexts of one peer that are honoured at once after a pause."""
+    """Burst size of the per-peer limit."""
 
     stranger_rate_per_s: float = 200.0
-    """Contexts of all strangers together that are linked per second."""
+    """Rate limit for linked contexts, shared by all strangers."""
 
     stranger_burst: float = 2000.0
-    """Contexts of all strangers together that are linked at once after a pause."""
+    """Burst size of the shared stranger limit."""
 
     stranger_randomness_per_s: float = 1.0
-    """Links per second, of all strangers together, whose randomness our new trace takes
-    over, to be kept or dropped with theirs; ten may come at once. Whoever may choose
-    the randomness can have itself sampled."""
+    """Rate limit, shared by all strangers, for new traces that inherit the linked
+    trace's randomness so that both are sampled together; the burst is at most ten. A
+    peer that chooses the randomness can force sampling.
+    """
 
     max_buckets: int = 4096
-    """Peers whose bucket is remembered, strangers and others each; the one used longest
-    ago is forgotten first."""
+    """Size of each LRU table of per-peer buckets (one for strangers, one for other peers)."""
 
     full_context: tuple[Relation, ...] = (Relation.MEMBER,)
-    """With whom baggage and tracestate are exchanged. From the others, sampling
-    thresholds (``ot``) of a continued trace are kept, nothing else."""
+    """Relations with which baggage and tracestate are exchanged.
+
+    For all others, only the sampling threshold (``ot``) of a continued trace is preserved.
+    """
 
     def __post_init__(self) -> None:
-        """Validate.
-
-        Raises:
-            ConfigError: Carries every problem, each with its field.
-        """
-        problems = [*self._words(), *self._problems()]
+        problems = [*self._coerce_treatments(), *self._problems()]
         if problems:
             raise ConfigError(*problems)
 
-    def _words(self) -> Iterator[str]:
-        """Make members of plain words; yield what is none."""
+    def _coerce_treatments(self) -> Iterator[str]:
+        """Convert string treatments to enum members, yielding a problem for each invalid one."""
         for relation in Relation:
-            given: str = getattr(self, relation.value)
+            value: str = getattr(self, relation.value)
             try:
-                object.__setattr__(self, relation.value, Treatment(given))
+                object.__setattr__(self, relation.value, Treatment(value))
             except ValueError:
                 known = ", ".join(Treatment)
-                yield f"trust.{relation}: {given!r} is none of {known}"
+                yield f"trust.{relation}: {value!r} is not one of {known}"
 
     @classmethod
     def from_mapping(cls, mapping: Mapping[str, object]) -> Self:
-        """Return the policy that a JSON or YAML object describes; the rest is default.
+        """Build a policy from a JSON or YAML object, with defaults for missing fields.
 
         Raises:
-            ConfigError: Carries every problem, each with its field.
+            ConfigError: Lists every invalid field.
         """
         known = {field.name for field in dataclasses.fields(cls)}
         problems = [
-            f"trust.{key}: unknown; there are {', '.join(sorted(known))}"
+            f"trust.{key}: unknown field; supported: {', '.join(sorted(known))}"
             for key in mapping
             if key not in known
         ]
         values: dict[str, object] = {}
         for key in known & mapping.keys():
             try:
-                values[key] = _parsed(key, mapping[key])
+                values[key] = _parse_field(key, mapping[key])
             except ValueError as exc:
                 problems.append(f"trust.{key}: {exc}")
         if problems:
@@ -162,7 +161,7 @@ class TrustPolicy:
         return cls(**values)  # type: ignore[arg-type]  # parsed by field, checked below
 
     def to_mapping(self) -> dict[str, object]:
-        """Return the policy as JSON has it; `from_mapping` reads it back."""
+        """Return a JSON-compatible mapping that `from_mapping` accepts."""
         values = dataclasses.asdict(self)
         return {
             key: [str(item) for item in value]
@@ -174,16 +173,16 @@ class TrustPolicy:
         }
 
     def treatment(self, relation: Relation) -> Treatment:
-        """Return how a peer of that relation is treated."""
+        """Return the configured treatment for `relation`."""
         treatment: Treatment = getattr(self, relation.value)
         return treatment
 
     def _problems(self) -> Iterator[str]:
-        for relation in sorted(_OUTSIDERS):
+        for relation in sorted(_UNTRUSTED):
             if self.treatment(relation) in (Treatment.CONTINUE, Treatment.BUDGET):
                 yield (
-                    f"trust.{relation}: {self.treatment(relation)} would let it pick our"
-                    " trace ids; write restart or ignore"
+                    f"trust.{relation}: {self.treatment(relation)} would let untrusted peers choose"
+                    " trace ids; use restart or ignore"
                 )
         for name in _RATES:
             value = getattr(self, name)
@@ -194,12 +193,12 @@ class TrustPolicy:
                 f"trust.max_buckets: {self.max_buckets} is not between 1 and"
                 f" {MAX_BUCKETS}"
             )
-        for relation in sorted(_OUTSIDERS):
+        for relation in sorted(_UNTRUSTED):
             if relation in self.full_context:
-                yield f"trust.full_context: {relation} must not be in it"
+                yield f"trust.full_context: must not include {relation}"
 
 
-_Word = TypeVar("_Word", bound=StrEnum)
+_Enum = TypeVar("_Enum", bound=StrEnum)
 _RELATIONS: Final = frozenset(relation.value for relation in Relation)
 _RATES: Final = (
     "peer_rate_per_s",
@@ -212,32 +211,27 @@ _RATES: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Admission:
-    """How to open the span for a peer's message."""
+    """Trust decision for one message, with the arguments for starting its span."""
 
     treatment: Treatment
-    """What was done: never ``budget``, which ends as ``continue`` or ``restart``."""
+    """The applied treatment. ``budget`` is resolved to ``continue`` or ``restart``."""
 
     relation: Relation
-    """What the peer is to us."""
+    """The author's relation to this node."""
 
     context: Context
-    """For the span to start in; attach it, so that baggage reaches the handler too."""
+    """Parent context for the span. Attach it so that the handler also sees the baggage."""
 
     links: tuple[Link, ...]
-    """For the span to start with."""
+    """Initial links of the span."""
 
     attributes: Mapping[str, AttributeValue]
-    """What the links say about their author; empty if the trace is continued."""
+    """Link attributes that describe the author; empty if the trace is continued."""
 
 
 @final
 class TrustGate:
-    """Applies a policy to what peers send. Safe from any thread; never raises.
-
-    Args:
-        policy: How each relation is treated.
-        clock: For the token buckets.
-    """
+    """Enforcer of a `TrustPolicy` for incoming messages. Thread-safe; never raises."""
 
     def __init__(
         self, policy: TrustPolicy | None = None, clock: Clock | None = None
@@ -270,23 +264,23 @@ class TrustGate:
         forwarder: str | None = None,
         may_continue: bool = True,
     ) -> Admission:
-        """Decide about the context of one message.
+        """Decide how to treat the trace context of one message.
 
         Args:
-            carrier: The context that the message carried.
-            author: Who signed the message; opaque.
-            relation: What the author is to us.
-            forwarder: Who handed the message on, if somebody else; charged as well.
-            may_continue: False where the message is none of our business, so that even
-                a trusted author's trace gets a link only.
+            author: Opaque id of the message's signer.
+            relation: The author's relation to this node.
+            forwarder: Peer that relayed the message, if any. It is rate-limited too.
+            may_continue: If False, even a trusted author's trace is only linked. Use
+                this for
+                messages that do not concern this node.
         """
         wanted = self.policy.treatment(relation)
-        is_outsider = relation in _OUTSIDERS
+        is_untrusted = relation in _UNTRUSTED
         with self._lock:
-            granted = self._granted(wanted, relation, author, forwarder, may_continue)
+            granted = self._decide(wanted, relation, author, forwarder, may_continue)
             self._counts[relation, granted] += 1
             keeps_randomness = granted is Treatment.RESTART and (
-                not is_outsider or self._randomness.take(self._clock.monotonic_ns())
+                not is_untrusted or self._randomness.take(self._clock.monotonic_ns())
             )
         attributes = {attr.LINK_AUTHOR: author, attr.LINK_TRUST: relation.value}
         if granted is Treatment.CONTINUE:
@@ -298,10 +292,10 @@ class TrustGate:
         return Admission(granted, relation, Context(), links, attributes)
 
     def visible(self, carrier: TraceCarrier, relation: Relation) -> TraceCarrier:
-        """Return what of `carrier` is exchanged with a peer, either way.
+        """Return the part of `carrier` that may be sent to or accepted from a peer.
 
-        Without full context, baggage goes, and of tracestate all but the sampling
-        threshold and randomness, without which the trace would be sampled apart.
+        Without full context, baggage is removed and tracestate is reduced to the sampling
+        threshold and randomness, which consistent sampling requires.
         """
         has_more = carrier.tracestate or carrier.baggage
         if not has_more or relation in self.policy.full_context:
@@ -313,15 +307,15 @@ class TrustGate:
         )
 
     def stats(self) -> dict[str, int]:
-        """Return how often each treatment was given, as ``<relation>.<treatment>``.
+        """Return decision counts, keyed by ``<relation>.<treatment>``.
 
-        ``<relation>.exhausted`` is how often a token bucket was empty.
+        ``<relation>.exhausted`` counts how often a token bucket was empty.
         """
         with self._lock:
             counts = {f"{r}.{t}": n for (r, t), n in self._counts.items()}
             return counts | {f"{r}.exhausted": n for r, n in self._exhausted.items()}
 
-    def _granted(
+    def _decide(
         self,
         wanted: Treatment,
         relation: Relation,
@@ -329,17 +323,18 @@ class TrustGate:
         forwarder: str | None,
         may_continue: bool,  # noqa: FBT001  # private
     ) -> Treatment:
-        payers = {author}
+        bucket_names = {author}
         if forwarder not in (None, author):
-            # Not the forwarder's own bucket: honest ones bring what others wrote.
-            payers.add(f"via {forwarder}")
-        if wanted is Treatment.RESTART and relation in _OUTSIDERS:
-            if self._strangers_pay(payers):
+            # Use a separate bucket, because honest forwarders relay other peers'
+            # messages.
+            bucket_names.add(f"via {forwarder}")
+        if wanted is Treatment.RESTART and relation in _UNTRUSTED:
+            if self._charge_strangers(bucket_names):
                 return Treatment.RESTART
             self._exhausted[relation] += 1
             return Treatment.IGNORE
         if wanted is Treatment.BUDGET:
-            if _pay(self._peers, payers, self._clock.monotonic_ns()):
+            if _charge(self._peers, bucket_names, self._clock.monotonic_ns()):
                 wanted = Treatment.CONTINUE
             else:
                 self._exhausted[relation] += 1
@@ -348,14 +343,14 @@ class TrustGate:
             return Treatment.RESTART
         return wanted
 
-    def _strangers_pay(self, payers: set[str]) -> bool:
-        # The bucket of all is asked first, so that fresh identities push out the
-        # buckets of others no faster than at the common rate; and it is paid last, so
-        # that one exhausted peer does not use up what is for all.
+    def _charge_strangers(self, bucket_names: set[str]) -> bool:
+        # Check the shared bucket first, so that new identities cannot evict buckets
+        # faster than the shared rate. Charge it last, so that a rate-limited peer
+        # cannot drain it.
         now_ns = self._clock.monotonic_ns()
         return (
             self._all_strangers.has_token(now_ns)
-            and _pay(self._strangers, payers, now_ns)
+            and _charge(self._strangers, bucket_names, now_ns)
             and self._all_strangers.take(now_ns)
         )
 
@@ -366,11 +361,11 @@ class TrustGate:
         )
 
 
-def _pay(table: BucketTable, payers: set[str], now_ns: int) -> bool:
-    if not all(table.has_token(payer, now_ns) for payer in payers):
+def _charge(table: BucketTable, bucket_names: set[str], now_ns: int) -> bool:
+    if not all(table.has_token(name, now_ns) for name in bucket_names):
         return False
-    for payer in payers:
-        table.take(payer, now_ns)
+    for name in bucket_names:
+        table.take(name, now_ns)
     return True
 
 
@@ -382,8 +377,7 @@ def _restart_links(
     span = carrier.span_context()
     if not span.is_valid:
         return ()
-    # The sampled flag is the peer's claim; nothing here obeys it, but a link that
-    # carries it invites others to.
+    # Clear the untrusted sampled flag, so that link-aware samplers do not act on it.
     linked = SpanContext(
         span.trace_id,
         span.span_id,
@@ -394,21 +388,21 @@ def _restart_links(
     return (Link(linked, dict(attributes)),)
 
 
-def _parsed(key: str, value: object) -> object:
+def _parse_field(key: str, value: object) -> object:
     if key == "full_context":
         if not isinstance(value, list | tuple):
             raise ValueError("not a list of relations")
-        return tuple(_word(Relation, item) for item in value)
+        return tuple(_parse_enum(Relation, item) for item in value)
     if key in _RELATIONS:
-        return _word(Treatment, value)
+        return _parse_enum(Treatment, value)
     kind = int if key == "max_buckets" else int | float
     if isinstance(value, bool) or not isinstance(value, kind):
-        raise ValueError(f"{value!r} is no number")  # noqa: TRY004  # a file's value
+        raise ValueError(f"{value!r} is not a number")  # noqa: TRY004  # a file's value
     return value
 
 
-def _word(words: type[_Word], value: object) -> _Word:
-    for word in words:
-        if word == value:
-            return word
-    raise ValueError(f"{value!r} is none of {', '.join(words)}")
+def _parse_enum(enum_type: type[_Enum], value: object) -> _Enum:
+    for member in enum_type:
+        if member == value:
+            return member
+    raise ValueError(f"{value!r} is not one of {', '.join(enum_type)}")

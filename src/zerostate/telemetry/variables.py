@@ -1,7 +1,7 @@
-"""Reads settings from arguments, environment variables and defaults.
+"""Lookup of settings in arguments, environment variables and defaults.
 
-Variables are set by whoever runs the program, often for a whole machine. An invalid one
-is ignored with a warning and never stops the program.
+Variables are set by the operator, often machine-wide, so an invalid one is ignored with a
+warning and never stops the application.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -19,7 +19,7 @@ _T = TypeVar("_T")
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """One setting, for people."""
+    """A setting's display value and source."""
 
     name: str
     """Field of `TelemetryConfig`."""
@@ -38,20 +38,19 @@ class VariableProblem:
     name: str
 
     reason: str
-    """What is wrong. Quotes the value unless it may be secret."""
+    """The cause. Quotes the value unless it may be secret."""
 
     instead: str
-    """What happens instead, or how to fix it."""
+    """The fallback behaviour or the remedy."""
 
     @override
     def __str__(self) -> str:
-        """Return the whole message on one line."""
         return f"{self.name}: {self.reason}; {self.instead}"
 
 
 @final
 class Settings:
-    """Looks up settings and records where each value came from."""
+    """Setting resolver that records the source of each value."""
 
     def __init__(self, environ: Mapping[str, str]) -> None:
         self.environ = environ
@@ -84,7 +83,7 @@ class Settings:
         """Return `argument`, the first valid variable, or `default`, in that order.
 
         Args:
-            name: The setting's name, for people.
+            name: Display name of the setting.
             argument: Returned as it is; the caller validates it.
             variables: Tried in this order.
             parse: Converts a variable's text; raises `ValueError` or `ConfigError` if it
@@ -122,29 +121,29 @@ class Settings:
 
     def build(
         self,
-        make: Callable[[Mapping[str, str]], _T],
+        factory: Callable[[Mapping[str, str]], _T],
         environ: Mapping[str, str],
-        instead: Mapping[str, str],
+        defaults: Mapping[str, str],
     ) -> tuple[_T, Mapping[str, str]]:
-        """Call `make` with the valid part of `environ`.
+        """Call `factory` with the valid part of `environ`.
 
         Args:
-            make: Raises `ConfigError` with problems of the form ``VARIABLE: reason``.
+            factory: Raises `ConfigError` with problems of the form ``VARIABLE: reason``.
             environ: The variables to pass.
-            instead: The default for each variable that `make` may reject.
+            defaults: The default for each variable that `factory` may reject.
 
         Returns:
-            The result of `make`, and the variables that were valid.
+            The result of `factory`, and the variables that were valid.
         """
-        left = dict(environ)
+        remaining = dict(environ)
         while True:
             try:
-                return make(left), left
+                return factory(remaining), remaining
             except ConfigError as exc:
                 for problem in exc.problems:
                     variable, _, reason = problem.partition(": ")
-                    del left[variable]
-                    self.ignore(variable, reason, f"using {instead[variable]} instead")
+                    del remaining[variable]
+                    self.ignore(variable, reason, f"using {defaults[variable]} instead")
 
 
 def warn_once(problems: Iterable[object], logger: Logger) -> None:

@@ -1,8 +1,7 @@
-"""Which versions of other packages the telemetry library works with.
+"""Runtime check of dependency versions.
 
-Installers keep to them (pyproject.toml says the same). What is there nevertheless, since
-another package or a person insisted on it, is named here before it fails in the middle.
-Loaded by whoever checks, when it does: importing the library must not pay for it.
+The ranges match pyproject.toml. If an unsupported version is installed anyway, this reports
+it up front instead of failing later. Imported lazily to keep the library's import time low.
 """
 
 import re
@@ -15,7 +14,7 @@ from zerostate.errors import ConfigError
 
 
 class Supported(NamedTuple):
-    """Versions of one package, from the oldest that is tested on."""
+    """Supported version range of one package."""
 
     package: str
     oldest: str
@@ -23,7 +22,7 @@ class Supported(NamedTuple):
 
     @override
     def __str__(self) -> str:
-        """Return it as an installer takes it."""
+        """Return the range as a pip requirement."""
         upper = "" if self.below is None else f",<{self.below}"
         return f"{self.package}>={self.oldest}{upper}"
 
@@ -34,24 +33,16 @@ SUPPORTED: Final = {
     "structlog": Supported("structlog", "22.1"),
     "zstandard": Supported("zstandard", "0.19"),
 }
-"""By the name that is imported."""
+"""Supported versions, keyed by import name."""
 
 
 def check_opentelemetry() -> None:
-    """Refuse an OpenTelemetry that is known not to work.
-
-    Raises:
-        ConfigError: Names its version, and those that work.
-    """
+    """Raise `ConfigError` if the installed OpenTelemetry version is unsupported."""
     check_version("opentelemetry", opentelemetry_version)
 
 
 def check_version(module: str, installed: str) -> None:
-    """Refuse an `installed` version of `module` that is known not to work.
-
-    Raises:
-        ConfigError: Names it, and the versions that work.
-    """
+    """Raise `ConfigError` if version `installed` of `module` is unsupported."""
     wanted = SUPPORTED[module]
     is_too_new = wanted.below is not None and _parts(installed) >= _parts(wanted.below)
     if is_too_new or _parts(installed) < _parts(wanted.oldest):

@@ -1,4 +1,4 @@
-"""The test kit, for ZeroState's tests and for those of its users."""
+"""Test utilities for ZeroState and for applications that use it."""
 
 from zerostate.testing.clocks import FakeClock as FakeClock
 from zerostate.testing.traces import SpanRecorder as SpanRecorder

@@ -1,4 +1,4 @@
-"""Record spans in memory, and assert whole traces in a readable form."""
+"""In-memory span recorder and readable assertions on trace structure."""
 
 import textwrap
 from collections.abc import Iterable, Sequence
@@ -12,10 +12,10 @@ from opentelemetry.trace import SpanKind, StatusCode
 
 @final
 class SpanRecorder:
-    """Collects spans as they end.
+    """In-memory collector of finished spans.
 
-    Give `provider` to what is to be traced. Each recorder is its own; nothing global
-    is touched.
+    Pass `provider` to the code under test. Recorders are independent and use no global
+    state.
     """
 
     def __init__(self) -> None:
@@ -34,27 +34,27 @@ class SpanRecorder:
         Raises:
             LookupError: There is none, or more than one.
         """
-        found = [span for span in self.spans if span.name == name]
-        if len(found) != 1:
+        matches = [span for span in self.spans if span.name == name]
+        if len(matches) != 1:
             names = [span.name for span in self.spans]
-            raise LookupError(f"{len(found)} spans called {name!r} in {names}")
-        return found[0]
+            raise LookupError(f"{len(matches)} spans called {name!r} in {names}")
+        return matches[0]
 
     def clear(self) -> None:
-        """Forget what was recorded."""
+        """Discard all recorded spans."""
         self._exporter.clear()
 
     def stop(self) -> None:
-        """Record nothing more; what was recorded stays."""
+        """Stop recording; recorded spans remain available."""
         self._exporter.shutdown()
 
 
 def render_trace(spans: Iterable[ReadableSpan]) -> str:
-    """Return `spans` as an indented tree, one line a span, siblings by start time.
+    """Return `spans` as an indented tree, one line per span, siblings by start time.
 
     A line is the name, then the kind unless INTERNAL, then ``ERROR=<error.type>`` if it
     failed, then ``links=N`` if it has links. A span whose parent is not among `spans`
-    stands at the left margin, with ``remote-parent``.
+    is not indented and is marked ``remote-parent``.
     """
     known = list(spans)
     ids = {span_id(span) for span in known}
@@ -72,21 +72,20 @@ def render_trace(spans: Iterable[ReadableSpan]) -> str:
 
 
 def assert_trace(spans: Iterable[ReadableSpan], expected: str) -> None:
-    """Assert that `spans` draw the tree `expected` (see `render_trace`).
+    """Assert that `spans` render as the tree `expected` (see `render_trace`).
 
-    Indentation common to all lines and blank lines at both ends do not matter.
-
-    Raises:
-        AssertionError: With both trees.
+    Common indentation and leading or trailing blank lines are ignored. The `AssertionError`
+    shows both trees.
     """
     wanted = textwrap.dedent(expected).strip("\n").rstrip()
-    drawn = render_trace(spans)
-    if drawn != wanted:
-        raise AssertionError(f"the trace is\n\n{drawn}\n\nnot\n\n{wanted}")
+    actual = render_trace(spans)
+    if actual != wanted:
+        raise AssertionError(
+            f"trace mismatch; got:\n\n{actual}\n\nexpected:\n\n{wanted}"
+        )
 
 
 def span_id(span: ReadableSpan) -> int:
-    """Return the id of `span`."""
     context = span.get_span_context()
     if context is None:
         raise ValueError(f"{span.name} has no context")

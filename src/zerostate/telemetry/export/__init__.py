@@ -1,7 +1,6 @@
-"""From an ended span to its destinations: queue, delivery, spool, ledger.
+"""Span export pipeline: batching, OTLP delivery, disk spool and accounting.
 
-Receives spans from the recorder, hands them on as OTLP. Loads neither TLS, gRPC nor
-zstandard before a destination needs them.
+TLS, gRPC and zstandard are only imported when a destination needs them.
 """
 
 from typing import TYPE_CHECKING
@@ -31,7 +30,7 @@ if TYPE_CHECKING:
     from zerostate.telemetry.export.presets import datadog as datadog
     from zerostate.telemetry.export.presets import new_relic as new_relic
 
-_ON_FIRST_USE = {
+_LAZY_EXPORTS = {
     "ConsoleTarget": "console",
     "FileTarget": "otlp_file",
     "GrpcTarget": "otlp_grpc",
@@ -62,8 +61,8 @@ __all__ = [
 
 
 def __getattr__(name: str) -> object:
-    if name in _ON_FIRST_USE:
+    if name in _LAZY_EXPORTS:
         from importlib import import_module  # noqa: PLC0415  # loaded on first use
 
-        return getattr(import_module(f"{__name__}.{_ON_FIRST_USE[name]}"), name)
+        return getattr(import_module(f"{__name__}.{_LAZY_EXPORTS[name]}"), name)
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

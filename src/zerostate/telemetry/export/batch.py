@@ -1,4 +1,4 @@
-"""What travels through the pipeline, and what carries it."""
+"""Batches, export outcomes, and the transport and target protocols."""
 
 from dataclasses import dataclass
 from enum import Enum, auto
@@ -9,7 +9,7 @@ if TYPE_CHECKING:
 
 
 class Encoded(NamedTuple):
-    """What an encoder made of some spans."""
+    """Result of encoding a batch of spans."""
 
     payload: bytes
     """One ``ExportTraceServiceRequest``."""
@@ -18,7 +18,7 @@ class Encoded(NamedTuple):
 
 
 class Place(Enum):
-    """Where the ledger has a batch."""
+    """Accounting state of a batch."""
 
     QUEUED = auto()
     SPOOLED = auto()
@@ -28,7 +28,7 @@ class Place(Enum):
 
 
 class Batch:
-    """Spans for one destination, encoded."""
+    """Encoded spans for one destination."""
 
     __slots__ = (
         "body",
@@ -51,23 +51,23 @@ class Batch:
         self.payload = payload
         self.spans = spans
         self.number = number
-        """Rising, in the order in which batches were offered."""
+        """Sequence number, increasing in the order in which batches were offered."""
         self.entry = entry
-        """Where it is on disk, if it came from there."""
+        """Spool entry, if the batch was loaded from disk."""
         if entry is None:
             self.place = Place.QUEUED
         else:
             self.place = Place.RECOVERED if entry.is_recovered else Place.SPOOLED
         self.body: bytes | None = None
-        """`payload` as it goes out, from the first attempt on."""
+        """`payload` in wire format, cached on the first attempt."""
         self.first_attempt_ns: int | None = None
-        """When it was first tried, on the monotonic clock."""
+        """Monotonic time of the first attempt."""
         self.inflight = False
 
 
 @dataclass(frozen=True, slots=True)
 class Delivered:
-    """The receiver took the batch, perhaps not all of it."""
+    """The receiver accepted the batch, possibly rejecting some spans."""
 
     rejected_spans: int = 0
     message: str = ""
@@ -75,18 +75,18 @@ class Delivered:
 
 @dataclass(frozen=True, slots=True)
 class Retryable:
-    """The same bytes may be taken later."""
+    """Transient failure; the same request may succeed later."""
 
     error_type: str
-    """Low cardinality: a status or the kind of failure."""
+    """Low-cardinality status or failure kind."""
     message: str = ""
     retry_after_s: float | None = None
-    """The receiver's own wish, in seconds."""
+    """Delay requested by the receiver."""
 
 
 @dataclass(frozen=True, slots=True)
 class Refused:
-    """The same bytes will never be taken."""
+    """Permanent failure; the request must not be retried."""
 
     error_type: str
     message: str = ""
@@ -96,33 +96,33 @@ Outcome = Delivered | Retryable | Refused
 
 
 class Transport(Protocol):
-    """Takes batches to one place. Used by one thread, but for `abort`."""
+    """Sender of batches to one destination. Only `abort` is thread-safe."""
 
     def prepare(self, payload: bytes) -> bytes:
-        """Return `payload` as it goes out: compressed, or in another format.
+        """Convert `payload` to the wire format, including compression.
 
         Raises:
-            ValueError: It is not what the transport can carry.
+            ValueError: `payload` cannot be converted.
         """
 
     def send(self, body: bytes, timeout_s: float) -> Outcome:
-        """Try once. MUST return within about `timeout_s` seconds and MUST NOT raise."""
+        """Make one attempt. Must return within about `timeout_s` and must not raise."""
 
     def abort(self) -> None:
-        """Make a `send` under way return soon, and later ones fail. From any thread."""
+        """Interrupt any `send` in flight and make later ones fail. Thread-safe."""
 
     def close(self) -> None:
-        """Release what is held. May be called twice."""
+        """Release resources. Idempotent."""
 
     def leave_to_parent(self) -> None:
-        """Forget, in a forked child, what the parent still uses, without a word to it.
+        """Release inherited resources in a forked child without affecting the parent.
 
         The transport is not used afterwards.
         """
 
 
 class Target(Protocol):
-    """Where a destination is, as configured."""
+    """Configured address of a destination, and factory for its transport."""
 
     @property
     def component_type(self) -> str:
@@ -130,22 +130,22 @@ class Target(Protocol):
 
     @property
     def server(self) -> tuple[str, int]:
-        """Host and port; ("", 0) when it has none."""
+        """Host and port, or ("", 0) if not applicable."""
 
     def open(self) -> Transport:
         """Return a new transport, which connects when it is first used.
 
         Raises:
-            ConfigError: It cannot work as configured (a missing package or file).
+            ConfigError: A required package or file is missing.
         """
 
 
 class BatchLimits(Protocol):
-    """How spans are gathered: what the pipeline reads of a ``BatchConfig``."""
+    """The subset of ``BatchConfig`` that the pipeline uses."""
 
     @property
     def max_queue_spans(self) -> int:
-        """Spans held while waiting."""
+        """Queue capacity in spans."""
 
     @property
     def max_batch_spans(self) -> int:
@@ -153,4 +153,4 @@ class BatchLimits(Protocol):
 
     @property
     def delay_s(self) -> float:
-        """Longest wait before a partial batch is sent, in seconds."""
+        """Maximum delay before a partial batch is sent."""

@@ -1,4 +1,4 @@
-"""Making requests smaller."""
+"""Compression of export requests."""
 
 import importlib
 import zlib
@@ -9,18 +9,17 @@ from typing import Any, Final
 from zerostate.errors import ConfigError
 
 GZIP_LEVEL: Final = 6
-"""zlib's own balance. On a batch of 512 spans it costs half of level 9 and saves as
-many bytes."""
+"""zlib's default. On a 512-span batch it compresses as well as level 9 in half the time."""
 
 ZSTD_LEVEL: Final = 3
-"""zstd's default: smaller than gzip at a tenth of its time."""
+"""zstd's default: smaller output than gzip in a tenth of the time."""
 
 _GZIP_WINDOW_BITS: Final = 31
-"""The largest window, with gzip's header around it (zlib's manual)."""
+"""Maximum window size plus 16, which selects the gzip container (see the zlib manual)."""
 
 
 class Compression(StrEnum):
-    """How a request's body is compressed (OTEL_EXPORTER_OTLP_COMPRESSION)."""
+    """Request body compression (OTEL_EXPORTER_OTLP_COMPRESSION)."""
 
     NONE = "none"
     GZIP = "gzip"
@@ -28,11 +27,7 @@ class Compression(StrEnum):
 
 
 def compressor(compression: Compression) -> Callable[[bytes], bytes]:
-    """Return the function that compresses.
-
-    Raises:
-        ConfigError: It needs a package that is not installed.
-    """
+    """Return the compression function; raise `ConfigError` if its package is missing."""
     if compression is Compression.GZIP:
         return _gzip
     if compression is Compression.ZSTD:
@@ -45,34 +40,33 @@ def _unchanged(data: bytes) -> bytes:
 
 
 def _gzip(data: bytes) -> bytes:
-    # Unlike gzip.compress this neither loads a module nor writes the time.
-    packer = zlib.compressobj(GZIP_LEVEL, zlib.DEFLATED, _GZIP_WINDOW_BITS)
-    return packer.compress(data) + packer.flush()
+    # Unlike gzip.compress, this needs no extra import and writes no timestamp.
+    stream = zlib.compressobj(GZIP_LEVEL, zlib.DEFLATED, _GZIP_WINDOW_BITS)
+    return stream.compress(data) + stream.flush()
 
 
 def _zstd() -> Callable[[bytes], bytes]:
     zstandard = load_optional("zstandard", extra="zstd", setting="compression: zstd")
-    packer = zstandard.ZstdCompressor(level=ZSTD_LEVEL)
+    zstd = zstandard.ZstdCompressor(level=ZSTD_LEVEL)
 
     def compress(data: bytes) -> bytes:
-        packed: bytes = packer.compress(data)
-        return packed
+        compressed: bytes = zstd.compress(data)
+        return compressed
 
     return compress
 
 
 def load_optional(module: str, *, extra: str, setting: str) -> Any:  # noqa: ANN401  # neither optional package ships types
-    """Import a package that only some installations have.
+    """Import an optional dependency.
 
     Raises:
-        ConfigError: It is not installed, or in a version that does not work; says what
-            to install.
+        ConfigError: It is missing or its version is unsupported.
     """
     try:
         loaded = importlib.import_module(module)
     except ImportError as exc:
         raise ConfigError(
-            f"{setting} needs the package {module!r}:"
+            f"{setting} requires the package {module!r}:"
             f" pip install 'zerostate[{extra}]', or choose another setting"
         ) from exc
     from zerostate.telemetry.versions import SUPPORTED, check_version  # noqa: PLC0415  # once

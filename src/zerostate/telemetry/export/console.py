@@ -1,4 +1,4 @@
-"""Writes spans to standard output."""
+"""Console exporter that writes spans to standard output."""
 
 import json
 import sys
@@ -19,10 +19,10 @@ from zerostate.telemetry.export.batch import (
 from zerostate.telemetry.export.otlp_json import document
 
 COMPONENT_TYPE: Final = "console_span_exporter"
-"""Not in the conventions, which list none for the console; formed as theirs are."""
+"""The semantic conventions define no type for the console; this follows their pattern."""
 
 _KINDS: Final = ("INTERNAL", "INTERNAL", "SERVER", "CLIENT", "PRODUCER", "CONSUMER")
-"""By OTLP's number; unspecified means internal."""
+"""Span kinds indexed by OTLP enum value; unspecified is treated as internal."""
 
 _STATUS_CODES: Final = ("UNSET", "OK", "ERROR")
 _NS_PER_US: Final = 1000
@@ -33,7 +33,7 @@ _Json = Mapping[str, Any]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConsoleTarget(Target):
-    """Standard output.
+    """Target that writes to standard output.
 
     Each span is an indented JSON document in the format of the OpenTelemetry SDK for
     Python.
@@ -45,13 +45,11 @@ class ConsoleTarget(Target):
     @property
     @override
     def component_type(self) -> str:
-        """``otel.component.type``."""
         return COMPONENT_TYPE
 
     @property
     @override
     def server(self) -> tuple[str, int]:
-        """None."""
         return "", 0
 
     @override
@@ -85,11 +83,11 @@ class _ConsoleTransport(Transport):
 
     @override
     def close(self) -> None:
-        """Do nothing: standard output is the program's."""
+        """Do nothing: standard output belongs to the application."""
 
     @override
     def leave_to_parent(self) -> None:
-        """Do nothing: a child has the same standard output."""
+        """Do nothing: the child shares standard output."""
 
 
 def _request(request: bytes) -> bytes:
@@ -98,20 +96,22 @@ def _request(request: bytes) -> bytes:
 
 
 def _spans(request: bytes) -> bytes:
-    texts = [
-        json.dumps(_span(span, of.get("resource", {}), of), indent=4)
-        for of in document(request).get("resourceSpans", ())
-        for scope in of.get("scopeSpans", ())
+    documents = [
+        json.dumps(
+            _span(span, resource_spans.get("resource", {}), resource_spans), indent=4
+        )
+        for resource_spans in document(request).get("resourceSpans", ())
+        for scope in resource_spans.get("scopeSpans", ())
         for span in scope.get("spans", ())
     ]
-    return "".join(f"{text}\n" for text in texts).encode("ascii")
+    return "".join(f"{text}\n" for text in documents).encode("ascii")
 
 
-def _span(span: _Json, resource: _Json, of: _Json) -> _Json:
-    told = span.get("status", {})
-    status = {"status_code": _STATUS_CODES[told.get("code", 0)]}
-    if "message" in told:
-        status["description"] = told["message"]
+def _span(span: _Json, resource: _Json, resource_spans: _Json) -> _Json:
+    otlp_status = span.get("status", {})
+    status = {"status_code": _STATUS_CODES[otlp_status.get("code", 0)]}
+    if "message" in otlp_status:
+        status["description"] = otlp_status["message"]
     parent = span.get("parentSpanId")
     return {
         "name": span.get("name", ""),
@@ -136,17 +136,19 @@ def _span(span: _Json, resource: _Json, of: _Json) -> _Json:
         ],
         "resource": {
             "attributes": _attributes(resource),
-            "schema_url": of.get("schemaUrl", ""),
+            "schema_url": resource_spans.get("schemaUrl", ""),
         },
     }
 
 
-def _context(of: _Json) -> _Json:
-    pairs = (pair.partition("=") for pair in of.get("traceState", "").split(","))
+def _context(span_or_link: _Json) -> _Json:
+    pairs = (
+        pair.partition("=") for pair in span_or_link.get("traceState", "").split(",")
+    )
     state = [f"{{key={key}, value={value}}}" for key, _, value in pairs if key]
     return {
-        "trace_id": f"0x{of.get('traceId', '')}",
-        "span_id": f"0x{of.get('spanId', '')}",
+        "trace_id": f"0x{span_or_link.get('traceId', '')}",
+        "span_id": f"0x{span_or_link.get('spanId', '')}",
         "trace_state": str(state),
     }
 
@@ -156,8 +158,8 @@ def _time(ns: str) -> str:
     return f"{strftime('%Y-%m-%dT%H:%M:%S', gmtime(seconds))}.{us:06}Z"
 
 
-def _attributes(of: _Json) -> _Json:
-    return _mapping(of.get("attributes", ()))
+def _attributes(message: _Json) -> _Json:
+    return _mapping(message.get("attributes", ()))
 
 
 def _mapping(pairs: Sequence[_Json]) -> _Json:

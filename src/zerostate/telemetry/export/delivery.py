@@ -1,4 +1,4 @@
-"""One destination's own queue, thread and retries."""
+"""Per-destination delivery worker with its own queue, thread and retry state."""
 
 import threading
 from collections import deque
@@ -25,29 +25,32 @@ from zerostate.telemetry.export.snapshot import DropReason
 from zerostate.units import NS_PER_S
 
 DRAIN_ATTEMPTS: Final = 3
-"""Failures in a row after which a shutdown stops trying: a program whose receiver is
-gone should end within seconds, whatever its timeout."""
+"""Consecutive failures after which shutdown gives up, so that a process with an
+unreachable receiver exits within seconds regardless of its timeout.
+"""
 
 DRAIN_WAIT_S: Final = 0.5
-"""Longest wait between them, in seconds, unless the receiver asks for more: after an
-outage the usual one would be half a minute."""
+"""Maximum backoff during shutdown, unless the receiver requests more.
 
-_AFTER_FAULT_S: Final = 5.0
-"""Wait, in seconds, after a bug of ours, so that it cannot keep a core busy."""
+After an outage the normal backoff would be half a minute.
+"""
+
+_ERROR_BACKOFF_S: Final = 5.0
+"""Delay after an internal error, to avoid a busy loop."""
 
 _DISK_RETRY_S: Final = 5.0
-"""Wait, in seconds, before a spool that could not be read is tried again."""
+"""Delay before retrying an unreadable spool."""
 
-_LEAST_TIMEOUT_S: Final = 0.001
-"""An attempt gets this long, in seconds, even if the time is up."""
+_MIN_TIMEOUT_S: Final = 0.001
+"""Minimum timeout of an attempt, even after the deadline."""
 
 
 @final
 class Delivery:
-    """Sends encoded batches to one destination, in the order in which they came.
+    """Worker that sends encoded batches to one destination in FIFO order.
 
-    `offer`, `hurry`, `drain`, `abandon` and `wait_for` are for other threads; `step` is
-    the work of its own, which a test may do instead.
+    `offer`, `hurry`, `drain`, `abandon` and `wait_for` are called from other threads. The
+    worker thread calls `step` in a loop; tests may call it directly.
     """
 
     def __init__(
@@ -61,26 +64,28 @@ class Delivery:
         max_batch_spans: int = 1,
         items: str = "spans",
     ) -> None:
-        """Open transport and spool.
+        """Open the transport and the spool.
 
-        Batches that wait are sent together, up to `max_batch_spans`. Log messages call
-        their contents `items`.
+        Pending batches are merged up to `max_batch_spans`. `items` names the payload in
+        logs.
 
         Raises:
-            ConfigError: One of them cannot be used as configured.
+            ConfigError: The transport or spool cannot be opened.
         """
         self._config = config
         self._account = account
         self._clock = clock
         self._logger = logger
-        self._quiet = QuietLog(logger, clock)
+        self._limited_log = QuietLog(logger, clock)
         self._jitter = jitter
         self._items = items
         self._max_batch_spans = max_batch_spans
-        url = getattr(config.target, "url", "")  # a file, or one's own, may have none
-        self._where = f" at {url.partition('?')[0]}" if url else ""
+        url = getattr(
+            config.target, "url", ""
+        )  # file and custom targets may have no URL
+        self._url_suffix = f" at {url.partition('?')[0]}" if url else ""
         self._transport: Transport | None = config.target.open()
-        self._overflow = Overflow(config, account, self._quiet)
+        self._overflow = Overflow(config, account, self._limited_log)
         self._reset()
 
     def _reset(self) -> None:
@@ -91,8 +96,8 @@ class Delivery:
         self._offered = 0
         self._failures = 0
         self._not_before_ns = 0
-        self._was_told_to_wait = False
-        self._is_hurried = False
+        self._is_throttled = False
+        self._skip_backoff = False
         self._is_spool_next = False
         self._drain_until_ns: int | None = None
         self._drain_failures = 0
@@ -101,12 +106,10 @@ class Delivery:
 
     @property
     def name(self) -> str:
-        """The destination's name."""
         return self._config.name
 
     @property
     def has_spool(self) -> bool:
-        """Whether batches can go to disk."""
         return self._config.spool is not None
 
     @property
@@ -116,14 +119,14 @@ class Delivery:
 
     @property
     def is_empty(self) -> bool:
-        """Whether nothing is in memory."""
+        """Whether no batch is in memory."""
         with self.changed:
             return self._current is None and not self._pending
 
     def offer(self, payload: bytes, spans: int) -> None:
-        """Take a batch that the ledger has as queued here.
+        """Enqueue a batch that the ledger already counts as queued.
 
-        Never blocks on the network; without room in memory, writes to the spool.
+        Never blocks on the network. If memory is full, the batch is spooled or dropped.
         """
         size = len(payload)
         with self.changed:
@@ -132,15 +135,15 @@ class Delivery:
             if self.is_stopped:
                 self._account.dropped(batch, DropReason.SHUTDOWN)
                 return
-            has_room = self._pending_bytes + size <= self._config.max_pending_bytes
-            if has_room:
+            fits = self._pending_bytes + size <= self._config.max_pending_bytes
+            if fits:
                 self._pending.append(batch)
-                self._hold(size)
+                self._add_pending_bytes(size)
                 self._wake()
                 return
         self._overflow.save_or_drop(batch, DropReason.BYTES_FULL)
 
-    def _hold(self, change_bytes: int) -> None:
+    def _add_pending_bytes(self, change_bytes: int) -> None:
         self._pending_bytes += change_bytes
         self._account.holds_bytes(change_bytes)
 
@@ -149,13 +152,13 @@ class Delivery:
         self.changed.notify_all()
 
     def run(self) -> None:
-        """Work until stopped: the body of the destination's thread."""
+        """Run the worker loop until stopped."""
         while not self.is_stopped:
             try:
                 wait_s = self.step()
-            except Exception:  # top of a thread: telemetry must not break its program
+            except Exception:  # thread entry point: never crash the application
                 self._logger.exception("telemetry: %s: export failed", self.name)
-                wait_s = _AFTER_FAULT_S
+                wait_s = _ERROR_BACKOFF_S
                 if self._current is not None:
                     self._drop(self._current, DropReason.INTERNAL)
             with self.changed:
@@ -164,14 +167,14 @@ class Delivery:
                 self._is_woken = False
 
     def step(self) -> float | None:
-        """Do what there is to do now.
+        """Perform one unit of work.
 
         Returns:
-            Seconds until there is more: 0 at once, None when something is offered.
+            Seconds until the next step is due, or None to wait for a new batch.
         """
-        batch = self._take()
+        batch = self._next_batch()
         if batch is None:
-            return self._rest()
+            return self._idle()
         wait_s = self._wait_s()
         if wait_s > 0:
             until_ns = self._drain_until_ns
@@ -179,38 +182,39 @@ class Delivery:
                 self.abandon()
                 return 0
             return wait_s
-        self._is_hurried = False
+        self._skip_backoff = False
         self._settle(batch, self._attempt(batch))
         return 0
 
-    def _take(self) -> Batch | None:
+    def _next_batch(self) -> Batch | None:
         with self.changed:
             if self._current is not None or self.is_stopped:
                 return self._current
             is_draining = self._drain_until_ns is not None
             if is_draining or not self._is_spool_next:
-                self._take_pending()
+                self._merge_pending()
             if self._has_current() or is_draining:
                 return self._current
-        return self._take_from_disk()
+        return self._next_from_spool()
 
-    def _take_from_disk(self) -> Batch | None:
+    def _next_from_spool(self) -> Batch | None:
         loaded = self._overflow.load()
         with self.changed:
             self._is_spool_next = False
             if loaded is None:
-                self._take_pending()
+                self._merge_pending()
             elif self.is_stopped:
                 self._overflow.keep(loaded)
             else:
                 self._current = loaded
             return self._current
 
-    def _take_pending(self) -> None:
-        """Take the next batches as one.
+    def _merge_pending(self) -> None:
+        """Merge the next pending batches into the current batch.
 
-        One by one, a receiver that answers more slowly than batches come would never catch
-        up, however small they are. Encoded requests one after another are a request.
+        Without merging, a receiver whose latency exceeds the batch interval would never
+        catch
+        up. Concatenated protobuf requests form a valid request.
         """
         if not self._pending:
             return
@@ -229,9 +233,9 @@ class Delivery:
     def _has_current(self) -> bool:
         return self._current is not None
 
-    def _rest(self) -> float | None:
+    def _idle(self) -> float | None:
         if self._drain_until_ns is not None:
-            self._overflow.forget_missing()  # the last word of the books is true
+            self._overflow.forget_missing()  # keep the final counts accurate
         with self.changed:
             if self._drain_until_ns is not None and not self._pending:
                 self.is_stopped = True
@@ -239,7 +243,7 @@ class Delivery:
         return _DISK_RETRY_S if self._overflow.has_entries else None
 
     def _wait_s(self) -> float:
-        if self._is_hurried and not self._was_told_to_wait:
+        if self._skip_backoff and not self._is_throttled:
             return 0
         return (self._not_before_ns - self._clock.monotonic_ns()) / NS_PER_S
 
@@ -248,13 +252,15 @@ class Delivery:
             try:
                 self._transport = self._config.target.open()
             except ConfigError as error:
-                self._quiet.warning("config", "telemetry: %s: %s", self.name, error)
+                self._limited_log.warning(
+                    "config", "telemetry: %s: %s", self.name, error
+                )
         return self._transport
 
     def _attempt(self, batch: Batch) -> Outcome:
-        began_ns = self._clock.monotonic_ns()
+        started_ns = self._clock.monotonic_ns()
         if batch.first_attempt_ns is None:
-            batch.first_attempt_ns = began_ns
+            batch.first_attempt_ns = started_ns
         transport = self._open()
         if transport is None:
             return Retryable("config")
@@ -265,9 +271,9 @@ class Delivery:
         except ValueError as error:
             return Refused("encoding", str(error))
         outcome = transport.send(batch.body, self._timeout_s())
-        took_s = (self._clock.monotonic_ns() - began_ns) / NS_PER_S
+        elapsed_s = (self._clock.monotonic_ns() - started_ns) / NS_PER_S
         error_type = "" if isinstance(outcome, Delivered) else outcome.error_type
-        self._account.took(took_s, error_type)
+        self._account.took(elapsed_s, error_type)
         return outcome
 
     def _timeout_s(self) -> float:
@@ -275,21 +281,23 @@ class Delivery:
         timeout_s = min(self._config.timeout_s, MAX_WAIT_S)
         if until_ns is None:
             return timeout_s
-        left_s = (until_ns - self._clock.monotonic_ns()) / NS_PER_S
-        return min(timeout_s, max(left_s, _LEAST_TIMEOUT_S))
+        remaining_s = (until_ns - self._clock.monotonic_ns()) / NS_PER_S
+        return min(timeout_s, max(remaining_s, _MIN_TIMEOUT_S))
 
     def _settle(self, batch: Batch, outcome: Outcome) -> None:
         if isinstance(outcome, Retryable):
-            self._failed(batch, outcome)
+            self._schedule_retry(batch, outcome)
             return
         if isinstance(outcome, Refused):
             self._report_failure(outcome)
             self._drop(batch, DropReason.REFUSED)
             return
         if self._failures:
-            self._logger.info("telemetry: %s takes %s again", self.name, self._items)
+            self._logger.info(
+                "telemetry: %s: export of %s resumed", self.name, self._items
+            )
         if outcome.message:
-            self._quiet.warning(
+            self._limited_log.warning(
                 "partial", "telemetry: %s: %s", self.name, outcome.message
             )
         self._failures = self._drain_failures = 0
@@ -297,26 +305,26 @@ class Delivery:
         self._is_spool_next = batch.entry is None
         if self._account.exported(batch, outcome.rejected_spans):
             self._overflow.done(batch)
-        self._let_go(batch)
+        self._release(batch)
 
     def _drop(self, batch: Batch, reason: DropReason) -> None:
         if self._account.dropped(batch, reason):
             self._overflow.done(batch)
-        self._let_go(batch)
+        self._release(batch)
 
-    def _failed(self, batch: Batch, outcome: Retryable) -> None:
+    def _schedule_retry(self, batch: Batch, outcome: Retryable) -> None:
         self._report_failure(outcome)
         self._failures += 1
-        told_s = outcome.retry_after_s
+        retry_after_s = outcome.retry_after_s
         wait_s = self._config.retry.wait_s(self._failures, self._jitter())
         if self._drain_until_ns is not None:
             wait_s = min(wait_s, DRAIN_WAIT_S)
-        if told_s is not None:
-            wait_s = max(wait_s, told_s)
+        if retry_after_s is not None:
+            wait_s = max(wait_s, retry_after_s)
         now_ns = self._clock.monotonic_ns()
         with self.changed:
             self._not_before_ns = now_ns + round(wait_s * NS_PER_S)
-            self._was_told_to_wait = told_s is not None
+            self._is_throttled = retry_after_s is not None
             self.changed.notify_all()
         if self._drain_until_ns is not None:
             self._drain_failures += 1
@@ -325,43 +333,43 @@ class Delivery:
             return
         first_ns = now_ns if batch.first_attempt_ns is None else batch.first_attempt_ns
         elapsed_s = (self._not_before_ns - first_ns) / NS_PER_S
-        # What is on disk already stays there, and is tried for as long as it takes.
+        # Spooled batches stay on disk and are retried indefinitely.
         if batch.entry is None and elapsed_s > self._config.retry.max_elapsed_s:
             self._overflow.save_or_drop(batch, DropReason.GAVE_UP)
-            self._let_go(batch)
+            self._release(batch)
 
     def _report_failure(self, outcome: Retryable | Refused) -> None:
         if self._failures == 0:
-            self._quiet.warning(
+            self._limited_log.warning(
                 outcome.error_type,
-                "telemetry: %s%s does not take %s: %s",
+                "telemetry: %s%s: failed to export %s: %s",
                 self.name,
-                self._where,
+                self._url_suffix,
                 self._items,
                 outcome.message or outcome.error_type,
             )
 
-    def _let_go(self, batch: Batch) -> None:
+    def _release(self, batch: Batch) -> None:
         with self.changed:
             if self._current is batch:
                 self._current = None
                 if batch.entry is None:
-                    self._hold(-len(batch.payload))
+                    self._add_pending_bytes(-len(batch.payload))
             self.changed.notify_all()
 
     def mark(self) -> int:
-        """Return the number of the batch offered last, for `wait_for`."""
+        """Return the sequence number of the latest batch, for `wait_for`."""
         with self.changed:
             return self._offered
 
     def hurry(self) -> None:
-        """Do not wait for the next attempt, unless the receiver asked for the wait."""
+        """Skip the current backoff, unless the receiver requested it."""
         with self.changed:
-            self._is_hurried = True
+            self._skip_backoff = True
             self._wake()
 
     def wait_for(self, mark: int, timeout_s: float) -> bool:
-        """Wait until no batch up to `mark` is in memory; False if that takes longer.
+        """Wait until all batches up to `mark` have left memory; return False on timeout.
 
         Returns early if the next attempt is due after the timeout.
         """
@@ -381,32 +389,28 @@ class Delivery:
         return not self._pending or self._pending[0].number > mark
 
     def drain(self, until_ns: int) -> None:
-        """Send what is in memory, then stop.
-
-        Args:
-            until_ns: When, on the monotonic clock, attempts must have ended.
-        """
+        """Send the batches in memory by the monotonic deadline `until_ns`, then stop."""
         with self.changed:
             self._drain_until_ns = until_ns
             self._drain_failures = 0
-            self._is_hurried = True
+            self._skip_backoff = True
             self._wake()
 
     def abandon(self) -> None:
-        """Stop now: what is in memory goes to the spool, or is lost and counted.
+        """Stop immediately, spooling or dropping the batches in memory.
 
-        An attempt under way is broken off; whether it succeeded is not known, and it
-        counts as not delivered.
+        An attempt in flight is aborted. Its outcome is unknown, so it counts as
+        undelivered.
         """
         with self.changed:
             self.is_stopped = True
-            left = [self._current] if self._current is not None else []
-            left += self._pending
+            remaining = [self._current] if self._current is not None else []
+            remaining += self._pending
             self._pending.clear()
             self._current = None
-            self._hold(-self._pending_bytes)
+            self._add_pending_bytes(-self._pending_bytes)
             self.changed.notify_all()
-        for batch in left:
+        for batch in remaining:
             if batch.entry is None:
                 self._overflow.save_or_drop(batch, DropReason.SHUTDOWN)
             else:
@@ -416,13 +420,13 @@ class Delivery:
             transport.abort()
 
     def close(self) -> None:
-        """Release connection and spool, once nothing is sent any more."""
+        """Release the connection and the spool after sending has stopped."""
         if self._transport is not None:
             self._transport.close()
         self._overflow.close()
 
     def after_fork(self) -> None:
-        """Start anew, in a forked child: what the parent holds is the parent's."""
+        """Reset in a forked child; pending batches remain the parent's responsibility."""
         if self._transport is not None:
             self._transport.leave_to_parent()
             self._transport = None

@@ -1,4 +1,4 @@
-"""What became of the spans that one destination was given."""
+"""Per-destination counters of exported, spooled and dropped spans."""
 
 import threading
 from bisect import bisect_left
@@ -18,10 +18,11 @@ from zerostate.telemetry.export.snapshot import (
 
 @final
 class DestinationAccount:
-    """The books of one destination.
+    """Span counters of one destination.
 
-    Each batch is settled once: of two threads that try (one that sends, one that shuts
-    down), the second is told so and changes nothing.
+    Each batch is settled exactly once. If the delivery and shutdown threads race, the
+    second
+    call returns False and changes nothing.
     """
 
     def __init__(
@@ -31,12 +32,12 @@ class DestinationAccount:
         self.component_type = component_type
         self.server = server
         self.duration_s: Callable[[float, str], None] | None = None
-        """Told the seconds and the ``error.type`` of each export call."""
+        """Callback that receives the duration and ``error.type`` of each export call."""
         self._clear()
 
     def _clear(self) -> None:
         self.queued = 0
-        """Changed under the ledger's lock."""
+        """Guarded by the ledger's lock."""
         self._queued_bytes = 0
         self._inflight = 0
         self._exported = 0
@@ -49,77 +50,69 @@ class DestinationAccount:
         self._durations: dict[str, tuple[list[int], list[float]]] = {}
 
     def after_fork(self, lock: threading.Lock) -> None:
-        """Start anew, in a forked child, under its own lock."""
+        """Reset the counters in a forked child and adopt its new lock."""
         self._lock = lock
         self._clear()
 
     def exported(self, batch: Batch, rejected_spans: int = 0) -> bool:
-        """Settle `batch`: taken, but for `rejected_spans`.
-
-        Returns:
-            False if it was settled already.
-        """
+        """Count `batch` as exported, except `rejected_spans`; False if already settled."""
         with self._lock:
-            place = self._leave(batch)
+            place = self._settle(batch)
             rejected = min(max(rejected_spans, 0), batch.spans)
-            taken = batch.spans - rejected
+            accepted = batch.spans - rejected
             if place is Place.SETTLED:
                 return False
             if place is Place.RECOVERED:
-                self._recovered_exported += taken
+                self._recovered_exported += accepted
             else:
-                self._exported += taken
+                self._exported += accepted
             self._count_drop(place, DropReason.REJECTED, rejected)
             return True
 
     def dropped(self, batch: Batch, reason: DropReason) -> bool:
-        """Settle `batch`: lost. Returns False if it was settled already."""
+        """Count `batch` as dropped; False if already settled."""
         with self._lock:
-            place = self._leave(batch)
+            place = self._settle(batch)
             if place is Place.SETTLED:
                 return False
             self._count_drop(place, reason, batch.spans)
             return True
 
     def spooled(self, batch: Batch) -> bool:
-        """Settle `batch`, which is on disk now, as far as memory is concerned.
-
-        Returns:
-            False if it was settled already: then the file is one too many.
-        """
+        """Count `batch` as spooled; False if already settled, making its file redundant."""
         with self._lock:
-            if self._leave(batch) is Place.SETTLED:
+            if self._settle(batch) is Place.SETTLED:
                 return False
             self._spooled += batch.spans
             return True
 
     def spool_dropped(self, place: Place, reason: DropReason, spans: int) -> None:
-        """Count spans that were on disk, at `place`, as lost."""
+        """Count spooled or recovered spans as dropped."""
         with self._lock:
-            self._leave_disk(place, spans)
+            self._remove_from_disk_counts(place, spans)
             self._count_drop(place, reason, spans)
 
     def found(self, spans: int) -> None:
-        """Count spans of an earlier process that are on disk."""
+        """Count spans recovered from an earlier process's spool."""
         with self._lock:
             self._found += spans
             self._waiting += spans
 
     def sending(self, batch: Batch) -> None:
-        """Count `batch` as handed to the exporter."""
+        """Count `batch` as in flight."""
         with self._lock:
             if not batch.inflight and batch.place is not Place.SETTLED:
                 batch.inflight = True
                 self._inflight += batch.spans
 
     def put_back(self, batch: Batch) -> None:
-        """Take back a batch from disk that stays there for now."""
+        """Return a loaded batch to the spool without changing its counts."""
         with self._lock:
-            self._land(batch)
+            self._clear_inflight(batch)
             batch.place = Place.SETTLED
 
     def holds_bytes(self, change: int) -> None:
-        """Count encoded bytes in memory."""
+        """Adjust the number of encoded bytes in memory by `change`."""
         with self._lock:
             self._queued_bytes += change
 
@@ -134,22 +127,22 @@ class DestinationAccount:
         if self.duration_s is not None:
             self.duration_s(duration_s, error_type)
 
-    def _leave(self, batch: Batch) -> Place:
+    def _settle(self, batch: Batch) -> Place:
         place = batch.place
         if place is Place.QUEUED:
             self.queued -= batch.spans
         else:
-            self._leave_disk(place, batch.spans)
-        self._land(batch)
+            self._remove_from_disk_counts(place, batch.spans)
+        self._clear_inflight(batch)
         batch.place = Place.SETTLED
         return place
 
-    def _land(self, batch: Batch) -> None:
+    def _clear_inflight(self, batch: Batch) -> None:
         if batch.inflight:
             batch.inflight = False
             self._inflight -= batch.spans
 
-    def _leave_disk(self, place: Place, spans: int) -> None:
+    def _remove_from_disk_counts(self, place: Place, spans: int) -> None:
         if place is Place.SPOOLED:
             self._spooled -= spans
         elif place is Place.RECOVERED:
@@ -161,24 +154,24 @@ class DestinationAccount:
             (self._dropped if is_own else self._recovered_dropped)[reason] += spans
 
     def lost_or_spooled(self) -> int:
-        """Return how many of this process's spans did not get through so far.
+        """Return the number of this process's spans that were spooled or dropped.
 
-        The caller holds the ledger's lock.
+        The caller must hold the ledger's lock.
         """
         return self._spooled + self._dropped.total()
 
     def all_dropped(self) -> Counter[str]:
-        """Return drops by reason. The caller holds the ledger's lock."""
+        """Return drops by reason. The caller must hold the ledger's lock."""
         return self._dropped + self._recovered_dropped
 
     def snapshot(
         self, waiting: int, before_export: Mapping[str, int]
     ) -> DestinationSnapshot:
-        """Return the state. The caller holds the ledger's lock.
+        """Return the counters. The caller must hold the ledger's lock.
 
         Args:
             waiting: Spans that have not reached the destinations yet.
-            before_export: Drops that no destination saw.
+            before_export: Spans dropped before reaching any destination, by reason.
         """
         return DestinationSnapshot(
             exported=self._exported,

@@ -1,4 +1,4 @@
-"""Where a receiver is."""
+"""Parsing of receiver URLs and gRPC target names."""
 
 from ipaddress import ip_address
 from typing import Final
@@ -10,27 +10,23 @@ _SCHEMES: Final = ("http", "https")
 _HTTPS_PORT: Final = 443
 _SOCKET_SCHEMES: Final = ("unix", "unix-abstract")
 _NAME_SCHEMES: Final = ("dns", "ipv4", "ipv6", *_SOCKET_SCHEMES)
-"""Schemes of gRPC targets ("gRPC Name Resolution") that make sense for a receiver."""
+"""Supported gRPC target schemes (see "gRPC Name Resolution")."""
 
 
 def parse_endpoint(url: str, *, example: str) -> SplitResult:
-    """Split the URL of a receiver.
-
-    Raises:
-        ConfigError: It cannot be a receiver's; says what to write instead.
-    """
+    """Split a receiver URL; raise `ConfigError`, citing `example`, if it is invalid."""
     try:
         parts = urlsplit(url)
         is_usable = bool(parts.hostname) and parts.port != 0
     except ValueError as exc:
-        raise ConfigError(f"url: {url!r}: {exc}; write for example {example}") from exc
+        raise ConfigError(f"url: {url!r}: {exc}; for example, use {example}") from exc
     if not is_usable or has_strange(url) or parts.scheme not in _SCHEMES:
         raise ConfigError(
-            f"url: {url!r} is not an http or https URL; write for example {example}"
+            f"url: {url!r} is not an http or https URL; for example, use {example}"
         )
     if parts.username is not None:
         raise ConfigError(
-            "url: has a user or password in it; send an authorization header instead"
+            "url: must not contain credentials; send an authorization header instead"
         )
     return parts
 
@@ -62,13 +58,13 @@ def parse_grpc_name(url: str) -> tuple[str, int]:
             host, port = "", 0
     if not host or has_strange(url):
         raise ConfigError(
-            f"url: {url!r} has no host; write for example dns:///localhost:4317"
+            f"url: {url!r} has no host; for example, use dns:///localhost:4317"
         )
     return host, port
 
 
 def is_local(host: str) -> bool:
-    """Whether `host` always means this machine."""
+    """Return whether `host` always refers to the local host."""
     name = host.lower().rstrip(".")
     if name == "localhost" or name.endswith(".localhost"):
         return True
@@ -76,6 +72,5 @@ def is_local(host: str) -> bool:
         address = ip_address(name)
     except ValueError:
         return False
-    return (
-        address.is_loopback or address.is_unspecified
-    )  # 0.0.0.0 connects to this machine
+    # Connecting to 0.0.0.0 reaches the local host.
+    return address.is_loopback or address.is_unspecified

@@ -1,7 +1,7 @@
-"""One HTTP/1.1 connection that can POST within a deadline.
+"""Minimal HTTP/1.1 client connection that POSTs within a deadline.
 
-The standard library's client costs 3 MB of memory and 50 ms to import, bounds each
-read but not the whole answer, and cannot be interrupted.
+`http.client` costs 3 MB of memory and 50 ms to import, applies its timeout per read rather
+than per response, and cannot be interrupted.
 """
 
 import os
@@ -18,14 +18,14 @@ if TYPE_CHECKING:
     import ssl
 
 MAX_HEAD_BYTES: Final = 32 * 1024
-"""Status line and headers of an answer: above it, no receiver of traces answers."""
+"""Maximum size of a response's status line and headers."""
 
 MAX_BODY_BYTES: Final = 64 * 1024
-"""Of an answer's body, what is read. An OTLP answer has some bytes; after a longer one
-the connection is closed."""
+"""Maximum number of body bytes read. OTLP responses are tiny; a longer body closes the connection.
+"""
 
 _CHUNK_BYTES: Final = 16 * 1024
-_NO_ANSWER: Final = "the server hung up without an answer; is the port for gRPC?"
+_NO_RESPONSE: Final = "connection closed without a response; is this a gRPC port?"
 _STATUS_LINE: Final = re.compile(rb"HTTP/1\.([01]) ([1-5]\d\d)(?: |$)")
 _INFORMATIONAL: Final = range(100, 200)
 _SUCCESS: Final = range(200, 300)
@@ -33,27 +33,27 @@ _BODILESS: Final = (204, 304)
 
 
 class BadAnswerError(OSError):
-    """What came back is not HTTP."""
+    """The response is not valid HTTP."""
 
 
 @dataclass(frozen=True, slots=True)
 class HttpAnswer:
-    """What a server answered."""
-
     status: int
     headers: dict[str, str]
-    """Names in lower case; of several with one name, the last."""
+    """Lower-case names; for repeated headers the last value wins."""
     body: bytes
     """At most `MAX_BODY_BYTES`."""
 
 
 @final
 class HttpConnection:
-    """Keeps one connection open between requests, and opens it when needed.
+    """Persistent HTTP connection that is opened on demand.
 
-    The host is ASCII, and all failures of a request are OSErrors. Used by one thread,
-    but for `abort`. With a proxy, encrypted requests go through a tunnel. Unencrypted
-    ones are forwarded by the proxy, so their first line must contain the full URL.
+    The host must be ASCII. Every request failure is an `OSError`. Only `abort` is
+    thread-safe.
+    With a proxy, TLS requests are tunnelled, while plain requests are forwarded and
+    must have
+    an absolute URL in their request line.
     """
 
     def __init__(
@@ -66,31 +66,29 @@ class HttpConnection:
         self._address = (host, port)
         self._proxy = proxy
         first_host, first_port = (proxy.host, proxy.port) if proxy else (host, port)
-        # As bytes: of text, the resolver would import the codec for international
-        # names on the exporting thread, and a fork in the middle of an import leaves
-        # its lock held for ever in the child.
+        # Pass bytes: a str would make the resolver import the IDNA codec on the export
+        # thread, and a fork during an import leaves the import lock held in the child.
         self._lookup = (first_host.encode("ascii"), first_port)
         self._context = context
         self._socket: socket.socket | None = None
         self._pending = b""
-        self._has_answered = False
+        self._has_response = False
         self._lock = threading.Lock()
         self._is_aborted = False
 
     def post(self, head: bytes, body: bytes, timeout_s: float) -> HttpAnswer:
-        """Send one request and return its answer; redirects are not followed.
+        """Send one request and return the response, without following redirects.
 
-        A connection that the server closed while it was idle is replaced once.
+        If the server closed the idle connection, the request is retried once on a new one.
 
         Args:
-            head: Request line and headers, without the empty line.
-            body: The body, of the length that `head` tells.
-            timeout_s: For all of it, in seconds; a name's resolution, which cannot be
-                interrupted, comes on top.
+            head: Request line and headers, without the terminating empty line.
+            body: Request body, matching the Content-Length in `head`.
+            timeout_s: Total timeout, excluding DNS resolution, which cannot be interrupted.
 
         Raises:
-            TimeoutError: `timeout_s` passed.
-            OSError: No connection, or it broke, or the answer is not HTTP.
+            TimeoutError: The timeout expired.
+            OSError: The connection failed or the response is not valid HTTP.
         """
         deadline = monotonic() + timeout_s
         was_open = self._socket is not None
@@ -100,7 +98,7 @@ class HttpConnection:
             self.close()
             raise
         except ConnectionError:
-            is_stale = was_open and not self._has_answered
+            is_stale = was_open and not self._has_response
             self.close()
             if not is_stale:
                 raise
@@ -114,22 +112,23 @@ class HttpConnection:
             raise
 
     def _post(self, head: bytes, body: bytes, deadline: float) -> HttpAnswer:
-        self._has_answered = False
+        self._has_response = False
         connection = self._socket or self._connect(deadline)
         request = b"%b\r\n\r\n%b" % (head, body)
-        broken: OSError | None = None
+        send_error: OSError | None = None
         try:
-            connection.settimeout(_left(deadline))
+            connection.settimeout(_remaining_s(deadline))
             connection.sendall(request)
         except TimeoutError:
             raise
         except OSError as error:
-            # A server may answer and hang up before it has read all ("too large").
-            broken = error
+            # The server may respond (413, for example) and close before reading the
+            # body.
+            send_error = error
         try:
-            return self._read_answer(connection, deadline)
+            return self._read_response(connection, deadline)
         except OSError as error:
-            raise (broken or error) from error
+            raise (send_error or error) from error
 
     def _connect(self, deadline: float) -> socket.socket:
         error: OSError = OSError(f"{self._lookup[0].decode()} has no address")
@@ -138,18 +137,18 @@ class HttpConnection:
         ):
             connection = socket.socket(family, kind, protocol)
             try:
-                self._hold(connection)
-                connection.settimeout(_left(deadline))
+                self._set_socket(connection)
+                connection.settimeout(_remaining_s(deadline))
                 connection.connect(address)
                 connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 if self._context is not None:
                     if self._proxy is not None:
                         _open_tunnel(connection, self._proxy, self._address, deadline)
-                    connection.settimeout(_left(deadline))
+                    connection.settimeout(_remaining_s(deadline))
                     connection = self._context.wrap_socket(
                         connection, server_hostname=self._address[0]
                     )
-                    self._hold(connection)
+                    self._set_socket(connection)
             except OSError as exc:
                 connection.close()
                 self.close()
@@ -159,35 +158,39 @@ class HttpConnection:
                 return connection
         raise error
 
-    def _hold(self, connection: socket.socket) -> None:
+    def _set_socket(self, connection: socket.socket) -> None:
         with self._lock:
             if self._is_aborted:
                 raise ConnectionAbortedError("shut down")
             self._socket = connection
 
-    def _read_answer(self, connection: socket.socket, deadline: float) -> HttpAnswer:
+    def _read_response(self, connection: socket.socket, deadline: float) -> HttpAnswer:
         reader = _Reader(connection, self._pending, deadline)
         while True:
             head = reader.until(b"\r\n\r\n", MAX_HEAD_BYTES)
-            self._has_answered = True
+            self._has_response = True
             version, status, headers = _parse_head(head)
             if status not in _INFORMATIONAL:
                 break
-        keep, body = _read_body(reader, status, headers)
-        choice = headers.get("connection", "").lower()
-        if not keep or "close" in choice or (version == 0 and choice != "keep-alive"):
+        is_reusable, body = _read_body(reader, status, headers)
+        directive = headers.get("connection", "").lower()
+        if (
+            not is_reusable
+            or "close" in directive
+            or (version == 0 and directive != "keep-alive")
+        ):
             self.close()
         else:
             self._pending = reader.buffer
         return HttpAnswer(status, headers, body)
 
     def abort(self) -> None:
-        """Break the request under way, and refuse later ones. From any thread."""
+        """Interrupt the request in flight and reject later ones. Thread-safe."""
         with self._lock:
             self._is_aborted = True
             connection = self._socket
             if connection is not None:
-                _hang_up(connection)
+                _shut_down_socket(connection)
 
     def close(self) -> None:
         """Close the connection; the next request opens another."""
@@ -198,33 +201,34 @@ class HttpConnection:
         self._pending = b""
 
     def forget(self) -> None:
-        """Close this process's descriptor only, in a forked child.
+        """Close the inherited descriptor in a forked child.
 
-        The lock may be held by a thread that the child does not have.
+        Does not take the lock, which may be held by a thread that no longer exists.
         """
         connection, self._socket = self._socket, None
         if connection is not None:
             os.close(connection.detach())
 
 
-def _hang_up(connection: socket.socket) -> None:
+def _shut_down_socket(connection: socket.socket) -> None:
     try:
-        # Not the TLS socket's own method, which takes its state from under a reader.
+        # Bypass SSLSocket.shutdown, which clears TLS state that a concurrent reader
+        # uses.
         socket.socket.shutdown(connection, socket.SHUT_RDWR)
     except OSError:
         return  # not connected: nothing to interrupt
 
 
-def _left(deadline: float) -> float:
-    left = deadline - monotonic()
-    if left <= 0:
+def _remaining_s(deadline: float) -> float:
+    remaining_s = deadline - monotonic()
+    if remaining_s <= 0:
         raise TimeoutError("timed out")
-    return left
+    return remaining_s
 
 
 @final
 class _Reader:
-    """Reads from a socket until a deadline, however slowly the bytes drip."""
+    """Buffered socket reader with an overall deadline."""
 
     def __init__(
         self, connection: socket.socket, buffer: bytes, deadline: float
@@ -233,33 +237,35 @@ class _Reader:
         self._deadline = deadline
         self.buffer = buffer
 
-    def _more(self) -> bool:
-        self._socket.settimeout(_left(self._deadline))
+    def _fill(self) -> bool:
+        self._socket.settimeout(_remaining_s(self._deadline))
         chunk = self._socket.recv(_CHUNK_BYTES)
         self.buffer += chunk
         return bool(chunk)
 
     def until(self, end: bytes, max_bytes: int) -> bytes:
-        """Return what comes before `end`, and step over it."""
-        while (at := self.buffer.find(end)) < 0:
+        """Consume and return the data before `end`, discarding the delimiter."""
+        while (index := self.buffer.find(end)) < 0:
             if len(self.buffer) > max_bytes:
-                raise BadAnswerError(f"no end of a line or header in {max_bytes} bytes")
-            if not self._more():
-                raise ConnectionResetError(_NO_ANSWER)
-        found, self.buffer = self.buffer[:at], self.buffer[at + len(end) :]
-        return found
+                raise BadAnswerError(f"line or header exceeds {max_bytes} bytes")
+            if not self._fill():
+                raise ConnectionResetError(_NO_RESPONSE)
+        data, self.buffer = self.buffer[:index], self.buffer[index + len(end) :]
+        return data
 
     def exactly(self, size: int) -> bytes:
         """Return `size` bytes."""
         while len(self.buffer) < size:
-            if not self._more():
-                raise ConnectionResetError("the server hung up within its answer")
-        found, self.buffer = self.buffer[:size], self.buffer[size:]
-        return found
+            if not self._fill():
+                raise ConnectionResetError(
+                    "connection closed in the middle of the response"
+                )
+        data, self.buffer = self.buffer[:size], self.buffer[size:]
+        return data
 
     def rest(self, max_bytes: int) -> bytes:
-        """Return at most `max_bytes` of what comes until the server hangs up."""
-        while len(self.buffer) < max_bytes and self._more():
+        """Read until EOF and return at most `max_bytes`."""
+        while len(self.buffer) < max_bytes and self._fill():
             pass
         return self.buffer[:max_bytes]
 
@@ -267,18 +273,18 @@ class _Reader:
 def _open_tunnel(
     connection: socket.socket, proxy: Proxy, address: tuple[str, int], deadline: float
 ) -> None:
-    """Ask `proxy` for a tunnel to `address` (RFC 9110, section 9.3.6)."""
+    """Open a CONNECT tunnel through `proxy` to `address` (RFC 9110, section 9.3.6)."""
     host, port = address
-    where = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-    lines = [f"CONNECT {where} HTTP/1.1", f"Host: {where}"]
+    authority = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    lines = [f"CONNECT {authority} HTTP/1.1", f"Host: {authority}"]
     lines += [f"{name}: {value}" for name, value in proxy.headers.items()]
-    connection.settimeout(_left(deadline))
+    connection.settimeout(_remaining_s(deadline))
     connection.sendall("\r\n".join([*lines, "", ""]).encode("ascii"))
     head = _Reader(connection, b"", deadline).until(b"\r\n\r\n", MAX_HEAD_BYTES)
     status = _parse_head(head)[1]
     if status not in _SUCCESS:
         raise ConnectionRefusedError(
-            f"proxy {proxy.host}:{proxy.port} answered HTTP {status}"
+            f"proxy {proxy.host}:{proxy.port} responded with HTTP {status}"
         )
 
 
@@ -286,7 +292,7 @@ def _parse_head(head: bytes) -> tuple[int, int, dict[str, str]]:
     lines = head.split(b"\r\n")
     status_line = _STATUS_LINE.match(lines[0])
     if status_line is None:
-        raise BadAnswerError("the answer is not HTTP/1.1; is the port for gRPC?")
+        raise BadAnswerError("response is not HTTP/1.1; is this a gRPC port?")
     headers = {}
     for line in lines[1:]:
         name, _, value = line.partition(b":")
@@ -321,9 +327,9 @@ def _read_chunks(reader: _Reader) -> tuple[bool, bytes]:
         try:
             size = int(text[:16], 16)
         except ValueError:
-            raise BadAnswerError("a chunk has no size") from None
+            raise BadAnswerError("invalid chunk size") from None
         if size < 0:
-            raise BadAnswerError("a chunk has no size")
+            raise BadAnswerError("invalid chunk size")
         if size == 0:
             break
         body += reader.exactly(min(size, MAX_BODY_BYTES - len(body)))
@@ -334,5 +340,5 @@ def _read_chunks(reader: _Reader) -> tuple[bool, bytes]:
     while line := reader.until(b"\r\n", MAX_HEAD_BYTES):
         trailer_bytes += len(line)
         if trailer_bytes > MAX_HEAD_BYTES:
-            raise BadAnswerError("trailers without end")
+            raise BadAnswerError(f"trailers exceed {MAX_HEAD_BYTES} bytes")
     return True, body

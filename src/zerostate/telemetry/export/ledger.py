@@ -1,4 +1,4 @@
-"""Exact counts of what became of every span."""
+"""Exact accounting of every span's outcome."""
 
 import threading
 from collections import Counter, deque
@@ -18,14 +18,16 @@ if TYPE_CHECKING:
 
 @final
 class SpanLedger:
-    """Counts spans from their start to their end at each destination.
+    """Counters that track spans from start to their outcome at each destination.
 
-    `started`, `ended` and `sampled_out` are for the traced threads: no lock, no Python
-    frame, never blocking, and safe to keep as bound callables. All else takes a lock
-    for microseconds and belongs to background threads and readers.
+    `started`, `ended` and `sampled_out` are called on application threads: they are
+    lock-free,
+    create no Python frame, and may be stored as bound callables. All other methods take
+    a lock
+    briefly and are meant for background threads and readers.
 
     Args:
-        items: What log messages call the counted items.
+        items: Name of the counted items in log messages.
     """
 
     def __init__(self, items: str = "spans") -> None:
@@ -33,7 +35,7 @@ class SpanLedger:
         self._started = Tally()
         self._ended = Tally()
         self._sampled_out = Tally()
-        self._refused: dict[str, Tally] = {
+        self._lock_free_drops: dict[str, Tally] = {
             DropReason.QUEUE_FULL: Tally(),
             DropReason.SHUTDOWN: Tally(),
             DropReason.NOT_SAMPLED: Tally(),
@@ -41,15 +43,15 @@ class SpanLedger:
         self.started = self._started.add
         """Call when a recording span starts."""
         self.ended = self._ended.add
-        """Call when a recording span has ended, just before it is given to the sink."""
+        """Call when a recording span has ended, just before it is passed to the sink."""
         self.sampled_out = self._sampled_out.add
         """Call for a span that is not recorded."""
-        self.queue_was_full = self._refused[DropReason.QUEUE_FULL].add
-        """Call instead of queueing a span that ended."""
-        self.came_after_shutdown = self._refused[DropReason.SHUTDOWN].add
-        """Call instead of queueing a span that ended."""
+        self.queue_was_full = self._lock_free_drops[DropReason.QUEUE_FULL].add
+        """Call when an ended span is dropped because the queue is full."""
+        self.came_after_shutdown = self._lock_free_drops[DropReason.SHUTDOWN].add
+        """Call when an ended span is dropped because the pipeline has shut down."""
         self.truncated_values = 0
-        """Values that were too long and were cut. Written by the encoder's thread."""
+        """Number of truncated values. Written by the encoder thread."""
         self.lock = threading.Lock()
         self._dropped: Counter[str] = Counter()
         self._accounts: dict[str, DestinationAccount] = {}
@@ -59,11 +61,11 @@ class SpanLedger:
         self._encoding = 0
 
     def truncated(self, values: int) -> None:
-        """Count values that were cut while a span was encoded."""
+        """Count values that were truncated while encoding a span."""
         self.truncated_values += values
 
     def watch(self, queue: "deque[object]", capacity: int) -> None:
-        """Count `queue` as the spans that wait; it holds at most `capacity`."""
+        """Register the pipeline's `queue` of pending spans and its `capacity`."""
         with self.lock:
             self._queue = queue
             self._capacity = capacity
@@ -71,25 +73,21 @@ class SpanLedger:
     def account(
         self, name: str, component_type: str, server: tuple[str, int]
     ) -> DestinationAccount:
-        """Open the account of the destination `name`.
-
-        Raises:
-            ValueError: There is one of that name.
-        """
+        """Create the counters for destination `name`; raise `ValueError` if it exists."""
         with self.lock:
             if name in self._accounts:
-                raise ValueError(f"two destinations are called {name!r}")
+                raise ValueError(f"duplicate destination name {name!r}")
             account = DestinationAccount(self.lock, component_type, server)
             self._accounts[name] = account
             return account
 
     def dropped(self, reason: DropReason, spans: int = 1) -> None:
-        """Count ended spans that go to no destination at all.
+        """Count ended spans that are dropped before reaching any destination.
 
-        For the reasons that a traced thread may have, without a lock: a finaliser may
-        end a span on a thread that is reading the ledger.
+        Lock-free for the reasons that can occur on application threads, because a finaliser
+        may end a span on a thread that already holds the lock.
         """
-        if tally := self._refused.get(reason):
+        if tally := self._lock_free_drops.get(reason):
             for _ in range(spans):
                 tally.add()
             return
@@ -101,7 +99,7 @@ class SpanLedger:
         with self.lock:
             queue = self._queue
             count = min(max_spans, len(queue))
-            # As a comprehension it would take twice as long, which each span would pay.
+            # Hot path: a comprehension would take twice as long.
             spans = list(starmap(queue.popleft, repeat((), count)))
             self._encoding += len(spans)
             return spans
@@ -114,34 +112,34 @@ class SpanLedger:
                 account.queued += spans
 
     def not_encoded(self, spans: int, reason: DropReason) -> None:
-        """Drop `spans` that the encoder held."""
+        """Count `spans` held by the encoder as dropped."""
         with self.lock:
             self._encoding -= spans
             self._dropped[reason] += spans
 
     def close(self) -> None:
-        """Count what is in the queue, and what still gets there, as shut out.
+        """Count queued spans, and any that arrive later, as dropped at shutdown.
 
-        A thread that looked before the end may put its span just after it.
+        A thread that passed the capacity check before shutdown may still enqueue its span.
         """
         with self.lock:
             self._is_closed = True
-            self._sweep()
+            self._drop_queued()
 
-    def _sweep(self) -> None:
+    def _drop_queued(self) -> None:
         while self._queue:
             self._queue.popleft()
             self._dropped[DropReason.SHUTDOWN] += 1
 
     def snapshot(self) -> LedgerSnapshot:
-        """Return where every span is now."""
+        """Return a snapshot of all counters."""
         with self.lock:
             if self._is_closed:
-                self._sweep()
+                self._drop_queued()
             before_export = self._before_export()
             waiting = len(self._queue)
-            # Ended before started: a span cannot end before it starts, so `live` is
-            # never negative, whatever other threads do in between.
+            # Read `ended` before `started`, so that concurrent updates cannot make
+            # `live` negative.
             ended = self._ended.value()
             started = self._started.value()
             return LedgerSnapshot(
@@ -161,28 +159,28 @@ class SpanLedger:
 
     def _before_export(self) -> Counter[str]:
         total = Counter(self._dropped)
-        for reason, tally in self._refused.items():
+        for reason, tally in self._lock_free_drops.items():
             if spans := tally.value():
                 total[reason] += spans
         return total
 
     def drops(self) -> Mapping[tuple[str, str], int]:
-        """Return all drops so far by (destination, reason), of every process's spans.
+        """Return drop counts by (destination, reason), including recovered spans.
 
         The destination is "" for spans that were dropped before they reached one.
         """
         with self.lock:
-            found = {("", r): n for r, n in self._before_export().items()}
+            drops = {("", r): n for r, n in self._before_export().items()}
             for name, account in self._accounts.items():
                 for reason, spans in account.all_dropped().items():
-                    found[name, reason] = spans
-            return found
+                    drops[name, reason] = spans
+            return drops
 
     def lost_or_spooled(self) -> int:
-        """Return how many spans did not get through so far, over all destinations."""
+        """Return the number of spooled or dropped spans across all destinations."""
         with self.lock:
             lost = self._dropped.total()
-            lost += sum(tally.value() for tally in self._refused.values())
+            lost += sum(tally.value() for tally in self._lock_free_drops.values())
             return lost + sum(a.lost_or_spooled() for a in self._accounts.values())
 
     def metrics(self) -> Iterator[MetricPoint]:
@@ -193,7 +191,7 @@ class SpanLedger:
         return metrics.metric_points(snapshot, before_export)
 
     def observe(self, provider: "MeterProvider") -> None:
-        """Report the ledger through `provider`, from now on."""
+        """Register the ledger's metrics with `provider`."""
         histogram = metrics.observe(provider, self.metrics)
         with self.lock:
             for name, account in self._accounts.items():
@@ -202,15 +200,16 @@ class SpanLedger:
                 )
 
     def after_fork(self) -> None:
-        """Start anew, in a forked child.
+        """Reset the counters in a forked child.
 
-        Spans that were open across the fork count as started here, since they may end
-        here; all other counts are zero. Accounts stay open, and empty.
+        Spans that were open during the fork count as started, since they may end in the
+        child.
+        Destinations stay registered.
         """
         self.lock = threading.Lock()
         live = self._started.value() - self._ended.value()
         self._started.reset(live)
-        for tally in (self._ended, self._sampled_out, *self._refused.values()):
+        for tally in (self._ended, self._sampled_out, *self._lock_free_drops.values()):
             tally.reset()
         self.truncated_values = 0
         self._dropped.clear()

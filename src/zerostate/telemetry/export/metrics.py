@@ -1,6 +1,6 @@
-"""The ledger under OpenTelemetry's own names.
+"""Ledger counters as OpenTelemetry SDK metrics.
 
-Names, units, attributes: semantic conventions, "SDK metrics" (status: development).
+Names, units and attributes follow the semantic conventions ("SDK metrics", in development).
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -25,14 +25,14 @@ COMPONENT_NAME: Final = "batching_span_processor/0"
 _SCOPE: Final = "zerostate.telemetry"
 _SPAN_UNIT: Final = "{span}"
 _ALREADY_SHUTDOWN: Final = "already_shutdown"
-"""What the conventions call a span that came after shutdown."""
+"""Conventional ``error.type`` of a span that ended after shutdown."""
 
 Attributes = Mapping[str, str | int]
 
 
 @dataclass(frozen=True, slots=True)
 class MetricKind:
-    """One of the conventions' metrics."""
+    """Definition of one SDK metric."""
 
     name: str
     unit: str
@@ -62,28 +62,28 @@ QUEUE_CAPACITY: Final = MetricKind(
     "otel.sdk.processor.span.queue.capacity",
     _SPAN_UNIT,
     "updowncounter",
-    "Spans the queue holds at most",
+    "Queue capacity in spans",
 )
 PROCESSED: Final = MetricKind(
     "otel.sdk.processor.span.processed",
     _SPAN_UNIT,
     "counter",
-    "Spans handed to the exporters, or dropped before",
+    "Spans passed to the exporters or dropped by the processor",
 )
 EXPORTED: Final = MetricKind(
     "otel.sdk.exporter.span.exported",
     _SPAN_UNIT,
     "counter",
-    "Spans whose export has finished, well or not",
+    "Spans whose export has finished, successfully or not",
 )
 INFLIGHT: Final = MetricKind(
     "otel.sdk.exporter.span.inflight",
     _SPAN_UNIT,
     "updowncounter",
-    "Spans handed to the exporter and not finished",
+    "Spans whose export is in flight",
 )
 DURATION: Final = MetricKind(
-    "otel.sdk.exporter.operation.duration", "s", "histogram", "Export calls"
+    "otel.sdk.exporter.operation.duration", "s", "histogram", "Duration of export calls"
 )
 
 KINDS: Final = (
@@ -104,7 +104,7 @@ def metric_points(
     """Yield every metric of `snapshot`.
 
     Args:
-        snapshot: The ledger.
+        snapshot: Ledger counters.
         before_export: Drops before spans reach a destination, by reason.
     """
     recorded: Attributes = {"otel.span.sampling_result": "RECORD_AND_SAMPLE"}
@@ -120,53 +120,59 @@ def metric_points(
     yield MetricPoint(QUEUE_SIZE.name, component, snapshot.queue_spans)
     yield MetricPoint(QUEUE_CAPACITY.name, component, snapshot.queue_capacity)
     waiting = snapshot.queue_spans + snapshot.encoding
-    handed_on = snapshot.ended - waiting - sum(before_export.values())
-    yield MetricPoint(PROCESSED.name, component, max(handed_on, 0))
+    processed = snapshot.ended - waiting - sum(before_export.values())
+    yield MetricPoint(PROCESSED.name, component, max(processed, 0))
     for reason, spans in before_export.items():
         cause = _ALREADY_SHUTDOWN if reason == DropReason.SHUTDOWN else reason
         yield MetricPoint(PROCESSED.name, {**component, "error.type": cause}, spans)
-    for name, at in snapshot.destinations.items():
-        yield from _exporter_points(name, at, before_export)
+    for name, stats in snapshot.destinations.items():
+        yield from _exporter_points(name, stats, before_export)
 
 
 def _exporter(
     name: str, component_type: str, server: tuple[str, int]
 ) -> dict[str, str | int]:
-    where: dict[str, str | int] = {
+    attributes: dict[str, str | int] = {
         "otel.component.type": component_type,
         "otel.component.name": f"{component_type}/{name}",
     }
     if server[0]:
-        where["server.address"] = server[0]
+        attributes["server.address"] = server[0]
     if server[1]:
-        where["server.port"] = server[1]
-    return where
+        attributes["server.port"] = server[1]
+    return attributes
 
 
 def _exporter_points(
-    name: str, at: DestinationSnapshot, before_export: Mapping[str, int]
+    name: str, stats: DestinationSnapshot, before_export: Mapping[str, int]
 ) -> Iterator[MetricPoint]:
-    where = _exporter(name, at.component_type, (at.server_address, at.server_port))
-    yield MetricPoint(EXPORTED.name, where, at.exported + at.recovered.exported)
-    for reason in sorted(set(at.dropped) | set(at.recovered.dropped)):
-        own = at.dropped.get(reason, 0) - before_export.get(reason, 0)
-        spans = own + at.recovered.dropped.get(reason, 0)
+    attributes = _exporter(
+        name, stats.component_type, (stats.server_address, stats.server_port)
+    )
+    yield MetricPoint(
+        EXPORTED.name, attributes, stats.exported + stats.recovered.exported
+    )
+    for reason in sorted(set(stats.dropped) | set(stats.recovered.dropped)):
+        exporter_drops = stats.dropped.get(reason, 0) - before_export.get(reason, 0)
+        spans = exporter_drops + stats.recovered.dropped.get(reason, 0)
         if spans > 0:
-            yield MetricPoint(EXPORTED.name, {**where, "error.type": reason}, spans)
-    yield MetricPoint(INFLIGHT.name, where, at.inflight)
-    for error_type, histogram in at.durations.items():
+            yield MetricPoint(
+                EXPORTED.name, {**attributes, "error.type": reason}, spans
+            )
+    yield MetricPoint(INFLIGHT.name, attributes, stats.inflight)
+    for error_type, histogram in stats.durations.items():
         cause = {"error.type": error_type} if error_type else {}
-        yield MetricPoint(DURATION.name, {**where, **cause}, histogram)
+        yield MetricPoint(DURATION.name, {**attributes, **cause}, histogram)
 
 
 def observe(
     provider: "MeterProvider", points: Callable[[], Iterable[MetricPoint]]
 ) -> "HistogramInstrument":
-    """Register an observable instrument for each metric but the histogram.
+    """Register an observable instrument for each metric except the histogram.
 
     Returns:
-        The histogram's instrument, into which each duration is to be recorded: a
-        histogram cannot be observed.
+        The duration histogram. Histograms cannot be observable, so the caller records
+            into it.
     """
     from opentelemetry.metrics import Observation  # noqa: PLC0415  # 1 MB, rarely used
 
@@ -204,11 +210,11 @@ def recorder(
     component_type: str,
     server: tuple[str, int],
 ) -> Callable[[float, str], None]:
-    """Return what records one export call of the destination `name`."""
-    where = _exporter(name, component_type, server)
+    """Return a callback that records an export duration for destination `name`."""
+    attributes = _exporter(name, component_type, server)
 
     def record(duration_s: float, error_type: str) -> None:
         cause = {"error.type": error_type} if error_type else {}
-        histogram.record(duration_s, {**where, **cause})
+        histogram.record(duration_s, {**attributes, **cause})
 
     return record

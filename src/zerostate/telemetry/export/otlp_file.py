@@ -1,4 +1,4 @@
-"""OTLP into a file: one JSON document a line (OTLP file exporter specification)."""
+"""File exporter that writes OTLP JSON Lines (OTLP file exporter specification)."""
 
 import os
 from dataclasses import dataclass
@@ -18,7 +18,7 @@ from zerostate.telemetry.export.batch import (
 from zerostate.telemetry.export.otlp_json import json_line
 
 COMPONENT_TYPE: Final = "otlp_file_span_exporter"
-"""Not in the conventions, which list none for files; formed as theirs are."""
+"""The semantic conventions define no type for files; this follows their pattern."""
 
 _PRIVATE_FILE: Final = 0o600
 _MAX_FILES: Final = 1000
@@ -26,31 +26,26 @@ _MAX_FILES: Final = 1000
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FileTarget(Target):
-    """A file that grows, and a bounded number of older ones beside it.
+    """Target that appends to a file with size-based rotation.
 
-    One process a file: two would rotate it from under each other.
+    Each process needs its own file, because rotation is not coordinated.
     """
 
     path: str
-    """The newest lines; older ones are in ``path.1``, ``path.2`` and so on."""
+    """Path of the current file; rotated files are ``path.1``, ``path.2`` and so on."""
 
     max_bytes: int = 64 * 1024 * 1024
-    """A line that would make the file longer starts a new one (64 MiB)."""
+    """The file is rotated before a line would make it exceed this size."""
 
     max_files: int = 4
-    """Files kept in all; the oldest is deleted."""
+    """Total number of files to retain, including the current one."""
 
     def __post_init__(self) -> None:
-        """Check the values.
-
-        Raises:
-            ConfigError: With every problem at once.
-        """
         problems = []
         if not self.path:
-            problems.append("path: empty; name the file to write")
+            problems.append("path: must not be empty")
         if self.max_bytes < 1:
-            problems.append(f"max_bytes: {self.max_bytes} is below 1")
+            problems.append(f"max_bytes: must be >= 1, got {self.max_bytes}")
         if not 1 <= self.max_files <= _MAX_FILES:
             problems.append(
                 f"max_files: {self.max_files} is not between 1 and {_MAX_FILES}"
@@ -61,13 +56,11 @@ class FileTarget(Target):
     @property
     @override
     def component_type(self) -> str:
-        """``otel.component.type``."""
         return COMPONENT_TYPE
 
     @property
     @override
     def server(self) -> tuple[str, int]:
-        """None."""
         return "", 0
 
     @override
@@ -107,7 +100,7 @@ class _FileTransport(Transport):
             descriptor = self._open()
         written = os.write(descriptor, line)
         if written < len(line):
-            # The disk is full: half a line would make the next one unreadable too.
+            # Disk full: remove the partial line, which would corrupt the next one.
             os.ftruncate(descriptor, self._size_bytes)
             raise OSError(28, os.strerror(28))
         self._size_bytes += written

@@ -1,4 +1,4 @@
-"""OTLP over gRPC (OTLP specification, "OTLP/gRPC"); needs the extra ``grpc``."""
+"""OTLP/gRPC exporter. Requires the ``grpc`` extra."""
 
 import threading
 from collections.abc import Mapping
@@ -32,15 +32,14 @@ from zerostate.telemetry.export.request_headers import check_metadata, user_agen
 from zerostate.telemetry.export.tls import TlsConfig
 
 COMPONENT_TYPE: Final = "otlp_grpc_span_exporter"
-"""The conventions' name for it."""
 
-MAX_ANSWER_BYTES: Final = 64 * 1024
-"""Longest answer taken, in bytes; an OTLP answer has some."""
+MAX_RESPONSE_BYTES: Final = 64 * 1024
+"""Maximum response size; OTLP responses are tiny."""
 
 TRACES_METHOD: Final = "/opentelemetry.proto.collector.trace.v1.TraceService/Export"
 LOGS_METHOD: Final = "/opentelemetry.proto.collector.logs.v1.LogsService/Export"
 _PORTS: Final = {"http": 4317, "https": 443}
-"""Default ports: the standard one of OTLP/gRPC, and that of https."""
+"""Default ports: the OTLP/gRPC standard port, and the HTTPS port."""
 
 _EXAMPLE: Final = "http://localhost:4317"
 _DETAILS: Final = "grpc-status-details-bin"
@@ -56,19 +55,20 @@ _RETRYABLE: Final = frozenset(
 )
 """OTLP specification, "Failures"; RESOURCE_EXHAUSTED only with a RetryInfo."""
 
-_LOADED_WITH_A_CHANNEL: Final = ("grpc.experimental", "grpc._channel")
-"""Modules that grpc itself imports late."""
+_LAZY_GRPC_MODULES: Final = ("grpc.experimental", "grpc._channel")
+"""Modules that grpc imports lazily when it creates a channel."""
 
 _ABANDONED: Final[list[object]] = []
-"""Channels that a forked child inherited: to close or collect one could hang."""
+"""Channels inherited by a forked child. Closing or garbage-collecting them could hang."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GrpcTarget(Target):
-    """A receiver of OTLP/gRPC.
+    """Target for an OTLP/gRPC receiver.
 
-    For a process that forks after its first export, HTTP is the better choice: gRPC's
-    own threads do not survive a fork, so that a child's exports may time out.
+    Prefer HTTP in processes that fork after their first export: gRPC's threads do not
+    survive
+    a fork, so the child's exports may time out.
     """
 
     url: str
@@ -76,38 +76,34 @@ class GrpcTarget(Target):
     target such as ``dns:///host:port``."""
 
     headers: Mapping[str, str] = field(default_factory=dict, repr=False)
-    """Sent as metadata; not shown, since they hold keys."""
+    """Sent as metadata. Excluded from the repr because it may contain API keys."""
 
     compression: Compression = Compression.NONE
-    """gRPC knows none and gzip."""
+    """gRPC supports only none and gzip."""
 
     tls: TlsConfig = field(default_factory=TlsConfig)
-    """Used with encryption only."""
+    """Ignored for unencrypted connections."""
 
     is_insecure: bool = False
     """Whether to connect to a gRPC target without encryption."""
 
     method: str = TRACES_METHOD
-    """What is called: `LOGS_METHOD` for log records."""
+    """RPC method to call; `LOGS_METHOD` for log records."""
 
     def __post_init__(self) -> None:
-        """Check what can be checked without touching anything.
-
-        Raises:
-            ConfigError: URL, headers or compression cannot be used.
-        """
         if is_grpc_name(self.url):
             parse_grpc_name(self.url)
         else:
             parse_endpoint(self.url, example=_EXAMPLE)
         if self.compression is Compression.ZSTD:
-            raise ConfigError("compression: gRPC has no zstd; choose gzip or none")
+            raise ConfigError(
+                "compression: gRPC does not support zstd; use gzip or none"
+            )
         check_metadata(self.headers, setting="headers")
 
     @property
     @override
     def component_type(self) -> str:
-        """``otel.component.type``."""
         return COMPONENT_TYPE
 
     @property
@@ -135,12 +131,12 @@ class GrpcTarget(Target):
 @final
 class _GrpcTransport(Transport):
     def __init__(self, target: GrpcTarget) -> None:
-        # By name: the layering rules keep `import grpc` in the stack, where it is
-        # always installed.
+        # Imported by name, because the import contracts allow `import grpc` only in the
+        # stack.
         self._grpc = load_optional("grpc", extra="grpc", setting="protocol: grpc")
-        # What it would import with its first channel, on the exporting thread: a fork
-        # in the middle of an import leaves its lock held for ever in the child.
-        for module in _LOADED_WITH_A_CHANNEL:
+        # Preload modules that grpc would import on the export thread: a fork during an
+        # import leaves the import lock held in the child.
+        for module in _LAZY_GRPC_MODULES:
             load_optional(module, extra="grpc", setting="protocol: grpc")
         self._target = target
         self._files = target.tls.read() if target.is_encrypted else (None, None, None)
@@ -157,8 +153,10 @@ class _GrpcTransport(Transport):
     @override
     def send(self, body: bytes, timeout_s: float) -> Outcome:
         grpc = self._grpc
-        is_packed = self._target.compression is Compression.GZIP
-        packing = grpc.Compression.Gzip if is_packed else grpc.Compression.NoCompression
+        is_gzip = self._target.compression is Compression.GZIP
+        compression = (
+            grpc.Compression.Gzip if is_gzip else grpc.Compression.NoCompression
+        )
         with self._lock:
             if self._is_aborted:
                 return Retryable("CANCELLED", "shut down")
@@ -166,7 +164,7 @@ class _GrpcTransport(Transport):
                 body,
                 timeout=timeout_s,
                 metadata=self._metadata,
-                compression=packing,
+                compression=compression,
                 wait_for_ready=False,
             )
             self._call = call
@@ -186,22 +184,22 @@ class _GrpcTransport(Transport):
     def _open_channel(self) -> Any:  # noqa: ANN401  # grpc ships no types
         grpc = self._grpc
         host, port = self._target.server
-        where = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+        address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
         if is_grpc_name(self._target.url):
-            where = self._target.url
+            address = self._target.url
         proxy = find_proxy(GRPC, host, port) if port else None
         options = (
-            ("grpc.max_receive_message_length", MAX_ANSWER_BYTES),
+            ("grpc.max_receive_message_length", MAX_RESPONSE_BYTES),
             ("grpc.enable_retries", 0),
             ("grpc.enable_http_proxy", int(proxy is not None)),
             ("grpc.http_proxy", proxy.url if proxy is not None else ""),
             ("grpc.primary_user_agent", user_agent()),
         )
         if not self._target.is_encrypted:
-            return grpc.insecure_channel(where, options)
-        authority, key, certificate = self._files
-        credentials = grpc.ssl_channel_credentials(authority, key, certificate)
-        return grpc.secure_channel(where, credentials, options)
+            return grpc.insecure_channel(address, options)
+        ca, key, certificate = self._files
+        credentials = grpc.ssl_channel_credentials(ca, key, certificate)
+        return grpc.secure_channel(address, credentials, options)
 
     @override
     def abort(self) -> None:

@@ -1,4 +1,4 @@
-"""OTLP over HTTP, as protobuf or JSON (OTLP specification, "OTLP/HTTP")."""
+"""OTLP/HTTP exporter, with protobuf or JSON encoding."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -25,13 +25,12 @@ from zerostate.telemetry.export.retry import parse_retry_after
 from zerostate.telemetry.export.tls import TlsConfig
 
 COMPONENT_TYPE: Final = "otlp_http_span_exporter"
-"""The conventions' name for it."""
 
 _EXAMPLE: Final = "http://localhost:4318/v1/traces"
 _PORTS: Final = {"http": 80, "https": 443}
 _SUCCESS: Final = range(200, 300)
 _NO_TLS: Final = "WRONG_VERSION_NUMBER"
-"""What OpenSSL calls an answer that is not TLS."""
+"""OpenSSL's error for a response that is not TLS."""
 
 _RETRYABLE: Final = frozenset({429, 502, 503, 504})
 """OTLP specification, "Retryable Response Codes"."""
@@ -39,7 +38,7 @@ _RETRYABLE: Final = frozenset({429, 502, 503, 504})
 
 @dataclass(frozen=True, slots=True)
 class _Format:
-    """Encodes requests and decodes responses."""
+    """Request encoder and response decoders of one content type."""
 
     content_type: str
     write: Callable[[bytes], bytes]
@@ -67,13 +66,13 @@ def _json() -> _Format:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HttpTarget(Target):
-    """A receiver of OTLP/HTTP."""
+    """Target for an OTLP/HTTP receiver."""
 
     url: str
-    """Complete, with ``/v1/traces`` where the receiver has that."""
+    """Full URL, including the path (usually ``/v1/traces``)."""
 
     headers: Mapping[str, str] = field(default_factory=dict, repr=False)
-    """Added to each request; not shown, since they hold keys."""
+    """Added to each request. Excluded from the repr because it may contain API keys."""
 
     compression: Compression = Compression.NONE
 
@@ -84,24 +83,17 @@ class HttpTarget(Target):
     """Whether to send JSON instead of protobuf."""
 
     def __post_init__(self) -> None:
-        """Check what can be checked without touching anything.
-
-        Raises:
-            ConfigError: URL or headers cannot be used.
-        """
         parse_endpoint(self.url, example=_EXAMPLE)
         check_headers(self.headers, setting="headers")
 
     @property
     @override
     def component_type(self) -> str:
-        """``otel.component.type``."""
         return COMPONENT_TYPE
 
     @property
     @override
     def server(self) -> tuple[str, int]:
-        """Host and port."""
         parts = urlsplit(self.url)
         return parts.hostname or "", parts.port or _PORTS[parts.scheme]
 
@@ -143,12 +135,12 @@ class _HttpTransport(Transport):
     def send(self, body: bytes, timeout_s: float) -> Outcome:
         head = b"%b%d" % (self._head, len(body))
         try:
-            answer = self._connection.post(head, body, timeout_s)
+            response = self._connection.post(head, body, timeout_s)
         except TimeoutError:
-            return Retryable("timeout", f"no answer within {timeout_s:g} s")
-        except (OSError, ValueError) as error:  # the latter: a name TLS cannot have
-            return Retryable("connection", _explained(error))
-        return _outcome(answer, self._format)
+            return Retryable("timeout", f"no response within {timeout_s:g} s")
+        except (OSError, ValueError) as error:  # ValueError: invalid TLS host name
+            return Retryable("connection", _error_message(error))
+        return _outcome(response, self._format)
 
     @override
     def abort(self) -> None:
@@ -163,21 +155,21 @@ class _HttpTransport(Transport):
         self._connection.forget()
 
 
-def _explained(error: Exception) -> str:
+def _error_message(error: Exception) -> str:
     text = str(error) or type(error).__name__
     if _NO_TLS in text:
-        return f"the port does not speak TLS; should the URL begin with http://? {text}"
+        return f"the port does not speak TLS; should the URL start with http://? {text}"
     return text
 
 
-def _outcome(answer: HttpAnswer, expected: _Format) -> Outcome:
-    kind = answer.headers.get("content-type", "")
-    is_readable = kind.startswith(expected.content_type)
-    if answer.status in _SUCCESS:
-        return expected.read_response(answer.body) if is_readable else Delivered()
-    text = expected.read_status(answer.body) if is_readable else ""
-    message = f"HTTP {answer.status}" + (f": {text}" if text else "")
-    if answer.status in _RETRYABLE:
-        wait_s = parse_retry_after(answer.headers.get("retry-after", ""))
-        return Retryable(str(answer.status), message, wait_s)
-    return Refused(str(answer.status), message)
+def _outcome(response: HttpAnswer, expected: _Format) -> Outcome:
+    content_type = response.headers.get("content-type", "")
+    is_readable = content_type.startswith(expected.content_type)
+    if response.status in _SUCCESS:
+        return expected.read_response(response.body) if is_readable else Delivered()
+    text = expected.read_status(response.body) if is_readable else ""
+    message = f"HTTP {response.status}" + (f": {text}" if text else "")
+    if response.status in _RETRYABLE:
+        wait_s = parse_retry_after(response.headers.get("retry-after", ""))
+        return Retryable(str(response.status), message, wait_s)
+    return Refused(str(response.status), message)

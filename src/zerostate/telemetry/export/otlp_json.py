@@ -1,8 +1,7 @@
-"""OTLP/JSON: converts requests from protobuf, without its library, and reads responses.
+"""OTLP/JSON codec: converts protobuf requests without the protobuf library.
 
-The mapping is protobuf's JSON, but trace and span ids are hexadecimal and enums are
-numbers (OTLP specification, "JSON Protobuf Encoding"). Fields unknown here are left
-out, as protobuf does.
+Uses the protobuf JSON mapping, except that trace and span ids are hex and enums are numbers
+(OTLP specification, "JSON Protobuf Encoding"). Unknown fields are omitted, as in protobuf.
 """
 
 import json
@@ -19,7 +18,7 @@ from zerostate.telemetry.export.protobuf import Value
 from zerostate.telemetry.export.replies import clip
 
 MAX_DEPTH: Final = 100
-"""Deepest nesting read: protobuf's own limit."""
+"""Maximum nesting depth; the same as protobuf's."""
 
 _DOUBLE: Final = Struct("<d")
 _U64: Final = Struct("<Q")
@@ -29,7 +28,7 @@ _U64: Final = Struct("<Q")
 class _Field:
     name: str
     kind: "Callable[[Value], object] | Mapping[int, _Field]"
-    """How to read one value; or the fields of a message."""
+    """Decoder for a scalar, or the fields of a nested message."""
     is_repeated: bool = False
 
 
@@ -50,7 +49,7 @@ def _number(value: Value) -> object:
 
 
 def _unsigned(value: Value) -> object:
-    return str(_whole(value))
+    return str(_integer(value))
 
 
 def _int64(value: Value) -> object:
@@ -62,7 +61,7 @@ def _bool(value: Value) -> object:
 
 
 def _double(value: Value) -> object:
-    number: float = _DOUBLE.unpack(_U64.pack(_whole(value)))[0]
+    number: float = _DOUBLE.unpack(_U64.pack(_integer(value)))[0]
     if isfinite(number):
         return number
     if isnan(number):
@@ -70,9 +69,9 @@ def _double(value: Value) -> object:
     return "Infinity" if number > 0 else "-Infinity"
 
 
-def _whole(value: Value) -> int:
+def _integer(value: Value) -> int:
     if isinstance(value, bytes):
-        raise ValueError("bytes where a number belongs")  # noqa: TRY004  # bad input
+        raise ValueError("expected a number, got bytes")  # noqa: TRY004  # bad input
     return value
 
 
@@ -88,8 +87,8 @@ _ANY[5] = _Field("arrayValue", {1: _Field("values", _ANY, is_repeated=True)})
 _ANY[6] = _Field("kvlistValue", {1: _Field("values", _KEY_VALUE, is_repeated=True)})
 
 
-def _attributes(is_called: str = "attributes") -> _Field:
-    return _Field(is_called, _KEY_VALUE, is_repeated=True)
+def _attributes(name: str = "attributes") -> _Field:
+    return _Field(name, _KEY_VALUE, is_repeated=True)
 
 
 _DROPPED: Final = "droppedAttributesCount"
@@ -145,51 +144,43 @@ _REQUEST: Final = {1: _Field("resourceSpans", _RESOURCE_SPANS, is_repeated=True)
 
 
 def document(request: bytes) -> dict[str, Any]:
-    """Return an ``ExportTraceServiceRequest`` as the objects of its JSON form.
-
-    Raises:
-        ValueError: The bytes are not one.
-    """
+    """Convert an ``ExportTraceServiceRequest`` to JSON objects; `ValueError` if malformed."""
     return _message(request, _REQUEST, MAX_DEPTH)
 
 
 def json_line(request: bytes) -> bytes:
-    """Return an ``ExportTraceServiceRequest`` as one line of OTLP/JSON.
-
-    Raises:
-        ValueError: The bytes are not one.
-    """
+    """Convert an ``ExportTraceServiceRequest`` to a JSON line; `ValueError` if malformed."""
     text = json.dumps(document(request), separators=(",", ":"), ensure_ascii=False)
     return text.encode("utf-8") + b"\n"
 
 
 def _message(
-    message: bytes, known: Mapping[int, _Field], depth: int
+    message: bytes, schema: Mapping[int, _Field], depth: int
 ) -> dict[str, object]:
     if depth <= 0:
-        raise ValueError(f"nested more than {MAX_DEPTH} deep")
-    found: dict[str, object] = {}
+        raise ValueError(f"nested more than {MAX_DEPTH} levels deep")
+    result: dict[str, object] = {}
     for number, value in protobuf.fields(message):
-        field = known.get(number)
+        field = schema.get(number)
         if field is None:
             continue
         if isinstance(field.kind, Mapping):
-            read: object = _message(protobuf.raw(value), field.kind, depth - 1)
+            decoded: object = _message(protobuf.raw(value), field.kind, depth - 1)
         else:
-            read = field.kind(value)
+            decoded = field.kind(value)
         if not field.is_repeated:
-            found[field.name] = read
+            result[field.name] = decoded
             continue
-        items = found.setdefault(field.name, [])
+        items = result.setdefault(field.name, [])
         if isinstance(items, list):
-            items.append(read)
-    return found
+            items.append(decoded)
+    return result
 
 
 def parse_response(message: bytes) -> Delivered:
     """Parse an ``ExportTraceServiceResponse``.
 
-    Anything else counts as a success, since the HTTP status was one.
+    A malformed body counts as success, because the HTTP status indicated success.
     """
     partial = _object(message).get("partialSuccess")
     if not isinstance(partial, dict):
@@ -208,10 +199,10 @@ def parse_status(message: bytes) -> str:
 
 def _object(message: bytes) -> dict[str, Any]:
     try:
-        found = json.loads(message)
+        parsed = json.loads(message)
     except (ValueError, RecursionError):
         return {}
-    return found if isinstance(found, dict) else {}
+    return parsed if isinstance(parsed, dict) else {}
 
 
 def _clipped(text: object) -> str:

@@ -1,4 +1,4 @@
-"""What a destination cannot take goes to disk, or is lost; the books are kept."""
+"""Overflow handling: spools or drops undeliverable batches and updates the counters."""
 
 from typing import TYPE_CHECKING, final
 
@@ -16,19 +16,12 @@ if TYPE_CHECKING:
 
 @final
 class Overflow:
-    """The spool of one destination, if it has one, with its account.
-
-    Safe to use from several threads. Writes block on the disk.
-    """
+    """Optional spool of one destination, with accounting. Thread-safe; writes block."""
 
     def __init__(
         self, config: DestinationConfig, account: DestinationAccount, log: QuietLog
     ) -> None:
-        """Open the spool.
-
-        Raises:
-            ConfigError: It cannot be used.
-        """
+        """Open the spool; raise `ConfigError` if that fails."""
         self._config = config
         self._account = account
         self._log = log
@@ -39,7 +32,7 @@ class Overflow:
     def _open(self) -> None:
         if self._config.spool is None:
             return
-        # Only for who has one: it loads more than all the rest.
+        # Imported lazily: the spool has more dependencies than the rest of the package.
         from zerostate.telemetry.export.spool import Spool  # noqa: PLC0415  # see above
 
         self._spool = Spool(self._config.spool, self._config.name)
@@ -47,7 +40,7 @@ class Overflow:
             self._account.found(spans)
 
     def _current(self) -> "Spool | None":
-        # A forked child takes a place of its own when it first needs one.
+        # A forked child acquires its own spool slot on first use.
         if self._is_inherited:
             self._is_inherited = False
             try:
@@ -58,11 +51,11 @@ class Overflow:
 
     @property
     def has_entries(self) -> bool:
-        """Whether something is on disk."""
+        """Whether the spool contains any batches."""
         return self._spool is not None and len(self._spool) > 0
 
     def save_or_drop(self, batch: Batch, reason: DropReason) -> None:
-        """Settle `batch`, which came from memory: on disk, or lost for `reason`."""
+        """Spool an in-memory `batch`, or count it as dropped for `reason`."""
         spool = self._current()
         if spool is None:
             self._account.dropped(batch, reason)
@@ -76,18 +69,18 @@ class Overflow:
             )
         except OSError as error:
             self._account.dropped(batch, reason)
-            self._complain(error)
+            self._log_error(error)
 
-    def _complain(self, error: OSError) -> None:
+    def _log_error(self, error: OSError) -> None:
         name = self._config.name
-        why = error.strerror or str(error)
-        self._log.warning("spool", "telemetry: %s: spool: %s", name, why)
+        reason = error.strerror or str(error)
+        self._log.warning("spool", "telemetry: %s: spool: %s", name, reason)
 
     def _evicted(self, entry: "SpoolEntry") -> None:
         self._account.spool_dropped(_place(entry), DropReason.SPOOL_FULL, entry.spans)
 
     def load(self) -> Batch | None:
-        """Return the oldest batch on disk; None if there is none that can be read."""
+        """Return the oldest readable batch in the spool, or None."""
         while (spool := self._spool) is not None:
             entry = spool.oldest()
             if entry is None:
@@ -96,23 +89,23 @@ class Overflow:
                 payload = spool.load(entry)
             except OSError as error:
                 spool.keep(entry)
-                self._complain(error)
+                self._log_error(error)
                 return None
             if payload is not None:
                 return Batch(payload, entry.spans, 0, entry)
-            self._lost(entry)
+            self._count_corrupt(entry)
         return None
 
-    def _lost(self, entry: "SpoolEntry") -> None:
+    def _count_corrupt(self, entry: "SpoolEntry") -> None:
         self._account.spool_dropped(
             _place(entry), DropReason.SPOOL_CORRUPT, entry.spans
         )
 
     def forget_missing(self) -> None:
-        """Count as lost what somebody deleted from the disk."""
+        """Count batches whose files were deleted externally as dropped."""
         if self._spool is not None:
             for entry in self._spool.forget_missing():
-                self._lost(entry)
+                self._count_corrupt(entry)
 
     def done(self, batch: Batch) -> None:
         """Delete the file of a settled batch, if it has one."""
@@ -121,22 +114,22 @@ class Overflow:
         try:
             self._spool.remove(batch.entry)
         except OSError as error:
-            self._complain(error)
+            self._log_error(error)
 
     def keep(self, batch: Batch) -> None:
-        """Leave a batch on disk, where it came from, for later."""
+        """Return a loaded batch to the spool for a later attempt."""
         self._account.put_back(batch)
         if batch.entry is not None and self._spool is not None:
             self._spool.keep(batch.entry)
             self.forget_missing()
 
     def close(self) -> None:
-        """Let other processes have the spool's place."""
+        """Release the spool slot."""
         if self._spool is not None:
             self._spool.close()
 
     def after_fork(self) -> None:
-        """Let go of the parent's place, in a forked child."""
+        """Release the inherited spool slot in a forked child."""
         if self._spool is not None:
             self._spool.close()
             self._spool = None

@@ -1,4 +1,4 @@
-"""From an ended span to every destination."""
+"""Export pipeline: queues ended spans, encodes them and fans out to destinations."""
 
 import atexit
 import os
@@ -35,33 +35,33 @@ from zerostate.telemetry.export.snapshot import DropReason
 from zerostate.units import NS_PER_S
 
 DEFAULT_TIMEOUT_S: Final = 30.0
-"""Longest a flush or shutdown takes, in seconds, where the caller does not say."""
+"""Default timeout of a flush or shutdown."""
 
 DEFAULT_EXIT_TIMEOUT_S: Final = 5.0
-"""Longest a program's end is held up, in seconds."""
+"""Maximum time that exporting may delay process exit."""
 
-_SPOOL_SHARE: Final = 0.2
-"""Of a shutdown's timeout, what is kept for writing to the spool."""
+_SPOOL_TIME_RATIO: Final = 0.2
+"""Fraction of the shutdown timeout reserved for writing to the spool."""
 
 _MAX_SPOOL_S: Final = 1.0
-"""At most this long, in seconds."""
+"""Upper limit of the time reserved for the spool."""
 
 _NEVER: Final = 1 << 62
-"""More spans than any queue holds."""
+"""A queue length that is never reached."""
 
-_FIRST: Final = 100
-"""Of multiprocessing's finalisers, the highest priority runs first."""
+_FINALISER_PRIORITY: Final = 100
+"""Priority of the multiprocessing finaliser; higher priorities run first."""
 
 SpanT = TypeVar("SpanT")
 
 
 @final
 class ExportPipeline(Generic[SpanT]):
-    """Gathers ended spans, encodes them once, delivers them to each destination.
+    """Batching pipeline that encodes spans once and delivers them to every destination.
 
-    One daemon thread encodes, one more a destination delivers; all start with the
-    first span. `put` may be called from any thread, a signal handler or a finaliser.
-    Survives a fork: the child begins empty, with threads of its own.
+    Uses one daemon thread for encoding and one per destination, all started by the first
+    span. `put` may be called from any thread, a signal handler or a finaliser. After a fork
+    the child starts with an empty queue and new threads.
     """
 
     def __init__(
@@ -79,27 +79,26 @@ class ExportPipeline(Generic[SpanT]):
         """Open the destinations.
 
         Args:
-            encode: Called on the encoder's thread, with at most one batch of spans.
-            destinations: At least one, with different names.
-            batch: Sizes and delay.
-            ledger: Counts; its ``ended`` is to be called before each `put`.
-            logger: Where the pipeline speaks of itself.
-            exit_timeout_s: Longest the end of the program is held up, in seconds.
-            clock: Of waits between attempts; a test may own it.
-            jitter: Ratio by which waits are spread; a test may own it.
+            encode: Called on the encoder thread with at most one batch of spans.
+            destinations: One or more destinations with unique names.
+            ledger: Span counters; call its ``ended`` before each `put`.
+            logger: Receives the pipeline's diagnostics.
+            exit_timeout_s: Maximum time that exporting may delay process exit.
+            clock: Clock for backoff and deadlines.
+            jitter: Source of backoff jitter, from 0 to 1.
 
         Raises:
-            ConfigError: A destination cannot be used as configured.
+            ConfigError: A setting is invalid or a destination cannot be opened.
         """
         if not destinations:
-            raise ConfigError("destinations: none; give at least one")
+            raise ConfigError("destinations: must not be empty")
         names = [config.name for config in destinations]
         if len(set(names)) < len(names):
-            raise ConfigError(f"destinations: a name occurs twice in {names}")
+            raise ConfigError(f"destinations: duplicate name in {names}")
         if not is_some_seconds(batch.delay_s):
-            raise ConfigError(f"batch.delay_s: {batch.delay_s} is not above 0")
+            raise ConfigError(f"batch.delay_s: must be > 0, got {batch.delay_s}")
         if not is_seconds(exit_timeout_s):
-            raise ConfigError(f"exit_timeout_s: {exit_timeout_s} is not 0 or above")
+            raise ConfigError(f"exit_timeout_s: must be >= 0, got {exit_timeout_s}")
         self._encode = encode
         self._clock = clock or SystemClock()
         self._ledger = ledger
@@ -128,7 +127,7 @@ class ExportPipeline(Generic[SpanT]):
         self._capacity = batch.max_queue_spans
         self._shutdown_lock = threading.Lock()
         self._is_shut_down = False
-        self._is_handed_over = True
+        self._is_flushed = True
         self._reset()
         _PIPELINES.add(self)
         self._at_exit = _exit_hook(weakref.ref(self))
@@ -141,33 +140,32 @@ class ExportPipeline(Generic[SpanT]):
         self._starting = threading.Lock()
         self._close_gate()
         self._flushed = threading.Condition()
-        self._flush_asked = 0
+        self._flush_requested = 0
         self._flush_done = 0
         self._is_closing = False
-        # The queue's length from which `put` calls for attention: at once while there
-        # is no thread, then when a batch is full, and not again until it was taken.
-        self._attention = 0
+        # Queue length at which `put` wakes the encoder: 0 until the threads start, then
+        # a full batch, and disabled until the encoder has taken that batch.
+        self._wake_threshold = 0
 
     def _close_gate(self) -> None:
         self._gate = threading.Lock()
         self._gate.acquire()
 
     def put(self, span: SpanT) -> None:
-        """Take an ended span. Never raises, never blocks; what is not taken is counted.
+        """Enqueue an ended span, or count it as dropped. Never raises or blocks.
 
-        The queue's bound may be exceeded by one span for each other thread that puts at
-        the same moment.
+        The queue may exceed its capacity by one span per concurrent caller.
         """
         queue = self._queue
         length = len(queue)
         if length < self._capacity:
             queue.append(span)
-            if length >= self._attention:
-                self._call_for_attention(length + 1)
+            if length >= self._wake_threshold:
+                self._wake_encoder(length + 1)
         else:
-            self._refuse()
+            self._drop_span()
 
-    def _refuse(self) -> None:
+    def _drop_span(self) -> None:
         if self._is_shut_down:
             self._ledger.came_after_shutdown()
             return
@@ -175,17 +173,17 @@ class ExportPipeline(Generic[SpanT]):
         if not self._threads:
             self._start()
 
-    def _call_for_attention(self, length: int) -> None:
+    def _wake_encoder(self, length: int) -> None:
         if not self._threads:
             self._start()
         if length >= self._max_batch:
-            self._attention = _NEVER
+            self._wake_threshold = _NEVER
             self._open_gate()
 
     def _open_gate(self) -> None:
-        # A bare lock, not a condition: releasing it cannot deadlock with itself when a
-        # signal handler or finaliser ends a span in the middle of another's end.
-        with suppress(RuntimeError):  # it is open already
+        # A plain lock rather than a condition: release() is safe to re-enter when a
+        # signal handler or finaliser ends a span while another span is ending.
+        with suppress(RuntimeError):  # already open
             self._gate.release()
 
     def _start(self) -> None:
@@ -195,56 +193,60 @@ class ExportPipeline(Generic[SpanT]):
             if self._threads:
                 return
             if type(self._gate) is not type(threading.Lock()):
-                # gevent patched `threading` meanwhile: a lock from before would stop
-                # all green threads together with the one that waits for it.
+                # gevent has patched `threading` since: waiting on the unpatched lock
+                # would block all greenlets.
                 self._close_gate()
-            self._attention = self._max_batch - 1
-            works = [("encode", self._run)]
-            works += [(delivery.name, delivery.run) for delivery in self._deliveries]
+            self._wake_threshold = self._max_batch - 1
+            workers = [("encode", self._run)]
+            workers += [(delivery.name, delivery.run) for delivery in self._deliveries]
             threads = [
                 threading.Thread(
-                    target=_suppressed, args=(w,), name=f"zerostate-{n}", daemon=True
+                    target=_suppressed,
+                    args=(target,),
+                    name=f"zerostate-{name}",
+                    daemon=True,
                 )
-                for n, w in works
+                for name, target in workers
             ]
             for thread in threads:
                 thread.start()
             self._threads = threads
-            self._leave_with_multiprocessing()
-        except RuntimeError as error:  # no more threads, or the interpreter is ending
+            self._register_multiprocessing_finaliser()
+        except RuntimeError as error:  # thread limit or interpreter shutdown
             self._logger.warning("telemetry: cannot start exporting: %s", error)
         finally:
             self._starting.release()
 
-    def _leave_with_multiprocessing(self) -> None:
-        # A child of multiprocessing ends without running what atexit has.
+    def _register_multiprocessing_finaliser(self) -> None:
+        # multiprocessing children exit without running atexit handlers.
         process = sys.modules.get("multiprocessing.process")
         util = sys.modules.get("multiprocessing.util")
         if process and util and process.parent_process() is not None:
-            util.Finalize(None, self._at_exit, exitpriority=_FIRST)
+            util.Finalize(None, self._at_exit, exitpriority=_FINALISER_PRIORITY)
 
     def _run(self) -> None:
         is_running = True
         while is_running:
             try:
-                was_called = self._gate.acquire(timeout=self._delay_s)
-                # Read before the work: a shutdown asked for after it has its turn.
+                was_woken = self._gate.acquire(timeout=self._delay_s)
+                # Read before the cycle, so that a later shutdown request gets another
+                # cycle.
                 is_running = not self._is_closing
-                self._cycle(is_due=not was_called or not is_running)
-            except Exception:  # top of a thread: telemetry must not break its program
+                self._cycle(is_due=not was_woken or not is_running)
+            except Exception:  # thread entry point: never crash the application
                 self._logger.exception("telemetry: encoding failed")
 
     def _cycle(self, *, is_due: bool) -> None:
-        ticket = self._flush_asked
-        self._attention = self._max_batch - 1
+        ticket = self._flush_requested
+        self._wake_threshold = self._max_batch - 1
         queue = self._queue
         is_flush = ticket > self._flush_done
-        left = len(queue) if is_due or is_flush else 0
-        while left > 0 or len(queue) >= self._max_batch:
+        remaining = len(queue) if is_due or is_flush else 0
+        while remaining > 0 or len(queue) >= self._max_batch:
             taken = self._export_batch()
             if not taken:
                 break
-            left -= taken
+            remaining -= taken
         if is_flush:
             with self._flushed:
                 self._flush_done = ticket
@@ -261,22 +263,22 @@ class ExportPipeline(Generic[SpanT]):
         truncated_values = self._ledger.truncated_values
         try:
             payload, skipped = self._encode(spans)
-        except Exception:  # foreign code on our thread: logged, and counted as drops
-            self._logger.exception("telemetry: %d spans not encoded", len(spans))
+        except Exception:  # caller-supplied encoder; counted as drops
+            self._logger.exception("telemetry: failed to encode %d spans", len(spans))
             self._ledger.not_encoded(len(spans), DropReason.ENCODING)
             return
         if len(payload) > self._max_request_bytes:
-            # They are encoded again, and what was cut is counted then.
+            # The halves are encoded again, so undo the truncation count.
             self._ledger.truncated_values = truncated_values
             self._export_halves(spans)
             return
         if skipped:
             self._ledger.not_encoded(skipped, DropReason.ENCODING)
-        good = len(spans) - skipped
-        if good > 0:
-            self._ledger.encoded(good)
+        encoded = len(spans) - skipped
+        if encoded > 0:
+            self._ledger.encoded(encoded)
             for delivery in self._deliveries:
-                delivery.offer(payload, good)
+                delivery.offer(payload, encoded)
 
     def _export_halves(self, spans: Sequence[SpanT]) -> None:
         middle = len(spans) // 2
@@ -287,21 +289,21 @@ class ExportPipeline(Generic[SpanT]):
         self._export(spans[middle:])
 
     def force_flush(self, timeout_s: float = DEFAULT_TIMEOUT_S) -> bool:
-        """Hand over what has ended so far.
+        """Export all spans that have ended so far.
 
         Respects the back-off after a failure: returns at once if the next attempt is due
         after `timeout_s`. Never raises. Waits at most `MAX_WAIT_S`, or
         `DEFAULT_TIMEOUT_S` if `timeout_s` is not a number.
 
         Returns:
-            True if every destination took all of it within `timeout_s` seconds; False
-            if spans are still on the way, or were spooled or dropped meanwhile.
+            True if every destination accepted all spans within `timeout_s`; False if any are
+            still pending, or were spooled or dropped in the meantime.
         """
         if self._is_shut_down:
-            return self._is_handed_over
+            return self._is_flushed
         if not self._threads:
             return not self._queue
-        until_ns = self._after_ns(wait_s(timeout_s, DEFAULT_TIMEOUT_S))
+        until_ns = self._deadline_ns(wait_s(timeout_s, DEFAULT_TIMEOUT_S))
         lost = self._ledger.lost_or_spooled()
         if not self._flush_queue(until_ns):
             return False
@@ -311,57 +313,58 @@ class ExportPipeline(Generic[SpanT]):
 
     def _flush_queue(self, until_ns: int) -> bool:
         with self._flushed:
-            self._flush_asked += 1
-            ticket = self._flush_asked
+            self._flush_requested += 1
+            ticket = self._flush_requested
             self._open_gate()
             return self._flushed.wait_for(
-                lambda: self._flush_done >= ticket, self._left_s(until_ns)
+                lambda: self._flush_done >= ticket, self._remaining_s(until_ns)
             )
 
     def _flush_deliveries(self, until_ns: int) -> bool:
         marks = [(delivery, delivery.mark()) for delivery in self._deliveries]
         # Wait for every destination, even after one has failed.
         done = [
-            delivery.wait_for(mark, self._left_s(until_ns)) for delivery, mark in marks
+            delivery.wait_for(mark, self._remaining_s(until_ns))
+            for delivery, mark in marks
         ]
         return all(done)
 
-    def _left_s(self, until_ns: int) -> float:
+    def _remaining_s(self, until_ns: int) -> float:
         return max((until_ns - self._clock.monotonic_ns()) / NS_PER_S, 0.0)
 
-    def _after_ns(self, timeout_s: float) -> int:
+    def _deadline_ns(self, timeout_s: float) -> int:
         return self._clock.monotonic_ns() + round(timeout_s * NS_PER_S)
 
     def shutdown(self, timeout_s: float = DEFAULT_TIMEOUT_S) -> bool:
-        """Hand over what is left, and stop. Safe to call twice, and from any thread.
+        """Export the remaining spans and stop. Idempotent and thread-safe.
 
-        A receiver that is gone is tried a few times, not for the whole of `timeout_s`.
-        What it did not take goes to the spool, or is lost and counted. Later spans are
-        counted as dropped. `timeout_s` is taken as by `force_flush`.
+        An unreachable receiver is retried a few times rather than for all of `timeout_s`.
+        Undelivered spans are spooled or counted as dropped, and later spans are dropped.
+        `timeout_s` is interpreted as in `force_flush`.
 
         Returns:
-            True if every destination took all of it within `timeout_s` seconds.
+            True if every destination accepted all spans within `timeout_s`.
         """
         with self._shutdown_lock:
             if self._is_shut_down:
-                return self._is_handed_over
+                return self._is_flushed
             self._is_shut_down = True
-            self._is_handed_over = False
+            self._is_flushed = False
         self._capacity = 0
         atexit.unregister(self._at_exit)
         lost = self._ledger.lost_or_spooled()
         total_s = wait_s(timeout_s, DEFAULT_TIMEOUT_S)
-        is_done = self._drain(self._after_ns(total_s), total_s)
+        is_done = self._drain(self._deadline_ns(total_s), total_s)
         self._ledger.close()
         self._report.report(is_last=True)
-        self._is_handed_over = is_done and self._ledger.lost_or_spooled() == lost
-        return self._is_handed_over
+        self._is_flushed = is_done and self._ledger.lost_or_spooled() == lost
+        return self._is_flushed
 
     def _drain(self, until_ns: int, timeout_s: float) -> bool:
-        keeps_s = 0.0
+        reserved_s = 0.0
         if any(delivery.has_spool for delivery in self._deliveries):
-            keeps_s = min(timeout_s * _SPOOL_SHARE, _MAX_SPOOL_S)
-        drain_ns = until_ns - round(keeps_s * NS_PER_S)
+            reserved_s = min(timeout_s * _SPOOL_TIME_RATIO, _MAX_SPOOL_S)
+        drain_ns = until_ns - round(reserved_s * NS_PER_S)
         is_encoded = not self._queue
         if self._threads:
             encoder, *deliverers = self._threads
@@ -369,34 +372,37 @@ class ExportPipeline(Generic[SpanT]):
             for delivery in self._deliveries:
                 delivery.hurry()
             self._open_gate()
-            encoder.join(self._left_s(drain_ns))
+            encoder.join(self._remaining_s(drain_ns))
             is_encoded = not encoder.is_alive()
             for delivery in self._deliveries:
                 delivery.drain(drain_ns)
             for thread in deliverers:
-                thread.join(self._left_s(drain_ns))
+                thread.join(self._remaining_s(drain_ns))
         is_sent = all(delivery.is_empty for delivery in self._deliveries)
         self._abandon(until_ns)
         return is_encoded and is_sent
 
     def _abandon(self, until_ns: int) -> None:
-        """Stop all that has not stopped by itself, within the time that is left."""
-        late = [delivery for delivery in self._deliveries if not delivery.is_stopped]
-        if any(d.has_spool and not d.is_empty for d in late):
-            # A disk can hang: not on the thread that must come back in time.
-            work = threading.Thread(
-                target=_abandon_all, args=(late,), name="zerostate-abandon", daemon=True
+        """Force the remaining deliveries to stop by the deadline."""
+        running = [delivery for delivery in self._deliveries if not delivery.is_stopped]
+        if any(d.has_spool and not d.is_empty for d in running):
+            # Disk writes can hang, so use a separate thread to honour the deadline.
+            thread = threading.Thread(
+                target=_abandon_all,
+                args=(running,),
+                name="zerostate-abandon",
+                daemon=True,
             )
             try:
-                work.start()
-            except RuntimeError:  # the interpreter is ending
-                _abandon_all(late)
+                thread.start()
+            except RuntimeError:  # interpreter shutdown
+                _abandon_all(running)
             else:
-                work.join(self._left_s(until_ns))
-                if work.is_alive():
+                thread.join(self._remaining_s(until_ns))
+                if thread.is_alive():
                     return
         else:
-            _abandon_all(late)
+            _abandon_all(running)
         for delivery in self._deliveries:
             delivery.close()
 
@@ -409,7 +415,7 @@ class ExportPipeline(Generic[SpanT]):
         self._reset()
 
     def exit(self) -> None:
-        """Shut down within the time that the end of a program may take."""
+        """Shut down using the exit timeout."""
         self.shutdown(self._exit_timeout_s)
 
 
@@ -419,17 +425,17 @@ def _abandon_all(deliveries: Sequence[Delivery]) -> None:
 
 
 def _suppressed(work: Callable[[], None]) -> None:
-    # For the whole of the thread: an export that is traced makes more to export.
+    # Suppress instrumentation on this thread, or exports would generate more spans.
     attach(set_value(_SUPPRESS_INSTRUMENTATION_KEY, True))
     work()
 
 
 def _exit_hook(pipeline: "weakref.ref[ExportPipeline[SpanT]]") -> Callable[[], None]:
-    def leave() -> None:
+    def on_exit() -> None:
         if (alive := pipeline()) is not None:
             alive.exit()
 
-    return leave
+    return on_exit
 
 
 _PIPELINES: Final["weakref.WeakSet[ExportPipeline[Any]]"] = weakref.WeakSet()

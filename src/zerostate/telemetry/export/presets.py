@@ -1,7 +1,7 @@
-"""Vendors that take OTLP: where, and how they know who sends.
+"""Destination presets for vendors that accept OTLP.
 
-Written from the vendors' documents. Tested as URL and headers against a receiver of our
-own; they have not met the vendors.
+Based on the vendors' documentation. URLs and headers are tested against a local receiver,
+not against the real services.
 """
 
 from typing import Final
@@ -22,7 +22,7 @@ DATADOG_SITES: Final = (
 """Datadog's sites (docs.datadoghq.com/getting_started/site)."""
 
 DATADOG_MAX_REQUEST_BYTES: Final = 3_200_000
-"""Longer requests are answered 413 (docs.datadoghq.com,
+"""Larger requests are rejected with 413 (docs.datadoghq.com,
 "Datadog OTLP Traces Intake Endpoint")."""
 
 NEW_RELIC_HOSTS: Final = {
@@ -33,27 +33,27 @@ NEW_RELIC_HOSTS: Final = {
 """New Relic's endpoints by region (docs.newrelic.com, "New Relic OTLP endpoint")."""
 
 NEW_RELIC_MAX_REQUEST_BYTES: Final = 1_000_000
-"""Longer requests are refused (the same page, "Payload batching")."""
+"""Larger requests are rejected ("New Relic OTLP endpoint", "Payload batching")."""
 
 
 def datadog(
     api_key: str, *, site: str = DATADOG_SITES[0], url: str | None = None
 ) -> DestinationConfig:
-    """Return Datadog's OTLP intake for traces, which needs no agent.
+    """Return a destination for Datadog's agentless OTLP trace intake.
 
     Args:
         api_key: An API key of the organisation.
         site: One of `DATADOG_SITES`.
-        url: Another receiver with the same headers, such as a proxy or a test.
+        url: Overrides the endpoint, for example with a proxy.
 
     Raises:
-        ConfigError: No key, or an unknown site.
+        ConfigError: The key is empty or the site is unknown.
     """
     if not api_key:
         raise ConfigError("datadog.api_key: missing; set DD_API_KEY")
     if site not in DATADOG_SITES:
         known = ", ".join(DATADOG_SITES)
-        raise ConfigError(f"datadog.site: {site!r} is none of {known}")
+        raise ConfigError(f"datadog.site: {site!r} is not one of {known}")
     target = HttpTarget(
         url=url or f"https://otlp.{site}/v1/traces",
         # Without compute_stats Datadog shows spans, but no rates or latencies.
@@ -68,22 +68,22 @@ def datadog(
 def new_relic(
     license_key: str, *, region: str = "us", url: str | None = None
 ) -> DestinationConfig:
-    """Return New Relic's OTLP endpoint.
+    """Return a destination for New Relic's OTLP endpoint.
 
     Args:
         license_key: An ingest licence key of the account.
         region: One of `NEW_RELIC_HOSTS`.
-        url: Another receiver with the same headers, such as a proxy or a test.
+        url: Overrides the endpoint, for example with a proxy.
 
     Raises:
-        ConfigError: No key, or an unknown region.
+        ConfigError: The key is empty or the region is unknown.
     """
     if not license_key:
         raise ConfigError("new_relic.license_key: missing; set NEW_RELIC_LICENSE_KEY")
     host = NEW_RELIC_HOSTS.get(region)
     if host is None:
         known = ", ".join(NEW_RELIC_HOSTS)
-        raise ConfigError(f"new_relic.region: {region!r} is none of {known}")
+        raise ConfigError(f"new_relic.region: {region!r} is not one of {known}")
     target = HttpTarget(
         url=url or f"https://{host}/v1/traces",
         headers={"api-key": license_key},

@@ -1,4 +1,4 @@
-"""Just enough of protobuf's wire format to read replies and our own requests."""
+"""Minimal protobuf wire format decoder for export requests and responses."""
 
 from collections.abc import Iterator
 from struct import Struct
@@ -16,69 +16,57 @@ _U64: Final = Struct("<Q")
 _U32: Final = Struct("<I")
 
 Value = int | bytes
-"""Varints and fixed-size values unsigned; strings and messages as bytes."""
+"""An unsigned varint or fixed-size value, or the bytes of a string or message."""
 
 
 def fields(message: bytes) -> Iterator[tuple[int, Value]]:
-    """Yield number and value of each field, in the order of the bytes.
-
-    Raises:
-        ValueError: The bytes are not a message.
-    """
-    at, end = 0, len(message)
-    while at < end:
-        tag, at = _varint(message, at)
-        number, kind = tag >> 3, tag & 7
+    """Yield (field number, value) in wire order; raise `ValueError` if malformed."""
+    offset, end = 0, len(message)
+    while offset < end:
+        tag, offset = _varint(message, offset)
+        number, wire_type = tag >> 3, tag & 7
         value: Value
-        if kind == _VARINT:
-            value, at = _varint(message, at)
-        elif kind == _BYTES:
-            size, start = _varint(message, at)
-            at = start + size
-            value = message[start:at]
-        elif kind == _FIXED64:
-            at += 8
-            value = _U64.unpack(message[at - 8 : at])[0] if at <= end else 0
-        elif kind == _FIXED32:
-            at += 4
-            value = _U32.unpack(message[at - 4 : at])[0] if at <= end else 0
+        if wire_type == _VARINT:
+            value, offset = _varint(message, offset)
+        elif wire_type == _BYTES:
+            size, start = _varint(message, offset)
+            offset = start + size
+            value = message[start:offset]
+        elif wire_type == _FIXED64:
+            offset += 8
+            value = _U64.unpack(message[offset - 8 : offset])[0] if offset <= end else 0
+        elif wire_type == _FIXED32:
+            offset += 4
+            value = _U32.unpack(message[offset - 4 : offset])[0] if offset <= end else 0
         else:
-            raise ValueError(f"wire type {kind} at byte {at}")
-        if at > end:
-            raise ValueError(f"field {number} reaches beyond the message")
+            raise ValueError(f"unsupported wire type {wire_type} at byte {offset}")
+        if offset > end:
+            raise ValueError(f"field {number} extends past the end of the message")
         yield number, value
 
 
 def signed(value: Value) -> int:
-    """Return a varint as the int64 or int32 it stands for.
-
-    Raises:
-        ValueError: The field holds bytes.
-    """
+    """Interpret a varint as int64 or int32; raise `ValueError` for bytes."""
     if isinstance(value, bytes):
-        raise ValueError("bytes where a number belongs")  # noqa: TRY004  # bad input
+        raise ValueError("expected a number, got bytes")  # noqa: TRY004  # bad input
     return value - (1 << 64) if value >= _SIGN else value
 
 
 def raw(value: Value) -> bytes:
-    """Return a field's bytes.
-
-    Raises:
-        ValueError: The field holds a number.
-    """
+    """Return a length-delimited field's bytes; raise `ValueError` for a number."""
     if isinstance(value, int):
-        raise ValueError("a number where bytes belong")  # noqa: TRY004  # bad input
+        raise ValueError("expected bytes, got a number")  # noqa: TRY004  # bad input
     return value
 
 
-def _varint(message: bytes, at: int) -> tuple[int, int]:
+def _varint(message: bytes, offset: int) -> tuple[int, int]:
     value = 0
     for shift in range(0, 7 * _MAX_VARINT_BYTES, 7):
-        if at >= len(message):
+        if offset >= len(message):
             break
-        byte = message[at]
-        at += 1
+        byte = message[offset]
+        offset += 1
         value |= (byte & 0x7F) << shift
-        if byte < 0x80:  # noqa: PLR2004  # the bit that says: one more byte follows
-            return value & _UINT64, at
-    raise ValueError(f"no varint at byte {at}")
+        if byte < 0x80:  # noqa: PLR2004  # continuation bit
+            return value & _UINT64, offset
+    raise ValueError(f"invalid varint at byte {offset}")

@@ -1,8 +1,8 @@
-"""Finds the HTTP proxy for a receiver in the environment.
+"""HTTP proxy selection from environment variables.
 
-Follows requests and gRPC, which the OpenTelemetry SDK uses, with one exception: a receiver
-on this machine is never contacted through a proxy on another machine, which could not
-reach it.
+Follows the rules of requests and gRPC, which the OpenTelemetry SDK uses, except that a
+local
+receiver is never contacted through a remote proxy, which could not reach it.
 """
 
 import os
@@ -24,7 +24,7 @@ _VARIABLES: Final = {
     "https": ("https_proxy", "all_proxy"),
     GRPC: ("grpc_proxy", "https_proxy", "http_proxy"),
 }
-_EXCEPTIONS: Final = {
+_NO_PROXY_VARIABLES: Final = {
     "http": ("no_proxy",),
     "https": ("no_proxy",),
     GRPC: ("no_grpc_proxy", "no_proxy"),
@@ -79,7 +79,7 @@ def proxy_variable(
     variable = _first_set(_VARIABLES[scheme], environ)
     if variable is None or not environ[variable].strip():
         return None
-    exceptions = _first_set(_EXCEPTIONS[scheme], environ)
+    exceptions = _first_set(_NO_PROXY_VARIABLES[scheme], environ)
     listed = environ[exceptions].split(",") if exceptions else ()
     is_direct = any(_matches(entry.strip().lower(), host, port) for entry in listed)
     return None if is_direct else variable
@@ -119,12 +119,12 @@ def parse_proxy(text: str) -> Proxy:
             contain a password.
     """
     text = text.strip()
-    wrong = ConfigError("not the URL of an HTTP proxy (http://host:port)")
+    invalid = ConfigError("not the URL of an HTTP proxy (http://host:port)")
     try:
         parts = urlsplit(text if "://" in text else f"http://{text}")
         port = parts.port or _DEFAULT_PORT
     except ValueError as exc:
-        raise wrong from exc
+        raise invalid from exc
     if not parts.hostname or not text.isascii() or parts.scheme != "http":
-        raise wrong
+        raise invalid
     return Proxy(parts.hostname, port, parts.netloc.rpartition("@")[0])

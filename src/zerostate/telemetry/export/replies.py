@@ -1,4 +1,4 @@
-"""What receivers answer: OTLP's export response and ``google.rpc.Status``."""
+"""Parsers for the OTLP export response and ``google.rpc.Status``."""
 
 from typing import Final
 
@@ -7,7 +7,7 @@ from zerostate.telemetry.export.batch import Delivered
 from zerostate.telemetry.export.retry import MAX_RETRY_AFTER_S
 
 MAX_MESSAGE_CHARS: Final = 200
-"""Of a receiver's own words, what is kept for the log."""
+"""Maximum length of a receiver's message in the log."""
 
 _RETRY_INFO: Final = b"google.rpc.RetryInfo"
 _NS_PER_S: Final = 1_000_000_000
@@ -16,7 +16,7 @@ _NS_PER_S: Final = 1_000_000_000
 def parse_export_response(message: bytes) -> Delivered:
     """Parse an ``ExportTraceServiceResponse``.
 
-    Something else in its place counts as a plain success: the status said so.
+    A malformed body counts as success, because the status indicated success.
     """
     rejected, text = 0, ""
     try:
@@ -37,8 +37,8 @@ def parse_status(message: bytes) -> tuple[str, float | None]:
     """Parse a ``google.rpc.Status``.
 
     Returns:
-        Its text, and the seconds that a ``RetryInfo`` among its details asks to wait;
-        "" and None for what is missing or malformed.
+        The message and the ``RetryInfo`` delay in seconds; "" and None respectively if
+        missing or malformed.
     """
     text, wait_s = "", None
     try:
@@ -46,8 +46,8 @@ def parse_status(message: bytes) -> tuple[str, float | None]:
             if number == 2:  # noqa: PLR2004  # message
                 text = clip(protobuf.raw(value))
             elif number == 3:  # noqa: PLR2004  # details
-                found = _retry_delay_s(protobuf.raw(value))
-                wait_s = wait_s if found is None else found
+                delay_s = _retry_delay_s(protobuf.raw(value))
+                wait_s = wait_s if delay_s is None else delay_s
     except ValueError:
         return text, wait_s
     return text, wait_s
@@ -66,7 +66,7 @@ def _retry_delay_s(detail: bytes) -> float | None:
 
 
 def clip(text: bytes) -> str:
-    """Return a receiver's words in a form that is safe to log."""
+    """Return a receiver's message truncated and stripped of control characters."""
     decoded = text[: 4 * MAX_MESSAGE_CHARS].decode("utf-8", "replace")
     printable = "".join(c if c.isprintable() else " " for c in decoded)
     return printable[:MAX_MESSAGE_CHARS]

@@ -1,4 +1,4 @@
-"""Headers that a user adds to each export request."""
+"""Parsing and validation of user-supplied export request headers."""
 
 import re
 import sys
@@ -10,22 +10,25 @@ import zerostate
 from zerostate.errors import ConfigError
 
 MAX_HEADERS: Final = 64
-"""Headers a user may add: receivers refuse more than about a hundred in all."""
+"""Maximum number of user headers; receivers reject more than about 100 in total."""
 
 _TOKEN: Final = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 """A field name (RFC 9110, section 5.6.2)."""
 
 _VALUE: Final = re.compile(r"[\t\x20-\x7e\x80-\xff]*")
-"""A field value (RFC 9110, section 5.5): above all, no line break."""
+"""A field value (RFC 9110, section 5.5); notably excludes line breaks."""
 
 _METADATA_KEY: Final = re.compile(r"(?!grpc-|te\Z)[0-9a-z_.-]+(?<!-bin)")
-"""What gRPC takes as a key for text: with ``-bin`` at its end it is one for bytes, and
-``grpc-`` and ``te`` are gRPC's own ("gRPC over HTTP2", "Custom-Metadata")."""
+"""A gRPC ASCII metadata key.
+
+The ``-bin`` suffix denotes binary values, and ``grpc-`` and ``te`` are reserved ("gRPC
+over HTTP2", "Custom-Metadata").
+"""
 
 _METADATA_VALUE: Final = re.compile(r"[\x20-\x7e]*")
-"""What gRPC takes as text (the same page, "ASCII-Value")."""
+"""A gRPC ASCII metadata value ("gRPC over HTTP2", "ASCII-Value")."""
 
-_OURS: Final = frozenset(
+_RESERVED_HEADERS: Final = frozenset(
     {
         "connection",
         "content-encoding",
@@ -43,7 +46,7 @@ def user_agent() -> str:
     return f"zerostate-telemetry/{zerostate.__version__} Python/{version}"
 
 
-def _read(pair: str) -> tuple[str, str]:
+def _parse_pair(pair: str) -> tuple[str, str]:
     key, _, value = pair.partition("=")
     return unquote(key.strip()).lower(), unquote(value.strip())
 
@@ -58,7 +61,7 @@ def usable_headers(text: str, *, is_grpc: bool) -> tuple[dict[str, str], list[st
     headers: dict[str, str] = {}
     problems = []
     for number, pair in enumerate(text.split(","), 1):
-        key, value = _read(pair)
+        key, value = _parse_pair(pair)
         if "=" in pair and _can_send({**headers, key: value}, is_grpc=is_grpc):
             headers[key] = value
         elif pair.strip():
@@ -80,11 +83,11 @@ def parse_headers(text: str, *, setting: str) -> dict[str, str]:
     Args:
         text: ``key=value,key=value``; values are percent-decoded (OpenTelemetry
             protocol exporter, "Specifying headers via environment variables").
-        setting: What to call it in an error.
+        setting: Setting name for error messages.
 
     Raises:
-        ConfigError: A pair has no ``=``, or gives no valid header. Values, which may
-            be secret, are not repeated.
+        ConfigError: An entry has no ``=`` or is not a valid header. Values may be secret
+            and are never quoted.
     """
     headers = {}
     for number, pair in enumerate(text.split(","), 1):
@@ -92,55 +95,47 @@ def parse_headers(text: str, *, setting: str) -> dict[str, str]:
             continue
         if "=" not in pair:
             raise ConfigError(f"{setting}: entry {number} is not key=value")
-        key, value = _read(pair)
+        key, value = _parse_pair(pair)
         headers[key] = value
     check_headers(headers, setting=setting)
     return headers
 
 
 def check_headers(headers: Mapping[str, str], *, setting: str) -> None:
-    """Check that `headers` can be sent.
-
-    Raises:
-        ConfigError: With every problem at once. Values are not repeated.
-    """
+    """Raise `ConfigError` listing every invalid header, without quoting values."""
     problems = []
     if len(headers) > MAX_HEADERS:
         problems.append(f"{setting}: more than {MAX_HEADERS} headers")
-    # Callers without type checking give numbers, bytes and None too.
+    # Untyped callers may pass numbers, bytes or None.
     for key, value in cast("Mapping[Any, Any]", headers).items():
         if not isinstance(key, str) or not isinstance(value, str):
-            problems.append(f"{setting}: name or value of {key!r} is not a text")
+            problems.append(f"{setting}: name or value of {key!r} is not a string")
         elif not _TOKEN.fullmatch(key):
-            problems.append(f"{setting}: {key!r} is not a header's name")
-        elif key.lower() in _OURS:
+            problems.append(f"{setting}: {key!r} is not a valid header name")
+        elif key.lower() in _RESERVED_HEADERS:
             problems.append(f"{setting}: {key!r} is set by the exporter itself")
         elif not _VALUE.fullmatch(value):
             problems.append(
-                f"{setting}: the value of {key!r} has characters no header may have"
+                f"{setting}: the value of {key!r} contains invalid characters"
             )
     if problems:
         raise ConfigError(*problems)
 
 
 def check_metadata(headers: Mapping[str, str], *, setting: str) -> None:
-    """Check that gRPC can send `headers`: it takes less than HTTP/1.1 does.
-
-    Raises:
-        ConfigError: With every problem at once. Values are not repeated.
-    """
+    """Validate `headers` like `check_headers`, and against gRPC's stricter rules."""
     check_headers(headers, setting=setting)
     problems = []
     for key, value in headers.items():
         if not _METADATA_KEY.fullmatch(key.lower()):
             problems.append(
-                f"{setting}: {key!r} is not a name that gRPC sends with a text; use"
-                " letters, digits, - _ and ., no grpc- in front and no -bin at the end"
+                f"{setting}: {key!r} is not a valid gRPC metadata key; use"
+                " letters, digits, - _ and ., without a grpc- prefix or -bin suffix"
             )
         elif not _METADATA_VALUE.fullmatch(value):
             problems.append(
-                f"{setting}: the value of {key!r} has characters that gRPC does not"
-                " send; use printable ASCII"
+                f"{setting}: the value of {key!r} is not valid gRPC metadata;"
+                " use printable ASCII"
             )
     if problems:
         raise ConfigError(*problems)

@@ -1,4 +1,4 @@
-"""When to try again."""
+"""Retry policy for failed exports."""
 
 import os
 from dataclasses import dataclass
@@ -18,53 +18,47 @@ _MAX_DOUBLINGS: Final = 32
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RetryConfig:
-    """How a failed export is tried again: exponentially later, with jitter."""
+    """Exponential backoff with jitter."""
 
     initial_s: float = 1.0
-    """Wait after the first failure, in seconds."""
+    """Delay after the first failure."""
 
     max_s: float = 30.0
-    """Longest wait between two attempts, in seconds; it is never more than
-    `MAX_WAIT_S`."""
+    """Maximum delay between attempts, capped at `MAX_WAIT_S`."""
 
     max_elapsed_s: float = 300.0
-    """A batch is given up (to the spool, or lost and counted) this many seconds after
-    its first attempt; 0 tries once, infinity for ever."""
+    """Time after the first attempt at which a batch is spooled or dropped. 0 disables
+    retries; infinity retries forever.
+    """
 
     def __post_init__(self) -> None:
-        """Check the values.
-
-        Raises:
-            ConfigError: With every problem at once.
-        """
         problems = []
         if not is_some_seconds(self.initial_s):
-            problems.append(f"retry.initial_s: {self.initial_s} is not above 0")
+            problems.append(f"retry.initial_s: must be > 0, got {self.initial_s}")
         if not is_seconds(self.max_s) or (
             is_seconds(self.initial_s) and self.max_s < self.initial_s
         ):
-            problems.append(f"retry.max_s: {self.max_s} is not initial_s or above")
+            problems.append(f"retry.max_s: must be >= initial_s, got {self.max_s}")
         if not is_seconds(self.max_elapsed_s):
             problems.append(
-                f"retry.max_elapsed_s: {self.max_elapsed_s} is not 0 or above"
+                f"retry.max_elapsed_s: must be >= 0, got {self.max_elapsed_s}"
             )
         if problems:
             raise ConfigError(*problems)
 
     def wait_s(self, failures: int, jitter_ratio: float) -> float:
-        """Return the seconds to wait after `failures` failures in a row.
+        """Return the backoff after `failures` (at least 1) consecutive failures.
 
-        Args:
-            failures: At least 1.
-            jitter_ratio: From 0 to 1; spreads the wait from half of it to all of it,
-                so that many processes do not come back at once.
+        `jitter_ratio`, from 0 to 1, scales the delay from 50% to 100% so that processes
+        do not
+        retry in lockstep.
         """
         doublings = min(max(failures - 1, 0), _MAX_DOUBLINGS)
         first_s = min(self.initial_s, MAX_WAIT_S)
-        longest = min(first_s * 2.0**doublings, self.max_s, MAX_WAIT_S)
-        return longest * (0.5 + 0.5 * jitter_ratio)
+        backoff_s = min(first_s * 2.0**doublings, self.max_s, MAX_WAIT_S)
+        return backoff_s * (0.5 + 0.5 * jitter_ratio)
 
 
 def random_ratio() -> float:
-    """Return a number from 0 to 1 that ``random.seed`` has no say in."""
+    """Return a random number from 0 to 1 that is unaffected by ``random.seed``."""
     return int.from_bytes(os.urandom(4)) / 0xFFFF_FFFF

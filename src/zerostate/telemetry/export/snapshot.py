@@ -1,4 +1,4 @@
-"""What the ledger says at one moment."""
+"""Immutable snapshots of the span ledger."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -7,58 +7,56 @@ from typing import Final
 
 
 class DropReason(StrEnum):
-    """Why a span was not exported. The list is closed: it becomes a metric's label."""
+    """Reason why a span was not exported. A closed set, used as a metric label."""
 
     QUEUE_FULL = "queue_full"
-    """More spans ended than the queue holds (OpenTelemetry's own name)."""
+    """The span queue was full (OpenTelemetry's standard value)."""
     BYTES_FULL = "bytes_full"
-    """Encoded batches that wait for this destination fill their bound."""
+    """The destination's memory limit for encoded batches was reached."""
     ENCODING = "encoding"
     """The span could not be encoded."""
     TOO_LARGE = "too_large"
-    """One span alone is larger than a request may be."""
+    """A single span exceeds the maximum request size."""
     REJECTED = "rejected"
-    """The receiver took the batch but not this span (OTLP partial success)."""
+    """The receiver accepted the batch but rejected this span (OTLP partial success)."""
     REFUSED = "refused"
-    """The receiver refused the batch, and would again."""
+    """The receiver rejected the batch with a permanent error."""
     GAVE_UP = "gave_up"
-    """Every attempt failed for as long as the retry policy tries."""
+    """Retries were exhausted."""
     SPOOL_FULL = "spool_full"
-    """The oldest batch on disk made room for a newer one."""
+    """The batch was evicted from a full spool."""
     SPOOL_CORRUPT = "spool_corrupt"
-    """The bytes on disk are not what was written, and the file was set aside; or
-    somebody deleted it."""
+    """The spool file was corrupt and has been quarantined, or it was deleted externally."""
     SHUTDOWN = "shutdown"
-    """Tracing ended before the span could be handed over."""
+    """Tracing shut down before the span could be exported."""
     NOT_SAMPLED = "not_sampled"
-    """Recorded for processors only: the sampler did not want it exported."""
+    """The span was recorded for processors but not sampled for export."""
     INTERNAL = "internal"
-    """A bug of ours; it was logged."""
+    """An internal error occurred and was logged."""
 
 
 DURATION_BOUNDS_S: Final = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10)
-"""Upper bounds of the histogram of export durations, in seconds; one more bucket holds
-what took longer."""
+"""Upper bucket bounds of the export duration histogram, excluding the overflow bucket."""
 
 
 @dataclass(frozen=True, slots=True)
 class Histogram:
-    """How long things took."""
+    """Histogram of durations."""
 
     bounds: tuple[float, ...]
     counts: tuple[int, ...]
-    """One more than `bounds`."""
+    """One count per bound, plus the overflow bucket."""
     sum: float
 
     @property
     def count(self) -> int:
-        """How many there were."""
+        """Total number of observations."""
         return sum(self.counts)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RecoveredSnapshot:
-    """Spans of an earlier process that were found on disk.
+    """Counts of spans recovered from an earlier process's spool.
 
     ``found == exported + waiting + sum(dropped.values())``.
     """
@@ -71,24 +69,24 @@ class RecoveredSnapshot:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DestinationSnapshot:
-    """What became of this process's spans at one destination.
+    """Outcomes of this process's spans at one destination.
 
     ``ended == exported + queued + spooled + sum(dropped.values())``, with `ended` of
     the `LedgerSnapshot`.
     """
 
     exported: int
-    """Taken by the receiver."""
+    """Accepted by the receiver."""
     queued: int
-    """In memory: waiting, being encoded, or on the way."""
+    """In memory: waiting, being encoded or in flight."""
     spooled: int
     """On disk."""
     dropped: Mapping[str, int]
     """By `DropReason`; only reasons that occurred."""
     recovered: RecoveredSnapshot
-    """Spans of earlier processes, which are in none of the other numbers."""
+    """Spans of earlier processes; not included in the other counts."""
     inflight: int
-    """Handed to the exporter and not settled; part of `queued` and `spooled`."""
+    """Currently being exported; a subset of `queued` and `spooled`."""
     pending_bytes: int
     """Encoded bytes in memory for this destination."""
     component_type: str
@@ -101,42 +99,48 @@ class DestinationSnapshot:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LedgerSnapshot:
-    """Where every span went.
+    """Span counts by state and destination.
 
-    The identities hold whenever no thread is inside ``span.end()``; a reading taken at
-    that very moment can be off by the spans that are just being ended.
+    The documented invariants hold whenever no thread is inside ``span.end()``;
+    otherwise they
+    can be off by the spans being ended.
     """
 
     started: int
-    """Recording spans started; after a fork, those open across it too."""
+    """Recording spans started, including those inherited across a fork."""
     live: int
     """Not ended yet: ``started == ended + live``."""
     ended: int
     sampled_out: int
-    """Spans that were never recorded; in none of the other numbers."""
+    """Spans that were never recorded; not included in the other counts."""
     queue_spans: int
-    """Ended spans that wait to be encoded."""
+    """Ended spans waiting to be encoded."""
     queue_capacity: int
     encoding: int
-    """Spans in the encoder's hands."""
+    """Spans being encoded."""
     truncated_values: int = 0
-    """Values on exported spans that were too long and were cut; the attribute
-    ``zerostate.truncated`` beside them says which."""
+    """Number of truncated values on exported spans, which ``zerostate.truncated`` names."""
     destinations: Mapping[str, DestinationSnapshot]
 
     def imbalance(self) -> dict[str, int]:
-        """Return, by destination, spans that are missing (or, negative, too many).
+        """Return unaccounted spans by destination (negative if overcounted).
 
-        Returns:
-            Empty when every identity holds.
+        The result is empty if all invariants hold.
         """
-        found = {}
-        for name, at in self.destinations.items():
-            known = at.exported + at.queued + at.spooled + sum(at.dropped.values())
+        missing = {}
+        for name, stats in self.destinations.items():
+            known = (
+                stats.exported
+                + stats.queued
+                + stats.spooled
+                + sum(stats.dropped.values())
+            )
             if known != self.ended:
-                found[name] = self.ended - known
-            earlier = at.recovered
-            gone = earlier.exported + earlier.waiting + sum(earlier.dropped.values())
-            if gone != earlier.found:
-                found[f"{name} (recovered)"] = earlier.found - gone
-        return found
+                missing[name] = self.ended - known
+            recovered = stats.recovered
+            accounted = (
+                recovered.exported + recovered.waiting + sum(recovered.dropped.values())
+            )
+            if accounted != recovered.found:
+                missing[f"{name} (recovered)"] = recovered.found - accounted
+        return missing

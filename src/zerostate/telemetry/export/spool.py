@@ -1,4 +1,4 @@
-"""Batches on disk, for a destination that does not take them now."""
+"""Disk spool for batches that a destination cannot accept yet."""
 
 import errno
 import os
@@ -14,8 +14,8 @@ from zerostate.telemetry.export import spool_file
 from zerostate.telemetry.export.destination import SpoolConfig
 from zerostate.telemetry.export.spool_file import SpoolEntry
 
-MAX_PLACES: Final = 256
-"""Processes that may share one spool: each takes one numbered directory."""
+MAX_SLOTS: Final = 256
+"""Maximum number of processes sharing a spool; each locks one numbered slot directory."""
 
 MAX_CORRUPT_FILES: Final = 16
 """Corrupt files kept for inspection."""
@@ -27,17 +27,17 @@ _PRIVATE_FILE: Final = 0o600
 
 @final
 class Spool:
-    """A directory that this process alone uses, until `close`.
+    """Spool slot that this process owns exclusively until `close`. Thread-safe.
 
-    Files are delivered oldest first, at least once: a crash between the receiver's
-    answer and the file's removal delivers it again. Safe to use from several threads.
+    Batches are delivered oldest first and at least once: a crash between the response and
+    the file's removal causes a redelivery.
     """
 
     def __init__(self, config: SpoolConfig, destination: str) -> None:
-        """Take a free place, and what dead processes left in others.
+        """Lock a free slot and adopt the batches of dead processes.
 
         Raises:
-            ConfigError: The directory cannot be used.
+            ConfigError: The directory is not writable or cannot be locked.
         """
         self._max_bytes = config.max_bytes
         self._lock = threading.Lock()
@@ -46,31 +46,31 @@ class Spool:
         self._next_number = 0
         self._base = base = Path(config.directory) / destination
         try:
-            self._path, self._descriptor = _take_place(base)
+            self._path, self._descriptor = _acquire_slot(base)
             spool_file.remove_partial(self._path)
-            self._find_own()
+            self._recover_own_slot()
             self._adopt_orphans(base)
         except OSError as exc:
             raise ConfigError(
                 f"spool.directory: {base}: {exc.strerror or exc};"
-                " choose a directory on a local disk that this user may write to"
+                " choose a writable directory on a local disk"
             ) from exc
 
-    def _find_own(self) -> None:
+    def _recover_own_slot(self) -> None:
         for path, number, spans in _batches(self._path):
             self._next_number = number + 1
             self._add(path, spans, is_recovered=True)
 
     def _adopt_orphans(self, base: Path) -> None:
-        for place in sorted(base.iterdir()):
-            if place == self._path or not place.is_dir():
+        for slot in sorted(base.iterdir()):
+            if slot == self._path or not slot.is_dir():
                 continue
-            descriptor = _try_lock(place)
+            descriptor = _try_lock(slot)
             if descriptor is None:
                 continue
             try:
-                for path, _, spans in _batches(place):
-                    name = spool_file.file_name(self._take_number(), spans)
+                for path, _, spans in _batches(slot):
+                    name = spool_file.file_name(self._next_sequence_number(), spans)
                     moved = path.replace(self._path / name)
                     self._add(moved, spans, is_recovered=True)
             finally:
@@ -83,18 +83,17 @@ class Spool:
         self._bytes += size
         return entry
 
-    def _take_number(self) -> int:
+    def _next_sequence_number(self) -> int:
         number = self._next_number
         self._next_number += 1
         return number
 
     def __len__(self) -> int:
-        """Return how many batches are on disk."""
         return len(self._entries)
 
     @property
     def recovered_spans(self) -> int:
-        """Spans of earlier processes on disk."""
+        """Number of spooled spans written by earlier processes."""
         with self._lock:
             return sum(e.spans for e in self._entries if e.is_recovered)
 
@@ -106,20 +105,15 @@ class Spool:
         *,
         written: Callable[[], bool],
     ) -> None:
-        """Put a batch on disk; the oldest ones make room where needed.
-
-        A directory that was deleted is made again.
+        """Write a batch, evicting the oldest ones if necessary. Recreates a deleted directory.
 
         Args:
-            payload: The batch.
-            spans: How many spans are in it.
-            evicted: Told each batch that was deleted, also if an error follows.
-            written: Told once the batch outlives a crash, and before another thread
-                can deliver it. It answers whether the batch is still wanted: if not,
-                it is deleted again.
+            evicted: Called for each evicted batch, even if the write then fails.
+            written: Called once the batch is durable and before another thread can deliver
+                it. If it returns False, the file is deleted.
 
         Raises:
-            OSError: The disk refused, or there is no room; nothing was written.
+            OSError: The write failed or the spool is full; nothing was written.
         """
         needed = len(payload) + spool_file.HEADER_BYTES
         with self._lock:
@@ -130,34 +124,36 @@ class Spool:
                 entry.path.unlink(missing_ok=True)
                 self._forget(entry)
                 evicted(entry)
-            self._return_to_place()
-            name = spool_file.file_name(self._take_number(), spans)
+            self._reacquire_slot()
+            name = spool_file.file_name(self._next_sequence_number(), spans)
             spool_file.write(self._path / name, payload, spans)
             if written():
                 self._add(self._path / name, spans, is_recovered=False)
             else:
                 (self._path / name).unlink(missing_ok=True)
 
-    def _return_to_place(self) -> None:
-        # Without its lock file the place may be another process's by now.
+    def _reacquire_slot(self) -> None:
+        # If the lock file was deleted, another process may own the slot by now.
         if self._descriptor < 0 or os.fstat(self._descriptor).st_nlink:
             return
-        self._path, descriptor = _take_place(self._base)
+        self._path, descriptor = _acquire_slot(self._base)
         os.close(self._descriptor)
         self._descriptor = descriptor
         for _, number, _ in _batches(self._path):
             self._next_number = max(self._next_number, number + 1)
 
     def forget_missing(self) -> list[SpoolEntry]:
-        """Return the batches whose files are gone; they are not on disk any more.
+        """Remove and return the entries whose files were deleted.
 
-        Those in use are left out: they are in memory too.
+        Entries in use are skipped, because their payload is also in memory.
         """
         with self._lock:
-            gone = [e for e in self._entries if not e.is_in_use and _is_gone(e.path)]
-            for entry in gone:
+            missing = [
+                e for e in self._entries if not e.is_in_use and _is_missing(e.path)
+            ]
+            for entry in missing:
                 self._forget(entry)
-        return gone
+        return missing
 
     def oldest(self) -> SpoolEntry | None:
         """Return the oldest batch and mark it as in use; None if there is none."""
@@ -168,36 +164,34 @@ class Spool:
             return entry
 
     def load(self, entry: SpoolEntry) -> bytes | None:
-        """Return a batch's payload.
+        """Return a batch's payload, or None if it is corrupt or was deleted.
 
-        Returns:
-            None if it is corrupt or was deleted: what there is was set aside, and the
-            entry is gone.
+        In that case the entry is removed and any file is quarantined.
 
         Raises:
-            OSError: The disk refused; the entry stays.
+            OSError: The read failed; the entry is retained.
         """
         try:
             payload = spool_file.read(entry.path)
         except FileNotFoundError:
             payload = None
         if payload is None:
-            # What cannot be set aside is found again by a later process.
+            # If quarantining fails, a later process will find the file again.
             with self._lock, suppress(OSError):
                 self._forget(entry)
                 spool_file.set_aside(entry.path, MAX_CORRUPT_FILES)
         return payload
 
     def keep(self, entry: SpoolEntry) -> None:
-        """Leave a batch for later."""
+        """Mark `entry` as no longer in use."""
         with self._lock:
             entry.is_in_use = False
 
     def remove(self, entry: SpoolEntry) -> None:
-        """Delete a batch that was delivered, or never will be.
+        """Delete a batch that was delivered or permanently rejected.
 
         Raises:
-            OSError: The disk refused; a later process delivers it again.
+            OSError: The deletion failed; a later process will redeliver the batch.
         """
         with self._lock:
             self._forget(entry)
@@ -209,52 +203,47 @@ class Spool:
             self._bytes -= entry.size_bytes
 
     def close(self) -> None:
-        """Let others have the place; may be called twice.
-
-        In a forked child this does not free the parent's.
-        """
+        """Release the slot. Idempotent; in a forked child the parent retains its lock."""
         descriptor, self._descriptor = self._descriptor, -1
         if descriptor >= 0:
             os.close(descriptor)
 
 
-def _is_gone(path: Path) -> bool:
+def _is_missing(path: Path) -> bool:
     try:
         path.stat()
     except FileNotFoundError:
         return True
     except OSError:
-        return False  # the disk refuses: it may come back
+        return False  # I/O error: the file may still exist
     return False
 
 
-def _batches(place: Path) -> list[tuple[Path, int, int]]:
-    names = ((path, spool_file.parse_name(path.name)) for path in place.iterdir())
-    found = [(path, *numbers) for path, numbers in names if numbers is not None]
-    return sorted(found, key=lambda batch: batch[1])
+def _batches(slot: Path) -> list[tuple[Path, int, int]]:
+    names = ((path, spool_file.parse_name(path.name)) for path in slot.iterdir())
+    batches = [(path, *numbers) for path, numbers in names if numbers is not None]
+    return sorted(batches, key=lambda batch: batch[1])
 
 
-def _take_place(base: Path) -> tuple[Path, int]:
+def _acquire_slot(base: Path) -> tuple[Path, int]:
     base.mkdir(mode=_PRIVATE_DIRECTORY, parents=True, exist_ok=True)
-    for number in range(MAX_PLACES):
-        place = base / f"{number:03d}"
-        place.mkdir(mode=_PRIVATE_DIRECTORY, exist_ok=True)
-        descriptor = _try_lock(place)
+    for number in range(MAX_SLOTS):
+        slot = base / f"{number:03d}"
+        slot.mkdir(mode=_PRIVATE_DIRECTORY, exist_ok=True)
+        descriptor = _try_lock(slot)
         if descriptor is not None:
-            return place, descriptor
-    raise OSError(f"all {MAX_PLACES} places are taken by running processes")
+            return slot, descriptor
+    raise OSError(f"all {MAX_SLOTS} spool slots are locked by running processes")
 
 
-def _try_lock(place: Path) -> int | None:
-    """Return the descriptor that holds the lock; None while another process does."""
+def _try_lock(slot: Path) -> int | None:
+    """Lock `slot` and return the lock's descriptor, or None if another process holds it."""
     try:
         import fcntl  # noqa: PLC0415  # POSIX only, as is the spool
     except ImportError:
-        raise OSError(
-            "the spool needs file locks, which only POSIX systems have"
-        ) from None
+        raise OSError("the spool requires POSIX file locks") from None
     flags = os.O_RDWR | os.O_CREAT | os.O_CLOEXEC
-    descriptor = os.open(place / _LOCK_NAME, flags, _PRIVATE_FILE)
+    descriptor = os.open(slot / _LOCK_NAME, flags, _PRIVATE_FILE)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:

@@ -1,4 +1,4 @@
-"""One batch on disk: its bytes, and how to know that they are still the same."""
+"""Checksummed on-disk format of a spooled batch."""
 
 import os
 import re
@@ -15,10 +15,9 @@ _PRIVATE_FILE: Final = 0o600
 
 _MAGIC: Final = b"ZSP1"
 _HEADER: Final = Struct(">4sIII")
-"""Magic, spans, bytes of payload, CRC-32 of payload."""
+"""Magic, span count, payload size and payload CRC-32."""
 
 HEADER_BYTES: Final = _HEADER.size
-"""What a file is longer than its payload, in bytes."""
 
 
 @final
@@ -36,26 +35,22 @@ class SpoolEntry:
         self.is_recovered = is_recovered
         """Written by an earlier process."""
         self.is_in_use = False
-        """Being delivered: not the one to make room."""
+        """Being delivered, so exempt from eviction."""
 
 
 def file_name(number: int, spans: int) -> str:
-    """Return a file's name: sorted by `number`, and telling even a corrupt one's spans."""
+    """Return a file name that sorts by `number` and preserves the span count if corrupt."""
     return f"{number:016d}-{spans}{SUFFIX}"
 
 
 def parse_name(name: str) -> tuple[int, int] | None:
-    """Return number and spans of a file; None for the name of something else."""
+    """Return (sequence number, span count), or None if `name` is not a spool file."""
     match = _NAME.fullmatch(name)
     return (int(match[1]), int(match[2])) if match else None
 
 
 def write(path: Path, payload: bytes, spans: int) -> None:
-    """Write a batch durably: once this returns, it outlives a crash of the machine.
-
-    Raises:
-        OSError: The disk refused; nothing of that name is there.
-    """
+    """Write a batch atomically and durably. On `OSError`, no file is left at `path`."""
     partial = path.with_name(path.name + _PARTIAL)
     header = _HEADER.pack(_MAGIC, spans, len(payload), crc32(payload))
     flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC
@@ -74,11 +69,7 @@ def write(path: Path, payload: bytes, spans: int) -> None:
 
 
 def sync_directory(path: Path) -> None:
-    """Make names in a directory durable.
-
-    Raises:
-        OSError: The disk refused.
-    """
+    """Flush a directory's entries to disk."""
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(descriptor)
@@ -87,11 +78,7 @@ def sync_directory(path: Path) -> None:
 
 
 def read(path: Path) -> bytes | None:
-    """Return a batch's payload; None if the file is not what was written.
-
-    Raises:
-        OSError: The disk refused.
-    """
+    """Return a batch's payload, or None if the file is corrupt. May raise `OSError`."""
     data = path.read_bytes()
     if len(data) < HEADER_BYTES:
         return None
@@ -103,22 +90,14 @@ def read(path: Path) -> bytes | None:
 
 
 def set_aside(path: Path, max_files: int) -> None:
-    """Keep a corrupt file for whoever wants to look, at most `max_files` of them.
-
-    Raises:
-        OSError: The disk refused.
-    """
+    """Quarantine a corrupt file for inspection, retaining at most `max_files`."""
     path.replace(path.with_name(path.name + _CORRUPT))
-    kept = sorted(path.parent.glob("*" + _CORRUPT))
-    for oldest in kept[: max(len(kept) - max_files, 0)]:
+    quarantined = sorted(path.parent.glob("*" + _CORRUPT))
+    for oldest in quarantined[: max(len(quarantined) - max_files, 0)]:
         oldest.unlink(missing_ok=True)
 
 
 def remove_partial(directory: Path) -> None:
-    """Delete what a crash left half written.
-
-    Raises:
-        OSError: The disk refused.
-    """
+    """Delete partially written files left by a crash."""
     for path in directory.glob("*" + _PARTIAL):
         path.unlink(missing_ok=True)

@@ -1,4 +1,4 @@
-"""A counter that any thread may bump without a lock."""
+"""Lock-free thread-safe counter."""
 
 from itertools import count
 from typing import TYPE_CHECKING, final
@@ -9,10 +9,11 @@ if TYPE_CHECKING:
 
 @final
 class Tally:
-    """Counts exactly, for the price of one C call.
+    """Exact counter whose increment costs one C call.
 
-    `add` is `itertools.count`'s ``__next__``, which the interpreter runs as one step.
-    To read is to count too, so that readings are subtracted again.
+    `add` is the atomic ``__next__`` of `itertools.count`. Reading also increments it,
+    so the
+    number of reads is subtracted.
     """
 
     __slots__ = ("_base", "_readings", "_step", "add")
@@ -20,17 +21,17 @@ class Tally:
     def __init__(self) -> None:
         step = count().__next__
         self.add: Callable[[], int] = step
-        """Count one; the return value means nothing. May be kept by its callers."""
+        """Increment the counter; ignore the result. Callers may store this callable."""
         self._step = step
         self._readings = 0
         self._base = 0
 
     def value(self) -> int:
-        """Return how often `add` was called. The caller serialises readings."""
+        """Return the number of `add` calls. The caller must serialise reads."""
         total = self._step() - self._readings
         self._readings += 1
         return total - self._base
 
     def reset(self, value: int = 0) -> None:
-        """Count on from `value`. The caller serialises this with readings."""
+        """Set the counter to `value`. The caller must serialise this with reads."""
         self._base += self.value() - value

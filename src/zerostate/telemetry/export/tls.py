@@ -1,4 +1,4 @@
-"""Trust and identity on an encrypted connection."""
+"""TLS settings of an export destination."""
 
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
@@ -11,37 +11,25 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TlsConfig:
-    """Files in PEM format; each is read once, when the destination is opened."""
+    """Paths of PEM files, each read once when the destination is opened."""
 
     ca_file: str | None = None
-    """Whom to trust, instead of the system's authorities
-    (OTEL_EXPORTER_OTLP_CERTIFICATE)."""
+    """CA certificates that replace the system trust store (OTEL_EXPORTER_OTLP_CERTIFICATE)."""
 
     client_certificate_file: str | None = None
-    """Our own certificate, for receivers that ask for it
-    (OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE)."""
+    """Client certificate for mutual TLS (OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE)."""
 
     client_key_file: str | None = None
     """The key of `client_certificate_file` (OTEL_EXPORTER_OTLP_CLIENT_KEY)."""
 
     def __post_init__(self) -> None:
-        """Check that certificate and key come together.
-
-        Raises:
-            ConfigError: One of the two is missing.
-        """
         if bool(self.client_certificate_file) != bool(self.client_key_file):
             raise ConfigError(
-                "tls: client_certificate_file and client_key_file belong together;"
-                " give both or neither"
+                "tls: client_certificate_file and client_key_file must be set together"
             )
 
     def context(self) -> "ssl.SSLContext":
-        """Return what the standard library needs for a connection.
-
-        Raises:
-            ConfigError: A file cannot be read, or holds something else.
-        """
+        """Build an `ssl.SSLContext`; raise `ConfigError` if a file is unreadable or invalid."""
         import ssl  # noqa: PLC0415  # 1.6 MB, which plain HTTP does not need
 
         try:
@@ -50,8 +38,8 @@ class TlsConfig:
             raise ConfigError(f"tls.ca_file: {self.ca_file}: {_reason(exc)}") from exc
         if self.client_certificate_file:
             try:
-                # Without a password, OpenSSL would ask for that of an encrypted key at the
-                # terminal, and block the program.
+                # Without a password, OpenSSL would prompt on the terminal for an
+                # encrypted key and block the application.
                 context.load_cert_chain(
                     self.client_certificate_file, self.client_key_file, password=""
                 )
@@ -63,7 +51,7 @@ class TlsConfig:
         return context
 
     def read(self) -> tuple[bytes | None, bytes | None, bytes | None]:
-        """Return authority, key and certificate as bytes; None where not given.
+        """Return the contents of the CA, key and certificate files; None for those not set.
 
         Raises:
             ConfigError: A file cannot be read.
@@ -79,7 +67,7 @@ def _bytes(setting: str, path: str | None) -> bytes | None:
     if path is None:
         return None
     try:
-        with open(path, "rb") as file:  # noqa: PTH123  # pathlib is not loaded for this
+        with open(path, "rb") as file:  # noqa: PTH123  # avoids importing pathlib
             return file.read()
     except OSError as exc:
         raise ConfigError(f"tls.{setting}: {path}: {_reason(exc)}") from exc

@@ -1,9 +1,8 @@
-"""The recorder: our own tracer provider, tracer and span behind the OpenTelemetry API.
+"""Lightweight implementation of the OpenTelemetry tracer provider, tracer and span.
 
-Receives what the traced program says about its spans, hands the ended ones to a
-`SpanSink`, and encodes them as OTLP when the pipeline asks. Loads the OpenTelemetry API,
-not its SDK, which is loaded only for foreign span processors and for reading a span the
-SDK's way.
+Ended spans are passed to a `SpanSink` and encoded as OTLP by the export pipeline. Only the
+OpenTelemetry API is imported; the SDK is loaded on demand, for span processors and
+SDK-style access to a span.
 """
 
 from zerostate.telemetry.recorder.core import SpanCounter as SpanCounter

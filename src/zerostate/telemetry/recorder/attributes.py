@@ -1,8 +1,8 @@
-"""What may stand in an attribute, and what becomes of everything else.
+"""Validation and normalisation of attribute values.
 
-The rules are those of the OpenTelemetry SDK for Python, with bounds where it has none:
-nesting is cut, and nothing that a value's own code does (a ``__str__`` that raises, a
-list that holds itself) reaches the caller.
+Follows the OpenTelemetry SDK for Python, but also limits nesting and shields the caller
+from
+misbehaving values, such as a ``__str__`` that raises or a self-referential list.
 """
 
 from collections.abc import Mapping, Sequence
@@ -19,43 +19,47 @@ from zerostate.telemetry.truncation import (
 )
 
 PLAIN_TYPES: Final = frozenset((str, bool, int, float))
-"""Values of exactly these types are kept as they are: the fast path."""
+"""Exact types that are stored unchanged (the fast path)."""
 
 NUMBER_TYPES: Final = frozenset((bool, int, float))
-"""The same where strings have a length limit and must be looked at."""
+"""The fast-path types when strings have a length limit."""
 
 MAX_DEPTH: Final = 16
-"""Deepest nesting kept. Protobuf parsers refuse 100 nested messages and one level
-takes three, so that deeper ones would cost a whole batch."""
+"""Maximum nesting depth.
+
+Each level takes three protobuf messages and parsers reject 100, which would lose the
+entire batch.
+"""
 
 MAX_ITEMS: Final = 16_384
-"""Most values inside one nested attribute, over all its levels; the rest are cut."""
+"""Maximum number of values in one nested attribute, across all levels."""
 
 
 def clean_value(value: object, max_chars: int | None) -> AnyValue:
-    """Return `value` as an attribute holds it: exact types, immutable, copied.
+    """Return a normalised copy of `value` that uses only exact built-in types.
 
-    Strings are cut to `max_chars`; sequences become tuples, mappings dictionaries with
-    non-empty text keys. Anything else becomes its text, or None if it has no text of
-    its own (no ``__str__`` or ``__repr__``). If something was cut off, the class of
-    what is returned is one of `CUT_TYPES`.
+    Strings are truncated to `max_chars`, sequences become tuples, and mappings become dicts
+    with non-empty string keys. Other objects are converted with ``str``, or become None
+    if they
+    define neither ``__str__`` nor ``__repr__``. A truncated result has a truncation
+    marker type.
 
-    What the value's own code raises gets through; `store` is the safe way in.
+    Exceptions raised by the value propagate; `store` is the non-raising wrapper.
     """
     cleaner = _Cleaner(max_chars)
     cleaned = cleaner.clean(value, 0)
-    has_cut = cleaner.has_cut or value.__class__ in CUT_TYPES
-    return as_cut(cleaned) if has_cut else cleaned
+    is_truncated = cleaner.has_cut or value.__class__ in CUT_TYPES
+    return as_cut(cleaned) if is_truncated else cleaned
 
 
 def store(
     attributes: dict[str, AnyValue], key: object, value: object, max_chars: int | None
 ) -> bool:
-    """Put `key` and `value`, cleaned, into `attributes`; never raises.
+    """Normalise `key` and `value` and add them to `attributes`. Never raises.
 
     Returns:
-        False if there is no such attribute (no text for a key, a value whose own code
-        raises); it is the caller's to count.
+        False if the key is invalid or converting the value raised; the caller counts
+            the drop.
     """
     try:
         text = clean_key(key)
@@ -70,7 +74,7 @@ def store(
             attributes[text] = without_middle(str.__str__(value), max_chars)
         else:
             attributes[text] = clean_value(value, max_chars)
-    except Exception:  # noqa: BLE001  # anybody's __str__, __iter__; counted as dropped
+    except Exception:  # noqa: BLE001  # user-defined __str__ or __iter__; counted as dropped
         return False
     return True
 
@@ -78,63 +82,65 @@ def store(
 def clean_mapping(
     attributes: Mapping[str, AnyValue] | None, max_count: int, max_chars: int | None
 ) -> tuple[dict[str, AnyValue], int]:
-    """Return a cleaned copy of `attributes`, and how many did not get into it.
+    """Return a normalised copy of `attributes` and the number of attributes dropped.
 
-    Never raises; what is not a mapping, or fails while it is read, is one dropped
-    attribute.
+    Never raises: a non-mapping, or a mapping that fails during iteration, counts as one
+    drop.
     """
-    kept: dict[str, AnyValue] = {}
+    cleaned: dict[str, AnyValue] = {}
     if attributes is None:
-        return kept, 0
+        return cleaned, 0
     plain = PLAIN_TYPES if max_chars is None else NUMBER_TYPES
     try:
         for key, value in attributes.items():
             if value.__class__ in plain and key.__class__ is str and key:
-                kept[key] = value
+                cleaned[key] = value
             else:
-                store(kept, key, value, max_chars)
-        offered = len(attributes)
+                store(cleaned, key, value, max_chars)
+        total = len(attributes)
     except Exception:  # noqa: BLE001  # not a mapping, or one that raises; counted
-        offered = len(kept) + 1
-    if len(kept) > max_count:
-        evict(kept, max_count)
-    return kept, offered - len(kept)
+        total = len(cleaned) + 1
+    if len(cleaned) > max_count:
+        evict(cleaned, max_count)
+    return cleaned, total - len(cleaned)
 
 
 def evict(attributes: dict[str, AnyValue], max_count: int) -> int:
-    """Drop the oldest of `attributes` until `max_count` are left; return how many.
+    """Evict the oldest attributes until `max_count` remain; return the number evicted.
 
-    Never raises, and counts exactly, whatever other threads do to `attributes`. Of two
-    that evict at once, one may drop one more than needed.
+    Never raises, and counts exactly under concurrent modification. Two concurrent calls may
+    evict one attribute too many.
     """
     dropped = 0
     while len(attributes) > max_count:
         try:
-            # Finding and deleting without a call between them, at which another thread
-            # could take over.
+            # No function call between lookup and deletion, so no thread switch.
             for oldest in attributes:
                 del attributes[oldest]
                 dropped += 1
                 break
-        except (KeyError, RuntimeError):  # it did all the same, and made room itself
+        except (
+            KeyError,
+            RuntimeError,
+        ):  # modified concurrently anyway; check the size again
             continue
     return dropped
 
 
 @final
 class _Cleaner:
-    """Cleans one value, with a budget for all its levels together."""
+    """Normaliser for one value, with an item budget shared by all nesting levels."""
 
-    __slots__ = ("_left", "_max_chars", "has_cut")
+    __slots__ = ("_remaining", "_max_chars", "has_cut")
 
     def __init__(self, max_chars: int | None) -> None:
         self._max_chars = max_chars
-        self._left = MAX_ITEMS
+        self._remaining = MAX_ITEMS
         self.has_cut = False
 
     def clean(self, value: object, depth: int) -> AnyValue:
         cleaned: AnyValue
-        # The base classes' methods: an enum's own __str__, say, is its name.
+        # Use the base class methods: an enum's __str__, for example, returns its name.
         match value:
             case None | bool():
                 cleaned = value
@@ -151,7 +157,7 @@ class _Cleaner:
             case Mapping():
                 cleaned = self._mapping(value, depth + 1)
             case _:
-                cleaned = _text_of(value)
+                cleaned = _str_or_none(value)
         return cleaned
 
     def _text(self, text: str) -> str:
@@ -166,7 +172,7 @@ class _Cleaner:
             return None
         items: list[AnyValue] = []
         for item in value:
-            if not self._take():
+            if not self._consume_item():
                 break
             items.append(self.clean(item, depth))
         return tuple(items)
@@ -177,29 +183,29 @@ class _Cleaner:
             return None
         items: dict[str, AnyValue] = {}
         for key, item in value.items():
-            if not self._take():
+            if not self._consume_item():
                 break
             text = clean_key(key)
             if text is not None:
                 items[text] = self.clean(item, depth)
         return items
 
-    def _take(self) -> bool:
-        self._left -= 1
-        if self._left >= 0:
+    def _consume_item(self) -> bool:
+        self._remaining -= 1
+        if self._remaining >= 0:
             return True
         self.has_cut = True
         return False
 
 
 def clean_key(key: object) -> str | None:
-    """Return `key` as text; None if it is empty or has no text of its own."""
+    """Return `key` as a string, or None if it is empty or has no string form."""
     if isinstance(key, str):
         return str.__str__(key) or None
-    return _text_of(key) if key else None
+    return _str_or_none(key) if key else None
 
 
-def _text_of(value: object) -> str | None:
+def _str_or_none(value: object) -> str | None:
     kind = type(value)
     if kind.__str__ is object.__str__ and kind.__repr__ is object.__repr__:
         return None

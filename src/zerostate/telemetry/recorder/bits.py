@@ -1,4 +1,4 @@
-"""What `RecordedSpan.bits` says, one bit each."""
+"""Bit flags of `RecordedSpan.bits`."""
 
 from typing import Final
 
@@ -17,16 +17,15 @@ PARENT_REMOTE: Final = 4
 """The parent came from another process."""
 
 RECORDS_EXCEPTIONS: Final = 8
-"""An exception that leaves ``with span:`` becomes an event."""
+"""An exception that escapes ``with span:`` is recorded as an event."""
 
 SETS_STATUS: Final = 16
-"""An exception that leaves ``with span:`` makes the status ERROR."""
+"""An exception that escapes ``with span:`` sets the status to ERROR."""
 
 ENDING: Final = 32
-"""The end is known, but span processors may still write to the span."""
+"""The end time is set, but span processors may still modify the span."""
 
 DEFAULT_OPTIONS: Final = RECORDS_EXCEPTIONS | SETS_STATUS
-"""What a span does unless told otherwise."""
 
 TRACE_FLAGS: Final = tuple(TraceFlags(bits) for bits in range(FLAGS_MASK + 1))
-"""The API's form of each value of `FLAGS_MASK`."""
+"""Preallocated `TraceFlags` for each value of ``bits & FLAGS_MASK``."""

@@ -1,4 +1,4 @@
-"""Names and times as OTLP can carry them, whatever the caller gave."""
+"""Coercion of arbitrary names and timestamps to values that OTLP can represent."""
 
 from time import time_ns
 from typing import Final
@@ -10,7 +10,7 @@ _MAX_NS: Final = 2**64 - 1
 
 
 def as_time_ns(time: object) -> int:
-    """Return `time` as OTLP can carry it; what is no time at all becomes now."""
+    """Clamp `time` to the OTLP range; return the current time if it is not a finite number."""
     if isinstance(time, int | float):
         try:
             return min(max(int(time), 0), _MAX_NS)
@@ -20,10 +20,10 @@ def as_time_ns(time: object) -> int:
 
 
 def as_text(value: object) -> str:
-    """Return `value` if it is a plain string, else its text; never raises."""
+    """Convert `value` to a plain string. Never raises."""
     if type(value) is str or (isinstance(value, str) and type(value) is CutText):
         return value
     try:
         return str.__str__(value) if isinstance(value, str) else str(value)
-    except Exception:  # noqa: BLE001  # their __str__; the text says so
+    except Exception:  # noqa: BLE001  # user-defined __str__
         return "<str() failed>"

@@ -1,4 +1,4 @@
-"""What the spans of one provider share: limits, sink, ledger, foreign processors."""
+"""State shared by all spans of a provider: limits, sink, ledger and span processors."""
 
 import logging
 from collections.abc import Callable, Mapping
@@ -19,40 +19,40 @@ if TYPE_CHECKING:
 
 
 class Snapshotable(Protocol):
-    """A span that can be had as the SDK's ``ReadableSpan``, and changed by way of it."""
+    """A span that can be converted to an SDK ``ReadableSpan`` and updated from it."""
 
     bits: int
     name: str
 
     def snapshot(self) -> "ReadableSpan":
-        """Return the span as it is now."""
+        """Return a copy of the span's current state."""
 
     def take_over(self, snapshot: "ReadableSpan", before: Mapping[str, object]) -> bool:
         """Adopt the changes to `snapshot`; return whether any text was changed."""
 
 
 class SpanCounter(Protocol):
-    """The part of the ledger that the recorder tells. Exact under threads."""
+    """The ledger methods that the recorder calls. Counts are exact across threads."""
 
     @property
     def started(self) -> Callable[[], object]:
-        """Counts a span that records."""
+        """Callable that counts the start of a recording span."""
 
     @property
     def ended(self) -> Callable[[], object]:
-        """Counts its end; called at most once for each that started."""
+        """Callable that counts the end of a recording span, at most once per span."""
 
     @property
     def sampled_out(self) -> Callable[[], object]:
-        """Counts a span that is not recorded."""
+        """Callable that counts a span that is not recorded."""
 
     def dropped(self, reason: DropReason, spans: int = 1) -> None:
-        """Count spans that ended and go nowhere."""
+        """Count ended spans that are not exported."""
 
 
 @final
 class RecorderCore:
-    """State of one provider that tracers and spans look at on the hot path."""
+    """Provider state that tracers and spans read on the hot path."""
 
     __slots__ = (
         "__weakref__",
@@ -87,7 +87,7 @@ class RecorderCore:
         self.once: Final = OnceLogger(logger)
         self.processors: tuple[SpanProcessor, ...] = ()
         self.is_observed = False
-        """Whether a processor was ever added. It may keep spans after its shutdown."""
+        """Whether a processor was ever added. It may retain spans after its shutdown."""
         self.put: Final = put
         self.count_started = ledger.started
         self.count_ended = ledger.ended
@@ -97,7 +97,7 @@ class RecorderCore:
     def resource(self) -> "Resource":
         """Return the redacted resource in the SDK's form. Loads the SDK at the first call."""
         if self.sdk_resource is None:
-            from opentelemetry.sdk.resources import (  # noqa: PLC0415  # heavy; seldom
+            from opentelemetry.sdk.resources import (  # noqa: PLC0415  # heavy; rarely needed
                 Resource,
             )
 
@@ -107,19 +107,19 @@ class RecorderCore:
         return self.sdk_resource
 
     def on_start(self, span: Snapshotable, parent_context: Context | None) -> None:
-        """Show the live span to foreign processors; what they raise is logged once."""
+        """Call each processor's ``on_start`` with the live span; log exceptions once."""
         span.name = self.redactor.text(span.name)
         for processor in self.processors:
             try:
-                processor.on_start(span, parent_context)  # type: ignore[arg-type]  # ours stands in for the SDK's Span
-            except Exception as exc:  # noqa: BLE001  # foreign code on our caller's thread; logged
+                processor.on_start(span, parent_context)  # type: ignore[arg-type]  # duck-types the SDK's Span
+            except Exception as exc:  # noqa: BLE001  # third-party code; logged
                 self._processor_failed(exc, processor, "on_start")
 
     def on_end(self, span: Snapshotable) -> None:
-        """Show the end to foreign processors, and take over what they change.
+        """Notify the processors that `span` has ended, and apply their changes.
 
-        ``_on_ending`` gets the live span, which can still be written to, ``on_end`` a
-        genuine ``ReadableSpan``. What they raise is logged once.
+        ``_on_ending`` receives the live, still writable span; ``on_end`` receives an SDK
+        ``ReadableSpan``. Exceptions are logged once.
         """
         processors = self.processors
         span.name = self.redactor.text(span.name)
@@ -130,7 +130,7 @@ class RecorderCore:
                 continue
             try:
                 on_ending(span)
-            except Exception as exc:  # noqa: BLE001  # foreign code on our caller's thread; logged
+            except Exception as exc:  # noqa: BLE001  # third-party code; logged
                 self._processor_failed(exc, processor, "_on_ending")
         span.bits &= ~ENDING
         readable = span.snapshot()
@@ -138,11 +138,11 @@ class RecorderCore:
             before = vars(readable).copy()
             try:
                 processor.on_end(readable)
-            except Exception as exc:  # noqa: BLE001  # foreign code on our caller's thread; logged
+            except Exception as exc:  # noqa: BLE001  # third-party code; logged
                 self._processor_failed(exc, processor, "on_end")
-            self._take_over(span, readable, before)
+            self._apply_changes(span, readable, before)
 
-    def _take_over(
+    def _apply_changes(
         self, span: Snapshotable, readable: "ReadableSpan", before: Mapping[str, object]
     ) -> None:
         try:
@@ -150,8 +150,10 @@ class RecorderCore:
                 # What one processor wrote is redacted for the others. In place, because
                 # a batch processor may already have queued this object.
                 vars(readable).update(vars(span.snapshot()))
-        except Exception as exc:  # noqa: BLE001  # foreign code left anything there; logged
-            self.once.failed(exc, "changed", "telemetry: a changed span is unreadable")
+        except Exception as exc:  # noqa: BLE001  # a processor stored an invalid value; logged
+            self.once.failed(
+                exc, "changed", "telemetry: a span processor made an invalid change"
+            )
             vars(readable).update(vars(span.snapshot()))
 
     def _processor_failed(

@@ -1,7 +1,8 @@
-"""The current span, by the shortest way that OpenTelemetry's context allows.
+"""Fast access to the current span in OpenTelemetry's context.
 
-The context stays OpenTelemetry's own: its ``get_current_span`` sees our spans, and we
-see everybody's.
+The context storage is shared with OpenTelemetry, so ``get_current_span`` sees these
+spans and
+the recorder sees spans of other implementations.
 """
 
 import functools
@@ -27,25 +28,23 @@ R = TypeVar("R")
 SPAN_KEY: Final = propagation._SPAN_KEY  # noqa: SLF001  # what get_current_span reads
 """Key of the current span in a `Context`."""
 
-_runtime: Final = otel_context._RUNTIME_CONTEXT  # noqa: SLF001  # attach and detach, without their frames
-# With the usual runtime context these three are methods of one ContextVar, in C.
+_runtime: Final = otel_context._RUNTIME_CONTEXT  # noqa: SLF001  # skips the attach and detach wrappers
+# With the default runtime context, these three are C methods of one ContextVar.
 _variable: Final = getattr(_runtime, "_current_context", None)
 get_context: Final[Callable[[], Context]] = getattr(
     _variable, "get", _runtime.get_current
 )
-"""Returns the current context."""
 _attach: Final = getattr(_variable, "set", _runtime.attach)
 _detach: Final = getattr(_variable, "reset", _runtime.detach)
 
 
 @final
 class CurrentSpan:
-    """What ``start_as_current_span`` returns: opens a span and makes it current.
+    """Context manager and decorator returned by ``start_as_current_span``.
 
-    For ``with``, and as a decorator of functions and coroutine functions (one span a
-    call). Behaves as the SDK's, and also when it is left in another order or another
-    context than it was entered in, as abandoned generators do: then nothing is logged,
-    and whoever still has this span as the current one gets the one before it back.
+    Behaves like the SDK's, but also tolerates being exited out of order or in a different
+    context, as happens with abandoned generators. In that case nothing is logged, and any
+    context that still has this span as current reverts to the previous span.
     """
 
     __slots__ = (
@@ -104,17 +103,17 @@ class CurrentSpan:
         exc_val: BaseException | None,
         exc_tb: TracebackType | None,
     ) -> None:
-        """Restore what was current, record what failed, and end the span."""
+        """Restore the previous context, record any failure and end the span."""
         span = self._span
         if get_context() is self._context:
             try:
                 _detach(self._token)
             except (ValueError, RuntimeError):
-                # Entered in another context (another task's, another thread's), which
-                # cannot be reached from here; but its `Context` object can.
-                _forget(self._context, self._before)
+                # Entered in another task or thread. Its context variable cannot be
+                # reset from here, but its `Context` object can be patched.
+                _restore_span_in_place(self._context, self._before)
         else:
-            self._leave_out_of_order()
+            self._exit_out_of_order()
         if (
             exc_val is not None
             and isinstance(exc_val, Exception)
@@ -130,8 +129,8 @@ class CurrentSpan:
             span.end()
 
     def __call__(self, function: Callable[P, R]) -> Callable[P, R]:
-        """Decorate `function`: each call gets a span of its own."""
-        renewed = self._renewed
+        """Wrap `function` so that each call runs in a new span."""
+        renewed = self._new_instance
         if inspect.iscoroutinefunction(function):
 
             @functools.wraps(function)
@@ -149,7 +148,7 @@ class CurrentSpan:
 
         return traced_function
 
-    def _renewed(self) -> AbstractContextManager[Span]:
+    def _new_instance(self) -> AbstractContextManager[Span]:
         return self.tracer.start_as_current_span(
             self.name,
             self.parent_context,
@@ -162,26 +161,26 @@ class CurrentSpan:
             self.ends,
         )
 
-    def _leave_out_of_order(self) -> None:
+    def _exit_out_of_order(self) -> None:
         inner = get_context().get(SPAN_KEY)
-        is_somebody_inside = (
+        has_open_inner_span = (
             isinstance(inner, Span) and inner is not self._span and inner.is_recording()
         )
-        if is_somebody_inside:
-            # Restoring now would take the current span from under whoever opened it,
-            # and their own leaving would make this span current again, for good.
-            _forget(self._context, self._before)
+        if has_open_inner_span:
+            # Detaching now would displace the inner span, whose exit would then make
+            # this span current permanently.
+            _restore_span_in_place(self._context, self._before)
         else:
             try:
                 _detach(self._token)
             except (ValueError, RuntimeError):  # as in __exit__
-                _forget(self._context, self._before)
+                _restore_span_in_place(self._context, self._before)
 
 
-def _forget(context: Context, before: Context) -> None:
-    """Make `context` show the span that `before` shows, wherever it is current."""
+def _restore_span_in_place(context: Context, before: Context) -> None:
+    """Patch `context` in place so that its current span is that of `before`."""
     previous = before.get(SPAN_KEY)
     if previous is None:
         dict.pop(context, SPAN_KEY, None)
     else:
-        dict.__setitem__(context, SPAN_KEY, previous)  # a Context refuses its own
+        dict.__setitem__(context, SPAN_KEY, previous)  # Context.__setitem__ raises

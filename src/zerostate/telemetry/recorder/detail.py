@@ -1,4 +1,4 @@
-"""What only some spans have: events, links, a status, dropped counts."""
+"""Optional span data: events, links, status and dropped counts."""
 
 from typing import NamedTuple, final
 
@@ -7,7 +7,7 @@ from opentelemetry.util.types import AnyValue
 
 
 class SpanEvent(NamedTuple):
-    """One event, cleaned."""
+    """An event with normalised attributes."""
 
     name: str
     time_ns: int
@@ -16,7 +16,7 @@ class SpanEvent(NamedTuple):
 
 
 class SpanLink(NamedTuple):
-    """One link, cleaned."""
+    """A link with normalised attributes."""
 
     context: SpanContext
     attributes: dict[str, AnyValue]
@@ -25,7 +25,7 @@ class SpanLink(NamedTuple):
 
 @final
 class SpanDetail:
-    """Made when the first of these is recorded, so that other spans stay small."""
+    """Optional span data, allocated on first use so that most spans stay small."""
 
     __slots__ = (
         "code",

@@ -1,8 +1,8 @@
-"""Ended spans as OTLP: one ``ExportTraceServiceRequest``, written directly.
+"""Direct protobuf encoder from ended spans to an ``ExportTraceServiceRequest``.
 
-Runs in the pipeline's thread, but under the same interpreter lock as the program, so
-that what is saved here is saved there. Most attributes repeat, in their key at least;
-what was encoded once is remembered, with what the sanitiser made of it.
+Runs on the pipeline's thread but competes with the application for the GIL, so speed
+matters.
+Most attributes, or at least their keys, repeat; their sanitised encodings are cached.
 """
 
 import logging
@@ -35,24 +35,27 @@ if TYPE_CHECKING:
     from zerostate.telemetry.recorder.span import RecordedSpan
 
 Sanitise = Callable[[str, AttributeValue], AttributeValue | None]
-"""What of an attribute may leave; None leaves it out. Pure: answers are remembered."""
+"""Returns the exportable value of an attribute, or None to omit it.
+
+Must be pure, because results are cached.
+"""
 
 MAX_SCOPES: Final = 1024
-"""Scopes remembered, as many as the provider keeps tracers."""
+"""Size of the scope cache; matches the provider's tracer cache."""
 
 _INTERNAL: Final = SpanKind.INTERNAL
 _KINDS: Final = {kind: bytes((0x30, kind.value + 1)) for kind in SpanKind}
 _INTERNAL_FIELD: Final = _KINDS[_INTERNAL]
-# Trace id, span id, start, end: all that has a fixed size, in one step.
+# Packs the fixed-size fields in one call: trace id, span id, start and end.
 _pack_head: Final = Struct("<2s16s2s8sBQBQ").pack
 _pack_time: Final = Struct("<BQ").pack
 
 _HAS_IS_REMOTE: Final = 0x100
 _IS_REMOTE: Final = 0x200
-# Field 16 (fixed32), for a parent here and for one in another process.
+# Field 16 (fixed32), for local and remote parents.
 _LOCAL: Final = b"\x85\x01" + _HAS_IS_REMOTE.to_bytes(4, "little")
 _REMOTE: Final = b"\x85\x01" + (_HAS_IS_REMOTE | _IS_REMOTE).to_bytes(4, "little")
-# With an unset status before it, as most spans have it.
+# Preceded by an unset status, which is the common case.
 _PLAIN_LOCAL: Final = b"\x7a\x00" + _LOCAL
 _PLAIN_REMOTE: Final = b"\x7a\x00" + _REMOTE
 _SPAN_HEADS: Final = tuple(b"\x12" + length for length in SMALL_VARINTS)
@@ -61,16 +64,15 @@ _KNOWN_HEADS: Final = len(_SPAN_HEADS)
 
 @final
 class SpanEncoder:
-    """Encodes spans; remembers what repeats. One thread at a time.
+    """Caching span encoder. Not thread-safe.
 
     Args:
-        resource: What is traced; sanitised as attributes of spans are.
-        sanitise: What may leave; None: everything. If it has a method ``clean_text``,
-            that is asked about the texts beside attributes' values: names (of spans,
-            events, scopes), keys and status descriptions. Pure, as the rest of it.
-        logger: Where a span that cannot be encoded is told, once for each reason.
-        count_cuts: Is told how many values were too long and were cut; the span or event
-            then lists their keys. None: neither.
+        resource: Resource attributes, sanitised like span attributes.
+        sanitise: Attribute sanitiser; None exports everything. Its optional ``clean_text``
+            method is applied to names, keys and status descriptions. Both must be pure.
+        logger: Receives one warning per cause for spans that cannot be encoded.
+        count_cuts: Called with the number of truncated values, whose keys are then listed
+            on the span or event. None disables both.
     """
 
     def __init__(
@@ -94,14 +96,13 @@ class SpanEncoder:
         self.describe(resource)
 
     def describe(self, resource: Mapping[str, AnyValue]) -> None:
-        """Say from now on that `resource` is what is traced."""
+        """Set the resource of subsequent requests."""
         self._resource = delimited(b"\x0a", self._pairs.fields(b"\x0a", dict(resource)))
 
     def encode(self, spans: Sequence["RecordedSpan"]) -> Encoded:
-        """Return `spans` as one request; never raises.
+        """Encode `spans` as one request, grouped by scope and otherwise in order.
 
-        Spans stand under their scopes, in the order given. One that cannot be encoded
-        is left out and counted.
+        Never raises: a span that cannot be encoded is skipped and counted.
         """
         groups: dict[Scope, list[bytes]] = {}
         skipped = 0
@@ -111,9 +112,9 @@ class SpanEncoder:
                 group = groups.get(span.origin.scope)
                 if group is None:
                     group = groups[span.origin.scope] = []
-            except Exception as exc:  # noqa: BLE001  # no span may cost its batch; logged
+            except Exception as exc:  # noqa: BLE001  # one bad span must not lose the batch; logged
                 kind = type(exc).__name__
-                self._once.failed(exc, kind, "telemetry: a span cannot be encoded")
+                self._once.failed(exc, kind, "telemetry: failed to encode a span")
                 self._cut.clear()
                 skipped += 1
                 continue
@@ -127,11 +128,12 @@ class SpanEncoder:
         scopes = [self._scope_spans(scope, group) for scope, group in groups.items()]
         if not scopes:
             return Encoded(b"", skipped)
-        whole = b"".join((self._resource, *scopes))
-        return Encoded(delimited(b"\x0a", whole), skipped)
+        resource_spans = b"".join((self._resource, *scopes))
+        return Encoded(delimited(b"\x0a", resource_spans), skipped)
 
     def _body(self, span: "RecordedSpan") -> bytes:
-        # Annotated, since mypyc does not know the span's class, and read once each.
+        # Read each field once, with an annotation because mypyc does not know the
+        # span's class.
         trace_id: int = span.trace_id
         span_id: int = span.span_id
         parent_id: int = span.parent_id
@@ -153,7 +155,7 @@ class SpanEncoder:
                 span.end_time,
             ),
             self._span_names.field(name),
-            # Most are internal, and to look another one up takes Python's `Enum` long.
+            # Fast path for the most common kind: hashing an `Enum` is slow.
             _INTERNAL_FIELD if kind is _INTERNAL else _KINDS[kind],
         ]
         if parent_id:
@@ -220,9 +222,9 @@ class SpanEncoder:
 
     def _status(self, detail: "SpanDetail") -> bytes:
         code = b"\x18" + varint(detail.code.value) if detail.code.value else b""
-        given = detail.description or ""
-        cleaned = given if self._clean_text is None else self._clean_text(given)
-        if CutText in (given.__class__, cleaned.__class__):
+        original = detail.description or ""
+        cleaned = original if self._clean_text is None else self._clean_text(original)
+        if CutText in (original.__class__, cleaned.__class__):
             self._cut.append("status.message")
         description = text_bytes(cleaned)
         return delimited(b"\x12", description) + code if description else code
@@ -232,18 +234,18 @@ class SpanEncoder:
 
     def _scope_spans(self, scope: "Scope", spans: list[bytes]) -> bytes:
         """Return a ``ScopeSpans`` field; the scope itself is encoded once."""
-        described = self._scopes.get(scope)
-        if described is None:
+        encoded_scope = self._scopes.get(scope)
+        if encoded_scope is None:
             if len(self._scopes) >= MAX_SCOPES:
                 self._scopes.clear()
-            described = self._scopes[scope] = delimited(
+            encoded_scope = self._scopes[scope] = delimited(
                 b"\x0a",
                 delimited(b"\x0a", self._text(scope.name))
                 + delimited(b"\x12", self._text(scope.version))
                 + self._pairs.fields(b"\x1a", dict(scope.attributes)),
             )
         url = delimited(b"\x1a", self._text(scope.schema_url))
-        return delimited(b"\x12", b"".join((described, *spans, url)))
+        return delimited(b"\x12", b"".join((encoded_scope, *spans, url)))
 
 
 def _trace_state(tag: bytes, state: "TraceState | None") -> bytes:
@@ -256,9 +258,8 @@ def encode_request(
     *,
     sanitise: Sanitise | None,
 ) -> Encoded:
-    """Return `spans` as one ``ExportTraceServiceRequest``, grouped by scope.
+    """Encode `spans` as one ``ExportTraceServiceRequest``, skipping and counting bad spans.
 
-    For single calls; a pipeline keeps a `SpanEncoder`, which remembers what repeats.
-    A span that cannot be encoded is left out and counted.
+    For one-off use; a pipeline reuses a `SpanEncoder` to benefit from its caches.
     """
     return SpanEncoder(resource, sanitise=sanitise).encode(spans)

@@ -1,4 +1,4 @@
-"""Finds out where the exporter of an SDK span processor sends its spans."""
+"""Discovery of the export endpoints of SDK span processors."""
 
 from collections.abc import Iterator
 from typing import Final, NamedTuple
@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 from typing_extensions import override
 
 MAX_DEPTH: Final = 4
-"""Wrappers followed from a processor to its exporter."""
+"""Maximum number of wrappers followed from a processor to its exporter."""
 
 # The SDK has no public way to an exporter's endpoint, and its private names vary.
 _WRAPPED: Final = ("_batch_processor", "_exporter", "span_exporter", "_span_processors")

@@ -1,19 +1,19 @@
-"""Trace and span ids: random, whatever the program does with `random`."""
+"""Trace and span id generation, independent of the global `random` state."""
 
 import os
 from random import Random
 from typing import Final, final
 
 _SEED_BYTES: Final = 32
-"""256 bits: more than two trace ids, so that no two processes start alike."""
+"""Twice the width of a trace id, so that processes do not share a seed."""
 
-_source: Final = Random(os.urandom(_SEED_BYTES))  # noqa: S311  # ids are no secrets
+_source: Final = Random(os.urandom(_SEED_BYTES))  # noqa: S311  # ids are not secrets
 
 random_bits: Final = _source.getrandbits
-"""``random_bits(n)`` is n random bits. One C call, so that threads need no lock."""
+"""Return n random bits. A single C call, so it is thread-safe without a lock."""
 
 TRACE_ID_BITS: Final = 128
-"""All of them random, so that the level 2 ``random`` flag may be set."""
+"""All bits are random, which permits the level 2 ``random`` flag."""
 
 SPAN_ID_BITS: Final = 64
 """Width of a span id (W3C Trace Context, section 3.2.2.4)."""
@@ -24,13 +24,13 @@ def _reseed() -> None:
 
 
 if hasattr(os, "register_at_fork"):
-    # A child would go on with its parent's sequence, and repeat its ids.
+    # Otherwise a forked child would repeat its parent's ids.
     os.register_at_fork(after_in_child=_reseed)
 
 
 @final
 class RandomIds:
-    """The same ids, in the shape of the SDK's ``IdGenerator``."""
+    """Id generator with the interface of the SDK's ``IdGenerator``."""
 
     def generate_trace_id(self) -> int:
         """Return a trace id, never 0."""
@@ -41,5 +41,5 @@ class RandomIds:
         return random_bits(SPAN_ID_BITS) or 1
 
     def is_trace_id_random(self) -> bool:
-        """Return True: a trace id made here has at least 56 random bits."""
+        """Return True: generated trace ids have at least 56 random bits."""
         return True

@@ -1,4 +1,4 @@
-"""The links that a span is to start with, as far as they are looked at."""
+"""Bounded reading of the links passed to ``start_span``."""
 
 from collections.abc import Iterable, Reversible, Sized
 from itertools import islice
@@ -8,12 +8,14 @@ from opentelemetry.trace import Link
 from typing_extensions import override
 
 MAX_LINKS_READ: Final = 1024
-"""Most links looked at when a span starts, unless it may hold more: whoever starts it
-waits for that."""
+"""Maximum number of links inspected at span start, unless the link limit is higher.
+
+Bounds the time that the caller is blocked.
+"""
 
 
-class _Counted(Sized, Reversible[object], Protocol):
-    """What knows its length and its end, as every sequence does."""
+class _SizedReversible(Sized, Reversible[object], Protocol):
+    """A sized, reversible collection, such as any sequence."""
 
 
 @final
@@ -25,37 +27,37 @@ class GivenLinks(list[Link]):
     def __init__(self, links: Iterable[Link], unread: int) -> None:
         super().__init__(links)
         self.unread: Final = unread
-        """How many were not looked at."""
+        """Number of links that were not inspected."""
 
     @override
     def __repr__(self) -> str:
         return f"GivenLinks({super().__repr__()}, unread={self.unread})"
 
 
-def read_links(given: object, max_links: int) -> GivenLinks | None:
-    """Return the links in `given`; None if there is nothing in it for a span.
+def read_links(links: object, max_links: int) -> GivenLinks | None:
+    """Return the links in `links`, or None if there are none.
 
-    Looks at `MAX_LINKS_READ` or `max_links`, whichever is more: the newest of a
-    sequence, as of a full span, and the first of what only can be iterated, where all
-    others count as one, since they may have no end.
-
-    What the code of `given` raises gets through.
+    Inspects at most ``max(MAX_LINKS_READ, max_links)`` items: the newest of a sequence,
+    or the
+    first of a plain iterable. The remainder of an iterable may be infinite and counts
+    as one.
+    Exceptions raised during iteration propagate.
     """
     most = max(MAX_LINKS_READ, max_links)
-    if isinstance(given, Sized) and isinstance(given, Reversible):
-        newest, unread = _newest(given, most)
+    if isinstance(links, Sized) and isinstance(links, Reversible):
+        newest, unread = _newest(links, most)
     else:
-        newest, unread = _first(given, most)
-    links = [link for link in newest if isinstance(link, Link)]
-    return GivenLinks(links, unread) if links or unread else None
+        newest, unread = _first(links, most)
+    valid = [link for link in newest if isinstance(link, Link)]
+    return GivenLinks(valid, unread) if valid or unread else None
 
 
-def _newest(given: _Counted, most: int) -> tuple[list[object], int]:
-    read = list(islice(reversed(given), most))
+def _newest(links: _SizedReversible, limit: int) -> tuple[list[object], int]:
+    read = list(islice(reversed(links), limit))
     read.reverse()
-    return read, max(0, len(given) - len(read))
+    return read, max(0, len(links) - len(read))
 
 
-def _first(given: object, most: int) -> tuple[list[object], int]:
-    read = list(islice(given, most + 1))  # type: ignore[call-overload]  # if it cannot be iterated, that raises
-    return read[:most], len(read) - len(read[:most])
+def _first(links: object, limit: int) -> tuple[list[object], int]:
+    read = list(islice(links, limit + 1))  # type: ignore[call-overload]  # raises if not iterable
+    return read[:limit], len(read) - len(read[:limit])

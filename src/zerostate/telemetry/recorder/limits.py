@@ -1,4 +1,4 @@
-"""How much one span may hold (OpenTelemetry specification, "Span Limits")."""
+"""Per-span limits (OpenTelemetry specification, "Span Limits")."""
 
 import os
 from collections.abc import Mapping
@@ -8,7 +8,7 @@ from typing import Final, Self
 from zerostate.errors import ConfigError
 
 DEFAULT_COUNT: Final = 128
-"""Attributes, events and links, unless told otherwise (the specification's number)."""
+"""The specification's default limit for attributes, events and links."""
 
 _SPAN_COUNT: Final = "OTEL_SPAN_ATTRIBUTE_COUNT_LIMIT"
 _EVENT_COUNT: Final = "OTEL_EVENT_ATTRIBUTE_COUNT_LIMIT"
@@ -20,10 +20,9 @@ _ANY_CHARS: Final = "OTEL_ATTRIBUTE_VALUE_LENGTH_LIMIT"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SpanLimits:
-    """Bounds of one span. What exceeds them is dropped and counted on the span.
+    """Limits of one span. Excess items are dropped and counted on the span.
 
-    A full span drops its oldest attribute, event or link for the new one, as the
-    OpenTelemetry SDK for Python does.
+    As in the OpenTelemetry SDK for Python, the oldest attribute, event or link is evicted.
     """
 
     max_attributes: int = DEFAULT_COUNT
@@ -42,19 +41,15 @@ class SpanLimits:
     """Attributes of a link (OTEL_LINK_ATTRIBUTE_COUNT_LIMIT)."""
 
     max_value_chars: int | None = None
-    """Characters of a string in a span's attribute; a longer one is cut. None: any
-    number (OTEL_SPAN_ATTRIBUTE_VALUE_LENGTH_LIMIT)."""
+    """Maximum string length in span attributes; longer values are truncated.
+
+    None means unlimited (OTEL_SPAN_ATTRIBUTE_VALUE_LENGTH_LIMIT).
+    """
 
     max_detail_chars: int | None = None
-    """The same in the attributes of events and links
-    (OTEL_ATTRIBUTE_VALUE_LENGTH_LIMIT)."""
+    """Maximum string length in event and link attributes (OTEL_ATTRIBUTE_VALUE_LENGTH_LIMIT)."""
 
     def __post_init__(self) -> None:
-        """Refuse negative limits.
-
-        Raises:
-            ConfigError: Naming each limit that is negative.
-        """
         problems = [
             f"{field.name}: {value} is negative"
             for field in fields(self)
@@ -65,13 +60,14 @@ class SpanLimits:
 
     @classmethod
     def from_environ(cls, environ: Mapping[str, str] = os.environ) -> Self:
-        """Return the limits that the ``OTEL_*`` variables ask for.
+        """Read the limits from ``OTEL_*`` variables; empty variables count as unset.
 
-        An empty variable counts as unset. OTEL_ATTRIBUTE_COUNT_LIMIT and
-        OTEL_ATTRIBUTE_VALUE_LENGTH_LIMIT stand in for the narrower ones.
+        OTEL_ATTRIBUTE_COUNT_LIMIT and OTEL_ATTRIBUTE_VALUE_LENGTH_LIMIT are the
+        fallbacks for
+        the more specific variables.
 
         Raises:
-            ConfigError: Naming each variable that is not a whole number of 0 or more.
+            ConfigError: Lists each variable that is not a non-negative integer.
         """
         problems: list[str] = []
 
@@ -80,26 +76,26 @@ class SpanLimits:
             if not text:
                 return None
             if not (text.isascii() and text.isdecimal()):
-                problems.append(f"{name}: {text!r} is not a whole number of 0 or more")
+                problems.append(f"{name}: {text!r} is not a non-negative integer")
                 return None
             return int(text)
 
         def count(name: str, general: int | None = None) -> int:
-            own = read(name)
-            if own is not None:
-                return own
+            specific = read(name)
+            if specific is not None:
+                return specific
             return DEFAULT_COUNT if general is None else general
 
-        every_count, every_chars = read(_ANY_COUNT), read(_ANY_CHARS)
+        general_count, general_chars = read(_ANY_COUNT), read(_ANY_CHARS)
         span_chars = read(_SPAN_CHARS)
         limits = cls(
-            max_attributes=count(_SPAN_COUNT, every_count),
+            max_attributes=count(_SPAN_COUNT, general_count),
             max_events=count("OTEL_SPAN_EVENT_COUNT_LIMIT"),
             max_links=count("OTEL_SPAN_LINK_COUNT_LIMIT"),
-            max_event_attributes=count(_EVENT_COUNT, every_count),
-            max_link_attributes=count(_LINK_COUNT, every_count),
-            max_value_chars=every_chars if span_chars is None else span_chars,
-            max_detail_chars=every_chars,
+            max_event_attributes=count(_EVENT_COUNT, general_count),
+            max_link_attributes=count(_LINK_COUNT, general_count),
+            max_value_chars=general_chars if span_chars is None else span_chars,
+            max_detail_chars=general_chars,
         )
         if problems:
             raise ConfigError(*problems)

@@ -1,4 +1,4 @@
-"""Where a span comes from: the part of its tracer that it keeps."""
+"""Per-tracer state that every span references."""
 
 from typing import TYPE_CHECKING, Final, final
 
@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 @final
 class Origin:
-    """The scope of a tracer and the core of its provider, for all its spans."""
+    """A tracer's scope and its provider's core, shared by all of the tracer's spans."""
 
     __slots__ = (
         "core",
@@ -26,7 +26,7 @@ class Origin:
     def __init__(self, core: "RecorderCore", scope: "Scope") -> None:
         self.core: Final = core
         self.scope: Final = scope
-        # Copies, so that the hot path reads them in one step.
+        # Copied to save an attribute lookup on the hot path.
         self.count_started: Final = core.count_started
         self.count_ended: Final = core.count_ended
         self.put: Final = core.put

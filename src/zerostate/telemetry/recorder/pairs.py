@@ -1,4 +1,4 @@
-"""Attributes as OTLP ``KeyValue`` fields, remembered where they repeat."""
+"""Caching encoder from attributes to OTLP ``KeyValue`` fields."""
 
 from collections.abc import Callable
 from typing import Final, final
@@ -20,17 +20,20 @@ from zerostate.telemetry.sanitising.secret_patterns import find_mark
 from zerostate.telemetry.truncation import CUT_TYPES
 
 SPAN_TAG: Final = b"\x4a"
-"""Tag of ``Span.attributes``, the most frequent place."""
+"""Tag of ``Span.attributes``, the most common attribute field."""
 
 MAX_KEYS: Final = 128
-"""Keys remembered for each type of value; then all of that type are forgotten."""
+"""Keys cached per value type; the cache is cleared when full."""
 
 MAX_VALUES: Final = 64
-"""Values remembered for each key; then the key's are forgotten. At 300 bytes or less
-each, all that is remembered is below 5 MB, and usually some 10 KB."""
+"""Values cached per key; cleared when full.
+
+At up to 300 bytes each, all caches together stay below 5 MB, and typically hold about
+10 KB.
+"""
 
 MAX_CHARS: Final = 64
-"""Longest text remembered: longer ones seldom repeat."""
+"""Maximum length of a cached string; longer ones rarely repeat."""
 
 _Clean = Callable[[str, AttributeValue], AttributeValue | None]
 
@@ -38,31 +41,31 @@ _Fields = dict[str, dict[AnyValue, bytes]]
 """Fields by key, then by value."""
 
 _SMALL: Final = 256
-"""Texts and attributes for whose lengths the bytes are kept ready; 30 KB."""
+"""Lengths below this have precomputed prefixes (30 KB)."""
 
 _FIELD_HEADS: Final = tuple(SPAN_TAG + length for length in SMALL_VARINTS[:_SMALL])
-"""Tag and length of an attribute, by its length."""
+"""Tag and length prefix of an attribute, indexed by length."""
 
 _TEXT_HEADS: Final = tuple(
     b"\x12" + varint(len(length) + 1 + count) + b"\x0a" + length
     for count, length in enumerate(SMALL_VARINTS[:_SMALL])
 )
-"""What stands before a text that is a value, by the text's length in bytes."""
+"""Prefix of a string value, indexed by its length in bytes."""
 
 
 @final
 class Pairs:
-    """Encodes attributes, after asking the sanitiser. One thread at a time.
+    """Attribute encoder that applies the sanitiser and caches results. Not thread-safe.
 
     Args:
-        sanitise: What may leave; None: everything. If it has a method ``free_chars``,
-            that says what it need not be asked about, as `Sanitiser.free_chars` does.
-        clean_text: The same for keys.
-        count_cuts: Is told how many values were too long and were cut; their keys are
-            listed in an attribute beside them. None: neither.
+        sanitise: Attribute sanitiser; None exports everything. Its optional ``free_chars``
+            method enables a fast path; see `Sanitiser.free_chars`.
+        clean_text: Sanitiser for keys.
+        count_cuts: Called with the number of truncated values, whose keys are then listed
+            in an extra attribute. None disables both.
 
     Attributes:
-        cut: Keys of cut values that have not been listed yet.
+        cut: Keys of truncated values that have not been listed yet.
     """
 
     __slots__ = (
@@ -91,7 +94,8 @@ class Pairs:
         self._count_cuts: Final = count_cuts
         self.cut: Final[list[str]] = []
         self._keys: Final = CleanTexts(b"\x0a", clean_text, self.cut)
-        # By type first: 1, 1.0 and True are one and the same key of a dictionary.
+        # Separate caches per type, because 1, 1.0 and True are equal as dictionary
+        # keys.
         self._texts: Final[_Fields] = {}
         self._ints: Final[_Fields] = {}
         self._bools: Final[_Fields] = {}
@@ -101,7 +105,7 @@ class Pairs:
         """Append one field for each of `attributes`, with `SPAN_TAG`.
 
         Raises:
-            RuntimeError: `attributes` was changed meanwhile; `parts` has some already.
+            RuntimeError: `attributes` changed during iteration; `parts` is partly filled.
         """
         for key, value in attributes.items():
             kind = type(value)
@@ -120,12 +124,14 @@ class Pairs:
                     self.cut.append(key)
                 parts.append(field)
                 continue
-            known = fields.get(key)
-            found = None if known is None else known.get(value)
-            parts.append(self._new(fields, key, value) if found is None else found)
+            by_value = fields.get(key)
+            cached = None if by_value is None else by_value.get(value)
+            parts.append(
+                self._encode_and_cache(fields, key, value) if cached is None else cached
+            )
 
     def fields(self, tag: bytes, attributes: dict[str, AnyValue]) -> bytes:
-        """Return one field for each of `attributes`, with another tag."""
+        """Encode `attributes` as repeated fields with `tag`."""
         already_cut = len(self.cut)
         parts: list[bytes] = []
         self.append_to(parts, attributes)
@@ -134,7 +140,7 @@ class Pairs:
         return b"".join([tag + part[1:] for part in parts if part])
 
     def list_cut(self, start: int = 0) -> bytes:
-        """Return the field that lists what is in `cut` from `start` on, and forget it."""
+        """Remove the truncated keys from index `start` and encode them as an attribute."""
         keys = tuple(dict.fromkeys(self.cut[start:]))
         del self.cut[start:]
         if self._count_cuts is None:
@@ -143,8 +149,8 @@ class Pairs:
         return self.field(TRUNCATED, keys)
 
     def field(self, key: str, value: AnyValue) -> bytes:
-        """Return the field of one attribute; empty if it is not to leave."""
-        if self._sanitise is not None and not self._is_free(key, value):
+        """Encode one attribute; the result is empty if the sanitiser drops it."""
+        if self._sanitise is not None and not self._skips_sanitiser(key, value):
             cleaned = self._sanitise(key, value)
             if cleaned is None:
                 return b""
@@ -152,7 +158,7 @@ class Pairs:
                 if type(cleaned) in CUT_TYPES:
                     self.cut.append(key)
                 value = cleaned
-        # Most are texts, for which `any_value` would be a detour.
+        # Fast path for strings, the most common type.
         if isinstance(value, str):
             text = text_bytes(value)
             if len(text) < _SMALL:
@@ -160,29 +166,29 @@ class Pairs:
                 if len(body) < _SMALL:
                     return _FIELD_HEADS[len(body)] + body
                 return delimited(SPAN_TAG, body)
-        elif type(value) is float and self._is_free(key, value):
-            self._remember_float(key)
+        elif type(value) is float and self._skips_sanitiser(key, value):
+            self._cache_float_prefix(key)
         body = self._keys.field(key) + delimited(b"\x12", any_value(value))
         return delimited(SPAN_TAG, body)
 
-    def _new(self, fields: _Fields, key: str, value: AnyValue) -> bytes:
-        """Return the field of an attribute that `fields` lacks, and remember it there."""
+    def _encode_and_cache(self, fields: _Fields, key: str, value: AnyValue) -> bytes:
+        """Encode an attribute after a cache miss, and add it to `fields`."""
         field = self.field(key, value)
         if self.cut:
-            return field  # if it was cut, that is to be counted each time
-        known = fields.get(key)
-        if known is None:
+            return field  # not cached, so that every truncation is counted
+        by_value = fields.get(key)
+        if by_value is None:
             if len(fields) >= MAX_KEYS:
                 fields.clear()
-            known = fields[key] = {}
+            by_value = fields[key] = {}
         if not isinstance(value, str) or len(value) <= MAX_CHARS:
-            if len(known) >= MAX_VALUES:
-                known.clear()
-            known[value] = field
+            if len(by_value) >= MAX_VALUES:
+                by_value.clear()
+            by_value[value] = field
         return field
 
-    def _is_free(self, key: str, value: AnyValue) -> bool:
-        """Return whether `value` leaves as it is, and the sanitiser need not be asked."""
+    def _skips_sanitiser(self, key: str, value: AnyValue) -> bool:
+        """Return whether `value` can be exported without calling the sanitiser."""
         if value is None or self._sanitise is None:
             return True
         if self._free_chars is None:
@@ -196,8 +202,8 @@ class Pairs:
             return len(value) <= free and find_mark(value) is None
         return free >= 0 and type(value) in NUMBER_TYPES
 
-    def _remember_float(self, key: str) -> None:
-        """Remember all of a double's field but the number."""
+    def _cache_float_prefix(self, key: str) -> None:
+        """Cache the prefix of a double attribute: everything except the number."""
         if len(self._floats) >= MAX_KEYS:
             self._floats.clear()
         named = self._keys.field(key)

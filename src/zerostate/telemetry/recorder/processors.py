@@ -1,4 +1,4 @@
-"""The foreign span processors of a provider, and their end, also when nobody asks."""
+"""Registration, flushing and shutdown of third-party span processors."""
 
 import atexit
 import threading
@@ -16,16 +16,19 @@ if TYPE_CHECKING:
     from zerostate.telemetry.recorder.core import RecorderCore
 
 EXIT_TIMEOUT_S: Final = 5.0
-"""Longest that all processors together hold up the end of a program that did not shut
-down, in seconds: somebody may be waiting for its prompt."""
+"""Maximum total time that processors may delay the exit of a process that did not call shutdown.
+
+Short, because a user may be waiting at a prompt.
+"""
 
 
 @final
 class Processors:
-    """What was added to one provider.
+    """The span processors of one provider.
 
-    Processors that nobody shuts down are shut down when the interpreter exits, if there
-    still is a tracer or a span of the provider. None is shut down twice.
+    Each is shut down at most once: explicitly, or at interpreter exit if a tracer or
+    span of
+    the provider is still alive.
     """
 
     def __init__(self, core: "RecorderCore", export_urls: Iterable[str] = ()) -> None:
@@ -35,7 +38,7 @@ class Processors:
         self._at_exit: Callable[[], None] | None = None
 
     def add(self, processor: "SpanProcessor") -> None:
-        """Show `processor` the spans that start from now on."""
+        """Register `processor` for spans that start from now on."""
         endpoints = set(endpoints_of(processor))
         with self._lock:
             duplicates = endpoints & self._endpoints
@@ -55,13 +58,13 @@ class Processors:
             )
 
     def force_flush(self, timeout_s: float) -> bool:
-        """Make all hand over what has ended; True if they did within `timeout_s`."""
+        """Flush all processors; return whether they finished within `timeout_s`."""
         timeout_ms = int(timeout_s * 1000)
-        flushes = [_flush(one, timeout_ms) for one in self._core.processors]
+        flushes = [_flush(processor, timeout_ms) for processor in self._core.processors]
         return _run_all(self._core, flushes, timeout_s)
 
     def shutdown(self, timeout_s: float) -> bool:
-        """Stop all, for good; True if they did within `timeout_s`."""
+        """Shut down all processors; return whether they finished within `timeout_s`."""
         with self._lock:
             if self._at_exit is not None:
                 atexit.unregister(self._at_exit)
@@ -70,7 +73,7 @@ class Processors:
 
 
 def _exit_hook(core: "weakref.ref[RecorderCore]") -> Callable[[], None]:
-    # Of the core, since that lives as long as anything that makes or holds spans.
+    # References the core, which lives as long as any tracer or span.
     def at_exit() -> None:
         alive = core()
         if alive is not None:
@@ -80,12 +83,12 @@ def _exit_hook(core: "weakref.ref[RecorderCore]") -> Callable[[], None]:
 
 
 def _stop_all(core: "RecorderCore", timeout_s: float) -> bool:
-    # No call in between: of two threads, or of a thread and the exit, one has them.
+    # Atomic swap (no calls), so only one thread or the exit hook gets the processors.
     processors, core.processors = core.processors, ()
-    return _run_all(core, [_shutdown(one) for one in processors], timeout_s)
+    return _run_all(core, [_shutdown(processor) for processor in processors], timeout_s)
 
 
-# Attributes of foreign objects are looked up in the thread too.
+# Lambdas defer the attribute lookup on third-party objects to the worker thread.
 
 
 def _flush(processor: "SpanProcessor", timeout_ms: int) -> Callable[[], object]:
@@ -97,25 +100,26 @@ def _shutdown(processor: "SpanProcessor") -> Callable[[], object]:
 
 
 def _run_all(
-    core: "RecorderCore", works: Sequence[Callable[[], object]], timeout_s: float
+    core: "RecorderCore", calls: Sequence[Callable[[], object]], timeout_s: float
 ) -> bool:
-    """Run `works` at the same time, so that one that hangs takes no time from others.
+    """Run `calls` concurrently, so that one that hangs does not delay the others.
 
-    The SDK's own processors do not keep their timeouts (opentelemetry-python #4568), so
-    that the wait is bounded here; daemon threads may go on after it.
+    The SDK's processors ignore their timeouts (opentelemetry-python #4568), so the
+    timeout is
+    enforced here; daemon threads may keep running afterwards.
 
     Returns:
-        True if all were done within `timeout_s`, and none raised or returned False.
+        True if all finished within `timeout_s` and none raised or returned False.
     """
     deadline_s = monotonic() + timeout_s
-    runs = [_Run(core, work) for work in works]
+    runs = [_ThreadedCall(core, work) for work in calls]
     done = [run.is_done(deadline_s) for run in runs]
     return all(done)
 
 
 @final
-class _Run:
-    """Foreign code in a thread of its own."""
+class _ThreadedCall:
+    """A processor call running in a dedicated thread."""
 
     def __init__(self, core: "RecorderCore", work: Callable[[], object]) -> None:
         self._core: Final = core
@@ -126,18 +130,20 @@ class _Run:
         )
         try:
             self._thread.start()
-        except RuntimeError as exc:  # no more threads, or the interpreter is ending
+        except RuntimeError as exc:  # thread limit or interpreter shutdown
             self._thread = None
-            core.once.failed(exc, "thread", "telemetry: a processor gets no thread")
+            core.once.failed(
+                exc, "thread", "telemetry: cannot start a thread for a span processor"
+            )
 
     def _run(self) -> None:
         try:
             self._is_done = self._work() is not False
-        except Exception as exc:  # noqa: BLE001  # top of a thread; foreign code; logged
+        except Exception as exc:  # noqa: BLE001  # thread entry point; third-party code; logged
             self._core.once.failed(exc, "processor", "telemetry: a processor raised")
 
     def is_done(self, deadline_s: float) -> bool:
-        """Wait until `deadline_s` by the monotonic clock; True if it was done."""
+        """Wait until the monotonic time `deadline_s`; return whether the call succeeded."""
         if self._thread is not None:
             self._thread.join(max(0.0, deadline_s - monotonic()))
         return self._is_done

@@ -1,4 +1,4 @@
-"""The tracer provider: what `init_tracer` installs, and where tracers come from."""
+"""The tracer provider that `init_tracer` installs."""
 
 import logging
 from collections.abc import Iterable, Mapping
@@ -30,52 +30,49 @@ if TYPE_CHECKING:
     from zerostate.telemetry.sanitising import Sanitiser
 
 MAX_TRACERS: Final = 1024
-"""Tracers that are kept to be handed out again; more scopes than that work, but each
-`get_tracer` makes a new one."""
+"""Size of the tracer cache. Further scopes work, but `get_tracer` creates a tracer each time."""
 
 MAX_SCOPE_ATTRIBUTES: Final = 128
-"""Attributes of a scope (the specification's number for any collection)."""
+"""Maximum number of scope attributes (the specification's default limit)."""
 
 DEFAULT_TIMEOUT_S: Final = 30.0
-"""Longest wait of `shutdown`, as the SDK's ``force_flush`` has it."""
+"""Default timeout of `shutdown`; the same as the SDK's ``force_flush``."""
 
 _Key = tuple[str, str, str, tuple[tuple[str, str], ...]]
 
 
 class SpanSink(Protocol):
-    """Where recorded spans go when they end."""
+    """Consumer of ended spans."""
 
     def put(self, span: RecordedSpan) -> None:
-        """Take `span`. Never raises, never blocks; called on the ending thread."""
+        """Accept `span` on the thread that ended it. Must not raise or block."""
 
 
 @runtime_checkable
 class Drainable(SpanSink, Protocol):
-    """A sink that holds spans back, and can be told to hand them over."""
+    """A buffering sink that can be flushed."""
 
     def force_flush(self, timeout_s: float) -> bool:
-        """Hand over what has ended; True if that was done within `timeout_s`."""
+        """Export all ended spans; return whether that finished within `timeout_s`."""
 
     def shutdown(self, timeout_s: float) -> bool:
-        """Hand over what has ended, and stop."""
+        """Export all ended spans and stop."""
 
 
 @final
 class RecorderProvider(TracerProvider):
-    """Makes tracers whose spans go to `sink` when they end.
+    """Tracer provider whose ended spans are passed to `sink`.
 
-    Stands where the SDK's ``TracerProvider`` can: it has `resource`, `id_generator`,
-    `add_span_processor`, `force_flush` and `shutdown`.
+    A drop-in replacement for the SDK's ``TracerProvider``, including `resource`,
+    `id_generator`, `add_span_processor`, `force_flush` and `shutdown`.
 
     Args:
-        resource: What is traced; cleaned like any attributes.
-        sampler: Which spans are recorded.
-        sink: Where they go; None: only to span processors.
-        ledger: Told of every start and end.
-        limits: Bounds of each span.
-        logger: Where misuse is told, once for each kind.
-        sanitiser: Redacts what span processors read. None: they see everything.
-        export_urls: Where `sink` sends spans; another exporter for one causes a warning.
+        resource: Resource attributes, normalised like span attributes.
+        sink: Receives ended spans; if None, only span processors do.
+        ledger: Counts span starts and ends.
+        logger: Receives one warning per kind of API misuse.
+        sanitiser: Redacts the data that span processors read; None disables this.
+        export_urls: Endpoints of `sink`, used to warn about duplicate exporters.
     """
 
     def __init__(
@@ -108,22 +105,22 @@ class RecorderProvider(TracerProvider):
 
     @property
     def resource(self) -> "Resource":
-        """What is traced, as the SDK has it. Loads the SDK at the first call."""
+        """The resource as an SDK object. Imports the SDK on first use."""
         return self._core.resource()
 
     @property
     def resource_attributes(self) -> Mapping[str, AnyValue]:
-        """The same without the SDK; for the encoder."""
+        """The resource attributes, without importing the SDK."""
         return self._core.resource_attributes
 
     def describe(self, resource: Mapping[str, AnyValue]) -> None:
-        """Say from now on that `resource` is what is traced."""
+        """Replace the resource attributes."""
         self._core.resource_attributes = _cleaned(resource)
         self._core.sdk_resource = None
 
     @property
     def misuse(self) -> Mapping[str, int]:
-        """How often each kind of misuse, or of a processor's failure, occurred."""
+        """Number of API misuses and processor failures, by kind."""
         return self._core.once.counts
 
     @override
@@ -136,38 +133,40 @@ class RecorderProvider(TracerProvider):
     ) -> RecorderTracer:
         name = as_text(instrumenting_module_name or "")
         if not name:
-            self._core.once.warn("scope", "telemetry: a tracer without a name")
+            self._core.once.warn("scope", "telemetry: tracer name is empty")
         version = as_text(instrumenting_library_version or "")
         url = as_text(schema_url or "")
-        kept, _ = clean_mapping(attributes, MAX_SCOPE_ATTRIBUTES, None)
-        pairs = tuple(sorted((key, repr(value)) for key, value in kept.items()))
+        cleaned, _ = clean_mapping(attributes, MAX_SCOPE_ATTRIBUTES, None)
+        pairs = tuple(sorted((key, repr(value)) for key, value in cleaned.items()))
         key = (name, version, url, pairs)
         with self._lock:
             tracer = self._tracers.get(key)
             if tracer is None:
-                scope = Scope(name, version, url, kept)
+                scope = Scope(name, version, url, cleaned)
                 tracer = RecorderTracer(self._core, scope, self._verdicts)
                 if len(self._tracers) < MAX_TRACERS:
                     self._tracers[key] = tracer
             return tracer
 
     def add_span_processor(self, span_processor: "SpanProcessor") -> None:
-        """Show spans to `span_processor` too, from those that start now on.
+        """Register `span_processor` for spans that start from now on.
 
-        ``on_start`` gets the live span, ``on_end`` a genuine SDK ``ReadableSpan``, both
-        on the traced thread and both redacted. Building that costs somewhat more than
-        the SDK spends on a span.
-        Where nobody calls `shutdown`, it is shut down when the program ends, which
-        waits for that no longer than five seconds.
+        ``on_start`` receives the live span and ``on_end`` an SDK ``ReadableSpan``, both
+        redacted and on the application's thread. Building the latter costs slightly
+        more than
+        an SDK span. Without a call to `shutdown`, the processor is shut down at process
+        exit,
+        with a timeout of five seconds.
         """
         self._processors.add(span_processor)
 
     def force_flush(self, timeout_millis: int = 30_000) -> bool:
-        """Hand over what has ended so far.
+        """Flush the sink and all processors.
 
         Returns:
-            True if the sink and every processor did so within `timeout_millis` of
-            milliseconds. After False, a daemon thread may still be at it.
+            True if all finished within `timeout_millis`. Otherwise a daemon thread may
+                still
+            be flushing.
         """
         deadline_s = monotonic() + timeout_millis / 1000
         done = True
@@ -176,12 +175,9 @@ class RecorderProvider(TracerProvider):
         return self._processors.force_flush(max(0.0, deadline_s - monotonic())) and done
 
     def shutdown(self, timeout_s: float = DEFAULT_TIMEOUT_S) -> bool:
-        """Hand over what is left, and stop the sink and the processors.
+        """Flush and stop the sink and processors; return whether that took under `timeout_s`.
 
-        Spans may still be made afterwards; what becomes of them is the sink's to say.
-
-        Returns:
-            True if all that was done within `timeout_s`.
+        Spans can still be created afterwards; the sink decides how to handle them.
         """
         deadline_s = monotonic() + timeout_s
         done = True

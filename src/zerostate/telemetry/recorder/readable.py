@@ -1,8 +1,9 @@
-"""A live span seen through the names of the SDK's ``ReadableSpan``.
+"""Read access to a live span through the SDK's ``ReadableSpan`` interface.
 
-Instrumentations, samplers and span processors written for the SDK read these. None of
-it is on the hot path; what needs the SDK's classes loads the SDK when it is asked for.
-Once the provider has a span processor, everything read here is redacted.
+Used by instrumentations, samplers and span processors written for the SDK. None of this
+is on
+the hot path, and the SDK is imported on demand. Once the provider has a span processor, all
+values read here are redacted.
 """
 
 from collections.abc import Mapping, Sequence
@@ -32,7 +33,7 @@ _UNSET: Final = Status()
 
 
 class ReadableView:
-    """What a `RecordedSpan` holds, and its reading side: copies, or immutable."""
+    """Fields of a `RecordedSpan`, with accessors that return copies or immutable views."""
 
     # Written by the tracer and by `RecordedSpan`; read by the encoder.
     __slots__ = (
@@ -68,14 +69,13 @@ class ReadableView:
     start_time: int
     """Nanoseconds since the Unix epoch."""
     end_time: int | None
-    """The same; None while the span is live."""
+    """Nanoseconds since the Unix epoch; None while the span is live."""
     raw_attributes: dict[str, AnyValue]
-    """Cleaned; not to be changed from outside."""
+    """Normalised, unredacted attributes. Must not be modified externally."""
     detail: SpanDetail | None
     built_context: SpanContext | None
 
     def get_span_context(self) -> SpanContext:
-        """Return the span's own context."""
         context = self.built_context
         if context is None:
             context = SpanContext(
@@ -88,23 +88,22 @@ class ReadableView:
             self.built_context = context
         return context
 
-    def _more(self) -> SpanDetail:
+    def _ensure_detail(self) -> SpanDetail:
         if self.detail is None:
-            made = SpanDetail()
-            # Another thread may have been faster; what it recorded must not be lost.
+            created = SpanDetail()
+            # Check again, so as not to discard data recorded by a concurrent thread.
             if self.detail is None:
-                self.detail = made
+                self.detail = created
         return self.detail
 
     @property
     def redactor(self) -> Redactor:
-        """What readers see the span through."""
+        """The redactor applied to values read from this span."""
         core = self.origin.core
         return core.redactor if core.is_observed else NO_REDACTION
 
     @property
     def context(self) -> SpanContext:
-        """The span's own context."""
         return self.get_span_context()
 
     @property
@@ -124,12 +123,11 @@ class ReadableView:
 
     @property
     def attributes(self) -> Mapping[str, AnyValue]:
-        """What is set now; cannot be written to."""
+        """A read-only copy of the current attributes."""
         return MappingProxyType(self.redactor.attributes(self.raw_attributes))
 
     @property
     def status(self) -> Status:
-        """What the status is now."""
         detail = self.detail
         if detail is None or detail.code is StatusCode.UNSET:
             return _UNSET
@@ -138,37 +136,37 @@ class ReadableView:
 
     @property
     def events(self) -> "Sequence[Event]":
-        """The events so far, as the SDK has them."""
+        """The current events, as SDK objects."""
         return self.snapshot().events
 
     @property
     def links(self) -> Sequence[Link]:
-        """The links so far, as the SDK has them."""
+        """The current links, as SDK objects."""
         return self.snapshot().links
 
     @property
     def dropped_attributes(self) -> int:
-        """Attributes that limits or their own nature kept out."""
+        """Number of attributes dropped as invalid or over the limit."""
         return self.detail.dropped_attributes if self.detail else 0
 
     @property
     def dropped_events(self) -> int:
-        """Events that made room for later ones."""
+        """Number of events evicted by the limit."""
         return self.detail.dropped_events if self.detail else 0
 
     @property
     def dropped_links(self) -> int:
-        """Links that made room for later ones."""
+        """Number of links evicted by the limit."""
         return self.detail.dropped_links if self.detail else 0
 
     @property
     def resource(self) -> "Resource":
-        """The provider's resource, as the SDK has it."""
+        """The provider's resource, as an SDK object."""
         return self.origin.core.resource()
 
     @property
     def instrumentation_scope(self) -> "InstrumentationScope":
-        """The tracer's scope, as the SDK has it."""
+        """The tracer's scope, as an SDK object."""
         return self.redactor.scope(self.origin.scope).sdk_scope
 
     @property
@@ -177,16 +175,17 @@ class ReadableView:
         return None
 
     def to_json(self, indent: int | None = 4) -> str:
-        """Return the span as the SDK's console exporter writes it."""
+        """Return the span in the JSON format of the SDK's console exporter."""
         return str(self.snapshot().to_json(indent))
 
     def snapshot(self) -> "ReadableSpan":
-        """Return a genuine SDK ``ReadableSpan`` that later changes do not reach.
+        """Return a copy of the span as an SDK ``ReadableSpan``.
 
-        Dropped counts, ids, resource and scope are those of this span. Costs about what
-        the SDK itself spends on a span, and loads the SDK at the first call.
+        Preserves dropped counts, ids, resource and scope. Costs about as much as an SDK
+        span,
+        and imports the SDK on first use.
         """
-        from opentelemetry.sdk.trace import (  # noqa: PLC0415  # heavy; seldom
+        from opentelemetry.sdk.trace import (  # noqa: PLC0415  # heavy; rarely needed
             Event,
             ReadableSpan,
         )

@@ -1,4 +1,4 @@
-"""Applies the sanitiser to what span processors and their exporters read."""
+"""Redaction of span data that is exposed to span processors and their exporters."""
 
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Final, final
@@ -17,13 +17,13 @@ if TYPE_CHECKING:
 
 @final
 class Redactor:
-    """Makes redacted copies of the parts of a span.
+    """Factory for redacted copies of span data.
 
     The span keeps its original values, because the encoder sanitises them itself and
     hashing is not idempotent.
 
     Args:
-        sanitiser: The encoder's, so that hashes agree. None redacts nothing.
+        sanitiser: Shared with the encoder, so that hashes match. None disables redaction.
     """
 
     def __init__(self, sanitiser: "Sanitiser | None") -> None:
@@ -77,12 +77,13 @@ class Redactor:
         written: Sequence[Mapping[str, AnyValue] | None],
         originals: Sequence[Mapping[str, AnyValue]],
     ) -> list[dict[str, AnyValue]]:
-        """Return `written` with the original of each value that is still as it was read.
+        """Return `written` with unmodified redacted values replaced by their originals.
 
         Args:
-            written: Attributes that a processor wrote back: of the span, or of each of
-                its events or links.
-            originals: The corresponding attributes before that.
+            written: Attribute mappings that a processor wrote back: one for the span,
+                or one
+                per event or link.
+            originals: The corresponding mappings before redaction.
         """
         copies = [dict(attributes or {}) for attributes in written]
         if self._sanitiser is None or copies == originals:

@@ -1,8 +1,9 @@
-"""A span as it can be written to by the SDK's private names.
+"""Write access to a span through the SDK's private attribute names.
 
-The SDK has no other way to rename, redact or leave out a span at its end, so that span
-processors write to ``span._name``, ``span._attributes`` and the like: to the live span
-when it starts, and to its snapshot in ``on_end``. Both reach what is exported here.
+The SDK has no public way to rename, redact or drop a span as it ends, so span processors
+write to ``span._name``, ``span._attributes`` and similar: on the live span in
+``on_start`` and
+on the snapshot in ``on_end``. Both kinds of change affect the exported span.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, MutableMapping, Sequence
@@ -35,11 +36,11 @@ _REPLACED: Final = (
     "_end_time",
     "_instrumentation_scope",
 )
-"""What can only be replaced as a whole, so that a look at the object is enough."""
+"""Fields with immutable values, for which an identity check detects changes."""
 
 
 class RewritableView(ReadableView):
-    """The SDK's private names for the parts of `RecordedSpan`, to read and to write."""
+    """Readable and writable properties that emulate the private fields of an SDK span."""
 
     __slots__ = ()
 
@@ -47,8 +48,8 @@ class RewritableView(ReadableView):
         """Adopt the changes to `snapshot`; return whether any text was changed.
 
         Args:
-            snapshot: What they were given.
-            before: Its ``vars`` before that.
+            snapshot: The span that a processor received.
+            before: ``vars(snapshot)`` before the processor ran.
         """
         after, texts = vars(snapshot), self._texts()
         for name in _REPLACED:
@@ -104,7 +105,7 @@ class RewritableView(ReadableView):
 
     @_context.setter
     def _context(self, context: SpanContext) -> None:
-        # Most write it for the flags: a span that is not sampled is not exported.
+        # Usually set to clear the sampled flag, which prevents export.
         self.trace_id, self.span_id = context.trace_id, context.span_id
         self.trace_state = context.trace_state
         self.bits = self.bits & ~FLAGS_MASK | context.trace_flags & FLAGS_MASK
@@ -128,10 +129,12 @@ class RewritableView(ReadableView):
 
     @_status.setter
     def _status(self, status: Status) -> None:
-        detail = self._more()
+        detail = self._ensure_detail()
         detail.code = status.status_code
-        is_told = detail.code is StatusCode.ERROR and status.description is not None
-        detail.description = as_text(status.description) if is_told else None
+        has_description = (
+            detail.code is StatusCode.ERROR and status.description is not None
+        )
+        detail.description = as_text(status.description) if has_description else None
 
     @property
     def _resource(self) -> "Resource":
@@ -142,10 +145,13 @@ class RewritableView(ReadableView):
         return self.instrumentation_scope
 
     @_instrumentation_scope.setter
-    def _instrumentation_scope(self, given: "InstrumentationScope") -> None:
-        attributes = dict(given.attributes or {})
+    def _instrumentation_scope(self, sdk_scope: "InstrumentationScope") -> None:
+        attributes = dict(sdk_scope.attributes or {})
         scope = Scope(
-            given.name, given.version or "", given.schema_url or "", attributes
+            sdk_scope.name,
+            sdk_scope.version or "",
+            sdk_scope.schema_url or "",
+            attributes,
         )
         self.origin = Origin(self.origin.core, scope)
 
@@ -154,25 +160,25 @@ class RewritableView(ReadableView):
         return LiveAttributes(self)
 
     @_attributes.setter
-    def _attributes(self, given: Mapping[str, AnyValue] | None) -> None:
-        (restored,) = self.redactor.restore([given], [self.raw_attributes])
+    def _attributes(self, attributes: Mapping[str, AnyValue] | None) -> None:
+        (restored,) = self.redactor.restore([attributes], [self.raw_attributes])
         self.replace_attributes(restored)
 
     def replace_attributes(self, given: Mapping[str, AnyValue] | None) -> None:
-        """Have the attributes that are `given`, cleaned, and no others."""
+        """Replace all attributes with a normalised copy of `given`."""
         before = self.raw_attributes
         max_chars = self.origin.core.limits.max_value_chars
-        kept: dict[str, AnyValue] = {}
+        cleaned: dict[str, AnyValue] = {}
         for key, value in dict(given or {}).items():
             old = before.get(key)
-            # A snapshot has copies of what is nested. What did not change stays, and
-            # with it the class of a value that was cut.
+            # Snapshots copy nested values. Reuse the original if it is unchanged, to
+            # preserve its truncation marker type.
             if value is old or (isinstance(value, tuple | dict) and value == old):
-                kept[key] = old
+                cleaned[key] = old
             else:
-                store(kept, key, value, max_chars)
-        evict(kept, self.origin.max_attributes)
-        self.raw_attributes = kept
+                store(cleaned, key, value, max_chars)
+        evict(cleaned, self.origin.max_attributes)
+        self.raw_attributes = cleaned
 
     @property
     def _events(self) -> "Sequence[Event]":
@@ -181,21 +187,21 @@ class RewritableView(ReadableView):
     @_events.setter
     def _events(self, events: "Iterable[Event]") -> None:
         limits = self.origin.core.limits
-        made = []
-        given = list(events)
+        converted = []
+        sdk_events = list(events)
         restored = self.redactor.restore(
-            [one.attributes for one in given],
-            [one.attributes for one in self.detail.events] if self.detail else [],
+            [event.attributes for event in sdk_events],
+            [event.attributes for event in self.detail.events] if self.detail else [],
         )
-        for one, attributes in zip(given, restored, strict=True):
-            kept, dropped = clean_mapping(
+        for event, attributes in zip(sdk_events, restored, strict=True):
+            cleaned, dropped = clean_mapping(
                 attributes, limits.max_event_attributes, limits.max_detail_chars
             )
-            dropped += one.dropped_attributes
-            time = as_time_ns(one.timestamp)
-            made.append(SpanEvent(as_text(one.name), time, kept, dropped))
-        if made != (self.detail.events if self.detail else []):
-            self._more().events = made
+            dropped += event.dropped_attributes
+            time = as_time_ns(event.timestamp)
+            converted.append(SpanEvent(as_text(event.name), time, cleaned, dropped))
+        if converted != (self.detail.events if self.detail else []):
+            self._ensure_detail().events = converted
 
     @property
     def _links(self) -> Sequence[Link]:
@@ -204,24 +210,26 @@ class RewritableView(ReadableView):
     @_links.setter
     def _links(self, links: Iterable[Link]) -> None:
         limits = self.origin.core.limits
-        made = []
-        given = list(links)
+        converted = []
+        sdk_links = list(links)
         restored = self.redactor.restore(
-            [one.attributes for one in given],
-            [one.attributes for one in self.detail.links] if self.detail else [],
+            [link.attributes for link in sdk_links],
+            [link.attributes for link in self.detail.links] if self.detail else [],
         )
-        for one, attributes in zip(given, restored, strict=True):
-            kept, dropped = clean_mapping(
+        for link, attributes in zip(sdk_links, restored, strict=True):
+            cleaned, dropped = clean_mapping(
                 attributes, limits.max_link_attributes, limits.max_detail_chars
             )
-            made.append(SpanLink(one.context, kept, dropped + one.dropped_attributes))
-        if made != (self.detail.links if self.detail else []):
-            self._more().links = made
+            converted.append(
+                SpanLink(link.context, cleaned, dropped + link.dropped_attributes)
+            )
+        if converted != (self.detail.links if self.detail else []):
+            self._ensure_detail().links = converted
 
 
 @final
 class LiveAttributes(MutableMapping[str, AnyValue]):
-    """The attributes of a live span; what is written here is set there."""
+    """Write-through view of a live span's attributes."""
 
     __slots__ = ("_span",)
 
@@ -230,7 +238,7 @@ class LiveAttributes(MutableMapping[str, AnyValue]):
 
     @property
     def _dict(self) -> dict[str, AnyValue]:
-        # The SDK's mapping has one inside, which is written to as well.
+        # Some processors write directly to the `_dict` of the SDK's mapping.
         return self._span.raw_attributes
 
     @override

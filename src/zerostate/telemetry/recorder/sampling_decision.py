@@ -1,4 +1,4 @@
-"""Asking the sampler, and the short ways where its answer is known beforehand."""
+"""Sampler invocation, with fast paths for decisions that are known in advance."""
 
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple, final
@@ -22,11 +22,11 @@ from zerostate.telemetry.sampling import (
 if TYPE_CHECKING:
     from zerostate.telemetry.recorder.warn_once import OnceLogger
 
-_ANSWERS: Final = (True, False)
+_BOOLEANS: Final = (True, False)
 
 
 class Verdict(NamedTuple):
-    """What a new span is to be."""
+    """Sampling result and trace identity of a new span."""
 
     is_recorded: bool
     parent: SpanContext | None
@@ -35,16 +35,16 @@ class Verdict(NamedTuple):
     """W3C trace flags, and `PARENT_REMOTE`."""
     trace_state: TraceState | None
     attributes: Mapping[str, AnyValue] | None
-    """From the sampler, beside the span's own."""
+    """Additional attributes from the sampler."""
 
 
 @final
 class Verdicts:
-    """Decides about new spans, as `sampler` says.
+    """Sampler wrapper that skips the call when the decision is known in advance.
 
-    Asks it only where its answer is not known: `AlwaysOn` and `AlwaysOff` have nothing
-    to decide where neither links nor a parent's tracestate carry a threshold or
-    randomness, nor has a `ParentBased` that only follows below a parent.
+    That is the case for `AlwaysOn` and `AlwaysOff` unless links or the parent's
+    tracestate may
+    carry a threshold or randomness, and for child spans under a default `ParentBased`.
     """
 
     def __init__(self, sampler: Sampler, once: "OnceLogger") -> None:
@@ -54,14 +54,14 @@ class Verdicts:
             isinstance(sampler, ParentBased) and sampler.only_follows
         )
         root = sampler.root if isinstance(sampler, ParentBased) else sampler
-        self._for_roots: Final = _known_answer(root)
-        self._for_children: Final = _known_answer(sampler)
+        self._for_roots: Final = _constant_decision(root)
+        self._for_children: Final = _constant_decision(sampler)
         self.records_roots: Final = self._for_roots is KEEP
         """Whether every root span without links is recorded."""
         self.leaves_out_roots: Final = self._for_roots is DROP
-        """Whether none is."""
+        """Whether every root span without links is dropped."""
         self.records_children: Final = self._for_children is KEEP
-        """Whether every span below one without a tracestate is recorded."""
+        """Whether every child of a span without a tracestate is recorded."""
 
     def decide(
         self,
@@ -71,10 +71,11 @@ class Verdicts:
         attributes: Mapping[str, AnyValue] | None,
         links: Sequence[Link],
     ) -> Verdict:
-        """Decide about one span; never raises.
+        """Make the sampling decision for one span. Never raises.
 
-        A sampler that raises, or answers with anything but a `Decision`, leaves the
-        span out; both are counted, and the first is logged.
+        If the sampler raises or returns an invalid `Decision`, the span is not
+        recorded. Such
+        failures are counted, and the first is logged.
         """
         context = self._parent_context(parent)
         if context is None:
@@ -84,7 +85,7 @@ class Verdicts:
         decision = self._known(context, links)
         if decision is None:
             query = Query(context, trace_id, name, kind, attributes, links)
-            decision = self._ask(query)
+            decision = self._call_sampler(query)
         state = decision.trace_state
         if state is None and context is not None:
             state = context.trace_state
@@ -98,12 +99,14 @@ class Verdicts:
     def _parent_context(self, parent: object) -> SpanContext | None:
         if not isinstance(parent, Span):
             return None
-        # Foreign spans may have none, whatever their types say.
+        # Third-party spans may return None despite their type annotations.
         context: object = None
         try:
             context = parent.get_span_context()
-        except Exception as exc:  # noqa: BLE001  # a foreign span; logged
-            self._once.failed(exc, "parent", "telemetry: a parent span raised")
+        except Exception as exc:  # noqa: BLE001  # third-party span; logged
+            self._once.failed(
+                exc, "parent", "telemetry: get_span_context() of the parent span raised"
+            )
         return (
             context if isinstance(context, SpanContext) and context.is_valid else None
         )
@@ -117,32 +120,32 @@ class Verdicts:
             return KEEP if parent.trace_flags & SAMPLED else DROP
         return None if parent.trace_state else self._for_children
 
-    def _ask(self, query: Query) -> Decision:
+    def _call_sampler(self, query: Query) -> Decision:
         try:
-            answer: object = self._sampler.decide(**query._asdict())
-            if isinstance(answer, Decision) and _is_usable(answer):
-                return answer
+            decision: object = self._sampler.decide(**query._asdict())
+            if isinstance(decision, Decision) and _is_valid_decision(decision):
+                return decision
             self._once.warn(
                 "sampler answer",
-                "telemetry: a sampler answered with a %s that is no valid Decision",
-                type(answer).__qualname__,
+                "telemetry: the sampler returned a %s that is not a valid Decision",
+                type(decision).__qualname__,
             )
-        except Exception as exc:  # noqa: BLE001  # a sampler of the user's; logged
+        except Exception as exc:  # noqa: BLE001  # user-supplied sampler; logged
             self._once.failed(exc, "sampler", "telemetry: the sampler raised")
         return DROP
 
 
-def _known_answer(sampler: Sampler) -> Decision | None:
+def _constant_decision(sampler: Sampler) -> Decision | None:
     if isinstance(sampler, AlwaysOn):
         return KEEP
     return DROP if isinstance(sampler, AlwaysOff) else None
 
 
-def _is_usable(answer: Decision) -> bool:
-    # Users' samplers need not keep to the types.
-    state: object = answer.trace_state
+def _is_valid_decision(decision: Decision) -> bool:
+    # User-supplied samplers may violate the annotated types.
+    state: object = decision.trace_state
     return (
         (state is None or isinstance(state, TraceState))
-        and answer.record in _ANSWERS
-        and answer.sampled in _ANSWERS
+        and decision.record in _BOOLEANS
+        and decision.sampled in _BOOLEANS
     )

@@ -1,4 +1,4 @@
-"""Texts that the program made up, such as names and keys, as they may leave."""
+"""Cache of sanitised, encoded names and keys."""
 
 from collections.abc import Callable
 from typing import Final, final
@@ -7,37 +7,36 @@ from zerostate.telemetry.recorder.wire import delimited, text_bytes
 from zerostate.telemetry.truncation import CutText
 
 MAX_TEXTS: Final = 1024
-"""Texts remembered in one place; then all of that place are forgotten. Names and keys
-should be few anyway."""
+"""Entries per cache; it is cleared when full. Names and keys should have low cardinality."""
 
 MAX_TEXT_CHARS: Final = 256
-"""Longest text remembered: longer ones are made up for one span."""
+"""Maximum length of a cached string; longer ones rarely repeat."""
 
 CleanText = Callable[[str], str]
-"""Takes the secrets out of a text. Pure: answers are remembered."""
+"""Redacts secrets in a string. Must be pure, because results are cached."""
 
 
 @final
 class CleanTexts:
-    """Texts as one protobuf field, cleaned; remembers them.
+    """Caching encoder from strings to sanitised protobuf fields.
 
     Args:
-        tag: The field's.
-        clean: None lets everything out.
-        cut: Is told ``name`` for each text that was too long.
+        tag: Protobuf tag of the field.
+        clean: Sanitiser; None exports strings unchanged.
+        cut: ``"name"`` is appended to it for each truncated string.
     """
 
-    __slots__ = ("_clean", "_cut", "_known", "_tag")
+    __slots__ = ("_clean", "_cut", "_cache", "_tag")
 
     def __init__(self, tag: bytes, clean: CleanText | None, cut: list[str]) -> None:
         self._tag: Final = tag
         self._clean: Final = clean
         self._cut: Final = cut
-        self._known: Final[dict[str, bytes]] = {}
+        self._cache: Final[dict[str, bytes]] = {}
 
     def field(self, text: str) -> bytes:
-        """Return the field of `text`."""
-        return self._known.get(text) or self._new_field(text)
+        """Return `text` sanitised and encoded as a field."""
+        return self._cache.get(text) or self._new_field(text)
 
     def _new_field(self, text: str) -> bytes:
         cleaned = text if self._clean is None else self._clean(text)
@@ -45,7 +44,7 @@ class CleanTexts:
         if type(cleaned) is CutText:
             self._cut.append("name")
         elif len(text) <= MAX_TEXT_CHARS:
-            if len(self._known) >= MAX_TEXTS:
-                self._known.clear()
-            self._known[text] = field
+            if len(self._cache) >= MAX_TEXTS:
+                self._cache.clear()
+            self._cache[text] = field
         return field

@@ -1,4 +1,4 @@
-"""Who makes spans: the instrumentation scope of a tracer."""
+"""Instrumentation scope of a tracer."""
 
 from collections.abc import Mapping
 from functools import cached_property
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 @final
 class Scope:
-    """Name and version of the code that a tracer was made for."""
+    """Name, version, schema URL and attributes of an instrumentation library."""
 
     def __init__(
         self,
@@ -28,8 +28,8 @@ class Scope:
 
     @cached_property
     def sdk_scope(self) -> "InstrumentationScope":
-        """The same as the SDK has it. Loads the SDK."""
-        from opentelemetry.sdk.util.instrumentation import (  # noqa: PLC0415  # heavy; seldom
+        """The scope as an SDK object. Imports the SDK."""
+        from opentelemetry.sdk.util.instrumentation import (  # noqa: PLC0415  # heavy; rarely needed
             InstrumentationScope,
         )
 

@@ -1,7 +1,7 @@
-"""The live span: what happens on the traced thread, and as little of it as possible.
+"""The recording span, optimised to do minimal work on the application's thread.
 
-No lock is taken. What must happen once (`RecordedSpan.end`) is a test and a store with
-no call between them, which the interpreter does not interrupt.
+No locks are used. `RecordedSpan.end` runs once because its test and store have no function
+call between them, so the interpreter cannot switch threads there.
 """
 
 import sys
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from zerostate.telemetry.recorder.initial_links import GivenLinks
 
 BACKEND: Final = "python"
-"""Which implementation of the hot path this is."""
+"""Name of the hot path implementation."""
 
 EXCEPTION_EVENT: Final = "exception"
 """Name of the event (OpenTelemetry semantic conventions, "Exceptions")."""
@@ -43,11 +43,10 @@ EXCEPTION_EVENT: Final = "exception"
 
 @final
 class RecordedSpan(RewritableView, Span):
-    """A span that records. Made by `RecorderTracer`; none of its methods raises.
+    """A recording span created by `RecorderTracer`. Thread-safe; its methods never raise.
 
-    Besides the OpenTelemetry API it answers what the SDK's ``ReadableSpan`` does, live.
-    After `end` nothing changes any more: attempts are ignored, the first of each kind
-    is logged. Safe to use from several threads at once.
+    Implements the OpenTelemetry API and a live view of the SDK's ``ReadableSpan``. Changes
+    after `end` are ignored, with one warning per method.
     """
 
     __slots__ = ()
@@ -67,86 +66,88 @@ class RecordedSpan(RewritableView, Span):
         ):
             attributes = self.raw_attributes
             if key in attributes:
-                # What is set again is the youngest, for `evict`. Two steps, but with no
-                # call between them.
+                # Re-insert the key so that `evict` treats it as newest. No thread
+                # switch can occur before the store.
                 del attributes[key]
             attributes[key] = value
             if len(attributes) > origin.max_attributes:
                 self._evict()
         else:
-            self._set_carefully(key, value)
+            self._set_attribute_slow(key, value)
 
     def begin_with(self, attributes: Mapping[str, AnyValue]) -> None:
-        """Set the first attributes, before anybody else has the span."""
+        """Set the initial attributes, before the span is visible to other code."""
         origin = self.origin
         self.raw_attributes, dropped = clean_mapping(
             attributes, origin.max_attributes, origin.core.limits.max_value_chars
         )
         if dropped:
-            self._more().dropped_attributes += dropped
+            self._ensure_detail().dropped_attributes += dropped
 
     def begin_with_links(self, links: "GivenLinks") -> None:
-        """Add the first links; those that nobody looked at count as dropped."""
+        """Add the initial links; uninspected links count as dropped."""
         for link in links:
             self.add_link(link.context, link.attributes)
         if links.unread:
-            self._more().dropped_links += links.unread
+            self._ensure_detail().dropped_links += links.unread
 
     @override
     def set_attributes(self, attributes: Mapping[str, AnyValue]) -> None:
-        if self.end_time is not None and self._is_too_late("set_attributes"):
+        if self.end_time is not None and self._warn_if_ended("set_attributes"):
             return
-        kept, dropped = clean_mapping(
+        cleaned, dropped = clean_mapping(
             attributes, sys.maxsize, self.origin.core.limits.max_value_chars
         )
         if dropped:
-            self._more().dropped_attributes += dropped
-        self._merge(kept)
+            self._ensure_detail().dropped_attributes += dropped
+        self._merge(cleaned)
 
     @override
     def add_event(
         self, name: str, attributes: Attributes = None, timestamp: int | None = None
     ) -> None:
         time = time_ns() if timestamp is None else as_time_ns(timestamp)
-        if self.end_time is not None and self._is_too_late("add_event"):
+        if self.end_time is not None and self._warn_if_ended("add_event"):
             return
         limits = self.origin.core.limits
-        kept, dropped = clean_mapping(
+        cleaned, dropped = clean_mapping(
             attributes, limits.max_event_attributes, limits.max_detail_chars
         )
-        detail = self._more()
+        detail = self._ensure_detail()
         events = detail.events
-        events.append(SpanEvent(as_text(name), time, kept, dropped))
+        events.append(SpanEvent(as_text(name), time, cleaned, dropped))
         if len(events) > limits.max_events:
             del events[0]
             detail.dropped_events += 1
 
     @override
     def add_link(self, context: SpanContext, attributes: Attributes = None) -> None:
-        if self.end_time is not None and self._is_too_late("add_link"):
+        if self.end_time is not None and self._warn_if_ended("add_link"):
             return
-        given: object = context
-        if not isinstance(given, SpanContext):
+        untyped: object = context
+        if not isinstance(untyped, SpanContext):
             self.origin.core.once.warn(
-                "link", "telemetry: a link needs a SpanContext, not %r", type(given)
+                "link",
+                "telemetry: a link requires a SpanContext, got %r",
+                type(untyped),
             )
             return
         limits = self.origin.core.limits
-        kept, dropped = clean_mapping(
+        cleaned, dropped = clean_mapping(
             attributes, limits.max_link_attributes, limits.max_detail_chars
         )
-        if not (context.is_valid or kept or dropped or context.trace_state):
+        if not (context.is_valid or cleaned or dropped or context.trace_state):
             return
-        detail = self._more()
+        detail = self._ensure_detail()
         links = detail.links
-        links.append(SpanLink(context, kept, dropped))
+        links.append(SpanLink(context, cleaned, dropped))
         if len(links) > limits.max_links:
             del links[0]
             detail.dropped_links += 1
 
     @override
     def update_name(self, name: str) -> None:
-        if self.end_time is not None and self._is_too_late("update_name"):
+        if self.end_time is not None and self._warn_if_ended("update_name"):
             return
         self.name = self.redactor.text(as_text(name))
 
@@ -154,20 +155,20 @@ class RecordedSpan(RewritableView, Span):
     def set_status(
         self, status: Status | StatusCode, description: str | None = None
     ) -> None:
-        if self.end_time is not None and self._is_too_late("set_status"):
+        if self.end_time is not None and self._warn_if_ended("set_status"):
             return
         code: object = status
         if isinstance(status, Status):
             code, description = status.status_code, status.description
         if not isinstance(code, StatusCode) or code is StatusCode.UNSET:
             return
-        detail = self._more()
+        detail = self._ensure_detail()
         if detail.code is StatusCode.OK:
             return
         detail.code = code
-        # Only an error has something to tell ("Set Status" in the specification).
-        is_told = code is StatusCode.ERROR and description is not None
-        detail.description = as_text(description) if is_told else None
+        # Only an error status has a description ("Set Status" in the specification).
+        has_description = code is StatusCode.ERROR and description is not None
+        detail.description = as_text(description) if has_description else None
 
     @override
     def record_exception(
@@ -177,24 +178,26 @@ class RecordedSpan(RewritableView, Span):
         timestamp: int | None = None,
         escaped: bool = False,
     ) -> None:
-        if self.end_time is not None and self._is_too_late("record_exception"):
+        if self.end_time is not None and self._warn_if_ended("record_exception"):
             return
-        told: dict[str, AnyValue] = {
+        fields: dict[str, AnyValue] = {
             "exception.type": qualified_name(type(exception)),
             "exception.message": message_of(exception),
             "exception.stacktrace": format_exception(exception),
             "exception.escaped": as_text(escaped),
         }
         try:
-            told.update(attributes or {})
-        except Exception:  # noqa: BLE001  # anybody's mapping; the exception is told
-            self.origin.core.once.warn("exception", "telemetry: attributes unreadable")
-        self.add_event(EXCEPTION_EVENT, told, timestamp)
+            fields.update(attributes or {})
+        except Exception:  # noqa: BLE001  # bad mapping; still record the exception
+            self.origin.core.once.warn(
+                "exception", "telemetry: cannot read exception attributes"
+            )
+        self.add_event(EXCEPTION_EVENT, fields, timestamp)
 
     def record_failure(
         self, failure: BaseException, *, records: bool, sets_status: bool, escaped: bool
     ) -> None:
-        """Write down what left a block, as far as the block was told to."""
+        """Record an exception that escaped a ``with`` block, according to its options."""
         if self.end_time is not None:
             return
         if records:
@@ -207,7 +210,7 @@ class RecordedSpan(RewritableView, Span):
     def end(self, end_time: int | None = None) -> None:
         ended = time_ns() if end_time is None else as_time_ns(end_time)
         if self.end_time is not None:
-            self._is_too_late("end")
+            self._warn_if_ended("end")
             return
         self.end_time = ended
         origin = self.origin
@@ -217,7 +220,7 @@ class RecordedSpan(RewritableView, Span):
         if self.bits & SAMPLED and origin.put is not None:
             origin.put(self)
         else:
-            self._end_unsent()
+            self._count_unexported()
 
     @override
     def __exit__(
@@ -226,10 +229,9 @@ class RecordedSpan(RewritableView, Span):
         exc_val: BaseException | None,
         exc_tb: TracebackType | None,
     ) -> None:
-        """Record what failed in the block, and end.
+        """Record any failure and end the span.
 
-        A cancellation, an exit and a generator being closed are no failures; the SDK
-        takes them for one here.
+        Unlike in the SDK, cancellation, `SystemExit` and `GeneratorExit` are not failures.
         """
         if isinstance(exc_val, Exception):
             bits = self.bits
@@ -245,26 +247,26 @@ class RecordedSpan(RewritableView, Span):
     def __repr__(self) -> str:
         return f"{type(self).__name__}(name={self.name!r}, context={self.context!r})"
 
-    def _set_carefully(self, key: object, value: object) -> None:
-        if self.end_time is not None and self._is_too_late("set_attribute"):
+    def _set_attribute_slow(self, key: object, value: object) -> None:
+        if self.end_time is not None and self._warn_if_ended("set_attribute"):
             return
-        kept: dict[str, AnyValue] = {}
+        cleaned: dict[str, AnyValue] = {}
         max_chars = self.origin.core.limits.max_value_chars
-        if not isinstance(key, str) or not store(kept, key, value, max_chars):
-            self._more().dropped_attributes += 1
+        if not isinstance(key, str) or not store(cleaned, key, value, max_chars):
+            self._ensure_detail().dropped_attributes += 1
             shown = repr(str.__str__(key)) if isinstance(key, str) else type(key)
             self.origin.core.once.warn(
                 "attribute",
-                "telemetry: attribute %s is left out: a key must be text that is not"
-                " empty, and a value must have a text",
+                "telemetry: attribute %s was dropped: the key must be a non-empty"
+                " string and the value must be convertible to a string",
                 shown,
             )
             return
-        self._merge(kept)
+        self._merge(cleaned)
 
-    def _merge(self, kept: dict[str, AnyValue]) -> None:
+    def _merge(self, cleaned: dict[str, AnyValue]) -> None:
         attributes = self.raw_attributes
-        for key, value in kept.items():
+        for key, value in cleaned.items():
             if key in attributes:
                 del attributes[key]
             attributes[key] = value
@@ -274,13 +276,13 @@ class RecordedSpan(RewritableView, Span):
     def _evict(self) -> None:
         dropped = evict(self.raw_attributes, self.origin.max_attributes)
         if dropped:
-            self._more().dropped_attributes += dropped
+            self._ensure_detail().dropped_attributes += dropped
 
-    def _end_unsent(self) -> None:
+    def _count_unexported(self) -> None:
         if not self.bits & SAMPLED:
             self.origin.core.dropped(DropReason.NOT_SAMPLED)
 
-    def _is_too_late(self, method: str) -> bool:
+    def _warn_if_ended(self, method: str) -> bool:
         if self.bits & ENDING:
             return False
         self.origin.core.once.warn(

@@ -1,7 +1,7 @@
-"""The text of an exception, as `traceback.format_exception` has it, but cheaper.
+"""Faster equivalent of `traceback.format_exception`.
 
-The standard library reads and parses the source line of each frame anew every time.
-Here a frame's text is kept for as long as its code object is.
+The standard library reads and parses each frame's source line on every call. This module
+caches the formatted frames by code object.
 """
 
 import sys
@@ -10,13 +10,13 @@ from types import CodeType, TracebackType
 from typing import Final
 
 MAX_FRAMES: Final = 2048
-"""Frame texts kept; about 200 bytes each. All are forgotten when there are more."""
+"""Size of the frame cache, at about 200 bytes per entry; it is cleared when full."""
 
 MAX_CHAIN: Final = 100
-"""Longest chain of causes rendered here; a longer one is left to the library."""
+"""Longer exception chains fall back to the standard library."""
 
 _REPEATS_SHOWN: Final = 3
-"""Equal frames in a row before they are only counted (`traceback`'s own number)."""
+"""Identical consecutive frames shown before they are summarised, as in `traceback`."""
 
 _CAUSE: Final = (
     "\nThe above exception was the direct cause of the following exception:\n\n"
@@ -26,9 +26,9 @@ _CONTEXT: Final = (
 )
 _HEADER: Final = "Traceback (most recent call last):\n"
 
-# The library says more about these than their type and text: where the syntax is
-# wrong, what name was perhaps meant, what is in the group.
-_LEFT_TO_LIBRARY: Final = (
+# The standard library adds details for these: error location, name suggestions or
+# sub-exceptions.
+_FALLBACK_TYPES: Final = (
     BaseExceptionGroup,
     SyntaxError,
     NameError,
@@ -40,7 +40,7 @@ _frames: Final[dict[tuple[int, int, int], tuple[CodeType, str]]] = {}
 
 
 def format_exception(exception: BaseException) -> str:
-    """Return the text of `exception` with its causes, or a note of why there is none.
+    """Format `exception` and its causes, or return a placeholder if that fails.
 
     Equal to ``"".join(traceback.format_exception(exception))``; never raises.
     """
@@ -49,11 +49,11 @@ def format_exception(exception: BaseException) -> str:
         if chain is None:
             return "".join(traceback.format_exception(exception))
         out: list[str] = []
-        for joint, link in reversed(chain):
-            out.append(joint)
+        for separator, link in reversed(chain):
+            out.append(separator)
             _format_one(link, out)
         return "".join(out)
-    except Exception as exc:  # noqa: BLE001  # their __str__, a source file gone: said
+    except Exception as exc:  # noqa: BLE001  # bad __str__ or missing source
         return f"<no traceback: {type(exc).__name__}>"
 
 
@@ -66,41 +66,41 @@ def qualified_name(kind: type[BaseException]) -> str:
 
 
 def message_of(exception: BaseException) -> str:
-    """Return ``str(exception)``, or what the standard library says when it raises."""
+    """Return ``str(exception)``, or the standard library's placeholder if that raises."""
     try:
         return str(exception)
-    except Exception:  # noqa: BLE001  # their __str__; the text says so
+    except Exception:  # noqa: BLE001  # user-defined __str__
         return "<exception str() failed>"
 
 
 def _plain_chain(
     exception: BaseException,
 ) -> list[tuple[str, BaseException]] | None:
-    """Return the chain, newest first, with what stands after each; None: not plain."""
+    """Return (separator, exception) pairs, newest first, or None to use `traceback`."""
     if hasattr(sys, "tracebacklimit"):
         return None
     chain: list[tuple[str, BaseException]] = []
     seen: set[int] = set()
-    joint = ""
+    separator = ""
     current: BaseException | None = exception
     while current is not None:
         if id(current) in seen or len(chain) >= MAX_CHAIN or not _is_plain(current):
             return None
         seen.add(id(current))
         if current.__cause__ is not None:
-            joint, following = _CAUSE, current.__cause__
+            separator, following = _CAUSE, current.__cause__
         elif current.__context__ is not None and not current.__suppress_context__:
-            joint, following = _CONTEXT, current.__context__
+            separator, following = _CONTEXT, current.__context__
         else:
-            joint, following = "", None
-        chain.append((joint, current))
+            separator, following = "", None
+        chain.append((separator, current))
         current = following
     return chain
 
 
 def _is_plain(exception: BaseException) -> bool:
     return (
-        not isinstance(exception, _LEFT_TO_LIBRARY)
+        not isinstance(exception, _FALLBACK_TYPES)
         and getattr(exception, "__notes__", None) is None
     )
 
@@ -123,18 +123,18 @@ def _format_frames(first: TracebackType, out: list[str]) -> None:
     tb: TracebackType | None = first
     while tb is not None:
         code = tb.tb_frame.f_code
-        place = (code.co_filename, tb.tb_lineno, code.co_name)
-        if place != last:
-            _tell_repeats(count, out)
-            last, count = place, 0
+        location = (code.co_filename, tb.tb_lineno, code.co_name)
+        if location != last:
+            _append_repeat_count(count, out)
+            last, count = location, 0
         count += 1
         if count <= _REPEATS_SHOWN:
             out.append(_frame_text(tb, code))
         tb = tb.tb_next
-    _tell_repeats(count, out)
+    _append_repeat_count(count, out)
 
 
-def _tell_repeats(count: int, out: list[str]) -> None:
+def _append_repeat_count(count: int, out: list[str]) -> None:
     more = count - _REPEATS_SHOWN
     if more > 0:
         times = "time" if more == 1 else "times"
@@ -142,12 +142,12 @@ def _tell_repeats(count: int, out: list[str]) -> None:
 
 
 def _frame_text(tb: TracebackType, code: CodeType) -> str:
-    # By identity: hashing a code object means hashing all its constants. The object is
-    # kept, so that its id cannot come to mean another one.
+    # Key by id, because hashing a code object hashes all its constants. The cache holds
+    # a reference, so the id cannot be reused.
     key = (id(code), tb.tb_lasti, tb.tb_lineno)
-    known = _frames.get(key)
-    if known is not None:
-        return known[1]
+    cached = _frames.get(key)
+    if cached is not None:
+        return cached[1]
     text = "".join(traceback.extract_tb(tb, limit=1).format())
     if len(_frames) >= MAX_FRAMES:
         _frames.clear()

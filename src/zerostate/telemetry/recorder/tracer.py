@@ -1,4 +1,4 @@
-"""Starts spans: who is the parent, is it recorded, what does it begin with."""
+"""The tracer: parent lookup, sampling and span creation."""
 
 from collections.abc import Sequence
 from time import time_ns
@@ -43,7 +43,7 @@ _INTERNAL: Final = SpanKind.INTERNAL
 
 @final
 class RecorderTracer(Tracer):
-    """Makes the spans of one instrumentation scope. Safe to share between threads."""
+    """Tracer for one instrumentation scope. Thread-safe."""
 
     __slots__ = (
         "core",
@@ -60,7 +60,7 @@ class RecorderTracer(Tracer):
     ) -> None:
         self.origin: Final = Origin(core, scope)
         self.verdicts: Final = verdicts
-        # Copies, so that the hot path reads them in one step.
+        # Copied to save an attribute lookup on the hot path.
         self.core: Final = core
         self.follows_parent: Final = verdicts.follows_parent
         self.records_roots: Final = verdicts.records_roots
@@ -68,7 +68,7 @@ class RecorderTracer(Tracer):
         self.records_children: Final = verdicts.records_children
 
     @override
-    def start_as_current_span(  # type: ignore[override]  # the API has a private class of contextlib's here; ours does what that does
+    def start_as_current_span(  # type: ignore[override]  # equivalent to the API's private contextlib type
         self,
         name: str,
         context: Context | None = None,
@@ -94,7 +94,7 @@ class RecorderTracer(Tracer):
         return opened
 
     @override
-    def start_span(  # noqa: C901, PLR0912, PLR0915  # one frame: each call more is a tenth of a span
+    def start_span(  # noqa: C901, PLR0912, PLR0915  # inlined: each extra call adds 10% to the cost of a span
         self,
         name: str,
         context: Context | None = None,
@@ -112,7 +112,7 @@ class RecorderTracer(Tracer):
         try:
             parent = (get_context() if context is None else context).get(SPAN_KEY)
         except AttributeError:
-            parent = self._not_a_context(context)
+            parent = self._on_invalid_context(context)
         if links is not None:
             links = self._links(links)
         kind = kind if kind is _INTERNAL or type(kind) is SpanKind else _INTERNAL
@@ -138,16 +138,18 @@ class RecorderTracer(Tracer):
             span.trace_state = parent.trace_state
             span.given_parent = None
         elif parent is None and links is None and self.leaves_out_roots:
-            return self._left_out(random_bits(TRACE_ID_BITS) or 1, RANDOM, None)
+            return self._unrecorded_span(random_bits(TRACE_ID_BITS) or 1, RANDOM, None)
         elif type(parent) is UnrecordedSpan and self.follows_parent:
-            return self._left_out(parent.trace_id, parent.bits, parent.trace_state)
+            return self._unrecorded_span(
+                parent.trace_id, parent.bits, parent.trace_state
+            )
         else:
             verdict = self.verdicts.decide(parent, name, kind, attributes, links or ())
             if not verdict.is_recorded:
-                return self._left_out(
+                return self._unrecorded_span(
                     verdict.trace_id, verdict.bits & FLAGS_MASK, verdict.trace_state
                 )
-            span = _as_decided(verdict)
+            span = _span_from_result(verdict)
             added = verdict.attributes
         span.origin = self.origin
         span.name = name if type(name) is str else as_text(name)
@@ -171,7 +173,7 @@ class RecorderTracer(Tracer):
             self.core.on_start(span, context)
         return span
 
-    def _left_out(
+    def _unrecorded_span(
         self, trace_id: int, bits: int, trace_state: "TraceState | None"
     ) -> UnrecordedSpan:
         self.core.count_sampled_out()
@@ -184,21 +186,21 @@ class RecorderTracer(Tracer):
         return span
 
     def _links(self, links: Sequence[Link]) -> GivenLinks | None:
-        """Return the links among `links`; None if there are none."""
+        """Return the valid links in `links`, or None if there are none."""
         try:
             return read_links(links, self.core.limits.max_links)
-        except Exception as exc:  # noqa: BLE001  # what the caller gave is no sequence; logged
+        except Exception as exc:  # noqa: BLE001  # not iterable; logged
             self.core.once.failed(exc, "links", "telemetry: links cannot be read")
             return None
 
-    def _not_a_context(self, context: object) -> object:
+    def _on_invalid_context(self, context: object) -> object:
         self.core.once.warn(
-            "context", "telemetry: a context is a Context, not %r", type(context)
+            "context", "telemetry: context must be a Context, got %r", type(context)
         )
         return get_context().get(SPAN_KEY)
 
 
-def _as_decided(verdict: Verdict) -> RecordedSpan:
+def _span_from_result(verdict: Verdict) -> RecordedSpan:
     span: RecordedSpan = RecordedSpan()
     span.trace_id = verdict.trace_id
     span.given_parent = verdict.parent

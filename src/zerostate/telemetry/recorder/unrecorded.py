@@ -1,4 +1,4 @@
-"""A span that the sampler did not want: it only carries context on."""
+"""Non-recording span for traces that were sampled out; it only propagates context."""
 
 from typing import TYPE_CHECKING, final
 
@@ -13,9 +13,9 @@ if TYPE_CHECKING:
 
 @final
 class UnrecordedSpan(NonRecordingSpan):
-    """Has ids of its own, so that what is sent under it still forms a trace.
+    """Non-recording span with a unique id, so that downstream spans still form a trace.
 
-    Its context is built when it is first asked for; most are never.
+    The span context is built lazily, because it is rarely needed.
     """
 
     __slots__ = ("bits", "built_context", "span_id", "trace_id", "trace_state")
@@ -23,7 +23,7 @@ class UnrecordedSpan(NonRecordingSpan):
     trace_id: int
     span_id: int
     bits: int
-    """W3C trace flags, never with the sampled one."""
+    """W3C trace flags; the sampled flag is never set."""
     trace_state: "TraceState | None"
     built_context: SpanContext | None
 

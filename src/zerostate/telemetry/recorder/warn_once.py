@@ -1,15 +1,15 @@
-"""Warnings about misuse, said once each: a hot path must not fill the log."""
+"""One-time warnings, so that misuse on a hot path does not flood the log."""
 
 import logging
 from typing import Final, final
 
 MAX_KINDS: Final = 256
-"""Different warnings remembered; beyond that, new ones are kept silent."""
+"""Maximum number of distinct warning kinds; further kinds are not logged."""
 
 
 @final
 class OnceLogger:
-    """Logs the first warning of each kind, and counts all of them."""
+    """Logger wrapper that logs the first warning of each kind and counts all of them."""
 
     def __init__(self, logger: logging.Logger) -> None:
         self._logger = logger
@@ -19,12 +19,12 @@ class OnceLogger:
     def warn(self, kind: str, message: str, *args: object) -> None:
         """Log `message` unless a warning of this `kind` was logged before."""
         if self._is_first(kind):
-            self._logger.warning("%s (said once)", message % args)
+            self._logger.warning("%s (logged once)", message % args)
 
     def failed(self, error: Exception, kind: str, message: str, *args: object) -> None:
-        """The same for somebody else's code that raised `error`: with its traceback."""
+        """Log once like `warn`, including the traceback of `error`."""
         if self._is_first(kind):
-            self._logger.warning("%s (said once)", message % args, exc_info=error)
+            self._logger.warning("%s (logged once)", message % args, exc_info=error)
 
     def _is_first(self, kind: str) -> bool:
         seen = self.counts.get(kind, 0)

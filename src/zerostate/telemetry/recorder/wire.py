@@ -1,8 +1,8 @@
-"""The few pieces of protobuf's wire format that OTLP spans need.
+"""Minimal protobuf wire format encoder for OTLP.
 
-Written by hand: building the generated messages and serialising them costs ten times as
-much as all the rest of a span. Field numbers are those of ``opentelemetry/proto``
-1.9 (``common.proto``, ``resource.proto``, ``trace.proto``).
+Building and serialising the generated message classes would cost ten times as much as the
+rest of a span. Field numbers follow ``opentelemetry/proto`` 1.9 (``common.proto``,
+``resource.proto``, ``trace.proto``).
 """
 
 from collections.abc import Mapping
@@ -12,18 +12,16 @@ from typing import Final
 from opentelemetry.util.types import AnyValue
 
 _SMALL: Final = 2048
-"""Varints kept ready; longer than most spans. About 70 KB."""
+"""Number of precomputed varints (about 70 KB); covers the length of most spans."""
 
 _LOW_BITS: Final = 0x7F
 _INT64_MIN: Final = -(1 << 63)
 _UINT64: Final = 1 << 64
 _UINT32_MAX: Final = (1 << 32) - 1
 _MAX_DECIMAL_BITS: Final = 8192
-"""Widest integer written out in decimal, in bits: Python itself refuses beyond 4,300
-digits."""
+"""Maximum width of an integer formatted in decimal; Python rejects over 4,300 digits."""
 
 pack_double: Final = Struct("<d").pack
-"""A double as protobuf has it (fixed64)."""
 
 
 def _long_varint(number: int) -> bytes:
@@ -36,7 +34,6 @@ def _long_varint(number: int) -> bytes:
 
 
 SMALL_VARINTS: Final = tuple(_long_varint(number) for number in range(_SMALL))
-"""Varints of the numbers below its length."""
 
 
 def varint(number: int) -> bytes:
@@ -45,7 +42,7 @@ def varint(number: int) -> bytes:
 
 
 def count_varint(count: int) -> bytes:
-    """Return the varint of `count` as a uint32, at most its largest number."""
+    """Encode `count` as a uint32 varint, saturating at the maximum."""
     return varint(min(count, _UINT32_MAX))
 
 
@@ -55,9 +52,9 @@ def delimited(tag: bytes, body: bytes) -> bytes:
 
 
 def text_bytes(text: str) -> bytes:
-    """Return `text` as UTF-8; a lone surrogate, which UTF-8 has not, as its escape.
+    """Encode `text` as UTF-8, escaping lone surrogates.
 
-    Protobuf parsers refuse a whole request for one string that is not UTF-8.
+    Protobuf parsers reject the entire request if one string is not valid UTF-8.
     """
     try:
         return text.encode()
@@ -66,9 +63,9 @@ def text_bytes(text: str) -> bytes:
 
 
 def any_value(value: AnyValue) -> bytes:
-    """Return the body of an ``AnyValue`` message; `value` is cleaned.
+    """Encode a normalised `value` as the body of an ``AnyValue`` message.
 
-    An integer wider than 64 bits, which OTLP has not, becomes its decimal text.
+    OTLP has no integers wider than 64 bits, so these become decimal strings.
     """
     match value:
         case str():

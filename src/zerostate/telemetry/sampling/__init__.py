@@ -1,8 +1,8 @@
-"""Sampling: which spans are recorded, decided when they start.
+"""Head sampling: decides at span start whether a span is recorded.
 
-Consistent by OpenTelemetry's probability sampling, so that samplers at different rates
-keep whole traces. Adapters from and to the SDK's samplers are in `adapters`, which
-loads the SDK.
+Implements OpenTelemetry's consistent probability sampling, so that services with different
+rates retain complete traces. `adapters` converts to and from SDK samplers and imports
+the SDK.
 """
 
 from zerostate.telemetry.sampling.basic import AlwaysOff as AlwaysOff

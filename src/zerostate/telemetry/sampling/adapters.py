@@ -1,4 +1,4 @@
-"""OpenTelemetry SDK samplers as ours, and ours as the SDK's. Loads the SDK."""
+"""Adapters between `Sampler` and OpenTelemetry SDK samplers. Imports the SDK."""
 
 import logging
 from collections.abc import Mapping, Sequence
@@ -26,12 +26,9 @@ from zerostate.telemetry.tracestate import EMPTY_TRACESTATE
 
 @final
 class FromSdk:
-    """A sampler written for the OpenTelemetry SDK, as a `Sampler`.
+    """Adapter that exposes an OpenTelemetry SDK sampler as a `Sampler`.
 
-    One that raises drops the span; the first time is logged.
-
-    Args:
-        sampler: The SDK's.
+    If the sampler raises, the span is dropped; the first failure is logged.
     """
 
     def __init__(self, sampler: SdkSampler) -> None:
@@ -48,7 +45,7 @@ class FromSdk:
         attributes: Mapping[str, AttributeValue] | None,
         links: Sequence[Link],
     ) -> Decision:
-        """Return what the SDK's sampler says; see `Sampler.decide`."""
+        """Delegate to the SDK sampler; see `Sampler.decide`."""
         context = Context()
         state = None
         if parent is not None:
@@ -58,7 +55,7 @@ class FromSdk:
             result = self._sampler.should_sample(
                 context, trace_id, name, kind, attributes, links, state
             )
-        except Exception:  # foreign code on our caller's thread
+        except Exception:  # third-party code on the application's thread
             if not self._has_failed:
                 self._has_failed = True
                 logging.getLogger("zerostate.telemetry").exception(
@@ -66,16 +63,16 @@ class FromSdk:
                     self._sampler,
                 )
             return DROP
-        given = attributes or {}
+        initial = attributes or {}
         added = {
             key: value
             for key, value in (result.attributes or {}).items()
-            if value is not given.get(key)
+            if value is not initial.get(key)
         }
         return Decision(
             result.decision is not SdkDecision.DROP,
             result.decision is SdkDecision.RECORD_AND_SAMPLE,
-            _after(state, result.trace_state),
+            _convert_trace_state(state, result.trace_state),
             added or None,
         )
 
@@ -86,11 +83,7 @@ class FromSdk:
 
 @final
 class ToSdk(SdkSampler):
-    """A `Sampler` for a provider of the OpenTelemetry SDK.
-
-    Args:
-        sampler: Ours.
-    """
+    """Adapter that exposes a `Sampler` to an OpenTelemetry SDK provider."""
 
     def __init__(self, sampler: Sampler) -> None:
         self._sampler = sampler
@@ -106,7 +99,6 @@ class ToSdk(SdkSampler):
         links: Sequence[Link] | None = None,
         trace_state: TraceState | None = None,
     ) -> SamplingResult:
-        """Return our sampler's decision, in the SDK's words."""
         span = get_current_span(parent_context).get_span_context()
         parent = span if span.is_valid else None
         decision = self._sampler.decide(
@@ -120,21 +112,20 @@ class ToSdk(SdkSampler):
         state = decision.trace_state
         if state is None and parent is not None:
             state = parent.trace_state
-        # The SDK takes the result's attributes for all of the span's.
-        kept = {**(attributes or {}), **(decision.attributes or {})}
+        # The SDK replaces the span's attributes with those of the result.
+        merged = {**(attributes or {}), **(decision.attributes or {})}
         return SamplingResult(
-            _WORDS[decision.record, decision.sampled],
-            kept if decision.record else None,
+            _SDK_DECISIONS[decision.record, decision.sampled],
+            merged if decision.record else None,
             state,
         )
 
     @override
     def get_description(self) -> str:
-        """Return our sampler's representation."""
         return repr(self._sampler)
 
 
-_WORDS = {
+_SDK_DECISIONS = {
     (True, True): SdkDecision.RECORD_AND_SAMPLE,
     (True, False): SdkDecision.RECORD_ONLY,
     (False, False): SdkDecision.DROP,
@@ -142,8 +133,11 @@ _WORDS = {
 }
 
 
-def _after(before: TraceState | None, after: TraceState | None) -> TraceState | None:
-    # The SDK's None is an empty tracestate; ours is the parent's.
+def _convert_trace_state(
+    before: TraceState | None, after: TraceState | None
+) -> TraceState | None:
+    # None means an empty tracestate in the SDK, but the parent's tracestate in
+    # `Decision`.
     if after is before:
         return None
     if after is not None:

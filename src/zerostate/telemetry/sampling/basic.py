@@ -1,4 +1,4 @@
-"""Always, never, a share of all traces, and what the parent says."""
+"""Basic samplers: always on, always off, probability and parent-based."""
 
 from collections.abc import Mapping, Sequence
 from typing import final
@@ -30,21 +30,20 @@ from zerostate.telemetry.sampling.otel_state import (
 )
 from zerostate.telemetry.sampling.restart import restart_randomness
 
-_EVERYTHING = Intent(0)
+_ALWAYS = Intent(0)
 
 
 @final
 class AlwaysOn(ComposableSampler):
-    """Keeps every span.
+    """Sampler that samples every span.
 
-    On its own it writes no threshold, so that a service that keeps everything sends no
+    Used alone it writes no threshold, so a service that samples everything sends no
     tracestate.
     """
 
     @override
     def intent(self, query: Query) -> Intent:
-        """Return that everything is kept."""
-        return _EVERYTHING
+        return _ALWAYS
 
     @override
     def decide(
@@ -57,7 +56,7 @@ class AlwaysOn(ComposableSampler):
         attributes: Mapping[str, AttributeValue] | None,
         links: Sequence[Link],
     ) -> Decision:
-        """Return `KEEP`, unless there is a threshold or randomness to be passed on."""
+        """Return `KEEP`, updating the tracestate if there is a threshold or randomness."""
         if not links and (parent is None or not parent.trace_state):
             return KEEP
         if parent is None and restart_randomness(links) is None:
@@ -74,11 +73,10 @@ class AlwaysOn(ComposableSampler):
 
 @final
 class AlwaysOff(ComposableSampler):
-    """Keeps nothing."""
+    """Sampler that drops every span."""
 
     @override
     def intent(self, query: Query) -> Intent:
-        """Return that nothing is kept."""
         return NEVER
 
     @override
@@ -88,29 +86,25 @@ class AlwaysOff(ComposableSampler):
 
 @final
 class ConsistentProbability(ComposableSampler):
-    """Keeps a share of all traces: whole ones, the same as others at that share.
+    """Consistent probability sampler; replaces OpenTelemetry's ``TraceIdRatioBased``.
 
-    What replaces OpenTelemetry's ``TraceIdRatioBased``. Decides about each span by its
-    trace's randomness alone; wrap it in `ParentBased` to follow a parent.
-
-    Args:
-        rate: From 0, which keeps nothing, to 1.
+    Samplers with the same `rate` select the same traces. The decision depends only on the
+    trace's randomness; wrap the sampler in `ParentBased` to follow the parent.
 
     Raises:
-        ValueError: `rate` is something else.
+        ValueError: `rate` is not between 0 and 1.
     """
 
     def __init__(self, rate: float) -> None:
         self.rate = rate
         threshold = threshold_of(rate)
         self._intent = NEVER if threshold is None else Intent(threshold)
-        self._least = MAX_THRESHOLD if threshold is None else threshold
+        self._threshold = MAX_THRESHOLD if threshold is None else threshold
         state = with_otel_state(None, OtelState(threshold=threshold))
-        self._kept = KEEP._replace(trace_state=state)
+        self._sampled_decision = KEEP._replace(trace_state=state)
 
     @override
     def intent(self, query: Query) -> Intent:
-        """Return the rate's threshold."""
         return self._intent
 
     @override
@@ -124,10 +118,14 @@ class ConsistentProbability(ComposableSampler):
         attributes: Mapping[str, AttributeValue] | None,
         links: Sequence[Link],
     ) -> Decision:
-        """Return whether the trace's randomness reaches the rate's threshold."""
+        """Sample the span if the trace's randomness is at least the threshold."""
         if parent is None and not links:
-            # The same as below, for the many roots that bring nothing along.
-            return self._kept if trace_id & RANDOMNESS_MASK >= self._least else DROP
+            # Fast path for the common case of a root span without links.
+            return (
+                self._sampled_decision
+                if trace_id & RANDOMNESS_MASK >= self._threshold
+                else DROP
+            )
         query = Query(parent, trace_id, name, kind, attributes, links)
         return settle(query, self._intent)
 
@@ -140,16 +138,10 @@ class ConsistentProbability(ComposableSampler):
 
 @final
 class ParentBased(ComposableSampler):
-    """Follows the parent's sampled flag; asks another sampler where there is none.
+    """Sampler that follows the parent's sampled flag and delegates root spans to `root`.
 
-    The threshold of a remote parent is kept only while it agrees with its flag.
-
-    Args:
-        root: For spans without a parent.
-        remote_parent_sampled: Instead of following, for a remote parent.
-        remote_parent_not_sampled: Likewise.
-        local_parent_sampled: Likewise, for a parent in this process.
-        local_parent_not_sampled: Likewise.
+    Each optional sampler overrides the decision for that kind of parent. A remote parent's
+    threshold is only propagated if it is consistent with its sampled flag.
     """
 
     def __init__(
@@ -167,13 +159,13 @@ class ParentBased(ComposableSampler):
 
     @property
     def only_follows(self) -> bool:
-        """Whether every parent is followed, so that only roots need asking."""
+        """Whether no parent case is overridden, so that only roots need a sampler."""
         return not any((*self._remote, *self._local))
 
     @override
     def intent(self, query: Query) -> Intent:
-        """Return the parent's threshold, or that of the sampler in charge."""
-        sampler = self._in_charge(query.parent)
+        """Return the parent's threshold, or the intent of the applicable delegate."""
+        sampler = self._delegate_for(query.parent)
         if isinstance(sampler, ComposableSampler):
             return sampler.intent(query)
         if sampler is not None:
@@ -183,7 +175,7 @@ class ParentBased(ComposableSampler):
                 if decision.sampled
                 else NEVER
             )
-        return _inherited(query.parent)
+        return _parent_intent(query.parent)
 
     @override
     def decide(
@@ -196,8 +188,8 @@ class ParentBased(ComposableSampler):
         attributes: Mapping[str, AttributeValue] | None,
         links: Sequence[Link],
     ) -> Decision:
-        """Return what the parent says, or the sampler in charge."""
-        sampler = self._in_charge(parent)
+        """Return the parent's decision, or that of the applicable delegate."""
+        sampler = self._delegate_for(parent)
         if sampler is not None:
             return sampler.decide(
                 parent=parent,
@@ -207,9 +199,9 @@ class ParentBased(ComposableSampler):
                 attributes=attributes,
                 links=links,
             )
-        return _followed(parent)
+        return _parent_decision(parent)
 
-    def _in_charge(self, parent: SpanContext | None) -> Sampler | None:
+    def _delegate_for(self, parent: SpanContext | None) -> Sampler | None:
         if parent is None:
             return self.root
         samplers = self._remote if parent.is_remote else self._local
@@ -221,7 +213,7 @@ class ParentBased(ComposableSampler):
 
 
 def parent_based(rate: float) -> ParentBased:
-    """Return the sampler for a service that keeps `rate` of the traces it starts.
+    """Return a parent-based sampler that samples the fraction `rate` of root traces.
 
     Raises:
         ValueError: `rate` is not from 0 to 1.
@@ -231,7 +223,7 @@ def parent_based(rate: float) -> ParentBased:
     return ParentBased(ConsistentProbability(rate))
 
 
-def _followed(parent: SpanContext | None) -> Decision:
+def _parent_decision(parent: SpanContext | None) -> Decision:
     if parent is None:
         return KEEP
     decision = KEEP if parent.trace_flags & 1 else DROP
@@ -246,7 +238,7 @@ def _followed(parent: SpanContext | None) -> Decision:
     return decision._replace(trace_state=state)
 
 
-def _inherited(parent: SpanContext | None) -> Intent:
+def _parent_intent(parent: SpanContext | None) -> Intent:
     if parent is None or not parent.trace_flags & 1:
         return NEVER
     threshold = otel_state(parent.trace_state).threshold

@@ -1,4 +1,4 @@
-"""What a sampler is asked and answers, and how several make one decision."""
+"""The sampler protocol, and threshold-based composition of samplers."""
 
 import logging
 from abc import ABC, abstractmethod
@@ -20,7 +20,7 @@ from zerostate.telemetry.sampling.restart import restart_randomness
 from zerostate.telemetry.tracestate import W3CTraceState
 
 _ROOT_STATES: Final = 256
-"""How many tracestates of roots are remembered, one a threshold."""
+"""Size of the cache of root tracestates, which has one entry per threshold."""
 
 
 _RANDOM: Final = 2
@@ -28,30 +28,30 @@ _RANDOM: Final = 2
 
 
 class Decision(NamedTuple):
-    """What becomes of a span that starts."""
+    """Sampling decision for a new span."""
 
     record: bool
-    """Whether it keeps what it is told."""
+    """Whether the span records attributes, events and status."""
 
     sampled: bool
-    """Whether it is exported, and the sampled flag goes out."""
+    """Whether the span is exported and the sampled flag is propagated."""
 
     trace_state: TraceState | None = None
-    """Its tracestate; None: the parent's."""
+    """The span's tracestate; None inherits the parent's."""
 
     attributes: Mapping[str, AttributeValue] | None = None
-    """What to add to its attributes."""
+    """Attributes to add to the span."""
 
 
 KEEP: Final = Decision(record=True, sampled=True)
-"""Record and export; tracestate as it comes."""
+"""Record and export, leaving the tracestate unchanged."""
 
 DROP: Final = Decision(record=False, sampled=False)
-"""Neither; tracestate as it comes."""
+"""Do not record or export, leaving the tracestate unchanged."""
 
 
 class Sampler(Protocol):
-    """Decides about each span when it starts."""
+    """Protocol of a head sampler."""
 
     def decide(
         self,
@@ -63,24 +63,18 @@ class Sampler(Protocol):
         attributes: Mapping[str, AttributeValue] | None,
         links: Sequence[Link],
     ) -> Decision:
-        """Return what becomes of a span.
+        """Return the sampling decision for a new span.
 
-        Must be quick, must not raise, and may be called from any thread. Where it
-        raises, or returns anything but a valid `Decision`, the recorder leaves the span
-        out, counts that and logs the first time.
+        Must be fast and thread-safe, and must not raise. If it raises or returns an invalid
+        `Decision`, the span is dropped; failures are counted and the first is logged.
 
-        Args:
-            parent: Local or remote; None for a root.
-            trace_id: The span's.
-            name: The span's.
-            kind: The span's.
-            attributes: Those given at start.
-            links: Those given at start.
+        `parent` is None for a root span. `attributes` and `links` are those passed at
+        start.
         """
 
 
 class Query(NamedTuple):
-    """What a sampler is asked; see `Sampler.decide`."""
+    """The arguments of `Sampler.decide`."""
 
     parent: SpanContext | None
     trace_id: int
@@ -91,34 +85,33 @@ class Query(NamedTuple):
 
 
 class Intent(NamedTuple):
-    """How likely a sampler wants a span kept; the randomness decides."""
+    """A sampler's desired threshold, which is compared with the trace's randomness."""
 
     threshold: int | None
-    """The rejection threshold T; None: never."""
+    """The rejection threshold T; None never samples."""
 
     is_reliable: bool = True
-    """Whether spans may be counted by the threshold; False: it is not written down."""
+    """Whether the threshold is valid for estimating counts. If not, it is not propagated."""
 
     attributes: Mapping[str, AttributeValue] | None = None
-    """What to add to the span's attributes if it is kept."""
+    """Attributes to add to the span if it is sampled."""
 
     gate: Callable[[], bool] | None = None
-    """Asked last, about a span that would be kept; False drops it all the same."""
+    """Final check for a span that would be sampled; returning False drops it."""
 
 
 NEVER: Final = Intent(None, is_reliable=False)
-"""Never keep."""
 
 
 class ComposableSampler(ABC):
-    """A sampler that says how likely, so that others can build on it.
+    """Sampler that exposes its threshold so that other samplers can wrap it.
 
-    Consistent: the intent must not depend on the trace's randomness.
+    For consistency, the intent must not depend on the trace's randomness.
     """
 
     @abstractmethod
     def intent(self, query: Query) -> Intent:
-        """Return how likely the span should be kept. Must not raise."""
+        """Return the sampling intent for a span. Must not raise."""
 
     def decide(
         self,
@@ -130,16 +123,18 @@ class ComposableSampler(ABC):
         attributes: Mapping[str, AttributeValue] | None,
         links: Sequence[Link],
     ) -> Decision:
-        """Return what becomes of a span; see `Sampler.decide`."""
+        """Resolve `intent` into a decision; see `Sampler.decide`."""
         query = Query(parent, trace_id, name, kind, attributes, links)
         return settle(query, self.intent(query))
 
 
 def settle(query: Query, intent: Intent) -> Decision:
-    """Return the decision: keep if the trace's randomness reaches the threshold.
+    """Sample the span if the trace's randomness is at least the intent's threshold.
 
-    The tracestate gets the threshold of what is kept, if it is reliable, and loses any
-    other; explicit randomness goes on, and a restarted trace gets that of its link.
+    The threshold is written to the tracestate if the span is sampled and the intent is
+    reliable,
+    and removed otherwise. Explicit randomness is propagated, and a restarted trace inherits
+    that of its link.
     """
     parent = query.parent
     if parent is None:
@@ -182,14 +177,14 @@ def _root_state(otel: OtelState) -> W3CTraceState:
 
 
 class _PresumedRandomness:
-    """Says once that a trace id is taken for random without saying so itself."""
+    """One-time warning for trace ids that are assumed random but lack the random flag."""
 
     def __init__(self) -> None:
-        self._is_said = False
+        self._has_warned = False
 
     def warn_once(self) -> None:
-        if not self._is_said:
-            self._is_said = True
+        if not self._has_warned:
+            self._has_warned = True
             logging.getLogger("zerostate.telemetry").warning(
                 "telemetry: a trace id without the random flag was sampled as if it"
                 " were random; its sender predates W3C Trace Context level 2"
@@ -200,10 +195,10 @@ _presumed: Final = _PresumedRandomness()
 
 
 def keeps_any_root(sampler: Sampler) -> bool:
-    """Whether any trace that starts in this process can be sampled."""
+    """Return whether any trace that starts in this process can be sampled."""
     decision = sampler.decide(
         parent=None,
-        trace_id=(1 << 128) - 1,  # the one that every share of the traces contains
+        trace_id=(1 << 128) - 1,  # maximum randomness passes every threshold
         name="",
         kind=SpanKind.INTERNAL,
         attributes=None,

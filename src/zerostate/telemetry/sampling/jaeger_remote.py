@@ -1,4 +1,4 @@
-"""A sampler that asks a server how much to sample, by Jaeger's remote sampling protocol."""
+"""Sampler that polls a server for its strategy, using Jaeger's remote sampling protocol."""
 
 import http.client
 import logging
@@ -39,37 +39,36 @@ from zerostate.telemetry.token_bucket import BucketTable
 
 DEFAULT_ENDPOINT: Final = "http://localhost:5778"
 DEFAULT_POLL_S: Final = 60.0
-"""As in Jaeger's own clients."""
+"""The default of Jaeger's clients."""
 DEFAULT_RATE: Final = 0.001
-"""Likewise: until a server answers."""
+"""Sampling rate until the first response, as in Jaeger's clients."""
 
-SHORTEST_POLL_S: Final = 1.0
-"""What is asked more often changes nothing."""
+MIN_POLL_S: Final = 1.0
+"""Minimum polling interval."""
 
 TIMEOUT_S: Final = 5.0
-_MAX_ANSWER_BYTES: Final = 4 * 1024 * 1024
+_MAX_RESPONSE_BYTES: Final = 4 * 1024 * 1024
 
 Fetch = Callable[[], bytes]
-"""Returns a server's answer; raises `OSError` or `ValueError` if there is none."""
+"""Returns the response body, or raises `OSError` or `ValueError`."""
 
 
 @final
 class JaegerRemote(ComposableSampler):
-    """Samples as a server says, for each operation of the service.
+    """Sampler that applies per-operation strategies from a remote server.
 
-    A thread asks the server from time to time. While it is away, the last answer counts,
-    and before the first one an initial rate: nothing ever waits for it. Decides about each
-    span; wrap it in `ParentBased` to follow a parent.
+    A background thread polls the server, so sampling never blocks on it. The last strategy
+    stays in effect while the server is unavailable. Wrap the sampler in `ParentBased` to
+    follow the parent.
 
     Args:
-        fetch: Asks the server; see `ask_server`.
-        poll_s: Between two questions, in seconds.
-        initial_rate: The share of traces to keep until there is an answer.
-        has_thread: False if the caller calls `ask` from time to time.
-        clock: Tells the time.
+        fetch: Requests the strategy from the server.
+        poll_s: Polling interval.
+        initial_rate: Sampling rate until the first response.
+        has_thread: If False, the caller must call `poll` periodically.
 
     Raises:
-        ValueError: `initial_rate` is not from 0 to 1, or `poll_s` is no time.
+        ValueError: `initial_rate` is not between 0 and 1, or `poll_s` is out of range.
     """
 
     def __init__(
@@ -82,22 +81,22 @@ class JaegerRemote(ComposableSampler):
         clock: Clock | None = None,
     ) -> None:
         if not 0 <= poll_s <= threading.TIMEOUT_MAX:
-            raise ValueError(f"{poll_s} is no time between two questions")
+            raise ValueError(f"invalid polling interval: {poll_s} s")
         self._fetch = fetch
-        self._poll_s = max(poll_s, SHORTEST_POLL_S)
+        self._poll_s = max(poll_s, MIN_POLL_S)
         self._clock = clock if clock is not None else SystemClock()
         self._lock = ForkSafeLock()
-        self._use(Strategy(ConsistentProbability(initial_rate)))
-        self._is_asking = not has_thread
-        self._is_away = False
+        self._apply(Strategy(ConsistentProbability(initial_rate)))
+        self._is_polling = not has_thread
+        self._is_unavailable = False
         if has_thread:
             _SAMPLERS.add(self)
 
     @override
     def intent(self, query: Query) -> Intent:
-        """Return what the server says about the span's name."""
-        if not self._is_asking:
-            self._begin_to_ask()
+        """Return the current strategy's intent for the span."""
+        if not self._is_polling:
+            self._start_polling()
         return self._strategy.sampler.intent(query)
 
     @override
@@ -111,64 +110,65 @@ class JaegerRemote(ComposableSampler):
         attributes: Mapping[str, AttributeValue] | None,
         links: Sequence[Link],
     ) -> Decision:
-        """Return what the server says, and keep a few of the operations that are rare."""
+        """Apply the current strategy, with a guaranteed minimum rate per operation."""
         query = Query(parent, trace_id, name, kind, attributes, links)
         decision = settle(query, self.intent(query))
-        least = self._least
-        if least is None:
+        lower_bounds = self._lower_bounds
+        if lower_bounds is None:
             return decision
         with self._lock:
-            is_rare = least.take(name, self._clock.monotonic_ns())
+            is_rare = lower_bounds.take(name, self._clock.monotonic_ns())
         if decision.sampled or not is_rare:
             return decision
-        # Nobody can tell how many others it stands for.
+        # The sampling probability of a lower-bound span is unknown.
         return settle(query, Intent(0, is_reliable=False))
 
-    def ask(self) -> None:
-        """Ask the server, and go on as before if it does not answer."""
+    def poll(self) -> None:
+        """Fetch and apply the strategy; on failure, retain the current one."""
         logger = logging.getLogger("zerostate.telemetry")
         try:
             strategy = parse_strategy(self._fetch())
         except (OSError, ValueError, http.client.HTTPException) as error:
-            if not self._is_away:
+            if not self._is_unavailable:
                 logger.warning(
-                    "telemetry: no answer about sampling: %s; sampling as before", error
+                    "telemetry: failed to fetch sampling strategy: %s; using the previous one",
+                    error,
                 )
-            self._is_away = True
+            self._is_unavailable = True
             return
-        if self._is_away:
-            logger.warning("telemetry: there is an answer about sampling again")
-        self._is_away = False
-        self._use(strategy)
+        if self._is_unavailable:
+            logger.warning("telemetry: sampling server is available again")
+        self._is_unavailable = False
+        self._apply(strategy)
 
-    def _use(self, strategy: Strategy) -> None:
+    def _apply(self, strategy: Strategy) -> None:
         per_second = strategy.least_per_second
-        self._least = (
+        self._lower_bounds = (
             BucketTable(per_second, max(1.0, per_second), MAX_OPERATIONS)
             if per_second
             else None
         )
         self._strategy = strategy
 
-    def _begin_to_ask(self) -> None:
+    def _start_polling(self) -> None:
         with self._lock:
-            if self._is_asking:
+            if self._is_polling:
                 return
-            self._is_asking = True
+            self._is_polling = True
         try:
             threading.Thread(
-                target=_ask_on,
+                target=_poll_loop,
                 args=(weakref.ref(self), self._poll_s),
                 name="zerostate-sampling",
                 daemon=True,
             ).start()
         except RuntimeError:
-            # No more threads, or the program ends: the initial rate stays.
-            self._is_away = True
+            # Thread limit or interpreter shutdown: the initial rate stays in effect.
+            self._is_unavailable = True
 
     def after_fork(self) -> None:
-        """Ask from the child, too; the thread stayed with its parent."""
-        self._is_asking = False
+        """Restart polling in a forked child, which does not inherit the thread."""
+        self._is_polling = False
 
     @override
     def __repr__(self) -> str:
@@ -181,22 +181,20 @@ def ask_server(
     headers: Mapping[str, str] | None = None,
     ca_file: str | None = None,
 ) -> Fetch:
-    """Return what asks the server at `endpoint`, such as ``http://localhost:5778``.
+    """Return a function that fetches the strategy for `service` from `endpoint`.
 
     Args:
-        endpoint: The server's address.
-        service: Whose strategy to ask for.
-        headers: What to send, such as a token.
-        ca_file: Who must have signed the server's certificate; None for the system's
-            authorities.
+        endpoint: Server URL, such as ``http://localhost:5778``.
+        headers: Request headers, for example for authentication.
+        ca_file: CA certificates; defaults to the system trust store.
 
     Raises:
-        ValueError: `endpoint` is no URL of HTTP.
-        ConfigError: `ca_file` cannot be used.
+        ValueError: `endpoint` is not an HTTP or HTTPS URL.
+        ConfigError: `ca_file` is unreadable or invalid.
     """
     url = urlsplit(endpoint)
     if url.scheme not in {"http", "https"} or not url.hostname:
-        raise ValueError(f"endpoint: {endpoint[:80]!r} is no URL of http or https")
+        raise ValueError(f"endpoint: {endpoint[:80]!r} is not an http or https URL")
     host, port = url.hostname, url.port
     connect: Callable[[], http.client.HTTPConnection]
     if url.scheme == "https":
@@ -206,32 +204,32 @@ def ask_server(
         )
     else:
         connect = partial(http.client.HTTPConnection, host, port, timeout=TIMEOUT_S)
-    sent = {"accept": "application/json", **(headers or {})}
+    request_headers = {"accept": "application/json", **(headers or {})}
     path = f"{url.path.rstrip('/') or '/sampling'}?service={quote(service, safe='')}"
 
     def fetch() -> bytes:
         connection = connect()
         try:
-            connection.request("GET", path, headers=sent)
-            answer = connection.getresponse()
-            body = answer.read(_MAX_ANSWER_BYTES)
+            connection.request("GET", path, headers=request_headers)
+            response = connection.getresponse()
+            body = response.read(_MAX_RESPONSE_BYTES)
         finally:
             connection.close()
-        if answer.status != http.client.OK:
-            raise ValueError(f"{endpoint} answers {answer.status}")
+        if response.status != http.client.OK:
+            raise ValueError(f"{endpoint} responded with HTTP {response.status}")
         return body
 
     return fetch
 
 
-def _ask_on(sampler: "weakref.ref[JaegerRemote]", poll_s: float) -> None:
-    # A question that is traced would be a trace to ask about.
+def _poll_loop(sampler: "weakref.ref[JaegerRemote]", poll_s: float) -> None:
+    # Suppress instrumentation, so that polling does not generate traces.
     attach(set_value(_SUPPRESS_INSTRUMENTATION_KEY, True))
-    pause = threading.Event()
+    timer = threading.Event()
     while (alive := sampler()) is not None:
-        alive.ask()
+        alive.poll()
         del alive
-        pause.wait(poll_s)
+        timer.wait(poll_s)
 
 
 _SAMPLERS: Final["weakref.WeakSet[JaegerRemote]"] = weakref.WeakSet()

@@ -1,9 +1,10 @@
-"""The ``ot`` member of a tracestate: thresholds and explicit randomness.
+"""The ``ot`` member of a tracestate: sampling threshold and explicit randomness.
 
-As the OpenTelemetry specification has it ("TraceState Handling" and "TraceState:
-Probability Sampling"): ``ot=th:c;rv:6e6d1a75832a2f``. A trace is kept where its
-randomness R, 56 bits, is at least the rejection threshold T, so that whoever samples at
-a higher rate keeps all that somebody at a lower rate keeps.
+Follows the OpenTelemetry specification ("TraceState Handling" and "TraceState: Probability
+Sampling"), for example ``ot=th:c;rv:6e6d1a75832a2f``. A trace is sampled if its 56-bit
+randomness R is at least the rejection threshold T, so a higher rate samples a superset
+of the
+traces of a lower rate.
 """
 
 import math
@@ -16,26 +17,26 @@ from opentelemetry.trace import SpanContext, TraceState
 from zerostate.telemetry.tracestate import MAX_TRACESTATE_MEMBERS, W3CTraceState
 
 OTEL_KEY: Final = "ot"
-"""OpenTelemetry's own member of a tracestate."""
+"""OpenTelemetry's tracestate key."""
 
 MAX_OTEL_VALUE_CHARS: Final = 256
-"""Longest value of that member ("TraceState Handling")."""
+"""Maximum length of the ``ot`` value ("TraceState Handling")."""
 
 RANDOMNESS_BITS: Final = 56
 """Width of R and T (W3C Trace Context level 2: the random part of a trace id)."""
 
 MAX_THRESHOLD: Final = 1 << RANDOMNESS_BITS
-"""Would reject everything; as "never" is no probability, it is not a threshold."""
+"""Exclusive upper bound of a threshold. "Never sample" has no threshold representation."""
 
 RANDOMNESS_MASK: Final = MAX_THRESHOLD - 1
-"""Takes R out of a trace id that brings no explicit randomness."""
+"""Extracts R from a trace id when there is no explicit randomness."""
 
 THRESHOLD_DIGITS: Final = 4
 """Significant hex digits of a threshold computed here, as recommended to SDKs."""
 
 _HEX_DIGITS: Final = RANDOMNESS_BITS // 4
 _PARSED_STATES: Final = 1024
-"""How many parsed values are remembered: a trace's spans all come with the same one."""
+"""Size of the parse cache; all spans of a trace share one value."""
 
 _IS_THRESHOLD: Final = re.compile(r"[0-9a-f]{1,14}").fullmatch
 _IS_RANDOMNESS: Final = re.compile(r"[0-9a-f]{14}").fullmatch
@@ -43,22 +44,19 @@ _IS_MEMBER: Final = re.compile(r"[a-z][a-z0-9]*:[A-Za-z0-9._-]*").fullmatch
 
 
 class OtelState(NamedTuple):
-    """What an ``ot`` member says."""
+    """A parsed ``ot`` member."""
 
     threshold: int | None = None
-    """T, from 0 (everything was kept); None: unknown probability."""
+    """T, where 0 samples everything; None if the probability is unknown."""
 
     randomness: int | None = None
-    """Explicit R; None: the trace id's last 56 bits."""
+    """Explicit R; None uses the trace id's last 56 bits."""
 
     rest: tuple[str, ...] = ()
-    """Other well-formed sub-keys, passed on as they are."""
+    """Other well-formed sub-keys, propagated unchanged."""
 
     def render(self) -> str:
-        """Return the member's value; empty if it says nothing.
-
-        What of `rest` would make it longer than allowed is left out.
-        """
+        """Return the member's value, omitting `rest` entries that exceed the length limit."""
         parts = []
         if self.threshold is not None:
             parts.append(f"th:{render_threshold(self.threshold)}")
@@ -73,15 +71,13 @@ class OtelState(NamedTuple):
 
 
 NO_STATE: Final = OtelState()
-"""Says nothing."""
 
 
 @lru_cache(_PARSED_STATES)
 def parse_otel_value(value: str) -> OtelState:
-    """Return what the value of an ``ot`` member says.
+    """Parse the value of an ``ot`` member.
 
-    A malformed sub-key, threshold or randomness is left out, and so gone when the
-    member is written again; a value that is too long says nothing at all.
+    Malformed sub-keys are dropped and not propagated. An oversized value yields `NO_STATE`.
     """
     if len(value) > MAX_OTEL_VALUE_CHARS:
         return NO_STATE
@@ -102,15 +98,15 @@ def parse_otel_value(value: str) -> OtelState:
 
 
 def otel_state(state: TraceState) -> OtelState:
-    """Return what the ``ot`` member of `state` says; nothing if it has none."""
+    """Return the parsed ``ot`` member of `state`, or `NO_STATE` if it has none."""
     value = state.get(OTEL_KEY) if state else None
     return parse_otel_value(value) if value else NO_STATE
 
 
 def with_otel_state(state: TraceState | None, otel: OtelState) -> W3CTraceState:
-    """Return `state` saying `otel`, in front; without the member if it says nothing.
+    """Return `state` with `otel` as its first member, or without ``ot`` if `otel` is empty.
 
-    The last of 32 other members makes room for it.
+    If the tracestate is full, its last member is evicted.
     """
     others = {key: value for key, value in (state or {}).items() if key != OTEL_KEY}
     value = otel.render()
@@ -128,16 +124,13 @@ def randomness_of(span: SpanContext) -> int:
 
 
 def threshold_of(probability: float) -> int | None:
-    """Return the threshold that keeps a share of `probability` of all traces.
+    """Return the threshold for sampling `probability`, or None for 0.
 
-    Rounded to `THRESHOLD_DIGITS`, beyond leading ``f`` digits; never falls as
-    `probability` falls.
-
-    Returns:
-        None for 0, which means never.
+    Rounded to `THRESHOLD_DIGITS` hex digits after any leading ``f`` digits. The threshold
+    never decreases as `probability` decreases.
 
     Raises:
-        ValueError: `probability` is not from 0 to 1.
+        ValueError: `probability` is not between 0 and 1.
     """
     if not 0.0 <= probability <= 1.0:
         raise ValueError(f"{probability} is not a probability from 0 to 1")
@@ -151,10 +144,10 @@ def threshold_of(probability: float) -> int | None:
 
 
 def probability_of(threshold: int) -> float:
-    """Return the share of all traces that `threshold` keeps."""
+    """Return the sampling probability of `threshold`."""
     return (MAX_THRESHOLD - threshold) / MAX_THRESHOLD
 
 
 def render_threshold(threshold: int) -> str:
-    """Return `threshold` as in ``th:``: hex, without zeros at the end."""
+    """Format `threshold` for ``th:``, as hex without trailing zeros."""
     return f"{threshold:014x}".rstrip("0") or "0"

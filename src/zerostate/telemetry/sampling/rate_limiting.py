@@ -1,4 +1,4 @@
-"""At most so many a second, by raising the threshold."""
+"""Rate-limiting sampler that adapts its threshold to the load."""
 
 import math
 from collections.abc import Callable
@@ -13,40 +13,36 @@ from zerostate.telemetry.sampling.otel_state import probability_of, threshold_of
 from zerostate.telemetry.token_bucket import TokenBucket
 from zerostate.units import NS_PER_S
 
-MEMORY_S: Final = 5.0
-"""Time constant of the estimated rate, in seconds: a change of load shows in the
-threshold after about that."""
+TIME_CONSTANT_S: Final = 5.0
+"""Time constant of the rate estimate: roughly how long the threshold takes to adapt."""
 
 TARGET_RATIO: Final = 0.95
-"""Share of the ceiling that the threshold aims at. The rest is for chance, so that the
-token bucket behind it seldom has to drop."""
+"""Fraction of the limit that the threshold targets.
+
+The headroom absorbs random variation, so that the token bucket rarely drops spans.
+"""
 
 
 @final
 class Ceiling(ComposableSampler):
-    """Keeps what another sampler keeps, up to a number of spans a second.
+    """Thread-safe sampler that limits another sampler to `per_second` spans per second.
 
-    The threshold follows the load, so that the choice stays consistent: what is kept is
-    what anybody at that rate keeps, and is counted right. A token bucket behind it makes
-    the ceiling hard, also in the seconds that the threshold takes to follow; what it
-    drops is dropped without regard to the randomness.
-
-    As the root of a `ParentBased` it counts traces. Safe from any thread.
-
-    Args:
-        sampler: Says what would be kept without a ceiling.
-        per_second: The ceiling; a second's worth may come at once.
-        clock: Tells the time.
+    The threshold adapts to the load, so sampling stays consistent and counts can be
+    extrapolated. A token bucket with a one-second burst enforces the limit while the
+    threshold
+    adapts; its drops ignore the trace's randomness. As the root of a `ParentBased`, it
+    limits
+    traces rather than spans.
 
     Raises:
-        ValueError: `per_second` is not above 0.
+        ValueError: `per_second` is not a positive, finite number.
     """
 
     def __init__(
         self, sampler: ComposableSampler, per_second: float, clock: Clock | None = None
     ) -> None:
         if not (per_second > 0 and math.isfinite(per_second)):
-            raise ValueError(f"per_second is {per_second}; it must be above 0")
+            raise ValueError(f"per_second must be > 0, got {per_second}")
         self._sampler = sampler
         self._per_second = per_second
         self._clock = clock if clock is not None else SystemClock()
@@ -55,12 +51,12 @@ class Ceiling(ComposableSampler):
         )
         self._lock = ForkSafeLock()
         self._seen_ns = self._clock.monotonic_ns()
-        self._window_s = MEMORY_S
+        self._window_s = TIME_CONSTANT_S
         self._wanted = 0.0
 
     @override
     def intent(self, query: Query) -> Intent:
-        """Return the other sampler's threshold, or the higher one of the ceiling."""
+        """Return the wrapped sampler's intent, with the threshold raised to meet the limit."""
         inner = self._sampler.intent(query)
         if inner.threshold is None:
             return inner
@@ -75,9 +71,9 @@ class Ceiling(ComposableSampler):
             now_ns = self._clock.monotonic_ns()
             elapsed_s = max(0, now_ns - self._seen_ns) / NS_PER_S
             self._seen_ns = now_ns
-            fading = math.exp(-elapsed_s / MEMORY_S)
-            self._window_s = self._window_s * fading + elapsed_s
-            self._wanted = self._wanted * fading + wanted
+            decay = math.exp(-elapsed_s / TIME_CONSTANT_S)
+            self._window_s = self._window_s * decay + elapsed_s
+            self._wanted = self._wanted * decay + wanted
             target = self._per_second * TARGET_RATIO * self._window_s
             return wanted * min(1.0, target / self._wanted)
 

@@ -1,8 +1,9 @@
-"""Randomness that goes over to a trace that is started anew.
+"""Propagation of sampling randomness to a restarted trace.
 
-A receiver that does not continue its caller's trace starts one of its own, with a link.
-Sampled by its own id, it would be kept without the other as often as with it. So the
-new root takes the other's randomness over, and both are kept or dropped together.
+A receiver that does not continue its caller's trace starts a new one with a link. With
+independent randomness the two traces would be sampled independently, so the new root
+inherits
+the linked trace's randomness and both are sampled or dropped together.
 """
 
 from collections.abc import Sequence
@@ -20,25 +21,26 @@ from zerostate.telemetry.tracestate import W3CTraceState
 
 @final
 class RestartState(W3CTraceState):
-    """The tracestate of a link whose randomness the new root shall take over.
+    """Tracestate of a link whose randomness the new root should inherit.
 
-    A type of its own, so that a stranger cannot bring it about: samplers take nothing
-    from the tracestate of other links, which may be whatever a peer has sent.
+    A distinct type that untrusted input cannot produce: samplers ignore the tracestate
+    of all
+    other links, which a peer may control.
     """
 
 
 def restart_trace_state(linked: SpanContext) -> W3CTraceState:
     """Return the tracestate for a link to `linked` from the root of a restarted trace.
 
-    It has the randomness of the linked trace as ``rv``, and nothing else of what
-    `linked` brought. The samplers of this package give it to the new root.
+    It contains only the linked trace's randomness, as ``rv``. This package's samplers copy it
+    to the new root.
     """
     value = OtelState(randomness=randomness_of(linked)).render()
     return RestartState(checked={OTEL_KEY: value})
 
 
 def restart_randomness(links: Sequence[Link]) -> int | None:
-    """Return the randomness that a root with these links takes over, if any."""
+    """Return the randomness that a root span inherits from `links`, if any."""
     for link in links or ():
         if isinstance(link.context.trace_state, RestartState):
             return randomness_of(link.context)

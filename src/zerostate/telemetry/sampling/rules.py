@@ -1,4 +1,4 @@
-"""Which sampler, by what a span is called and carries; and notes on what was kept."""
+"""Rule-based sampler selection, and annotation of sampled spans."""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -15,35 +15,31 @@ from zerostate.telemetry.sampling.contract import ComposableSampler, Intent, Que
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rule:
-    """Spans, and who decides about them. All that is set must match."""
+    """Match conditions and the sampler for matching spans. All set conditions must match."""
 
     sampler: ComposableSampler
-    """Decides about the spans that match."""
+    """Sampler for the matching spans."""
 
     name: str = "*"
     """Glob over the span's name (``payment.*``), case-sensitive."""
 
     attributes: Mapping[str, AttributeValue] = field(default_factory=dict)
-    """Wanted among the attributes given at start. Text is a glob over text; other
-    values must be equal."""
+    """Required initial attributes. Strings are glob patterns; other values must be equal."""
 
     kind: SpanKind | None = None
-    """Wanted kind; None: any."""
+    """Required span kind; None matches any."""
 
     is_root: bool | None = None
-    """Whether it must, or must not, be without a parent; None: either."""
+    """Whether the span must be a root (True) or a child (False); None matches both."""
 
 
 @final
 class Rules(ComposableSampler):
-    """Asks the sampler of the first rule that matches.
+    """Sampler that delegates to the first matching rule, or to `otherwise`.
 
-    As the root of a `ParentBased` it decides about whole traces, by their first span.
-    On its own it decides about each span, and a trace may lose some of its inner ones.
-
-    Args:
-        rules: In order.
-        otherwise: Decides where no rule matches.
+    As the root of a `ParentBased` it samples entire traces by their root span. Used
+    alone it
+    decides per span, so traces may be incomplete.
     """
 
     def __init__(self, rules: Sequence[Rule], otherwise: ComposableSampler) -> None:
@@ -52,7 +48,6 @@ class Rules(ComposableSampler):
 
     @override
     def intent(self, query: Query) -> Intent:
-        """Return what the first rule's sampler says."""
         for rule in self._rules:
             if rule.matches(query):
                 return rule.sampler.intent(query)
@@ -66,12 +61,7 @@ class Rules(ComposableSampler):
 
 @final
 class Annotated(ComposableSampler):
-    """Adds attributes to the spans that another sampler keeps.
-
-    Args:
-        sampler: Decides.
-        attributes: What to add, for example why they are kept.
-    """
+    """Sampler that adds `attributes` to the spans that `sampler` samples."""
 
     def __init__(
         self, sampler: ComposableSampler, attributes: Mapping[str, AttributeValue]
@@ -81,7 +71,6 @@ class Annotated(ComposableSampler):
 
     @override
     def intent(self, query: Query) -> Intent:
-        """Return what the other sampler says, with the attributes."""
         intent = self._sampler.intent(query)
         added = self._attributes | dict(intent.attributes or {})
         return intent._replace(attributes=added)
@@ -113,18 +102,19 @@ class _CompiledRule:
             return False
         if not rule.attributes:
             return True
-        given = query.attributes
-        return given is not None and all(
-            key in given and self._is_value(key, given[key]) for key in rule.attributes
+        attributes = query.attributes
+        return attributes is not None and all(
+            key in attributes and self._is_value(key, attributes[key])
+            for key in rule.attributes
         )
 
     def _is_value(self, key: str, value: AttributeValue) -> bool:
-        is_text = self._globs.get(key)
-        if is_text is not None:
-            return isinstance(value, str) and is_text(value) is not None
+        glob = self._globs.get(key)
+        if glob is not None:
+            return isinstance(value, str) and glob(value) is not None
         try:
             return bool(value == self._rule.attributes[key])
-        except Exception:  # noqa: BLE001  # a foreign type's comparison: it does not match
+        except Exception:  # noqa: BLE001  # a failing __eq__ is not a match
             return False
 
     @override

@@ -1,4 +1,4 @@
-"""The sampler that OTEL_TRACES_SAMPLER names."""
+"""Construction of the sampler from OTEL_TRACES_SAMPLER."""
 
 import logging
 import os
@@ -23,23 +23,22 @@ ARGUMENT_VARIABLE: Final = "OTEL_TRACES_SAMPLER_ARG"
 SERVICE_VARIABLE: Final = "OTEL_SERVICE_NAME"
 
 DEFAULT_SAMPLER: Final = "parentbased_always_on"
-"""What an unset variable means (OpenTelemetry environment variable specification)."""
+"""The default in the OpenTelemetry environment variable specification."""
 
-_INSTEAD: Final = {SAMPLER_VARIABLE: DEFAULT_SAMPLER, ARGUMENT_VARIABLE: "1"}
-"""The defaults of both variables."""
+_DEFAULTS: Final = {SAMPLER_VARIABLE: DEFAULT_SAMPLER, ARGUMENT_VARIABLE: "1"}
 
 _REMOTE: Final = "jaeger_remote"
-"""Ends the names of samplers that ask a server."""
+"""Name suffix of the remote samplers."""
 
 UNKNOWN_SERVICE: Final = "unknown_service"
-"""OpenTelemetry's service name for those who gave none."""
+"""OpenTelemetry's default service name."""
 
 _ENDPOINTS: Final = (
     "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT",
     "OTEL_EXPORTER_OTLP_ENDPOINT",
 )
 _HEADERS: Final = ("OTEL_EXPORTER_OTLP_TRACES_HEADERS", "OTEL_EXPORTER_OTLP_HEADERS")
-_AUTHORITIES: Final = (
+_CA_FILES: Final = (
     "OTEL_EXPORTER_OTLP_TRACES_CERTIFICATE",
     "OTEL_EXPORTER_OTLP_CERTIFICATE",
 )
@@ -60,14 +59,14 @@ _BY_NAME: Final[Mapping[str, Callable[[float], Sampler]]] = {
 def sampler_from_environment(
     environ: Mapping[str, str] = os.environ, service_name: str = ""
 ) -> Sampler:
-    """Return the sampler that `environ` names; parent-based always-on by default.
+    """Return the sampler configured in `environ`; parent-based always-on by default.
 
-    A ratio is sampled consistently (`ConsistentProbability`); without an argument it is
-    1, as the specification has it. A remote sampler asks about `service_name`, or about
-    the one that `environ` has.
+    Ratio samplers use `ConsistentProbability` and default to 1, as specified. A remote
+    sampler
+    requests the strategy for `service_name`, or for OTEL_SERVICE_NAME if that is empty.
 
     Raises:
-        ConfigError: An unknown name, or an argument that is no ratio.
+        ConfigError: The sampler name is unknown or its argument is invalid.
     """
     name = environ.get(SAMPLER_VARIABLE, "").strip().lower() or DEFAULT_SAMPLER
     if name.removeprefix("parentbased_") == _REMOTE:
@@ -111,7 +110,10 @@ def sampler_setting(settings: Settings, service_name: str = "") -> Sampler:
         SAMPLER_VARIABLE: name,
         ARGUMENT_VARIABLE: argument,
         SERVICE_VARIABLE: service_name or settings.text(SERVICE_VARIABLE),
-        **{one: settings.text(one) for one in (*_ENDPOINTS, *_HEADERS, *_AUTHORITIES)},
+        **{
+            variable: settings.text(variable)
+            for variable in (*_ENDPOINTS, *_HEADERS, *_CA_FILES)
+        },
     }
     if argument and not name:
         settings.ignore(
@@ -119,28 +121,28 @@ def sampler_setting(settings: Settings, service_name: str = "") -> Sampler:
             f"has no effect unless {SAMPLER_VARIABLE} is set",
             f"using {DEFAULT_SAMPLER}",
         )
-    instead = dict(_INSTEAD)
+    defaults = dict(_DEFAULTS)
     if name.endswith(_REMOTE):
-        instead[ARGUMENT_VARIABLE] = "the defaults"
-    sampler, left = settings.build(sampler_from_environment, environ, instead)
-    shown = f"{left.get(SAMPLER_VARIABLE) or DEFAULT_SAMPLER}"
+        defaults[ARGUMENT_VARIABLE] = "the defaults"
+    sampler, valid = settings.build(sampler_from_environment, environ, defaults)
+    shown = f"{valid.get(SAMPLER_VARIABLE) or DEFAULT_SAMPLER}"
     if shown.endswith("traceidratio"):
-        shown += f" {left.get(ARGUMENT_VARIABLE) or 1}"
-    source = SAMPLER_VARIABLE if left.get(SAMPLER_VARIABLE) else "default"
+        shown += f" {valid.get(ARGUMENT_VARIABLE) or 1}"
+    source = SAMPLER_VARIABLE if valid.get(SAMPLER_VARIABLE) else "default"
     settings.origins.append(Origin("sampler", shown, source))
     return sampler
 
 
 def _first(environ: Mapping[str, str], names: Iterable[str]) -> str:
-    return next((text for one in names if (text := environ.get(one, "").strip())), "")
+    return next((text for name in names if (text := environ.get(name, "").strip())), "")
 
 
-def _access(
+def _credentials_for(
     endpoint: str, environ: Mapping[str, str]
 ) -> tuple[Mapping[str, str], str | None]:
-    """Return the headers and the authority for the host that spans go to.
+    """Return the OTLP headers and CA file if `endpoint` is on the span receiver's host.
 
-    Another one must not see a token that is not for it.
+    The headers may contain a token, which must not be sent to any other host.
     """
     from zerostate.telemetry.export.request_headers import (  # noqa: PLC0415  # rarely needed
         usable_headers,
@@ -153,7 +155,7 @@ def _access(
         return {}, None
     text = _first(environ, _HEADERS)
     headers = usable_headers(text, is_grpc=False)[0] if text else {}
-    return headers, _first(environ, _AUTHORITIES) or None
+    return headers, _first(environ, _CA_FILES) or None
 
 
 def _remote(environ: Mapping[str, str], service_name: str) -> ComposableSampler:
@@ -168,17 +170,17 @@ def _remote(environ: Mapping[str, str], service_name: str) -> ComposableSampler:
 
     argument = environ.get(ARGUMENT_VARIABLE, "")
     pairs = (part.partition("=") for part in argument.split(",") if part.strip())
-    given = {key.strip(): value.strip() for key, _, value in pairs}
-    if unknown := sorted(given.keys() - _REMOTE_ARGUMENTS):
+    options = {key.strip(): value.strip() for key, _, value in pairs}
+    if unknown := sorted(options.keys() - _REMOTE_ARGUMENTS):
         raise ConfigError(f"{ARGUMENT_VARIABLE}: {unknown[0][:80]!r} is unknown")
-    endpoint = given.get("endpoint") or DEFAULT_ENDPOINT
-    poll_ms = given.get("pollingIntervalMs") or DEFAULT_POLL_S * _MS_PER_S
+    endpoint = options.get("endpoint") or DEFAULT_ENDPOINT
+    poll_ms = options.get("pollingIntervalMs") or DEFAULT_POLL_S * _MS_PER_S
     try:
-        headers, ca_file = _access(endpoint, environ)
+        headers, ca_file = _credentials_for(endpoint, environ)
         return JaegerRemote(
             ask_server(endpoint, service_name or UNKNOWN_SERVICE, headers, ca_file),
             poll_s=parse_number(str(poll_ms), "a number of milliseconds") / _MS_PER_S,
-            initial_rate=float(given.get("initialSamplingRate") or DEFAULT_RATE),
+            initial_rate=float(options.get("initialSamplingRate") or DEFAULT_RATE),
         )
     except (ConfigError, ValueError) as exc:
         raise ConfigError(f"{ARGUMENT_VARIABLE}: {exc}") from exc

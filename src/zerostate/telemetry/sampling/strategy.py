@@ -1,4 +1,4 @@
-"""Sampling strategies as Jaeger's remote sampling protocol tells them, as samplers."""
+"""Conversion of Jaeger remote sampling strategies to samplers."""
 
 import json
 import math
@@ -17,23 +17,22 @@ from zerostate.telemetry.sampling.contract import ComposableSampler, Intent, Que
 from zerostate.telemetry.sampling.rate_limiting import Ceiling
 
 MAX_OPERATIONS: Final = 10_000
-"""Operations with a rate of their own; the others have that of the service."""
+"""Maximum number of per-operation rates; further operations use the service's default."""
 
 
 @dataclass(frozen=True, slots=True)
 class Strategy:
-    """What a server says about one service."""
+    """Sampling strategy of one service."""
 
     sampler: ComposableSampler
-    """Decides."""
 
     least_per_second: float = 0.0
-    """How many traces of each operation to keep at least."""
+    """Guaranteed minimum number of traces per second for each operation."""
 
 
 @final
 class ByOperation(ComposableSampler):
-    """A probability for each span name."""
+    """Sampler with a separate probability for each span name."""
 
     def __init__(self, default: float, rates: Mapping[str, float]) -> None:
         self._default = ConsistentProbability(default)
@@ -43,7 +42,6 @@ class ByOperation(ComposableSampler):
 
     @override
     def intent(self, query: Query) -> Intent:
-        """Return what the sampler of the name says."""
         return self._by_name.get(query.name, self._default).intent(query)
 
     @override
@@ -52,41 +50,39 @@ class ByOperation(ComposableSampler):
 
 
 def parse_strategy(body: bytes) -> Strategy:
-    """Return the strategy in an answer: a ``SamplingStrategyResponse`` as JSON.
-
-    Raises:
-        ValueError: It is none.
-    """
-    answer = _Fields(json.loads(body))
-    if operations := answer.fields("operationSampling"):
-        named = operations.values.get("perOperationStrategies") or []
-        if not isinstance(named, list):
-            raise ValueError("perOperationStrategies is no list")
+    """Parse a JSON ``SamplingStrategyResponse``; raise `ValueError` if it is invalid."""
+    response = _Fields(json.loads(body))
+    if operations := response.fields("operationSampling"):
+        entries = operations.values.get("perOperationStrategies") or []
+        if not isinstance(entries, list):
+            raise ValueError("perOperationStrategies is not a list")
         rates = {}
-        for one in map(_Fields, named[:MAX_OPERATIONS]):
-            share = one.fields("probabilisticSampling") or _Fields({})
-            rates[str(one.values.get("operation", ""))] = share.rate("samplingRate")
+        for operation in map(_Fields, entries[:MAX_OPERATIONS]):
+            probability = operation.fields("probabilisticSampling") or _Fields({})
+            rates[str(operation.values.get("operation", ""))] = probability.rate(
+                "samplingRate"
+            )
         return Strategy(
             ByOperation(operations.rate("defaultSamplingProbability"), rates),
             operations.number("defaultLowerBoundTracesPerSecond"),
         )
-    # The enumeration's number, in older servers.
-    if answer.values.get("strategyType") in {"RATE_LIMITING", 1}:
-        limit = answer.fields("rateLimitingSampling") or _Fields({})
+    # Older servers send the enum as a number.
+    if response.values.get("strategyType") in {"RATE_LIMITING", 1}:
+        limit = response.fields("rateLimitingSampling") or _Fields({})
         per_second = limit.number("maxTracesPerSecond")
         return Strategy(Ceiling(AlwaysOn(), per_second) if per_second else AlwaysOff())
-    if probabilistic := answer.fields("probabilisticSampling"):
+    if probabilistic := response.fields("probabilisticSampling"):
         return Strategy(ConsistentProbability(probabilistic.rate("samplingRate")))
-    raise ValueError("has no strategy")
+    raise ValueError("response contains no strategy")
 
 
 @final
 class _Fields:
-    """A JSON object of a message, where what is 0 may be missing."""
+    """JSON form of a protobuf message, in which zero values may be omitted."""
 
     def __init__(self, values: object) -> None:
         if not isinstance(values, dict):
-            raise ValueError("is no object")  # noqa: TRY004 - JSON of somebody else's
+            raise ValueError("expected a JSON object")  # noqa: TRY004  # untrusted input
         self.values = values
 
     def fields(self, name: str) -> "_Fields | None":
@@ -97,11 +93,11 @@ class _Fields:
         value = self.values.get(name) or 0.0
         is_number = isinstance(value, int | float) and not isinstance(value, bool)
         if not (is_number and 0 <= value < math.inf):
-            raise ValueError(f"{name} is no number from 0")
+            raise ValueError(f"{name} is not a non-negative number")
         return float(value)
 
     def rate(self, name: str) -> float:
         value = self.number(name)
         if value > 1:
-            raise ValueError(f"{name} is above 1")
+            raise ValueError(f"{name} is greater than 1")
         return value

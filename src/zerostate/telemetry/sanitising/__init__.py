@@ -1,8 +1,7 @@
-"""What must not leave the process in a span: found and taken out before export.
+"""Redaction of secrets and sensitive data in spans and logs before export.
 
-Receives attributes from the encoder, and texts from whoever writes logs; hands back
-what may go out. Two sources of rules: the registry's sensitivity classes
-(`zerostate.semconv.sensitivity`), and the shapes that secrets are known to have.
+Rules come from the attribute registry's sensitivity classes
+(`zerostate.semconv.sensitivity`) and from patterns of known secrets.
 """
 
 from zerostate.telemetry.sanitising.config import Action as Action

@@ -1,4 +1,4 @@
-"""Redacts the value in ``name = value`` and ``name: value``, unless it is no secret.
+"""Redaction of secret values in ``name = value`` and ``name: value`` assignments.
 
 The same syntax occurs in configuration, SQL, source code and prose. A value is kept only
 if it is recognisably a placeholder, an expression or part of a sentence; an ambiguous one
@@ -156,14 +156,14 @@ class _Scanner:
         """Return the position of the quote that ends a literal, or the end of the text."""
         text, escapes = self._text, len(quote) - 1
         position = start
-        while (found := text.find(quote[-1], position)) >= 0:
-            run = found - position - len(text[position:found].rstrip("\\"))
-            position = found + 1
+        while (index := text.find(quote[-1], position)) >= 0:
+            run = index - position - len(text[position:index].rstrip("\\"))
+            position = index + 1
             # Each level of embedding doubles the backslashes and adds one to a quote.
             if run % (2 * escapes + 2) != escapes:
                 continue
             if not text.startswith(quote, position):
-                return found - escapes
+                return index - escapes
             position += len(quote)  # SQL escapes a quote by doubling it
         return len(text)
 

@@ -1,4 +1,4 @@
-"""What a user may set about sanitising, and how it is checked."""
+"""Sanitiser settings and their validation."""
 
 import re
 from collections.abc import Mapping
@@ -12,23 +12,24 @@ Action = Literal["keep", "truncate", "hash", "drop"]
 """What happens to an attribute; see `SanitiseConfig.attributes`."""
 
 Audience = Literal["operator", "guild", "public"]
-"""Who reads the spans where they go."""
+"""Readers of the exported spans."""
 
 MAX_PATTERNS: Final = 32
-"""Most patterns of a user's: each looks at every new text."""
+"""Maximum number of custom patterns; each one scans every new string."""
 
 MAX_PATTERN_CHARS: Final = 512
-"""Longest pattern, in characters."""
 
 DEFAULT_VALUE_CHARS: Final = 16_384
-"""Longest text that leaves unless told otherwise."""
+"""Default maximum length of an exported string."""
 
 MAX_VALUE_CHARS: Final = 1 << 20
-"""Largest `SanitiseConfig.max_value_chars`: what the patterns look at is bounded, since
-some need time that grows faster than the text."""
+"""Upper limit of `SanitiseConfig.max_value_chars`.
+
+Input is bounded because some patterns take superlinear time.
+"""
 
 MIN_HASH_KEY_BYTES: Final = 16
-"""Shortest key: hashes of guessable values must not be found by trying keys."""
+"""Minimum key length, so that hashes of guessable values resist brute force."""
 
 CLASS_ACTIONS: Final[Mapping[Audience, Mapping[Sensitivity, Action]]] = {
     "operator": {
@@ -45,7 +46,7 @@ CLASS_ACTIONS: Final[Mapping[Audience, Mapping[Sensitivity, Action]]] = {
         "secret": "drop",
         "evidence": "keep",
     },
-    # A signed record names its parties, so that strangers do not get it.
+    # Signed records identify their parties, so they are not public.
     "public": {
         "public": "keep",
         "guild": "hash",
@@ -54,64 +55,71 @@ CLASS_ACTIONS: Final[Mapping[Audience, Mapping[Sensitivity, Action]]] = {
         "evidence": "drop",
     },
 }
-"""What happens to each class of the registry."""
+"""Action for each audience and sensitivity class."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SanitiseConfig:
-    """What is taken out of spans before they are exported."""
+    """Settings for redacting spans before export."""
 
     enabled: bool = True
-    """False: known secrets are not looked for, and texts of any length leave.
-    Attributes of the class ``secret``, and whatever `audience` and `attributes` say, go
-    all the same."""
+    """If False, built-in secret detection and the default length limit are disabled.
+
+    Attributes of class ``secret`` are still dropped, and `audience` and `attributes`
+    still apply.
+    """
 
     audience: Audience = "operator"
-    """Who reads the spans: the peer's own operator, a guild, or anybody. Decides what
-    happens to each sensitivity class of the registry; attributes that are not
-    registered are treated as ``guild``."""
+    """Who reads the spans: the peer's operator, a guild or the public.
+
+    Selects the action for each sensitivity class; unregistered attributes are treated
+    as ``guild``.
+    """
 
     attributes: Mapping[str, Action] = field(default_factory=dict)
-    """Rules for single attributes, by key, before those of their class: keep,
-    truncate (to `truncate_chars`), hash (16 hex digits of HMAC-SHA256; numbers, which
-    one could only sum up, are dropped) or drop."""
+    """Per-attribute actions that override the class's: keep, truncate (to
+    `truncate_chars`), hash (16 hex digits of HMAC-SHA256; numbers are dropped) or drop.
+    """
 
     patterns: Mapping[str, str] = field(default_factory=dict)
-    """Regular expressions by name; what they match in a text is replaced, and counted
-    under the name. At most 32, of 512 characters. A pattern that backtracks without
-    bound slows the export down, never the program's own threads."""
+    """Named regular expressions whose matches are redacted and counted under the name;
+    at most 32, of up to 512 characters. Catastrophic backtracking slows down the export
+    thread, not the application's threads.
+    """
 
     secret_names: tuple[str, ...] = ()
-    """More names, beside ``password``, ``token``, ``api_key`` and the like: an
-    attribute whose key ends so is replaced whole."""
+    """Secret names in addition to ``password``, ``token``, ``api_key`` etc.
+
+    The value of an attribute whose key ends in one of them is redacted entirely.
+    """
 
     hash_key: bytes | None = field(default=None, repr=False)
-    """At least 16 bytes, the same in all processes whose spans are to be compared;
-    None draws one for this process."""
+    """HMAC key of at least 16 bytes.
+
+    Use the same key in all processes whose hashes should be comparable; None generates
+    a random key.
+    """
 
     truncate_chars: int = 64
-    """How much the rule ``truncate`` leaves of a text, in characters."""
+    """Length to which the ``truncate`` action shortens a string."""
 
     max_value_chars: int | None = None
-    """Longest text that is looked at, in characters; the rest of it is cut off, so that
-    nothing leaves unseen. None: 16,384, or as many as a length limit allows that was
-    set for spans (OTEL_ATTRIBUTE_VALUE_LENGTH_LIMIT)."""
+    """Maximum string length.
+
+    Longer strings are truncated, so that nothing is exported unscanned. Defaults to
+    16,384, or to OTEL_ATTRIBUTE_VALUE_LENGTH_LIMIT if that is higher.
+    """
 
     def __post_init__(self) -> None:
-        """Check every field.
-
-        Raises:
-            ConfigError: With every problem at once.
-        """
         problems = [*self._choice_problems(), *self._pattern_problems()]
         if self.hash_key is not None and len(self.hash_key) < MIN_HASH_KEY_BYTES:
             problems.append(
-                f"sanitise.hash_key: {len(self.hash_key)} bytes; it needs at least"
-                f" {MIN_HASH_KEY_BYTES}"
+                f"sanitise.hash_key: must be at least {MIN_HASH_KEY_BYTES} bytes,"
+                f" got {len(self.hash_key)}"
             )
         if self.truncate_chars < 1:
             problems.append(
-                f"sanitise.truncate_chars: {self.truncate_chars} is below 1"
+                f"sanitise.truncate_chars: must be >= 1, got {self.truncate_chars}"
             )
         chars = self.max_value_chars
         if chars is not None and not 1 <= chars <= MAX_VALUE_CHARS:
@@ -120,7 +128,7 @@ class SanitiseConfig:
                 f" {MAX_VALUE_CHARS}"
             )
         if any(not name.strip() for name in self.secret_names):
-            problems.append("sanitise.secret_names: one is empty")
+            problems.append("sanitise.secret_names: names must not be empty")
         if problems:
             raise ConfigError(*problems)
 
@@ -128,9 +136,11 @@ class SanitiseConfig:
         problems = []
         if self.audience not in get_args(Audience):
             known = ", ".join(get_args(Audience))
-            problems.append(f"sanitise.audience: {self.audience!r} is none of {known}")
+            problems.append(
+                f"sanitise.audience: {self.audience!r} is not one of {known}"
+            )
         problems += [
-            f"sanitise.attributes: {key}: {action!r} is none of"
+            f"sanitise.attributes: {key}: {action!r} is not one of"
             f" {', '.join(get_args(Action))}"
             for key, action in self.attributes.items()
             if action not in get_args(Action)
@@ -141,7 +151,7 @@ class SanitiseConfig:
         problems = []
         if len(self.patterns) > MAX_PATTERNS:
             problems.append(
-                f"sanitise.patterns: {len(self.patterns)}; the limit is {MAX_PATTERNS}"
+                f"sanitise.patterns: {len(self.patterns)} patterns; the limit is {MAX_PATTERNS}"
             )
         for name, pattern in self.patterns.items():
             if problem := _pattern_problem(pattern):
@@ -155,7 +165,7 @@ def _pattern_problem(pattern: str) -> str:
     try:
         compiled = re.compile(pattern)
     except (re.error, RecursionError, OverflowError) as exc:
-        return f"no regular expression ({exc})"
+        return f"invalid regular expression ({exc})"
     if compiled.search(""):
-        return "matches the empty text, so it would match everywhere"
+        return "matches the empty string, so it would match everywhere"
     return ""

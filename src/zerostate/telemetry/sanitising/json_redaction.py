@@ -1,4 +1,4 @@
-"""Redacts JSON text value by value, so that it stays valid and keeps its formatting."""
+"""Value-by-value redaction of JSON that preserves validity and formatting."""
 
 import json
 import re
@@ -15,7 +15,7 @@ from zerostate.telemetry.sanitising.secret_names import (
 
 _MASK: Final = f'"{REDACTED}"'
 _MAX_NUMBER_CHARS: Final = 64
-"""A longer number is not converted to find out whether it can be a secret."""
+"""Longer numbers under a secret key are masked without being parsed."""
 
 _PATH_ITEM_KEYS: Final = frozenset(
     (
@@ -49,7 +49,7 @@ def redact_json(
         is_secret_key: Whether the strings and numbers under a key are masked.
         matches: Ranges of `text` that are secret. One that extends beyond a string or
             number masks every value that it overlaps.
-        count_masked: Called for each value that is masked whole.
+        count_masked: Called for each value that is masked entirely.
     """
     ranges = sorted(matches, reverse=True)
     parts, copied = [], 0

@@ -1,4 +1,4 @@
-"""The sanitiser itself: attribute by attribute, text by text."""
+"""The sanitiser, which applies the redaction rules to attributes and strings."""
 
 import os
 import re
@@ -45,24 +45,25 @@ from zerostate.telemetry.truncation import (
 )
 
 MAX_EVIDENCE_BYTES: Final = 4096
-"""Largest signed record that leaves, in bytes (the registry's bound). A larger one is
-dropped: cut short, it would prove nothing."""
+"""Maximum size of an exported signed record (the registry's limit).
+
+Larger records are dropped, because a truncated one could not be verified.
+"""
 
 MAX_DEPTH: Final = 16
-"""Deepest nesting of a value that is looked at: as deep as spans keep them."""
+"""Maximum nesting depth that is scanned; the same as the recorder's limit."""
 
 OVERLAP_CHARS: Final = 512
-"""How far beyond the cut a text is looked at, in characters, so that a secret across
-the cut is whole when it is looked for."""
+"""Number of characters scanned beyond a truncation point, to detect secrets that cross it."""
 
 MAX_KEYS: Final = 4096
-"""Attribute keys whose rule is remembered."""
+"""Size of the cache of rules by attribute key."""
 
 MAX_JSON_LEVELS: Final = 8
 """Levels of JSON inside JSON strings that are parsed; deeper ones are plain text."""
 
 UNREGISTERED: Final[Sensitivity] = "guild"
-"""Class of an attribute that the registry does not know: a user's own."""
+"""Sensitivity class of attributes that are not in the registry."""
 
 _HASH_DIGITS: Final = 16
 
@@ -74,16 +75,17 @@ _STRICTNESS: Final[tuple[_Plan, ...]] = get_args(_Plan)
 
 @final
 class Sanitiser:
-    """Says what of an attribute may leave. Made by `build_sanitiser`.
+    """Callable that returns the exportable form of an attribute; see `build_sanitiser`.
 
-    Pure but for its counts: the same key and value always give the same answer, so
-    callers may remember it (then `sanitised` counts what they asked). Safe to share
-    between threads. Never raises: what it cannot look into does not leave.
+    Pure except for its counters, so callers may cache results (cache hits are not counted).
+    Thread-safe. Never raises: a value that cannot be inspected is dropped.
 
     Attributes:
-        sanitised: How many values were changed, by rule: a class's or attribute's
-            action (``hash``), a secret's shape (``aws_key``), ``secret_name``, a
-            pattern of the user's (``pattern.<name>``), ``too_long``, ``error``.
+        sanitised: Number of changed values by rule: an action (``hash``), a built-in
+            pattern
+            (``aws_key``), ``secret_name``, a custom pattern (``pattern.<name>``),
+                ``too_long``
+            or ``error``.
     """
 
     __slots__ = (
@@ -95,7 +97,7 @@ class Sanitiser:
         "_plans",
         "_quick_chars",
         "_secret_names",
-        "_shapes",
+        "_secret_patterns",
         "sanitised",
     )
 
@@ -109,36 +111,38 @@ class Sanitiser:
             (f"pattern.{name}", re.compile(text))
             for name, text in config.patterns.items()
         ]
-        self._shapes: Final[tuple[Shape, ...]] = SHAPES if config.enabled else ()
+        self._secret_patterns: Final[tuple[Shape, ...]] = (
+            SHAPES if config.enabled else ()
+        )
         self._secret_names: Final = SecretNames(config.secret_names)
         self._may_hold_secret: Final = (
             _is_json_or_may_hold_secret if config.secret_names else may_hold_secret
         )
         self._plans: Final[dict[str, _Plan]] = {}
         if "hash" in config.attributes.values() or config.audience != "operator":
-            # Here, not on the exporting thread: a fork during an import would leave
-            # its lock held in the child. Not always: OpenSSL takes megabytes.
+            # Import now rather than on the export thread, where a fork during the
+            # import would leave the import lock held in the child. Only if needed:
+            # OpenSSL takes megabytes.
             import hmac  # noqa: F401, PLC0415  # see above
         if config.max_value_chars is not None:
             longest_chars = config.max_value_chars
         elif not config.enabled:
             longest_chars = sys.maxsize
         self._max_chars: Final = longest_chars
-        # Up to which length the quick look alone can clear a text.
+        # Maximum length of a string that the prefilter alone can clear.
         self._quick_chars: Final = -1 if self._patterns else longest_chars
 
     def __call__(self, key: str, value: AttributeValue) -> AttributeValue | None:
-        """Return what may leave of the attribute `key`: of a span, event or link.
+        """Return the exportable value of attribute `key`, or None to drop it.
 
-        Returns:
-            `value` itself if there is nothing against it; None to leave it out.
+        A value that needs no change is returned as is.
         """
         try:
             plan = self._plans.get(key) or self._plan(key)
             if plan == "keep":
                 kind = type(value)
                 if kind is str:
-                    text: str = value  # type: ignore[assignment]  # as just seen
+                    text: str = value  # type: ignore[assignment]  # checked above
                     if len(text) <= self._quick_chars and not self._may_hold_secret(
                         text
                     ):
@@ -147,31 +151,30 @@ class Sanitiser:
                 if kind is int or kind is bool or kind is float:
                     return value
                 if kind is CutText:
-                    return self._cleaned(value, keeps_end=key.endswith(KEEPS_END))  # type: ignore[arg-type]  # as just seen
-            return self._by_plan(plan, key, value, 0)  # type: ignore[return-value]  # as given
-        except Exception:  # noqa: BLE001  # export goes on; counted, and nothing leaves
+                    return self._cleaned(value, keeps_end=key.endswith(KEEPS_END))  # type: ignore[arg-type]  # checked above
+            return self._apply_plan(plan, key, value, 0)  # type: ignore[return-value]  # same type as the input
+        except Exception:  # noqa: BLE001  # fail closed; counted
             self._count("error")
             return None
 
     def free_chars(self, key: str) -> int:
-        """Return how long a text of the attribute `key` may be and leave unasked.
+        """Return the length up to which a string under `key` can skip the sanitiser.
 
-        That holds if `find_mark` finds nothing in it, and for any number. -1: ask always.
+        Applies to strings in which `find_mark` finds nothing; any number can skip it
+        too. -1
+        means that no value can.
         """
         return self._quick_chars if self._plan(key) == "keep" else -1
 
     def clean_text(self, text: str) -> str:
-        """Return `text` without the secrets in it.
-
-        For what has no key: a status description, a log message.
-        """
+        """Redact secrets in a string that has no key, such as a status or log message."""
         try:
             return self._cleaned(str.__str__(text))
         except Exception:  # noqa: BLE001  # as in __call__
             self._count("error")
             return REDACTED
 
-    # Which rule
+    # Rule selection
 
     def _plan(self, key: str) -> _Plan:
         plan = self._new_plan(key)
@@ -195,9 +198,9 @@ class Sanitiser:
         action = CLASS_ACTIONS[self._config.audience][sensitivity]
         return "evidence" if (sensitivity, action) == ("evidence", "keep") else action
 
-    # What a rule does
+    # Rule application
 
-    def _by_plan(self, plan: _Plan, key: str, value: object, depth: int) -> object:
+    def _apply_plan(self, plan: _Plan, key: str, value: object, depth: int) -> object:
         if plan == "drop":
             self._count("drop")
             return None
@@ -232,9 +235,9 @@ class Sanitiser:
             self._count("too_deep")
             return None
         if isinstance(value, Mapping):
-            return _with_cuts_known(
+            return _mark_if_truncated(
                 {
-                    self.clean_text(str(key)): self._by_plan(
+                    self.clean_text(str(key)): self._apply_plan(
                         max(plan, self._plan(str(key)), key=_STRICTNESS.index),
                         str(key),
                         item,
@@ -243,10 +246,10 @@ class Sanitiser:
                     for key, item in value.items()
                 }
             )
-        items = [self._by_plan(plan, "", item, depth) for item in value]
+        items = [self._apply_plan(plan, "", item, depth) for item in value]
         if all(new is old for new, old in zip(items, value, strict=True)):
             return value
-        return _with_cuts_known(items if isinstance(value, list) else tuple(items))
+        return _mark_if_truncated(items if isinstance(value, list) else tuple(items))
 
     def _leaf(self, plan: _Plan, value: object) -> object:
         if value is None:
@@ -267,10 +270,10 @@ class Sanitiser:
         text = self._text(plan, value.decode(encoding))
         if plan == "hash":
             return text
-        left = text.encode(encoding, "backslashreplace")
-        if left == value:
+        encoded = text.encode(encoding, "backslashreplace")
+        if encoded == value:
             return value
-        return CutBytes(left) if type(text) is CutText else left
+        return CutBytes(encoded) if type(text) is CutText else encoded
 
     def _text(self, plan: _Plan, text: str) -> str:
         if plan == "hash":
@@ -288,7 +291,7 @@ class Sanitiser:
         data = text.encode("utf-8", "surrogatepass")
         return hmac.digest(self._hash_key, data, "sha256").hex()[:_HASH_DIGITS]
 
-    # Texts
+    # Strings
 
     def _cleaned(self, text: str, *, keeps_end: bool = False) -> str:
         limit = self._max_chars
@@ -297,43 +300,44 @@ class Sanitiser:
         self._count("too_long")
         if (short := self._short_json(text)) is not None:
             return short
-        return self._both_ends(text) if keeps_end else self._beginning(text)
+        return self._truncate_middle(text) if keeps_end else self._truncate_tail(text)
 
     def _short_json(self, text: str) -> CutText | None:
-        # Redacted before it is shortened, since a cut may go through a secret.
-        most = max(2 * self._max_chars, MAX_VALUE_CHARS)
-        bounded = shorten_json(text, most) if len(text) > most else text
+        # Redact before truncating, because truncation could split a secret.
+        scan_limit = max(2 * self._max_chars, MAX_VALUE_CHARS)
+        bounded = shorten_json(text, scan_limit) if len(text) > scan_limit else text
         if bounded is None or not is_json(bounded):
             return None
         short = shorten_json(self._scrubbed(bounded), self._max_chars, keeps_ends=True)
         return None if short is None else CutText(short)
 
-    def _beginning(self, text: str) -> CutText:
+    def _truncate_tail(self, text: str) -> CutText:
         window = text[: self._max_chars + OVERLAP_CHARS]
         cleaned = self._scrubbed(window)
         if len(window) < len(text):
-            # The window's end may be half a secret, which no shape knows.
+            # The window may end in a partial secret that no pattern matches.
             cleaned = cleaned[: max(0, len(cleaned) - OVERLAP_CHARS)]
         return CutText(cleaned[: self._max_chars])
 
-    def _both_ends(self, text: str) -> str:
-        # Looked at whole, since a cut may go through a secret; but not without bound.
-        most = max(self._max_chars, MAX_VALUE_CHARS)
-        if len(text) > most:
-            text = without_middle(text, most)
+    def _truncate_middle(self, text: str) -> str:
+        # Scan the entire string, up to a limit, because truncation could split a
+        # secret.
+        scan_limit = max(self._max_chars, MAX_VALUE_CHARS)
+        if len(text) > scan_limit:
+            text = without_middle(text, scan_limit)
         cleaned = self._scrubbed(text)
         if len(cleaned) <= self._max_chars:
             return cleaned
         return without_middle(cleaned, self._max_chars)
 
     def _scrubbed(self, text: str, json_level: int = 0) -> str:
-        is_suspect = bool(self._shapes) and self._may_hold_secret(text)
+        is_suspect = bool(self._secret_patterns) and self._may_hold_secret(text)
         if not (is_suspect or self._patterns):
             return text
         if json_level < MAX_JSON_LEVELS and is_json(text):
             return self._scrubbed_json(text, json_level + 1)
         if is_suspect:
-            text = self._without_shapes(text)
+            text = self._redact_known_secrets(text)
         for name, pattern in self._patterns:
             text = self._replaced(name, pattern.sub(REDACTED, text), text)
         return text
@@ -341,7 +345,7 @@ class Sanitiser:
     def _scrubbed_json(self, text: str, json_level: int) -> str:
         # These may span several values: a key and its value, or the lines of a PEM file.
         matches = [m.span() for _, rule in self._patterns for m in rule.finditer(text)]
-        if self._shapes:
+        if self._secret_patterns:
             matches += [m.span() for m in PRIVATE_KEY.pattern.finditer(text) if m[1]]
         names = self._secret_names
         return redact_json(
@@ -355,11 +359,13 @@ class Sanitiser:
             count_masked=partial(self._count, "secret_name"),
         )
 
-    def _without_shapes(self, text: str) -> str:
+    def _redact_known_secrets(self, text: str) -> str:
         folded = fold(text)
-        for shape in self._shapes:
-            if any(trigger in folded for trigger in shape.triggers):
-                new = self._replaced(shape.name, shape.removed(text, folded), text)
+        for secret_pattern in self._secret_patterns:
+            if any(trigger in folded for trigger in secret_pattern.triggers):
+                new = self._replaced(
+                    secret_pattern.name, secret_pattern.redact(text, folded), text
+                )
                 if new is not text:
                     text, folded = new, fold(new)
         return text
@@ -380,13 +386,12 @@ class Sanitiser:
 def build_sanitiser(
     config: SanitiseConfig | None = None, *, allowed_chars: int | None = None
 ) -> Sanitiser:
-    """Return what sanitises as `config` says.
+    """Build a `Sanitiser` from `config`.
 
     Args:
-        config: None takes the defaults: known secrets are taken out, and attributes of
-            the registry's class ``secret``; everything else is kept.
-        allowed_chars: How long a text may be by somebody's wish, where `config` does
-            not say.
+        config: By default, known secrets and attributes of class ``secret`` are removed and
+            everything else is exported.
+        allowed_chars: Raises the default string length limit; ignored if `config` sets one.
     """
     longest = max(allowed_chars or 0, DEFAULT_VALUE_CHARS)
     return Sanitiser(config if config is not None else SanitiseConfig(), longest)
@@ -414,7 +419,7 @@ def _encoding_of(value: bytes) -> str:
     return "utf-8" if is_utf8_json else "latin-1"
 
 
-def _with_cuts_known(value: dict[str, Any] | Sequence[Any]) -> object:
-    """Return `value` in the class that says whether something in it was cut."""
+def _mark_if_truncated(value: dict[str, Any] | Sequence[Any]) -> object:
+    """Wrap `value` in a truncation marker type if any of its items was truncated."""
     items = value.values() if isinstance(value, dict) else value
     return as_cut(value) if any(type(item) in CUT_TYPES for item in items) else value

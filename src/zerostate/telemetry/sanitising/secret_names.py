@@ -1,4 +1,4 @@
-"""Which keys name a secret, and which values under such a key are not secret."""
+"""Detection of secret key names, and of harmless values under such keys."""
 
 import re
 from collections.abc import Mapping
@@ -26,7 +26,7 @@ PLACEHOLDER: Final = (
 MIN_TOKEN_NUMBER: Final = 1000
 """Under a name that ends in ``token``, smaller numbers are counts or positions."""
 
-_HUMP: Final = re.compile(r"(?<=[a-z0-9])(?=[A-Z])")
+_CAMEL_CASE_BOUNDARY: Final = re.compile(r"(?<=[a-z0-9])(?=[A-Z])")
 _NOT_ALNUM: Final = re.compile(r"[^a-z0-9]+")
 _PASSWORD: Final = re.compile(r"pass|pwd", re.IGNORECASE)
 _MODEL_TOKEN: Final = re.compile(
@@ -43,12 +43,12 @@ _SCHEMA_KEYWORD: Final = re.compile(
 )
 
 is_placeholder: Final = re.compile(rf"(?:{PLACEHOLDER})?", re.ASCII).fullmatch
-"""Matches an empty text too."""
+"""Also matches the empty string."""
 
 
 def plain_name(key: str) -> str:
-    """Return `key` in one spelling: ``X-Api-Key`` and ``xApiKey`` are ``x_api_key``."""
-    return _NOT_ALNUM.sub("_", _HUMP.sub("_", key).lower()).strip("_")
+    """Normalise `key`: ``X-Api-Key`` and ``xApiKey`` both become ``x_api_key``."""
+    return _NOT_ALNUM.sub("_", _CAMEL_CASE_BOUNDARY.sub("_", key).lower()).strip("_")
 
 
 def is_model_token(key: str) -> bool:
@@ -64,7 +64,7 @@ def is_secret_number(key: str, number: float) -> bool:
 
 
 def is_schema(value: object) -> bool:
-    """Return whether `value` is a JSON Schema, which describes a secret but is none."""
+    """Return whether `value` is a JSON Schema, which describes a secret but holds none."""
     if not isinstance(value, Mapping):
         return False
     keywords = ("$ref", "anyOf", "allOf", "oneOf", "description", "title")
@@ -88,6 +88,6 @@ class SecretNames:
         return bool(self._pattern.search(plain_name(key))) and not is_model_token(key)
 
     def matches_member(self, key: str) -> bool:
-        """The same for a key in JSON text, where ``csrftoken`` counts too."""
+        """Return whether a JSON key names a secret; also matches suffixes, as in ``csrftoken``."""
         is_match = self._pattern.search(plain_name(key)) or _SUFFIX.search(key.lower())
         return bool(is_match) and not is_model_token(key)

@@ -1,8 +1,10 @@
-"""The shapes that secrets are known to have, in texts and in the names of attributes.
+"""Patterns of known secret formats.
 
-`may_hold_secret` lets a text without secrets pass for a few searches for short words;
-then each shape looks for its own triggers before its pattern runs. Quantifiers are
-possessive where they could be: no text makes these patterns backtrack far.
+`may_hold_secret` is a cheap prefilter that clears most strings with a few substring
+searches.
+Each pattern then checks its trigger words before its regular expression runs.
+Quantifiers are
+possessive where possible, to limit backtracking.
 """
 
 import base64
@@ -25,22 +27,23 @@ _ASCII_LOWER: Final = {upper: upper + 32 for upper in range(ord("A"), ord("Z") +
 
 @dataclass(frozen=True, slots=True)
 class Shape:
-    """One kind of secret in a text."""
+    """Detector for one kind of secret."""
 
     name: str
-    """Under which it is counted."""
+    """Name under which redactions are counted."""
 
     triggers: tuple[str, ...]
-    """Lower-case words, one of which is in every folded text that matches."""
+    """Lower-case substrings, at least one of which occurs in every match."""
 
     pattern: re.Pattern[str]
 
     replacement: _Replacement | None
-    """None: the pattern is an `assignment_pattern`, for folded text. (A pattern that
-    ignores case is some ten times slower.)"""
+    """None if `pattern` is an `assignment_pattern`, which runs on lower-cased text
+    because case-insensitive matching is about ten times slower.
+    """
 
-    def removed(self, text: str, folded: str) -> str:
-        """Return `text` with what matches replaced; `folded` is `fold` of it."""
+    def redact(self, text: str, folded: str) -> str:
+        """Return `text` with all matches replaced. `folded` is ``fold(text)``."""
         if self.replacement is not None:
             return self.pattern.sub(self.replacement, text)
         is_header = self.name == "header"
@@ -48,20 +51,20 @@ class Shape:
 
 
 def fold(text: str) -> str:
-    """Return `text` in lower case, each character where it was."""
+    """Return `text` in lower case, preserving character offsets."""
     folded = text.lower()
-    # A few capitals outside of ASCII become two characters.
+    # Some non-ASCII capitals lower-case to two characters.
     return folded if len(folded) == len(text) else text.translate(_ASCII_LOWER)
 
 
-def may_hold_secret(text: str) -> bool:  # noqa: PLR0911  # one question after the other, cheap ones first
-    """Return False if no shape matches `text`; True means: look."""
+def may_hold_secret(text: str) -> bool:  # noqa: PLR0911  # checks are ordered by cost
+    """Return False if no pattern can match `text`; True means that a full scan is needed."""
     if find_mark(text) is None:
         return False
     if "AKIA" in text or "ASIA" in text or "AIza" in text:
         return True
     if text.isalnum():
-        return False  # an id: all other shapes need a mark or a space
+        return False  # an id: all other patterns need punctuation or a space
     if "eyJ" in text or ("://" in text and "@" in text):
         return True
     if "\\" in text and ("\\u00" in text or "\\/" in text):
@@ -71,15 +74,17 @@ def may_hold_secret(text: str) -> bool:  # noqa: PLR0911  # one question after t
     folded = text.lower()
     if "bearer" in folded or "basic" in folded:
         return True
-    gives = "=" in text or ":" in text or "%3" in text
-    return gives and any(word in folded for word in _GIVEN)
+    has_operator = "=" in text or ":" in text or "%3" in text
+    return has_operator and any(word in folded for word in _SECRET_WORDS)
 
 
 find_mark: Final = re.compile(r"[-_ \t%=:IJ]").search
-"""Finds one of the characters that are in whatever a shape matches: marks, spaces, the I
-of ``AKIA``, ``ASIA`` and ``AIza``, the J of ``eyJ``. Most names and paths have none."""
+"""Searches for a character that every secret pattern requires: punctuation, a space,
+the I of ``AKIA``, ``ASIA`` and ``AIza``, or the J of ``eyJ``. Most names and paths have
+none.
+"""
 
-_GIVEN: Final = (
+_SECRET_WORDS: Final = (
     *("pass", "key", "token", "secret", "authorization", "cookie", "pwd"),
     *("credential", "mnemonic", "phrase", "sig", "jwt"),
 )
@@ -96,23 +101,23 @@ _MARKS: Final = (
 
 
 def _without_credentials(match: re.Match[str]) -> str:
-    # "Basic" is a word like any other unless what follows is user:password.
-    coded = match[2].rstrip("=")
+    # "Basic" is an ordinary word unless it is followed by an encoded user:password.
+    encoded = match[2].rstrip("=")
     try:
-        plain = base64.b64decode(coded + "=" * (-len(coded) % 4))
+        decoded = base64.b64decode(encoded + "=" * (-len(encoded) % 4))
     except binascii.Error:
         return match[0]
-    return match[1] + REDACTED if b":" in plain else match[0]
+    return match[1] + REDACTED if b":" in decoded else match[0]
 
 
-def _shape(
+def _secret_pattern(
     name: str, triggers: str, pattern: str, replacement: _Replacement | None = REDACTED
 ) -> Shape:
     compiled = re.compile(pattern, re.ASCII)
     return Shape(name, tuple(triggers.split("|")), compiled, replacement)
 
 
-PRIVATE_KEY: Final = _shape(
+PRIVATE_KEY: Final = _secret_pattern(
     "private_key",
     "private key",
     r"(?s:-----BEGIN [A-Z0-9 ]{0,40}PRIVATE KEY[A-Z ]{0,10}-----.*?"
@@ -121,33 +126,33 @@ PRIVATE_KEY: Final = _shape(
 
 SHAPES: Final = (
     PRIVATE_KEY,
-    _shape(
+    _secret_pattern(
         "header",
         "authorization|cookie",
         assignment_pattern("authorization|cookie"),
         None,
     ),
-    _shape(
+    _secret_pattern(
         "jwt",
         "eyj",
-        # The first part is bounded, since a text may be full of beginnings. After a
-        # longer header, the payload is a beginning too.
+        # The first part is bounded, because a string may contain many "eyJ" prefixes.
+        # If the header is longer, the payload matches instead.
         r"eyJ[A-Za-z0-9_-]{8,1024}+\.[A-Za-z0-9_-]{4,}+(?:\.[A-Za-z0-9_-]*+)?+",
     ),
-    _shape("aws_key", "akia|asia", r"(?:AKIA|ASIA)[A-Z0-9]{16,}+"),
-    _shape(
+    _secret_pattern("aws_key", "akia|asia", r"(?:AKIA|ASIA)[A-Z0-9]{16,}+"),
+    _secret_pattern(
         "github_token",
         "ghp_|gho_|ghu_|ghs_|ghr_|github_pat_",
         r"gh[pousr]_[A-Za-z0-9]{20,}+|github_pat_[A-Za-z0-9_]{20,}+",
     ),
-    _shape(
+    _secret_pattern(
         "service_token",
         "glpat-|xox|k_live_|k_test_|aiza|sk-",
         r"glpat-[A-Za-z0-9_-]{16,}+|xox[abeoprs]-[A-Za-z0-9-]{8,}+"
         r"|[srp]k_(?:live|test)_[A-Za-z0-9]{12,}+|AIza[A-Za-z0-9_-]{35,}+"
         r"|(?<![A-Za-z0-9])sk-(?=[A-Za-z_-]{0,256}+[0-9])[A-Za-z0-9_-]{20,}+",
     ),
-    _shape(
+    _secret_pattern(
         "bearer",
         "bearer",
         # A plain word after "bearer" is prose, unless it is longer than words are.
@@ -155,19 +160,19 @@ SHAPES: Final = (
         r"(?![A-Za-z]?[a-z]{0,18}+\.?(?![A-Za-z0-9._~+/=-]))[A-Za-z0-9._~+/=-]{8,}+",
         rf"\1{REDACTED}",
     ),
-    _shape(
+    _secret_pattern(
         "basic",
         "basic",
         r"([Bb][Aa][Ss][Ii][Cc](?:[ \t]|%20){1,4}+)([A-Za-z0-9+/]{8,}+={0,2}+)",
         _without_credentials,
     ),
-    _shape(
+    _secret_pattern(
         "assignment",
         "pass|pwd|credential|mnemonic|phrase|key|secret",
         assignment_pattern(NAMES),
         None,
     ),
-    _shape(
+    _secret_pattern(
         "token",
         "token|sig",
         # "unexpected token: x" is prose; "token=x" and '"token": x' are not.
@@ -176,11 +181,11 @@ SHAPES: Final = (
         ),
         None,
     ),
-    _shape(
+    _secret_pattern(
         "url_password",
         "://",
         rf"(://[^\s/:@?#\"']*+:)(?!(?:{PLACEHOLDER})@)[^\s/\"'<>]+(?=@)",
         rf"\1{REDACTED}",
     ),
 )
-"""All known shapes, in the order in which they are tried: the longest first."""
+"""All built-in patterns, in matching order: those with the longest matches first."""
