@@ -74,7 +74,7 @@ class LedgerMachine(RuleBasedStateMachine):
             if len(self.queue) < CAPACITY:
                 self.queue.append(self.ended)
             else:
-                self.ledger.queue_was_full()
+                self.ledger.dropped_queue_full()
 
     @rule(count=st.integers(1, 10), bad=st.integers(0, 2))
     def encoder_works(self, count: int, bad: int) -> None:

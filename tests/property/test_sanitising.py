@@ -7,7 +7,11 @@ from hypothesis import strategies as st
 
 from kit.export.secrets_seen import SECRETS
 from zerostate.telemetry.sanitising import build_sanitiser
-from zerostate.telemetry.sanitising.secret_patterns import SHAPES, fold, may_hold_secret
+from zerostate.telemetry.sanitising.secret_patterns import (
+    SECRET_PATTERNS,
+    fold,
+    may_hold_secret,
+)
 
 PAIRS = [pair for pairs in SECRETS.values() for pair in pairs]
 ALNUM = string.ascii_letters + string.digits
@@ -95,11 +99,13 @@ def test_a_text_without_marks_is_no_secret_but_after_bearer_and_basic(text):
 def test_the_quick_look_misses_nothing_that_a_shape_finds(text, around):
     whole = around + text
     changed = [
-        shape.name for shape in SHAPES if shape.removed(whole, fold(whole)) != whole
+        shape.name
+        for shape in SECRET_PATTERNS
+        if shape.removed(whole, fold(whole)) != whole
     ]
 
     assert not changed or may_hold_secret(whole)
-    for shape in SHAPES:
+    for shape in SECRET_PATTERNS:
         if shape.name in changed:
             assert any(trigger in fold(whole) for trigger in shape.triggers)
 

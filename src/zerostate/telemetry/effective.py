@@ -166,7 +166,7 @@ def resolve(
     return effective
 
 
-def begin_log(effective: EffectiveConfig) -> None:
+def log_startup_warnings(effective: EffectiveConfig) -> None:
     """Set the log level, and warn about environment variables.
 
     Logs nothing if tracing is disabled.

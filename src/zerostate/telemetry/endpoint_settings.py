@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 from zerostate.errors import ConfigError
 from zerostate.telemetry.config import TelemetryConfig
 from zerostate.telemetry.export.endpoint import (
-    has_strange,
+    has_invalid_chars,
     is_grpc_name,
     is_local,
     parse_grpc_name,
@@ -73,7 +73,7 @@ def _http_url(text: str) -> tuple[str, bool]:
 
 
 def _checked(url: str, text: str) -> tuple[str, bool]:
-    if has_strange(url) or not is_http_url(url):
+    if has_invalid_chars(url) or not is_http_url(url):
         shown = quoted(without_password(text))
         raise ValueError(f"{shown} is neither host:port nor an http(s) URL")
     return url, urlsplit(url).scheme == "http"
@@ -113,7 +113,7 @@ def _grpc_target(settings: Settings) -> Callable[[str], tuple[str, bool]]:
     return complete
 
 
-def source_of_grpc(config: TelemetryConfig, settings: Settings) -> str | None:
+def grpc_endpoint_source(config: TelemetryConfig, settings: Settings) -> str | None:
     """Return the name of the argument or variable that holds a gRPC endpoint, or None.
 
     The OpenTelemetry SDK for Python defaults to gRPC, so many configurations set port 4317

@@ -11,7 +11,7 @@ from zerostate.telemetry.config import TelemetryConfig
 from zerostate.telemetry.endpoint_settings import (
     check_route,
     endpoint_setting,
-    source_of_grpc,
+    grpc_endpoint_source,
 )
 from zerostate.telemetry.export.request_headers import usable_headers
 from zerostate.telemetry.export.tls import TlsConfig
@@ -143,7 +143,7 @@ def _implied_protocol(
         for name, protocol in _PYTHON_EXPORTERS.items()
         if name in _exporter_names(settings)
     ]
-    if source := source_of_grpc(config, settings):
+    if source := grpc_endpoint_source(config, settings):
         implied.append(("grpc", source))
     for protocol, source in implied:
         try:

@@ -19,7 +19,7 @@ from zerostate.semconv import attributes as attr
 from zerostate.telemetry.bound_ids import bound_ids
 from zerostate.telemetry.json_text import shorten_json
 from zerostate.telemetry.outcome import error_type, first_failure, message_of
-from zerostate.telemetry.truncation import CutText
+from zerostate.telemetry.truncation import TruncatedStr
 
 Sanitise = Callable[[str, AttributeValue], AttributeValue | None]
 """Callback that maps an attribute name and value to the value to write, or None to drop it."""
@@ -89,7 +89,9 @@ class Cleaner:
 
     def text(self, key: str, text: str) -> str:
         """Return `text` after sanitising; ``[removed]`` if the sanitiser drops it."""
-        cleaned = self._clean(key, text if type(text) is CutText else str.__str__(text))
+        cleaned = self._clean(
+            key, text if type(text) is TruncatedStr else str.__str__(text)
+        )
         if isinstance(cleaned, str):
             return cleaned
         return "[removed]" if cleaned is None else str(cleaned)
@@ -152,7 +154,9 @@ class Cleaner:
             return None
         plain = self._plain(cleaned)
         return (
-            CutText(plain) if type(value) is CutText and type(plain) is str else plain
+            TruncatedStr(plain)
+            if type(value) is TruncatedStr and type(plain) is str
+            else plain
         )
 
     def _plain(self, value: AttributeValue) -> JsonValue:
@@ -173,7 +177,7 @@ def shortened(text: str, limit_chars: int = MAX_TEXT_CHARS) -> str:
     if len(text) <= limit_chars:
         return text
     if short := shorten_json(text, limit_chars):
-        return CutText(short)
+        return TruncatedStr(short)
     return f"{text[:limit_chars]}… ({len(text)} characters)"
 
 
@@ -325,7 +329,7 @@ def _has_truncated(value: JsonValue) -> bool:
         return any(map(_has_truncated, value.values()))
     if isinstance(value, list):
         return any(map(_has_truncated, value))
-    return type(value) is CutText
+    return type(value) is TruncatedStr
 
 
 def _head(record: logging.LogRecord) -> dict[str, JsonValue]:

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 
 @final
-class OffProvider(trace.NoOpTracerProvider):
+class DisabledProvider(trace.NoOpTracerProvider):
     """No-op provider with the additional methods of the SDK's provider.
 
     Lets applications that add processors or flush run with tracing disabled.
@@ -61,7 +61,7 @@ class SwitchProvider(TracerProvider):
     """
 
     def __init__(self) -> None:
-        self._current: TracerProvider = OffProvider({})
+        self._current: TracerProvider = DisabledProvider({})
         self.generation = 0
 
     def __getattr__(self, name: str) -> Any:  # noqa: ANN401  # delegated
@@ -76,7 +76,7 @@ class SwitchProvider(TracerProvider):
 
     def switch_off(self) -> None:
         """Stop recording, but retain the resource attributes."""
-        self.switch(OffProvider(getattr(self._current, "resource_attributes", {})))
+        self.switch(DisabledProvider(getattr(self._current, "resource_attributes", {})))
 
     def shutdown(self) -> bool:
         """Flush and stop recording until another provider is installed.

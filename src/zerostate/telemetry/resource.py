@@ -57,7 +57,7 @@ def _detected() -> Mapping[str, ResourceValue]:
     return cast("Mapping[str, ResourceValue]", Resource.create().attributes)
 
 
-def of_this_process(attributes: Mapping[str, AnyValue]) -> Mapping[str, AnyValue]:
+def refresh_after_fork(attributes: Mapping[str, AnyValue]) -> Mapping[str, AnyValue]:
     """Return `attributes` with the pid and instance id updated for a forked child."""
     changed: dict[str, AnyValue] = {}
     # A string pid was set by the user and is preserved.

@@ -13,13 +13,13 @@ from opentelemetry.trace import Tracer, TracerProvider
 from zerostate.telemetry import provider as process_provider
 from zerostate.telemetry.config import TelemetryConfig
 from zerostate.telemetry.destinations import destinations, logs_destination
-from zerostate.telemetry.effective import EffectiveConfig, begin_log, resolve
+from zerostate.telemetry.effective import EffectiveConfig, log_startup_warnings, resolve
 from zerostate.telemetry.export import ExportPipeline, LedgerSnapshot, SpanLedger
 from zerostate.telemetry.propagators import install_configured_propagator
 from zerostate.telemetry.recorder import RecordedSpan, RecorderProvider
 from zerostate.telemetry.recorder.encode import SpanEncoder
 from zerostate.telemetry.recorder.redaction import Redactor
-from zerostate.telemetry.resource import of_this_process, resource_attributes
+from zerostate.telemetry.resource import refresh_after_fork, resource_attributes
 from zerostate.telemetry.sanitising import Sanitiser, build_sanitiser
 from zerostate.telemetry.variables import reset_warnings
 
@@ -69,7 +69,8 @@ class TelemetryHandle:
             _recorder(config, self._ledger, self._sanitiser) if config.enabled else None
         )
         self.provider: Final[TracerProvider] = (
-            self._recorder or process_provider.OffProvider(resource_attributes(config))
+            self._recorder
+            or process_provider.DisabledProvider(resource_attributes(config))
         )
         """Tracer provider to pass to layers and instrumentations."""
 
@@ -228,7 +229,7 @@ def init_tracer(config: TelemetryConfig | None = None) -> TelemetryHandle:
     check_opentelemetry()
     effective = resolve(config or TelemetryConfig())
     handle = TelemetryHandle(effective)
-    begin_log(effective)
+    log_startup_warnings(effective)
     install_configured_propagator(effective.logger)
     if not process_provider.install(handle.provider) and effective.enabled:
         effective.logger.warning(
@@ -246,7 +247,7 @@ def _recorder(
         resource,
         sanitise=sanitiser,
         logger=config.logger,
-        count_cuts=ledger.truncated,
+        count_truncated=ledger.truncated,
     )
     pipeline: ExportPipeline[RecordedSpan] | None = None
     if configured := destinations(config):
@@ -276,7 +277,7 @@ _RECORDERS: Final["weakref.WeakKeyDictionary[RecorderProvider, SpanEncoder]"] = 
 
 def _after_fork_in_child() -> None:
     for recorder, encoder in list(_RECORDERS.items()):
-        resource = of_this_process(recorder.resource_attributes)
+        resource = refresh_after_fork(recorder.resource_attributes)
         recorder.describe(resource)
         encoder.describe(resource)
 

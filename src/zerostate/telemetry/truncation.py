@@ -11,73 +11,75 @@ from opentelemetry.util.types import AnyValue
 
 from zerostate.telemetry.json_text import shorten_json
 
-KEEPS_END: Final = ("stacktrace", "stack_trace", "traceback", ".stack")
+STACKTRACE_SUFFIXES: Final = ("stacktrace", "stack_trace", "traceback", ".stack")
 """Key suffixes of values whose last lines matter most, because they name the exception."""
 
 _MARKER: Final = "\n[... {:,} characters left out ...]\n"
 _MIN_HEAD_AND_TAIL_CHARS: Final = 256
-"""Below this limit, only the tail of a `KEEPS_END` value is retained."""
+"""Below this limit, only the tail of a `STACKTRACE_SUFFIXES` value is retained."""
 
 
 @final
-class CutText(str):
+class TruncatedStr(str):
     """A truncated string: a prefix, or a prefix and a suffix."""
 
     __slots__ = ()
 
 
 @final
-class CutBytes(bytes):
+class TruncatedBytes(bytes):
     """A truncated byte string."""
 
     __slots__ = ()
 
 
 @final
-class CutSequence(tuple[AnyValue, ...]):
+class TruncatedSequence(tuple[AnyValue, ...]):
     """A sequence that was truncated at any depth."""
 
     __slots__ = ()
 
 
 @final
-class CutMapping(dict[str, AnyValue]):
+class TruncatedMapping(dict[str, AnyValue]):
     """A mapping that was truncated at any depth."""
 
     __slots__ = ()
 
 
-CUT_TYPES: Final = frozenset((CutText, CutBytes, CutSequence, CutMapping))
+TRUNCATED_TYPES: Final = frozenset(
+    (TruncatedStr, TruncatedBytes, TruncatedSequence, TruncatedMapping)
+)
 
 
-def as_cut(value: AnyValue) -> AnyValue:
+def mark_truncated(value: AnyValue) -> AnyValue:
     """Wrap `value` in the matching truncation marker type."""
     match value:
         case str():
-            return CutText(value)
+            return TruncatedStr(value)
         case bytes():
-            return CutBytes(value)
+            return TruncatedBytes(value)
         case Mapping():
-            return CutMapping(value)
+            return TruncatedMapping(value)
         case Sequence():
-            return CutSequence(value)
+            return TruncatedSequence(value)
     return value
 
 
-def truncate(text: str, max_chars: int) -> CutText:
+def truncate(text: str, max_chars: int) -> TruncatedStr:
     """Return the first `max_chars` of `text`, or valid JSON if `text` is JSON."""
-    return CutText(shorten_json(text, max_chars) or text[:max_chars])
+    return TruncatedStr(shorten_json(text, max_chars) or text[:max_chars])
 
 
-def without_middle(text: str, max_chars: int) -> CutText:
+def truncate_middle(text: str, max_chars: int) -> TruncatedStr:
     """Truncate `text` to `max_chars` by replacing its middle with a marker.
 
     Cuts at line boundaries where possible. `text` must be longer than `max_chars`.
     """
     if short := shorten_json(text, max_chars):
-        return CutText(short)
+        return TruncatedStr(short)
     if max_chars < _MIN_HEAD_AND_TAIL_CHARS:
-        return CutText(text[len(text) - max_chars :])
+        return TruncatedStr(text[len(text) - max_chars :])
     half = (max_chars - len(_MARKER.format(len(text)))) // 2
     # Only search for a nearby newline: the exception message may be one long line.
     head_end = text.rfind("\n", half // 2, half)
@@ -85,4 +87,4 @@ def without_middle(text: str, max_chars: int) -> CutText:
     head = text[: half if head_end < 0 else head_end]
     tail = text[len(text) - half if tail_start < 0 else tail_start + 1 :]
     omitted = len(text) - len(head) - len(tail)
-    return CutText(head + _MARKER.format(omitted) + tail)
+    return TruncatedStr(head + _MARKER.format(omitted) + tail)

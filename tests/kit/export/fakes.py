@@ -79,7 +79,7 @@ class FakeTransport:
     def close(self) -> None:
         pass
 
-    def leave_to_parent(self) -> None:
+    def detach_after_fork(self) -> None:
         pass
 
 

@@ -1,6 +1,6 @@
 """Secrets of every known shape, made up, each spelled so that no scanner minds this file.
 
-Pairs of a text and the part of it that must never leave.
+AttributeEncoder of a text and the part of it that must never leave.
 """
 
 DIGITS = "0123456789"

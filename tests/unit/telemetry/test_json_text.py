@@ -13,7 +13,7 @@ from zerostate.telemetry.log_lines import MAX_TEXT_CHARS, JsonLineFormatter
 from zerostate.telemetry.outcome import MAX_MESSAGE_CHARS, message_of
 from zerostate.telemetry.recorder.attributes import clean_value
 from zerostate.telemetry.sanitising import SanitiseConfig, build_sanitiser
-from zerostate.telemetry.truncation import CutText
+from zerostate.telemetry.truncation import TruncatedStr
 
 
 def message(content):
@@ -69,7 +69,7 @@ def test_strings_are_shortened_before_messages_are_omitted():
     short = build_sanitiser()("a", text)
 
     contents = [one["parts"][0]["content"] for one in json.loads(short)]
-    assert type(short) is CutText
+    assert type(short) is TruncatedStr
     assert len(contents) == 20
     assert all(one.startswith("start") and one.endswith("] end") for one in contents)
     assert ELLIPSIS in contents[0]

@@ -12,7 +12,7 @@ import zerostate
 from zerostate.telemetry import TelemetryConfig, init_tracer
 from zerostate.telemetry.effective import resolve
 from zerostate.telemetry.export import DestinationConfig, FileTarget
-from zerostate.telemetry.resource import of_this_process, resource_attributes
+from zerostate.telemetry.resource import refresh_after_fork, resource_attributes
 
 
 def found(environ=None, **fields):
@@ -61,11 +61,11 @@ def test_all_of_a_process_has_one_instance_id_and_a_forked_child_another():
 
     child = os.fork()
     if child == 0:
-        other = of_this_process(ours)["service.instance.id"]
+        other = refresh_after_fork(ours)["service.instance.id"]
         is_right = (
             other not in {ours["service.instance.id"], None}
             and other == found()["service.instance.id"]
-            and of_this_process(chosen)["service.instance.id"] == "shop-1"
+            and refresh_after_fork(chosen)["service.instance.id"] == "shop-1"
         )
         os._exit(0 if is_right else 1)
     assert os.waitpid(child, 0)[1] == 0

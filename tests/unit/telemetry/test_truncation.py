@@ -11,7 +11,7 @@ from zerostate.telemetry.export import DestinationConfig, FileTarget
 from zerostate.telemetry.outcome import MAX_MESSAGE_CHARS
 from zerostate.telemetry.recorder import SpanLimits
 from zerostate.telemetry.sanitising import SanitiseConfig
-from zerostate.telemetry.truncation import without_middle
+from zerostate.telemetry.truncation import truncate_middle
 
 LONG = "p" * 100_000
 DEFAULT_CHARS = 16_384
@@ -134,7 +134,7 @@ def test_a_stack_trace_keeps_its_beginning_and_its_end(export, monkeypatch, limi
 @pytest.mark.parametrize("chars", [0, 10, 255, 256, 300, 999])
 @pytest.mark.parametrize("text", ["x" * 1000, "line\n" * 200, "x" * 999 + "\n"])
 def test_without_its_middle_a_text_has_the_asked_length_at_most(text, chars):
-    left = without_middle(text, chars)
+    left = truncate_middle(text, chars)
 
     assert len(left) <= chars
     assert text.endswith(left[len(left) // 2 + 30 :])

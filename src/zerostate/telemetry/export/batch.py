@@ -17,7 +17,7 @@ class Encoded(NamedTuple):
     """Spans that could not be encoded and are not in `payload`."""
 
 
-class Place(Enum):
+class BatchState(Enum):
     """Accounting state of a batch."""
 
     QUEUED = auto()
@@ -37,8 +37,8 @@ class Batch:
         "inflight",
         "number",
         "payload",
-        "place",
         "spans",
+        "state",
     )
 
     def __init__(
@@ -55,9 +55,11 @@ class Batch:
         self.entry = entry
         """Spool entry, if the batch was loaded from disk."""
         if entry is None:
-            self.place = Place.QUEUED
+            self.state = BatchState.QUEUED
         else:
-            self.place = Place.RECOVERED if entry.is_recovered else Place.SPOOLED
+            self.state = (
+                BatchState.RECOVERED if entry.is_recovered else BatchState.SPOOLED
+            )
         self.body: bytes | None = None
         """`payload` in wire format, cached on the first attempt."""
         self.first_attempt_ns: int | None = None
@@ -114,7 +116,7 @@ class Transport(Protocol):
     def close(self) -> None:
         """Release resources. Idempotent."""
 
-    def leave_to_parent(self) -> None:
+    def detach_after_fork(self) -> None:
         """Release inherited resources in a forked child without affecting the parent.
 
         The transport is not used afterwards.

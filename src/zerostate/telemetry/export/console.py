@@ -86,7 +86,7 @@ class _ConsoleTransport(Transport):
         """Do nothing: standard output belongs to the application."""
 
     @override
-    def leave_to_parent(self) -> None:
+    def detach_after_fork(self) -> None:
         """Do nothing: the child shares standard output."""
 
 

@@ -17,9 +17,9 @@ from zerostate.telemetry.export.batch import (
     Transport,
 )
 from zerostate.telemetry.export.destination import DestinationConfig
-from zerostate.telemetry.export.destination_stats import DestinationAccount
+from zerostate.telemetry.export.destination_stats import DestinationStats
 from zerostate.telemetry.export.overflow import Overflow
-from zerostate.telemetry.export.rate_limited_log import QuietLog
+from zerostate.telemetry.export.rate_limited_log import RateLimitedLog
 from zerostate.telemetry.export.seconds import MAX_WAIT_S
 from zerostate.telemetry.export.snapshot import DropReason
 from zerostate.units import NS_PER_S
@@ -56,7 +56,7 @@ class Delivery:
     def __init__(
         self,
         config: DestinationConfig,
-        account: DestinationAccount,
+        account: DestinationStats,
         *,
         clock: Clock,
         logger: Logger,
@@ -76,7 +76,7 @@ class Delivery:
         self._account = account
         self._clock = clock
         self._logger = logger
-        self._limited_log = QuietLog(logger, clock)
+        self._limited_log = RateLimitedLog(logger, clock)
         self._jitter = jitter
         self._items = items
         self._max_batch_spans = max_batch_spans
@@ -145,7 +145,7 @@ class Delivery:
 
     def _add_pending_bytes(self, change_bytes: int) -> None:
         self._pending_bytes += change_bytes
-        self._account.holds_bytes(change_bytes)
+        self._account.add_pending_bytes(change_bytes)
 
     def _wake(self) -> None:
         self._is_woken = True
@@ -273,7 +273,7 @@ class Delivery:
         outcome = transport.send(batch.body, self._timeout_s())
         elapsed_s = (self._clock.monotonic_ns() - started_ns) / NS_PER_S
         error_type = "" if isinstance(outcome, Delivered) else outcome.error_type
-        self._account.took(elapsed_s, error_type)
+        self._account.record_duration(elapsed_s, error_type)
         return outcome
 
     def _timeout_s(self) -> float:
@@ -428,7 +428,7 @@ class Delivery:
     def after_fork(self) -> None:
         """Reset in a forked child; pending batches remain the parent's responsibility."""
         if self._transport is not None:
-            self._transport.leave_to_parent()
+            self._transport.detach_after_fork()
             self._transport = None
         self._overflow.after_fork()
         self._reset()

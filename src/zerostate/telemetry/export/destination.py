@@ -7,7 +7,7 @@ from typing import Final
 from zerostate.errors import ConfigError
 from zerostate.telemetry.export.batch import Target
 from zerostate.telemetry.export.retry import RetryConfig
-from zerostate.telemetry.export.seconds import is_some_seconds
+from zerostate.telemetry.export.seconds import is_positive_seconds
 
 DEFAULT_MAX_PENDING_BYTES: Final = 8 * 1024 * 1024
 """Memory limit per destination: about 38,000 typical spans of 218 bytes, or 7 s at
@@ -74,7 +74,7 @@ class DestinationConfig:
             problems.append(
                 f"name: must be 1 to 64 letters, digits, - or _, got {self.name!r}"
             )
-        if not is_some_seconds(self.timeout_s):
+        if not is_positive_seconds(self.timeout_s):
             problems.append(f"timeout_s: must be > 0, got {self.timeout_s}")
         if self.max_request_bytes < 1:
             problems.append(

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 from typing import final
 
-from zerostate.telemetry.export.batch import Batch, Place
+from zerostate.telemetry.export.batch import Batch, BatchState
 from zerostate.telemetry.export.snapshot import (
     DURATION_BOUNDS_S,
     DestinationSnapshot,
@@ -17,7 +17,7 @@ from zerostate.telemetry.export.snapshot import (
 
 
 @final
-class DestinationAccount:
+class DestinationStats:
     """Span counters of one destination.
 
     Each batch is settled exactly once. If the delivery and shutdown threads race, the
@@ -57,40 +57,40 @@ class DestinationAccount:
     def exported(self, batch: Batch, rejected_spans: int = 0) -> bool:
         """Count `batch` as exported, except `rejected_spans`; False if already settled."""
         with self._lock:
-            place = self._settle(batch)
+            state = self._settle(batch)
             rejected = min(max(rejected_spans, 0), batch.spans)
             accepted = batch.spans - rejected
-            if place is Place.SETTLED:
+            if state is BatchState.SETTLED:
                 return False
-            if place is Place.RECOVERED:
+            if state is BatchState.RECOVERED:
                 self._recovered_exported += accepted
             else:
                 self._exported += accepted
-            self._count_drop(place, DropReason.REJECTED, rejected)
+            self._count_drop(state, DropReason.REJECTED, rejected)
             return True
 
     def dropped(self, batch: Batch, reason: DropReason) -> bool:
         """Count `batch` as dropped; False if already settled."""
         with self._lock:
-            place = self._settle(batch)
-            if place is Place.SETTLED:
+            state = self._settle(batch)
+            if state is BatchState.SETTLED:
                 return False
-            self._count_drop(place, reason, batch.spans)
+            self._count_drop(state, reason, batch.spans)
             return True
 
     def spooled(self, batch: Batch) -> bool:
         """Count `batch` as spooled; False if already settled, making its file redundant."""
         with self._lock:
-            if self._settle(batch) is Place.SETTLED:
+            if self._settle(batch) is BatchState.SETTLED:
                 return False
             self._spooled += batch.spans
             return True
 
-    def spool_dropped(self, place: Place, reason: DropReason, spans: int) -> None:
+    def spool_dropped(self, state: BatchState, reason: DropReason, spans: int) -> None:
         """Count spooled or recovered spans as dropped."""
         with self._lock:
-            self._remove_from_disk_counts(place, spans)
-            self._count_drop(place, reason, spans)
+            self._remove_from_disk_counts(state, spans)
+            self._count_drop(state, reason, spans)
 
     def found(self, spans: int) -> None:
         """Count spans recovered from an earlier process's spool."""
@@ -101,7 +101,7 @@ class DestinationAccount:
     def sending(self, batch: Batch) -> None:
         """Count `batch` as in flight."""
         with self._lock:
-            if not batch.inflight and batch.place is not Place.SETTLED:
+            if not batch.inflight and batch.state is not BatchState.SETTLED:
                 batch.inflight = True
                 self._inflight += batch.spans
 
@@ -109,14 +109,14 @@ class DestinationAccount:
         """Return a loaded batch to the spool without changing its counts."""
         with self._lock:
             self._clear_inflight(batch)
-            batch.place = Place.SETTLED
+            batch.state = BatchState.SETTLED
 
-    def holds_bytes(self, change: int) -> None:
+    def add_pending_bytes(self, change: int) -> None:
         """Adjust the number of encoded bytes in memory by `change`."""
         with self._lock:
             self._queued_bytes += change
 
-    def took(self, duration_s: float, error_type: str) -> None:
+    def record_duration(self, duration_s: float, error_type: str) -> None:
         """Count one export call. `error_type` is "" when it succeeded."""
         with self._lock:
             counts, total = self._durations.setdefault(
@@ -127,30 +127,30 @@ class DestinationAccount:
         if self.duration_s is not None:
             self.duration_s(duration_s, error_type)
 
-    def _settle(self, batch: Batch) -> Place:
-        place = batch.place
-        if place is Place.QUEUED:
+    def _settle(self, batch: Batch) -> BatchState:
+        state = batch.state
+        if state is BatchState.QUEUED:
             self.queued -= batch.spans
         else:
-            self._remove_from_disk_counts(place, batch.spans)
+            self._remove_from_disk_counts(state, batch.spans)
         self._clear_inflight(batch)
-        batch.place = Place.SETTLED
-        return place
+        batch.state = BatchState.SETTLED
+        return state
 
     def _clear_inflight(self, batch: Batch) -> None:
         if batch.inflight:
             batch.inflight = False
             self._inflight -= batch.spans
 
-    def _remove_from_disk_counts(self, place: Place, spans: int) -> None:
-        if place is Place.SPOOLED:
+    def _remove_from_disk_counts(self, state: BatchState, spans: int) -> None:
+        if state is BatchState.SPOOLED:
             self._spooled -= spans
-        elif place is Place.RECOVERED:
+        elif state is BatchState.RECOVERED:
             self._waiting -= spans
 
-    def _count_drop(self, place: Place, reason: DropReason, spans: int) -> None:
+    def _count_drop(self, state: BatchState, reason: DropReason, spans: int) -> None:
         if spans:
-            is_own = place is not Place.RECOVERED
+            is_own = state is not BatchState.RECOVERED
             (self._dropped if is_own else self._recovered_dropped)[reason] += spans
 
     def lost_or_spooled(self) -> int:

@@ -20,7 +20,7 @@ def parse_endpoint(url: str, *, example: str) -> SplitResult:
         is_usable = bool(parts.hostname) and parts.port != 0
     except ValueError as exc:
         raise ConfigError(f"url: {url!r}: {exc}; for example, use {example}") from exc
-    if not is_usable or has_strange(url) or parts.scheme not in _SCHEMES:
+    if not is_usable or has_invalid_chars(url) or parts.scheme not in _SCHEMES:
         raise ConfigError(
             f"url: {url!r} is not an http or https URL; for example, use {example}"
         )
@@ -31,7 +31,7 @@ def parse_endpoint(url: str, *, example: str) -> SplitResult:
     return parts
 
 
-def has_strange(url: str) -> bool:
+def has_invalid_chars(url: str) -> bool:
     """Whether `url` contains spaces, control characters or non-ASCII characters."""
     return not url.isascii() or any(c.isspace() or c < " " for c in url)
 
@@ -56,7 +56,7 @@ def parse_grpc_name(url: str) -> tuple[str, int]:
             host, port = parts.hostname or "", parts.port or _HTTPS_PORT
         except ValueError:
             host, port = "", 0
-    if not host or has_strange(url):
+    if not host or has_invalid_chars(url):
         raise ConfigError(
             f"url: {url!r} has no host; for example, use dns:///localhost:4317"
         )

@@ -32,12 +32,12 @@ _SUCCESS: Final = range(200, 300)
 _BODILESS: Final = (204, 304)
 
 
-class BadAnswerError(OSError):
+class BadResponseError(OSError):
     """The response is not valid HTTP."""
 
 
 @dataclass(frozen=True, slots=True)
-class HttpAnswer:
+class HttpResponse:
     status: int
     headers: dict[str, str]
     """Lower-case names; for repeated headers the last value wins."""
@@ -76,7 +76,7 @@ class HttpConnection:
         self._lock = threading.Lock()
         self._is_aborted = False
 
-    def post(self, head: bytes, body: bytes, timeout_s: float) -> HttpAnswer:
+    def post(self, head: bytes, body: bytes, timeout_s: float) -> HttpResponse:
         """Send one request and return the response, without following redirects.
 
         If the server closed the idle connection, the request is retried once on a new one.
@@ -111,7 +111,7 @@ class HttpConnection:
             self.close()
             raise
 
-    def _post(self, head: bytes, body: bytes, deadline: float) -> HttpAnswer:
+    def _post(self, head: bytes, body: bytes, deadline: float) -> HttpResponse:
         self._has_response = False
         connection = self._socket or self._connect(deadline)
         request = b"%b\r\n\r\n%b" % (head, body)
@@ -164,7 +164,9 @@ class HttpConnection:
                 raise ConnectionAbortedError("shut down")
             self._socket = connection
 
-    def _read_response(self, connection: socket.socket, deadline: float) -> HttpAnswer:
+    def _read_response(
+        self, connection: socket.socket, deadline: float
+    ) -> HttpResponse:
         reader = _Reader(connection, self._pending, deadline)
         while True:
             head = reader.until(b"\r\n\r\n", MAX_HEAD_BYTES)
@@ -182,7 +184,7 @@ class HttpConnection:
             self.close()
         else:
             self._pending = reader.buffer
-        return HttpAnswer(status, headers, body)
+        return HttpResponse(status, headers, body)
 
     def abort(self) -> None:
         """Interrupt the request in flight and reject later ones. Thread-safe."""
@@ -247,7 +249,7 @@ class _Reader:
         """Consume and return the data before `end`, discarding the delimiter."""
         while (index := self.buffer.find(end)) < 0:
             if len(self.buffer) > max_bytes:
-                raise BadAnswerError(f"line or header exceeds {max_bytes} bytes")
+                raise BadResponseError(f"line or header exceeds {max_bytes} bytes")
             if not self._fill():
                 raise ConnectionResetError(_NO_RESPONSE)
         data, self.buffer = self.buffer[:index], self.buffer[index + len(end) :]
@@ -292,7 +294,7 @@ def _parse_head(head: bytes) -> tuple[int, int, dict[str, str]]:
     lines = head.split(b"\r\n")
     status_line = _STATUS_LINE.match(lines[0])
     if status_line is None:
-        raise BadAnswerError("response is not HTTP/1.1; is this a gRPC port?")
+        raise BadResponseError("response is not HTTP/1.1; is this a gRPC port?")
     headers = {}
     for line in lines[1:]:
         name, _, value = line.partition(b":")
@@ -313,7 +315,7 @@ def _read_body(
     if length is None:
         return False, reader.rest(MAX_BODY_BYTES)
     if not (length.isascii() and length.isdigit()):
-        raise BadAnswerError("Content-Length is not a number")
+        raise BadResponseError("Content-Length is not a number")
     size = int(length[:20])
     if size > MAX_BODY_BYTES:
         return False, reader.exactly(MAX_BODY_BYTES)
@@ -327,9 +329,9 @@ def _read_chunks(reader: _Reader) -> tuple[bool, bytes]:
         try:
             size = int(text[:16], 16)
         except ValueError:
-            raise BadAnswerError("invalid chunk size") from None
+            raise BadResponseError("invalid chunk size") from None
         if size < 0:
-            raise BadAnswerError("invalid chunk size")
+            raise BadResponseError("invalid chunk size")
         if size == 0:
             break
         body += reader.exactly(min(size, MAX_BODY_BYTES - len(body)))
@@ -340,5 +342,5 @@ def _read_chunks(reader: _Reader) -> tuple[bool, bytes]:
     while line := reader.until(b"\r\n", MAX_HEAD_BYTES):
         trailer_bytes += len(line)
         if trailer_bytes > MAX_HEAD_BYTES:
-            raise BadAnswerError(f"trailers exceed {MAX_HEAD_BYTES} bytes")
+            raise BadResponseError(f"trailers exceed {MAX_HEAD_BYTES} bytes")
     return True, body

@@ -7,7 +7,7 @@ from itertools import repeat, starmap
 from typing import TYPE_CHECKING, final
 
 from zerostate.telemetry.export import metrics
-from zerostate.telemetry.export.destination_stats import DestinationAccount
+from zerostate.telemetry.export.destination_stats import DestinationStats
 from zerostate.telemetry.export.metrics import MetricPoint
 from zerostate.telemetry.export.snapshot import DropReason, LedgerSnapshot
 from zerostate.telemetry.export.tally import Tally
@@ -46,15 +46,15 @@ class SpanLedger:
         """Call when a recording span has ended, just before it is passed to the sink."""
         self.sampled_out = self._sampled_out.add
         """Call for a span that is not recorded."""
-        self.queue_was_full = self._lock_free_drops[DropReason.QUEUE_FULL].add
+        self.dropped_queue_full = self._lock_free_drops[DropReason.QUEUE_FULL].add
         """Call when an ended span is dropped because the queue is full."""
-        self.came_after_shutdown = self._lock_free_drops[DropReason.SHUTDOWN].add
+        self.dropped_after_shutdown = self._lock_free_drops[DropReason.SHUTDOWN].add
         """Call when an ended span is dropped because the pipeline has shut down."""
         self.truncated_values = 0
         """Number of truncated values. Written by the encoder thread."""
         self.lock = threading.Lock()
         self._dropped: Counter[str] = Counter()
-        self._accounts: dict[str, DestinationAccount] = {}
+        self._accounts: dict[str, DestinationStats] = {}
         self._queue: deque[object] = deque()
         self._capacity = 0
         self._is_closed = False
@@ -72,12 +72,12 @@ class SpanLedger:
 
     def account(
         self, name: str, component_type: str, server: tuple[str, int]
-    ) -> DestinationAccount:
+    ) -> DestinationStats:
         """Create the counters for destination `name`; raise `ValueError` if it exists."""
         with self.lock:
             if name in self._accounts:
                 raise ValueError(f"duplicate destination name {name!r}")
-            account = DestinationAccount(self.lock, component_type, server)
+            account = DestinationStats(self.lock, component_type, server)
             self._accounts[name] = account
             return account
 

@@ -135,5 +135,5 @@ class _FileTransport(Transport):
             os.close(descriptor)
 
     @override
-    def leave_to_parent(self) -> None:
+    def detach_after_fork(self) -> None:
         self.close()

@@ -217,7 +217,7 @@ class _GrpcTransport(Transport):
             channel.close()
 
     @override
-    def leave_to_parent(self) -> None:
+    def detach_after_fork(self) -> None:
         _ABANDONED.append((self._channel, self._call))
 
 

@@ -17,7 +17,7 @@ from zerostate.telemetry.export.batch import (
 )
 from zerostate.telemetry.export.compression import Compression, compressor
 from zerostate.telemetry.export.endpoint import parse_endpoint
-from zerostate.telemetry.export.http_connection import HttpAnswer, HttpConnection
+from zerostate.telemetry.export.http_connection import HttpConnection, HttpResponse
 from zerostate.telemetry.export.proxy import find_proxy
 from zerostate.telemetry.export.replies import parse_export_response, parse_status
 from zerostate.telemetry.export.request_headers import check_headers, user_agent
@@ -151,7 +151,7 @@ class _HttpTransport(Transport):
         self._connection.close()
 
     @override
-    def leave_to_parent(self) -> None:
+    def detach_after_fork(self) -> None:
         self._connection.forget()
 
 
@@ -162,7 +162,7 @@ def _error_message(error: Exception) -> str:
     return text
 
 
-def _outcome(response: HttpAnswer, expected: _Format) -> Outcome:
+def _outcome(response: HttpResponse, expected: _Format) -> Outcome:
     content_type = response.headers.get("content-type", "")
     is_readable = content_type.startswith(expected.content_type)
     if response.status in _SUCCESS:

@@ -3,10 +3,10 @@
 from typing import TYPE_CHECKING, final
 
 from zerostate.errors import ConfigError
-from zerostate.telemetry.export.batch import Batch, Place
+from zerostate.telemetry.export.batch import Batch, BatchState
 from zerostate.telemetry.export.destination import DestinationConfig
-from zerostate.telemetry.export.destination_stats import DestinationAccount
-from zerostate.telemetry.export.rate_limited_log import QuietLog
+from zerostate.telemetry.export.destination_stats import DestinationStats
+from zerostate.telemetry.export.rate_limited_log import RateLimitedLog
 from zerostate.telemetry.export.snapshot import DropReason
 
 if TYPE_CHECKING:
@@ -19,7 +19,7 @@ class Overflow:
     """Optional spool of one destination, with accounting. Thread-safe; writes block."""
 
     def __init__(
-        self, config: DestinationConfig, account: DestinationAccount, log: QuietLog
+        self, config: DestinationConfig, account: DestinationStats, log: RateLimitedLog
     ) -> None:
         """Open the spool; raise `ConfigError` if that fails."""
         self._config = config
@@ -77,7 +77,9 @@ class Overflow:
         self._log.warning("spool", "telemetry: %s: spool: %s", name, reason)
 
     def _evicted(self, entry: "SpoolEntry") -> None:
-        self._account.spool_dropped(_place(entry), DropReason.SPOOL_FULL, entry.spans)
+        self._account.spool_dropped(
+            _state_of(entry), DropReason.SPOOL_FULL, entry.spans
+        )
 
     def load(self) -> Batch | None:
         """Return the oldest readable batch in the spool, or None."""
@@ -98,7 +100,7 @@ class Overflow:
 
     def _count_corrupt(self, entry: "SpoolEntry") -> None:
         self._account.spool_dropped(
-            _place(entry), DropReason.SPOOL_CORRUPT, entry.spans
+            _state_of(entry), DropReason.SPOOL_CORRUPT, entry.spans
         )
 
     def forget_missing(self) -> None:
@@ -136,5 +138,5 @@ class Overflow:
             self._is_inherited = True
 
 
-def _place(entry: "SpoolEntry") -> Place:
-    return Place.RECOVERED if entry.is_recovered else Place.SPOOLED
+def _state_of(entry: "SpoolEntry") -> BatchState:
+    return BatchState.RECOVERED if entry.is_recovered else BatchState.SPOOLED

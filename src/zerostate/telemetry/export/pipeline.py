@@ -27,8 +27,8 @@ from zerostate.telemetry.export.ledger import SpanLedger
 from zerostate.telemetry.export.retry import random_ratio
 from zerostate.telemetry.export.seconds import (
     MAX_WAIT_S,
+    is_positive_seconds,
     is_seconds,
-    is_some_seconds,
     wait_s,
 )
 from zerostate.telemetry.export.snapshot import DropReason
@@ -95,7 +95,7 @@ class ExportPipeline(Generic[SpanT]):
         names = [config.name for config in destinations]
         if len(set(names)) < len(names):
             raise ConfigError(f"destinations: duplicate name in {names}")
-        if not is_some_seconds(batch.delay_s):
+        if not is_positive_seconds(batch.delay_s):
             raise ConfigError(f"batch.delay_s: must be > 0, got {batch.delay_s}")
         if not is_seconds(exit_timeout_s):
             raise ConfigError(f"exit_timeout_s: must be >= 0, got {exit_timeout_s}")
@@ -167,9 +167,9 @@ class ExportPipeline(Generic[SpanT]):
 
     def _drop_span(self) -> None:
         if self._is_shut_down:
-            self._ledger.came_after_shutdown()
+            self._ledger.dropped_after_shutdown()
             return
-        self._ledger.queue_was_full()
+        self._ledger.dropped_queue_full()
         if not self._threads:
             self._start()
 

@@ -10,7 +10,7 @@ REPEAT_AFTER_S: Final = 60
 
 
 @final
-class QuietLog:
+class RateLimitedLog:
     """Logger wrapper that emits each kind of warning at most once per `REPEAT_AFTER_S`."""
 
     def __init__(self, logger: Logger, clock: Clock) -> None:

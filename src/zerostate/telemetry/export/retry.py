@@ -9,8 +9,8 @@ from zerostate._base.retry_after import parse_retry_after as parse_retry_after  
 from zerostate.errors import ConfigError
 from zerostate.telemetry.export.seconds import (
     MAX_WAIT_S,
+    is_positive_seconds,
     is_seconds,
-    is_some_seconds,
 )
 
 _MAX_DOUBLINGS: Final = 32
@@ -33,7 +33,7 @@ class RetryConfig:
 
     def __post_init__(self) -> None:
         problems = []
-        if not is_some_seconds(self.initial_s):
+        if not is_positive_seconds(self.initial_s):
             problems.append(f"retry.initial_s: must be > 0, got {self.initial_s}")
         if not is_seconds(self.max_s) or (
             is_seconds(self.initial_s) and self.max_s < self.initial_s

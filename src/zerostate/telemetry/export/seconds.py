@@ -11,7 +11,7 @@ def is_seconds(value: object) -> bool:
     return isinstance(value, int | float) and not isinstance(value, bool) and value >= 0
 
 
-def is_some_seconds(value: object) -> bool:
+def is_positive_seconds(value: object) -> bool:
     """Return whether `value` is a positive number, including infinity."""
     return is_seconds(value) and value != 0
 

@@ -179,7 +179,7 @@ class Spool:
             # If quarantining fails, a later process will find the file again.
             with self._lock, suppress(OSError):
                 self._forget(entry)
-                spool_file.set_aside(entry.path, MAX_CORRUPT_FILES)
+                spool_file.quarantine(entry.path, MAX_CORRUPT_FILES)
         return payload
 
     def keep(self, entry: SpoolEntry) -> None:

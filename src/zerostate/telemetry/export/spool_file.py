@@ -89,7 +89,7 @@ def read(path: Path) -> bytes | None:
     return payload
 
 
-def set_aside(path: Path, max_files: int) -> None:
+def quarantine(path: Path, max_files: int) -> None:
     """Quarantine a corrupt file for inspection, retaining at most `max_files`."""
     path.replace(path.with_name(path.name + _CORRUPT))
     quarantined = sorted(path.parent.glob("*" + _CORRUPT))

@@ -11,11 +11,11 @@ from typing import Final, final
 from opentelemetry.util.types import AnyValue
 
 from zerostate.telemetry.truncation import (
-    CUT_TYPES,
-    KEEPS_END,
-    as_cut,
+    STACKTRACE_SUFFIXES,
+    TRUNCATED_TYPES,
+    mark_truncated,
     truncate,
-    without_middle,
+    truncate_middle,
 )
 
 PLAIN_TYPES: Final = frozenset((str, bool, int, float))
@@ -48,8 +48,8 @@ def clean_value(value: object, max_chars: int | None) -> AnyValue:
     """
     cleaner = _Cleaner(max_chars)
     cleaned = cleaner.clean(value, 0)
-    is_truncated = cleaner.has_cut or value.__class__ in CUT_TYPES
-    return as_cut(cleaned) if is_truncated else cleaned
+    is_truncated = cleaner.is_truncated or value.__class__ in TRUNCATED_TYPES
+    return mark_truncated(cleaned) if is_truncated else cleaned
 
 
 def store(
@@ -69,9 +69,9 @@ def store(
             max_chars is not None
             and isinstance(value, str)
             and len(value) > max_chars
-            and text.endswith(KEEPS_END)
+            and text.endswith(STACKTRACE_SUFFIXES)
         ):
-            attributes[text] = without_middle(str.__str__(value), max_chars)
+            attributes[text] = truncate_middle(str.__str__(value), max_chars)
         else:
             attributes[text] = clean_value(value, max_chars)
     except Exception:  # noqa: BLE001  # user-defined __str__ or __iter__; counted as dropped
@@ -131,12 +131,12 @@ def evict(attributes: dict[str, AnyValue], max_count: int) -> int:
 class _Cleaner:
     """Normaliser for one value, with an item budget shared by all nesting levels."""
 
-    __slots__ = ("_remaining", "_max_chars", "has_cut")
+    __slots__ = ("_max_chars", "_remaining", "is_truncated")
 
     def __init__(self, max_chars: int | None) -> None:
         self._max_chars = max_chars
         self._remaining = MAX_ITEMS
-        self.has_cut = False
+        self.is_truncated = False
 
     def clean(self, value: object, depth: int) -> AnyValue:
         cleaned: AnyValue
@@ -163,12 +163,12 @@ class _Cleaner:
     def _text(self, text: str) -> str:
         if self._max_chars is None or len(text) <= self._max_chars:
             return text
-        self.has_cut = True
+        self.is_truncated = True
         return str.__str__(truncate(text, self._max_chars))
 
     def _sequence(self, value: Sequence[object], depth: int) -> AnyValue:
         if depth > MAX_DEPTH:
-            self.has_cut = True
+            self.is_truncated = True
             return None
         items: list[AnyValue] = []
         for item in value:
@@ -179,7 +179,7 @@ class _Cleaner:
 
     def _mapping(self, value: Mapping[object, object], depth: int) -> AnyValue:
         if depth > MAX_DEPTH:
-            self.has_cut = True
+            self.is_truncated = True
             return None
         items: dict[str, AnyValue] = {}
         for key, item in value.items():
@@ -194,7 +194,7 @@ class _Cleaner:
         self._remaining -= 1
         if self._remaining >= 0:
             return True
-        self.has_cut = True
+        self.is_truncated = True
         return False
 
 

@@ -3,7 +3,7 @@
 from time import time_ns
 from typing import Final
 
-from zerostate.telemetry.truncation import CutText
+from zerostate.telemetry.truncation import TruncatedStr
 
 _MAX_NS: Final = 2**64 - 1
 """Largest time that OTLP carries (fixed64)."""
@@ -21,7 +21,7 @@ def as_time_ns(time: object) -> int:
 
 def as_text(value: object) -> str:
     """Convert `value` to a plain string. Never raises."""
-    if type(value) is str or (isinstance(value, str) and type(value) is CutText):
+    if type(value) is str or (isinstance(value, str) and type(value) is TruncatedStr):
         return value
     try:
         return str.__str__(value) if isinstance(value, str) else str(value)

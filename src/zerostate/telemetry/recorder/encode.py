@@ -15,8 +15,8 @@ from opentelemetry.util.types import AnyValue, AttributeValue
 
 from zerostate.telemetry.export.batch import Encoded
 from zerostate.telemetry.recorder.bits import PARENT_REMOTE
-from zerostate.telemetry.recorder.pairs import Pairs
-from zerostate.telemetry.recorder.sanitised_strings import CleanText, CleanTexts
+from zerostate.telemetry.recorder.pairs import AttributeEncoder
+from zerostate.telemetry.recorder.sanitised_strings import CleanText, StringFieldCache
 from zerostate.telemetry.recorder.warn_once import OnceLogger
 from zerostate.telemetry.recorder.wire import (
     SMALL_VARINTS,
@@ -25,7 +25,7 @@ from zerostate.telemetry.recorder.wire import (
     text_bytes,
     varint,
 )
-from zerostate.telemetry.truncation import CutText
+from zerostate.telemetry.truncation import TruncatedStr
 
 if TYPE_CHECKING:
     from opentelemetry.trace import TraceState
@@ -71,7 +71,7 @@ class SpanEncoder:
         sanitise: Attribute sanitiser; None exports everything. Its optional ``clean_text``
             method is applied to names, keys and status descriptions. Both must be pure.
         logger: Receives one warning per cause for spans that cannot be encoded.
-        count_cuts: Called with the number of truncated values, whose keys are then listed
+        count_truncated: Called with the number of truncated values, whose keys are then listed
             on the span or event. None disables both.
     """
 
@@ -81,23 +81,31 @@ class SpanEncoder:
         *,
         sanitise: Sanitise | None = None,
         logger: logging.Logger | None = None,
-        count_cuts: Callable[[int], None] | None = None,
+        count_truncated: Callable[[int], None] | None = None,
     ) -> None:
         clean_text: CleanText | None = getattr(sanitise, "clean_text", None)
         self._clean_text: Final = clean_text
-        self._pairs: Final = Pairs(sanitise, clean_text, count_cuts)
-        self._cut: Final = self._pairs.cut
+        self._attribute_encoder: Final = AttributeEncoder(
+            sanitise, clean_text, count_truncated
+        )
+        self._truncated_keys: Final = self._attribute_encoder.truncated_keys
         self._once: Final = OnceLogger(
             logger or logging.getLogger("zerostate.telemetry")
         )
-        self._span_names: Final = CleanTexts(b"\x2a", clean_text, self._cut)
-        self._event_names: Final = CleanTexts(b"\x12", clean_text, self._cut)
+        self._span_names: Final = StringFieldCache(
+            b"\x2a", clean_text, self._truncated_keys
+        )
+        self._event_names: Final = StringFieldCache(
+            b"\x12", clean_text, self._truncated_keys
+        )
         self._scopes: dict[Scope, bytes] = {}
         self.describe(resource)
 
     def describe(self, resource: Mapping[str, AnyValue]) -> None:
         """Set the resource of subsequent requests."""
-        self._resource = delimited(b"\x0a", self._pairs.fields(b"\x0a", dict(resource)))
+        self._resource = delimited(
+            b"\x0a", self._attribute_encoder.fields(b"\x0a", dict(resource))
+        )
 
     def encode(self, spans: Sequence["RecordedSpan"]) -> Encoded:
         """Encode `spans` as one request, grouped by scope and otherwise in order.
@@ -115,7 +123,7 @@ class SpanEncoder:
             except Exception as exc:  # noqa: BLE001  # one bad span must not lose the batch; logged
                 kind = type(exc).__name__
                 self._once.failed(exc, kind, "telemetry: failed to encode a span")
-                self._cut.clear()
+                self._truncated_keys.clear()
                 skipped += 1
                 continue
             length = len(body)
@@ -169,8 +177,8 @@ class SpanEncoder:
         else:
             self._append_detail(parts, detail)
             parts.append(_REMOTE if is_remote else _LOCAL)
-        if self._cut:
-            parts.append(self._pairs.list_cut())
+        if self._truncated_keys:
+            parts.append(self._attribute_encoder.truncated_keys_field())
         return b"".join(parts)
 
     def _append_attributes(
@@ -178,11 +186,11 @@ class SpanEncoder:
     ) -> None:
         before = len(parts)
         try:
-            self._pairs.append_to(parts, attributes)
+            self._attribute_encoder.append_to(parts, attributes)
         except RuntimeError:
             # A thread was still inside set_attribute when the span ended.
             del parts[before:]
-            self._pairs.append_to(parts, attributes.copy())
+            self._attribute_encoder.append_to(parts, attributes.copy())
 
     def _append_detail(self, parts: list[bytes], detail: "SpanDetail") -> None:
         if detail.dropped_attributes:
@@ -199,7 +207,7 @@ class SpanEncoder:
         body = (
             _pack_time(0x09, event.time_ns)
             + self._event_names.field(event.name)
-            + self._pairs.fields(b"\x1a", event.attributes)
+            + self._attribute_encoder.fields(b"\x1a", event.attributes)
         )
         if event.dropped_attributes:
             body += b"\x20" + count_varint(event.dropped_attributes)
@@ -213,7 +221,7 @@ class SpanEncoder:
             + b"\x12\x08"
             + context.span_id.to_bytes(8, "big")
             + _trace_state(b"\x1a", context.trace_state)
-            + self._pairs.fields(b"\x22", link.attributes)
+            + self._attribute_encoder.fields(b"\x22", link.attributes)
         )
         if link.dropped_attributes:
             body += b"\x28" + count_varint(link.dropped_attributes)
@@ -224,8 +232,8 @@ class SpanEncoder:
         code = b"\x18" + varint(detail.code.value) if detail.code.value else b""
         original = detail.description or ""
         cleaned = original if self._clean_text is None else self._clean_text(original)
-        if CutText in (original.__class__, cleaned.__class__):
-            self._cut.append("status.message")
+        if TruncatedStr in (original.__class__, cleaned.__class__):
+            self._truncated_keys.append("status.message")
         description = text_bytes(cleaned)
         return delimited(b"\x12", description) + code if description else code
 
@@ -242,7 +250,7 @@ class SpanEncoder:
                 b"\x0a",
                 delimited(b"\x0a", self._text(scope.name))
                 + delimited(b"\x12", self._text(scope.version))
-                + self._pairs.fields(b"\x1a", dict(scope.attributes)),
+                + self._attribute_encoder.fields(b"\x1a", dict(scope.attributes)),
             )
         url = delimited(b"\x1a", self._text(scope.schema_url))
         return delimited(b"\x12", b"".join((encoded_scope, *spans, url)))

@@ -19,7 +19,7 @@ class _SizedReversible(Sized, Reversible[object], Protocol):
 
 
 @final
-class GivenLinks(list[Link]):
+class InitialLinks(list[Link]):
     """Links, oldest first."""
 
     __slots__ = ("unread",)
@@ -31,10 +31,10 @@ class GivenLinks(list[Link]):
 
     @override
     def __repr__(self) -> str:
-        return f"GivenLinks({super().__repr__()}, unread={self.unread})"
+        return f"InitialLinks({super().__repr__()}, unread={self.unread})"
 
 
-def read_links(links: object, max_links: int) -> GivenLinks | None:
+def read_links(links: object, max_links: int) -> InitialLinks | None:
     """Return the links in `links`, or None if there are none.
 
     Inspects at most ``max(MAX_LINKS_READ, max_links)`` items: the newest of a sequence,
@@ -49,7 +49,7 @@ def read_links(links: object, max_links: int) -> GivenLinks | None:
     else:
         newest, unread = _first(links, most)
     valid = [link for link in newest if isinstance(link, Link)]
-    return GivenLinks(valid, unread) if valid or unread else None
+    return InitialLinks(valid, unread) if valid or unread else None
 
 
 def _newest(links: _SizedReversible, limit: int) -> tuple[list[object], int]:

@@ -7,7 +7,7 @@ from opentelemetry.util.types import AnyValue, AttributeValue
 
 from zerostate.semconv.attributes import TRUNCATED
 from zerostate.telemetry.recorder.attributes import NUMBER_TYPES
-from zerostate.telemetry.recorder.sanitised_strings import CleanText, CleanTexts
+from zerostate.telemetry.recorder.sanitised_strings import CleanText, StringFieldCache
 from zerostate.telemetry.recorder.wire import (
     SMALL_VARINTS,
     any_value,
@@ -17,7 +17,7 @@ from zerostate.telemetry.recorder.wire import (
     varint,
 )
 from zerostate.telemetry.sanitising.secret_patterns import find_mark
-from zerostate.telemetry.truncation import CUT_TYPES
+from zerostate.telemetry.truncation import TRUNCATED_TYPES
 
 SPAN_TAG: Final = b"\x4a"
 """Tag of ``Span.attributes``, the most common attribute field."""
@@ -54,23 +54,23 @@ _TEXT_HEADS: Final = tuple(
 
 
 @final
-class Pairs:
+class AttributeEncoder:
     """Attribute encoder that applies the sanitiser and caches results. Not thread-safe.
 
     Args:
         sanitise: Attribute sanitiser; None exports everything. Its optional ``free_chars``
             method enables a fast path; see `Sanitiser.free_chars`.
         clean_text: Sanitiser for keys.
-        count_cuts: Called with the number of truncated values, whose keys are then listed
+        count_truncated: Called with the number of truncated values, whose keys are then listed
             in an extra attribute. None disables both.
 
     Attributes:
-        cut: Keys of truncated values that have not been listed yet.
+        truncated_keys: Keys of truncated values that have not been listed yet.
     """
 
     __slots__ = (
         "_bools",
-        "_count_cuts",
+        "_count_truncated",
         "_floats",
         "_free",
         "_free_chars",
@@ -78,22 +78,22 @@ class Pairs:
         "_keys",
         "_sanitise",
         "_texts",
-        "cut",
+        "truncated_keys",
     )
 
     def __init__(
         self,
         sanitise: _Clean | None,
         clean_text: CleanText | None = None,
-        count_cuts: Callable[[int], None] | None = None,
+        count_truncated: Callable[[int], None] | None = None,
     ) -> None:
         self._sanitise: Final = sanitise
         free_chars: Callable[[str], int] | None = getattr(sanitise, "free_chars", None)
         self._free_chars: Final = free_chars
         self._free: Final[dict[str, int]] = {}
-        self._count_cuts: Final = count_cuts
-        self.cut: Final[list[str]] = []
-        self._keys: Final = CleanTexts(b"\x0a", clean_text, self.cut)
+        self._count_truncated: Final = count_truncated
+        self.truncated_keys: Final[list[str]] = []
+        self._keys: Final = StringFieldCache(b"\x0a", clean_text, self.truncated_keys)
         # Separate caches per type, because 1, 1.0 and True are equal as dictionary
         # keys.
         self._texts: Final[_Fields] = {}
@@ -120,8 +120,8 @@ class Pairs:
                 continue
             else:
                 field = self.field(key, value)
-                if field and kind in CUT_TYPES:
-                    self.cut.append(key)
+                if field and kind in TRUNCATED_TYPES:
+                    self.truncated_keys.append(key)
                 parts.append(field)
                 continue
             by_value = fields.get(key)
@@ -132,20 +132,20 @@ class Pairs:
 
     def fields(self, tag: bytes, attributes: dict[str, AnyValue]) -> bytes:
         """Encode `attributes` as repeated fields with `tag`."""
-        already_cut = len(self.cut)
+        truncated_before = len(self.truncated_keys)
         parts: list[bytes] = []
         self.append_to(parts, attributes)
-        if len(self.cut) > already_cut:
-            parts.append(self.list_cut(already_cut))
+        if len(self.truncated_keys) > truncated_before:
+            parts.append(self.truncated_keys_field(truncated_before))
         return b"".join([tag + part[1:] for part in parts if part])
 
-    def list_cut(self, start: int = 0) -> bytes:
+    def truncated_keys_field(self, start: int = 0) -> bytes:
         """Remove the truncated keys from index `start` and encode them as an attribute."""
-        keys = tuple(dict.fromkeys(self.cut[start:]))
-        del self.cut[start:]
-        if self._count_cuts is None:
+        keys = tuple(dict.fromkeys(self.truncated_keys[start:]))
+        del self.truncated_keys[start:]
+        if self._count_truncated is None:
             return b""
-        self._count_cuts(len(keys))
+        self._count_truncated(len(keys))
         return self.field(TRUNCATED, keys)
 
     def field(self, key: str, value: AnyValue) -> bytes:
@@ -155,8 +155,8 @@ class Pairs:
             if cleaned is None:
                 return b""
             if cleaned is not value:
-                if type(cleaned) in CUT_TYPES:
-                    self.cut.append(key)
+                if type(cleaned) in TRUNCATED_TYPES:
+                    self.truncated_keys.append(key)
                 value = cleaned
         # Fast path for strings, the most common type.
         if isinstance(value, str):
@@ -174,7 +174,7 @@ class Pairs:
     def _encode_and_cache(self, fields: _Fields, key: str, value: AnyValue) -> bytes:
         """Encode an attribute after a cache miss, and add it to `fields`."""
         field = self.field(key, value)
-        if self.cut:
+        if self.truncated_keys:
             return field  # not cached, so that every truncation is counted
         by_value = fields.get(key)
         if by_value is None:

@@ -17,7 +17,7 @@ from zerostate.telemetry.recorder.ids import RandomIds
 from zerostate.telemetry.recorder.limits import SpanLimits
 from zerostate.telemetry.recorder.processors import Processors
 from zerostate.telemetry.recorder.redaction import Redactor
-from zerostate.telemetry.recorder.sampling_decision import Verdicts
+from zerostate.telemetry.recorder.sampling_decision import SamplingDecider
 from zerostate.telemetry.recorder.scope import Scope
 from zerostate.telemetry.recorder.span import RecordedSpan
 from zerostate.telemetry.recorder.tracer import RecorderTracer
@@ -97,7 +97,7 @@ class RecorderProvider(TracerProvider):
             redactor=Redactor(sanitiser),
         )
         self._processors: Final = Processors(self._core, export_urls)
-        self._verdicts: Final = Verdicts(sampler, self._core.once)
+        self._verdicts: Final = SamplingDecider(sampler, self._core.once)
         self._lock: Final = ForkSafeLock()
         self._tracers: dict[_Key, RecorderTracer] = {}
         self.sampler: Final = sampler

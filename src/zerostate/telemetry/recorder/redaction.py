@@ -9,7 +9,7 @@ from opentelemetry.util.types import AnyValue
 from zerostate.semconv.attributes import TRUNCATED
 from zerostate.telemetry.recorder.sanitised_strings import MAX_TEXT_CHARS, MAX_TEXTS
 from zerostate.telemetry.recorder.scope import Scope
-from zerostate.telemetry.truncation import CUT_TYPES
+from zerostate.telemetry.truncation import TRUNCATED_TYPES
 
 if TYPE_CHECKING:
     from zerostate.telemetry.sanitising import Sanitiser
@@ -54,7 +54,9 @@ class Redactor:
             cleaned = None if value is None else self._sanitiser(key, value)
             if cleaned is not None or value is None:
                 redacted[self.text(key)] = cleaned
-        if cut := [key for key, value in redacted.items() if type(value) in CUT_TYPES]:
+        if cut := [
+            key for key, value in redacted.items() if type(value) in TRUNCATED_TYPES
+        ]:
             redacted[TRUNCATED] = tuple(cut)
         return redacted
 

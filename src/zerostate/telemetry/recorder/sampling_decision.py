@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 _BOOLEANS: Final = (True, False)
 
 
-class Verdict(NamedTuple):
+class SamplingOutcome(NamedTuple):
     """Sampling result and trace identity of a new span."""
 
     is_recorded: bool
@@ -39,7 +39,7 @@ class Verdict(NamedTuple):
 
 
 @final
-class Verdicts:
+class SamplingDecider:
     """Sampler wrapper that skips the call when the decision is known in advance.
 
     That is the case for `AlwaysOn` and `AlwaysOff` unless links or the parent's
@@ -70,7 +70,7 @@ class Verdicts:
         kind: SpanKind,
         attributes: Mapping[str, AnyValue] | None,
         links: Sequence[Link],
-    ) -> Verdict:
+    ) -> SamplingOutcome:
         """Make the sampling decision for one span. Never raises.
 
         If the sampler raises or returns an invalid `Decision`, the span is not
@@ -92,7 +92,7 @@ class Verdicts:
         bits = (flags | SAMPLED) if decision.sampled else (flags & ~SAMPLED)
         if context is not None and context.is_remote:
             bits |= PARENT_REMOTE
-        return Verdict(
+        return SamplingOutcome(
             decision.record, context, trace_id, bits, state, decision.attributes
         )
 

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Final, final
 
 from zerostate.telemetry.recorder.wire import delimited, text_bytes
-from zerostate.telemetry.truncation import CutText
+from zerostate.telemetry.truncation import TruncatedStr
 
 MAX_TEXTS: Final = 1024
 """Entries per cache; it is cleared when full. Names and keys should have low cardinality."""
@@ -17,21 +17,23 @@ CleanText = Callable[[str], str]
 
 
 @final
-class CleanTexts:
+class StringFieldCache:
     """Caching encoder from strings to sanitised protobuf fields.
 
     Args:
         tag: Protobuf tag of the field.
         clean: Sanitiser; None exports strings unchanged.
-        cut: ``"name"`` is appended to it for each truncated string.
+        truncated_keys: ``"name"`` is appended to it for each truncated string.
     """
 
-    __slots__ = ("_clean", "_cut", "_cache", "_tag")
+    __slots__ = ("_cache", "_clean", "_tag", "_truncated_keys")
 
-    def __init__(self, tag: bytes, clean: CleanText | None, cut: list[str]) -> None:
+    def __init__(
+        self, tag: bytes, clean: CleanText | None, truncated_keys: list[str]
+    ) -> None:
         self._tag: Final = tag
         self._clean: Final = clean
-        self._cut: Final = cut
+        self._truncated_keys: Final = truncated_keys
         self._cache: Final[dict[str, bytes]] = {}
 
     def field(self, text: str) -> bytes:
@@ -41,8 +43,8 @@ class CleanTexts:
     def _new_field(self, text: str) -> bytes:
         cleaned = text if self._clean is None else self._clean(text)
         field = delimited(self._tag, text_bytes(cleaned))
-        if type(cleaned) is CutText:
-            self._cut.append("name")
+        if type(cleaned) is TruncatedStr:
+            self._truncated_keys.append("name")
         elif len(text) <= MAX_TEXT_CHARS:
             if len(self._cache) >= MAX_TEXTS:
                 self._cache.clear()

@@ -32,7 +32,7 @@ from zerostate.telemetry.recorder.stacktrace import (
 )
 
 if TYPE_CHECKING:
-    from zerostate.telemetry.recorder.initial_links import GivenLinks
+    from zerostate.telemetry.recorder.initial_links import InitialLinks
 
 BACKEND: Final = "python"
 """Name of the hot path implementation."""
@@ -84,7 +84,7 @@ class RecordedSpan(RewritableView, Span):
         if dropped:
             self._ensure_detail().dropped_attributes += dropped
 
-    def begin_with_links(self, links: "GivenLinks") -> None:
+    def begin_with_links(self, links: "InitialLinks") -> None:
         """Add the initial links; uninspected links count as dropped."""
         for link in links:
             self.add_link(link.context, link.attributes)

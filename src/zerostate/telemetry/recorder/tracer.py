@@ -24,9 +24,12 @@ from zerostate.telemetry.recorder.current import (
     get_context,
 )
 from zerostate.telemetry.recorder.ids import SPAN_ID_BITS, TRACE_ID_BITS, random_bits
-from zerostate.telemetry.recorder.initial_links import GivenLinks, read_links
+from zerostate.telemetry.recorder.initial_links import InitialLinks, read_links
 from zerostate.telemetry.recorder.origin import Origin
-from zerostate.telemetry.recorder.sampling_decision import Verdict, Verdicts
+from zerostate.telemetry.recorder.sampling_decision import (
+    SamplingDecider,
+    SamplingOutcome,
+)
 from zerostate.telemetry.recorder.span import RecordedSpan
 from zerostate.telemetry.recorder.unrecorded import UnrecordedSpan
 from zerostate.telemetry.suppression import is_suppressed, suppressed_span
@@ -56,7 +59,7 @@ class RecorderTracer(Tracer):
     )
 
     def __init__(
-        self, core: "RecorderCore", scope: "Scope", verdicts: Verdicts
+        self, core: "RecorderCore", scope: "Scope", verdicts: SamplingDecider
     ) -> None:
         self.origin: Final = Origin(core, scope)
         self.verdicts: Final = verdicts
@@ -185,7 +188,7 @@ class RecorderTracer(Tracer):
         span.built_context = None
         return span
 
-    def _links(self, links: Sequence[Link]) -> GivenLinks | None:
+    def _links(self, links: Sequence[Link]) -> InitialLinks | None:
         """Return the valid links in `links`, or None if there are none."""
         try:
             return read_links(links, self.core.limits.max_links)
@@ -200,7 +203,7 @@ class RecorderTracer(Tracer):
         return get_context().get(SPAN_KEY)
 
 
-def _span_from_result(verdict: Verdict) -> RecordedSpan:
+def _span_from_result(verdict: SamplingOutcome) -> RecordedSpan:
     span: RecordedSpan = RecordedSpan()
     span.trace_id = verdict.trace_id
     span.given_parent = verdict.parent

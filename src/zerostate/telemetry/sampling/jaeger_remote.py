@@ -175,7 +175,7 @@ class JaegerRemote(ComposableSampler):
         return f"JaegerRemote({self._strategy.sampler!r})"
 
 
-def ask_server(
+def strategy_fetcher(
     endpoint: str,
     service: str,
     headers: Mapping[str, str] | None = None,

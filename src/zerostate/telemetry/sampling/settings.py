@@ -165,7 +165,7 @@ def _remote(environ: Mapping[str, str], service_name: str) -> ComposableSampler:
         DEFAULT_POLL_S,
         DEFAULT_RATE,
         JaegerRemote,
-        ask_server,
+        strategy_fetcher,
     )
 
     argument = environ.get(ARGUMENT_VARIABLE, "")
@@ -178,7 +178,9 @@ def _remote(environ: Mapping[str, str], service_name: str) -> ComposableSampler:
     try:
         headers, ca_file = _credentials_for(endpoint, environ)
         return JaegerRemote(
-            ask_server(endpoint, service_name or UNKNOWN_SERVICE, headers, ca_file),
+            strategy_fetcher(
+                endpoint, service_name or UNKNOWN_SERVICE, headers, ca_file
+            ),
             poll_s=parse_number(str(poll_ms), "a number of milliseconds") / _MS_PER_S,
             initial_rate=float(options.get("initialSamplingRate") or DEFAULT_RATE),
         )

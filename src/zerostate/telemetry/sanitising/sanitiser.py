@@ -29,19 +29,19 @@ from zerostate.telemetry.sanitising.secret_names import (
 )
 from zerostate.telemetry.sanitising.secret_patterns import (
     PRIVATE_KEY,
-    SHAPES,
-    Shape,
+    SECRET_PATTERNS,
+    SecretPattern,
     fold,
     may_hold_secret,
 )
 from zerostate.telemetry.truncation import (
-    CUT_TYPES,
-    KEEPS_END,
-    CutBytes,
-    CutText,
-    as_cut,
+    STACKTRACE_SUFFIXES,
+    TRUNCATED_TYPES,
+    TruncatedBytes,
+    TruncatedStr,
+    mark_truncated,
     truncate,
-    without_middle,
+    truncate_middle,
 )
 
 MAX_EVIDENCE_BYTES: Final = 4096
@@ -111,8 +111,8 @@ class Sanitiser:
             (f"pattern.{name}", re.compile(text))
             for name, text in config.patterns.items()
         ]
-        self._secret_patterns: Final[tuple[Shape, ...]] = (
-            SHAPES if config.enabled else ()
+        self._secret_patterns: Final[tuple[SecretPattern, ...]] = (
+            SECRET_PATTERNS if config.enabled else ()
         )
         self._secret_names: Final = SecretNames(config.secret_names)
         self._may_hold_secret: Final = (
@@ -147,11 +147,15 @@ class Sanitiser:
                         text
                     ):
                         return text
-                    return self._cleaned(text, keeps_end=key.endswith(KEEPS_END))
+                    return self._cleaned(
+                        text, keeps_end=key.endswith(STACKTRACE_SUFFIXES)
+                    )
                 if kind is int or kind is bool or kind is float:
                     return value
-                if kind is CutText:
-                    return self._cleaned(value, keeps_end=key.endswith(KEEPS_END))  # type: ignore[arg-type]  # checked above
+                if kind is TruncatedStr:
+                    return self._cleaned(
+                        value, keeps_end=key.endswith(STACKTRACE_SUFFIXES)
+                    )  # type: ignore[arg-type]  # checked above
             return self._apply_plan(plan, key, value, 0)  # type: ignore[return-value]  # same type as the input
         except Exception:  # noqa: BLE001  # fail closed; counted
             self._count("error")
@@ -273,7 +277,7 @@ class Sanitiser:
         encoded = text.encode(encoding, "backslashreplace")
         if encoded == value:
             return value
-        return CutBytes(encoded) if type(text) is CutText else encoded
+        return TruncatedBytes(encoded) if type(text) is TruncatedStr else encoded
 
     def _text(self, plan: _Plan, text: str) -> str:
         if plan == "hash":
@@ -302,33 +306,33 @@ class Sanitiser:
             return short
         return self._truncate_middle(text) if keeps_end else self._truncate_tail(text)
 
-    def _short_json(self, text: str) -> CutText | None:
+    def _short_json(self, text: str) -> TruncatedStr | None:
         # Redact before truncating, because truncation could split a secret.
         scan_limit = max(2 * self._max_chars, MAX_VALUE_CHARS)
         bounded = shorten_json(text, scan_limit) if len(text) > scan_limit else text
         if bounded is None or not is_json(bounded):
             return None
         short = shorten_json(self._scrubbed(bounded), self._max_chars, keeps_ends=True)
-        return None if short is None else CutText(short)
+        return None if short is None else TruncatedStr(short)
 
-    def _truncate_tail(self, text: str) -> CutText:
+    def _truncate_tail(self, text: str) -> TruncatedStr:
         window = text[: self._max_chars + OVERLAP_CHARS]
         cleaned = self._scrubbed(window)
         if len(window) < len(text):
             # The window may end in a partial secret that no pattern matches.
             cleaned = cleaned[: max(0, len(cleaned) - OVERLAP_CHARS)]
-        return CutText(cleaned[: self._max_chars])
+        return TruncatedStr(cleaned[: self._max_chars])
 
     def _truncate_middle(self, text: str) -> str:
         # Scan the entire string, up to a limit, because truncation could split a
         # secret.
         scan_limit = max(self._max_chars, MAX_VALUE_CHARS)
         if len(text) > scan_limit:
-            text = without_middle(text, scan_limit)
+            text = truncate_middle(text, scan_limit)
         cleaned = self._scrubbed(text)
         if len(cleaned) <= self._max_chars:
             return cleaned
-        return without_middle(cleaned, self._max_chars)
+        return truncate_middle(cleaned, self._max_chars)
 
     def _scrubbed(self, text: str, json_level: int = 0) -> str:
         is_suspect = bool(self._secret_patterns) and self._may_hold_secret(text)
@@ -422,4 +426,8 @@ def _encoding_of(value: bytes) -> str:
 def _mark_if_truncated(value: dict[str, Any] | Sequence[Any]) -> object:
     """Wrap `value` in a truncation marker type if any of its items was truncated."""
     items = value.values() if isinstance(value, dict) else value
-    return as_cut(value) if any(type(item) in CUT_TYPES for item in items) else value
+    return (
+        mark_truncated(value)
+        if any(type(item) in TRUNCATED_TYPES for item in items)
+        else value
+    )

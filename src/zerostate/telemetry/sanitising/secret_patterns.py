@@ -26,7 +26,7 @@ _ASCII_LOWER: Final = {upper: upper + 32 for upper in range(ord("A"), ord("Z") +
 
 
 @dataclass(frozen=True, slots=True)
-class Shape:
+class SecretPattern:
     """Detector for one kind of secret."""
 
     name: str
@@ -112,9 +112,9 @@ def _without_credentials(match: re.Match[str]) -> str:
 
 def _secret_pattern(
     name: str, triggers: str, pattern: str, replacement: _Replacement | None = REDACTED
-) -> Shape:
+) -> SecretPattern:
     compiled = re.compile(pattern, re.ASCII)
-    return Shape(name, tuple(triggers.split("|")), compiled, replacement)
+    return SecretPattern(name, tuple(triggers.split("|")), compiled, replacement)
 
 
 PRIVATE_KEY: Final = _secret_pattern(
@@ -124,7 +124,7 @@ PRIVATE_KEY: Final = _secret_pattern(
     r"(?:(-----END [A-Z0-9 ]{0,40}PRIVATE KEY[A-Z ]{0,10}-----)|\Z))",
 )
 
-SHAPES: Final = (
+SECRET_PATTERNS: Final = (
     PRIVATE_KEY,
     _secret_pattern(
         "header",

@@ -140,7 +140,7 @@ def test_a_forked_child_starts_with_the_spans_that_are_open() -> None:
     for _ in range(3):
         started()
     ledger.ended()
-    ledger.queue_was_full()
+    ledger.dropped_queue_full()
     account.queued = 1
     account.exported(Batch(b"", 1, 1))
 
@@ -163,8 +163,8 @@ def test_the_metrics_have_opentelemetrys_names() -> None:
     for _ in range(11):
         ledger.ended()
     ledger.sampled_out()
-    ledger.queue_was_full()
-    ledger.came_after_shutdown()
+    ledger.dropped_queue_full()
+    ledger.dropped_after_shutdown()
     account.queued = 8
     account.exported(Batch(b"", 5, 1), rejected_spans=2)
     batch = Batch(b"", 3, 2)
@@ -229,12 +229,12 @@ def test_drops_are_one_line_a_minute_with_counts(caplog) -> None:
     report = DropReport(ledger, clock, logging.getLogger("test.drops"))
     report.report()
     for _ in range(3):
-        ledger.queue_was_full()
+        ledger.dropped_queue_full()
     account.queued = 2
     account.dropped(Batch(b"", 2, 1), DropReason.REFUSED)
 
     report.report()
-    ledger.queue_was_full()
+    ledger.dropped_queue_full()
     clock.advance(59)
     report.report()
     clock.advance(1)
@@ -250,9 +250,9 @@ def test_drops_are_one_line_a_minute_with_counts(caplog) -> None:
 def test_the_last_drops_are_logged_at_once(caplog) -> None:
     ledger = SpanLedger()
     report = DropReport(ledger, FakeClock(), logging.getLogger("test.drops"))
-    ledger.queue_was_full()
+    ledger.dropped_queue_full()
     report.report()
-    ledger.queue_was_full()
+    ledger.dropped_queue_full()
 
     report.report(is_last=True)
 

@@ -23,8 +23,8 @@ class Rewriter(SpanProcessor):
         setattr(self, hook, lambda span, *_: rewrite(span))
 
 
-def exported(recording, count_cuts=None):
-    encoded = SpanEncoder({}, count_cuts=count_cuts).encode(recording.spans)
+def exported(recording, count_truncated=None):
+    encoded = SpanEncoder({}, count_truncated=count_truncated).encode(recording.spans)
     assert encoded.skipped_spans == 0
     (resource,) = ExportTraceServiceRequest.FromString(encoded.payload).resource_spans
     (scope,) = resource.scope_spans
