@@ -1,4 +1,4 @@
-"""TraceCarrier: any headers in, nothing raised, only well-formed ones kept."""
+"""`TraceCarrier` accepts arbitrary headers and retains only well-formed ones."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -28,7 +28,7 @@ headers = st.dictionaries(
 
 
 @given(headers)
-def test_any_headers_are_survived(given_headers):
+def test_arbitrary_headers_never_raise(given_headers):
     carrier = TraceCarrier.from_headers(given_headers)
     context = carrier.extract()
 
@@ -37,14 +37,14 @@ def test_any_headers_are_survived(given_headers):
 
 
 @given(headers)
-def test_what_was_kept_is_kept_again(given_headers):
+def test_from_headers_is_idempotent(given_headers):
     carrier = TraceCarrier.from_headers(given_headers)
 
     assert TraceCarrier.from_headers(carrier.headers()) == carrier
 
 
 @given(ids)
-def test_the_sdks_own_propagator_reads_the_same_ids(pair):
+def test_sdk_propagator_extracts_same_ids(pair):
     trace_id, span_id = pair
     carrier = TraceCarrier.from_headers({"traceparent": f"00-{trace_id}-{span_id}-01"})
     context = TraceContextTextMapPropagator().extract(

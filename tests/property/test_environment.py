@@ -1,4 +1,4 @@
-"""Whatever the environment says, tracing starts."""
+"""Tracing starts with arbitrary environment variable values."""
 
 import os
 import re
@@ -31,13 +31,13 @@ TEXTS = st.one_of(
 )
 
 
-def test_the_variables_are_found() -> None:
+def test_variable_names_are_discovered() -> None:
     assert {"OTEL_SERVICE_NAME", "OTEL_BSP_SCHEDULE_DELAY"} <= set(VARIABLES)
 
 
 @settings(max_examples=300, deadline=None)
 @given(environ=st.dictionaries(st.sampled_from(VARIABLES), TEXTS, max_size=8))
-def test_no_variable_stops_a_program(environ: dict[str, str]) -> None:
+def test_arbitrary_variables_never_prevent_startup(environ: dict[str, str]) -> None:
     with pytest.MonkeyPatch.context() as patch:
         for name, value in environ.items():
             patch.setenv(name, value)

@@ -1,4 +1,4 @@
-"""Whatever happens in whatever order: every span is accounted for, exactly once."""
+"""State machine test: every span is accounted for exactly once in any order of events."""
 
 import contextlib
 import shutil
@@ -33,7 +33,7 @@ outcomes: st.SearchStrategy[Outcome] = st.one_of(
 
 
 class LedgerMachine(RuleBasedStateMachine):
-    """The pipeline's parts without its threads: one destination spools, one does not."""
+    """A pipeline without threads, with one spooling and one non-spooling destination."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -66,7 +66,7 @@ class LedgerMachine(RuleBasedStateMachine):
         )
 
     @rule(count=st.integers(1, 10))
-    def spans_end(self, count: int) -> None:
+    def end_spans(self, count: int) -> None:
         for _ in range(count):
             self.ledger.started()
             self.ledger.ended()
@@ -77,7 +77,7 @@ class LedgerMachine(RuleBasedStateMachine):
                 self.ledger.dropped_queue_full()
 
     @rule(count=st.integers(1, 10), bad=st.integers(0, 2))
-    def encoder_works(self, count: int, bad: int) -> None:
+    def encode_batch(self, count: int, bad: int) -> None:
         spans = self.ledger.take(count)
         bad = min(bad, len(spans))
         if bad:
@@ -89,27 +89,27 @@ class LedgerMachine(RuleBasedStateMachine):
                 delivery.offer(encode(good).payload, len(good))
 
     @rule(which=st.integers(0, 1), script=st.lists(outcomes, max_size=3))
-    def receiver_will_answer(self, which: int, script: list[Outcome]) -> None:
+    def script_outcomes(self, which: int, script: list[Outcome]) -> None:
         self.targets[which].outcomes.extend(script)
 
     @rule(which=st.integers(0, 1))
-    def destination_works(self, which: int) -> None:
+    def step_delivery(self, which: int) -> None:
         self.deliveries[which].step()
 
     @rule(which=st.integers(0, 1))
-    def somebody_flushes(self, which: int) -> None:
+    def flush(self, which: int) -> None:
         self.deliveries[which].hurry()
 
     @rule(seconds=st.floats(0, 30))
-    def time_passes(self, seconds: float) -> None:
+    def advance_clock(self, seconds: float) -> None:
         self.clock.advance(seconds)
 
     @rule(which=st.integers(0, 1))
-    def somebody_shuts_down(self, which: int) -> None:
+    def drain(self, which: int) -> None:
         self.deliveries[which].drain(self.clock.monotonic_ns() + 5 * NS_PER_S)
 
     @rule(which=st.integers(0, 1))
-    def time_is_up(self, which: int) -> None:
+    def abandon(self, which: int) -> None:
         self.deliveries[which].abandon()
 
     @invariant()

@@ -1,4 +1,4 @@
-"""Whatever is logged, one line of JSON comes out, and nothing is raised."""
+"""Any log record is formatted as one JSON line without raising."""
 
 import json
 import logging
@@ -38,7 +38,7 @@ def line_of(message, args, fields):
 
 @settings(deadline=None)
 @given(values, st.lists(values, max_size=3), st.dictionaries(st.text(), values))
-def test_any_call_gives_one_line(message, args, fields):
+def test_any_record_yields_one_json_line(message, args, fields):
     line = line_of(message, tuple(args), fields)
 
     assert line.isascii()
@@ -48,12 +48,12 @@ def test_any_call_gives_one_line(message, args, fields):
 
 @settings(deadline=None)
 @given(st.text(), st.text())
-def test_no_text_becomes_a_second_line_or_another_field(message, value):
-    found = json.loads(line_of(message, (), {"given": value}))
+def test_strings_cannot_inject_lines_or_fields(message, value):
+    entry = json.loads(line_of(message, (), {"given": value}))
 
-    assert found["message"] == message
-    assert found["given"] == value
-    assert found.keys() == {
+    assert entry["message"] == message
+    assert entry["given"] == value
+    assert entry.keys() == {
         "timestamp",
         "level",
         "logger",

@@ -1,4 +1,4 @@
-"""Whatever JSON holds, comments and last commas aside, is read as it stands there."""
+"""The settings parser reads plain JSON unchanged."""
 
 import json
 from pathlib import Path
@@ -16,7 +16,7 @@ VALUES = st.recursive(
 
 
 @given(settings=st.dictionaries(st.text(), VALUES), indent=st.none() | st.just(2))
-def test_plain_json_is_read_as_it_is(settings, indent):
+def test_plain_json_round_trips(settings, indent):
     text = json.dumps(settings, indent=indent, ensure_ascii=False)
 
     assert parse_settings(text.encode(), Path("a.json")) == settings

@@ -1,4 +1,4 @@
-"""Any headers in, nothing raised; and OpenTelemetry's propagator understands ours."""
+"""The propagator tolerates arbitrary input and interoperates with OpenTelemetry's."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -79,7 +79,7 @@ def content(context):
 
 
 @given(st.dictionaries(st.sampled_from([*NAMES, "TraceParent", "x"]), anything))
-def test_any_headers_are_survived(headers):
+def test_arbitrary_headers_never_raise(headers):
     context = PROPAGATOR.extract(headers, Context())
     again: dict[str, str] = {}
     PROPAGATOR.inject(again, context)
@@ -89,33 +89,33 @@ def test_any_headers_are_survived(headers):
 
 
 @given(st.lists(st.tuples(anything, anything)))
-def test_any_pairs_are_survived(pairs):
+def test_arbitrary_header_pairs_never_raise(pairs):
     PROPAGATOR.extract(pairs, Context())
 
 
 @given(st.binary(max_size=200))
-def test_any_bytes_are_survived(data):
+def test_arbitrary_bytes_never_raise(data):
     for carrier in (TraceCarrier.from_bytes(data), TraceCarrier.from_binary(data)):
         assert TraceCarrier.from_bytes(carrier.to_bytes()) == carrier
 
 
 @given(contexts)
-def test_what_we_write_opentelemetry_reads(context):
+def test_opentelemetry_extracts_injected_headers(context):
     headers: dict[str, str] = {}
     PROPAGATOR.inject(headers, context)
 
-    # Its baggage strips values, which no encoding prevents.
+    # OpenTelemetry strips whitespace from baggage values, even if percent-encoded.
     wanted, got = content(context), content(SDK.extract(headers, Context()))
     assert got[:4] == wanted[:4]
     assert got[4] == {key: value.strip() for key, value in wanted[4].items()}
 
 
 @given(contexts)
-def test_what_opentelemetry_writes_we_read(context):
+def test_headers_injected_by_opentelemetry_are_extracted(context):
     headers: dict[str, str] = {}
     SDK.inject(headers, context)
 
-    # It writes a space as "+", which W3C Baggage reads as a plus sign.
+    # OpenTelemetry encodes a space as "+", which W3C Baggage decodes as a plus sign.
     wanted, got = content(context), content(PROPAGATOR.extract(headers, Context()))
     assert got[:4] == wanted[:4]
     assert got[4] == {key: value.replace(" ", "+") for key, value in wanted[4].items()}

@@ -1,4 +1,4 @@
-"""Whatever is done to a span, ours is exported as the OpenTelemetry SDK's would be."""
+"""Differential test: the recorder exports the same spans as the OpenTelemetry SDK."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -38,8 +38,8 @@ PLAIN = plain_modules()[encode_request.__module__]
 
 RESOURCE: Mapping[str, object] = {"service.name": "t", "process.pid": 7}
 
-# Surrogates and wider integers make the SDK lose the attribute, or the whole batch;
-# what ours does with them has tests of its own.
+# Surrogates and wider integers make the SDK drop the attribute or batch; they are
+# tested separately.
 texts = st.text(st.characters(codec="utf-8"), max_size=12)
 numbers = st.integers(-(2**63), 2**63 - 1)
 scalars = st.one_of(
@@ -93,8 +93,8 @@ steps = st.lists(
 
 
 @dataclass(frozen=True)
-class Story:
-    """All that is said about one span."""
+class Scenario:
+    """The arguments and method calls that produce one span."""
 
     name: str
     kind: SpanKind
@@ -105,12 +105,12 @@ class Story:
     parent: SpanContext | None
     steps: Sequence[Step]
 
-    def tell(self, tracer: trace.Tracer) -> None:
+    def replay(self, tracer: trace.Tracer) -> None:
         context = trace.Context()
         if self.parent is not None:
             parent = NonRecordingSpan(self.parent)
             context = trace.set_span_in_context(parent, context)
-        # The SDK writes to the links it is given.
+        # The SDK mutates the links that it receives.
         links = [Link(link.context, link.attributes) for link in self.links]
         span = tracer.start_span(
             self.name, context, self.kind, self.attributes, links, self.start
@@ -120,8 +120,8 @@ class Story:
         span.end(self.end)
 
 
-stories = st.builds(
-    Story,
+scenarios = st.builds(
+    Scenario,
     texts,
     st.sampled_from(SpanKind),
     st.none() | mappings,
@@ -165,8 +165,8 @@ class List(list[RecordedSpan]):
     put = list.append
 
 
-def ours(story: Story, limits: SpanLimits) -> tuple[SpanMessage, SpanMessage]:
-    """Return the span as our encoder has it, and as the SDK's has our snapshot."""
+def ours(scenario: Scenario, limits: SpanLimits) -> tuple[SpanMessage, SpanMessage]:
+    """Encode the span, checking the result against the SDK's encoding of its snapshot."""
     sink = List()
     provider = RecorderProvider(
         resource=RESOURCE,
@@ -175,10 +175,10 @@ def ours(story: Story, limits: SpanLimits) -> tuple[SpanMessage, SpanMessage]:
         ledger=SpanLedger(),
         limits=limits,
     )
-    story.tell(provider.get_tracer("scope", "1", "https://schema", {"k": "v"}))
+    scenario.replay(provider.get_tracer("scope", "1", "https://schema", {"k": "v"}))
     encoded = encode_request(sink, provider.resource_attributes, sanitise=None)
     assert encoded.skipped_spans == 0
-    # Compiled or not, the same bytes.
+    # The compiled and pure-Python encoders must produce identical bytes.
     resource = provider.resource_attributes
     assert PLAIN.encode_request(sink, resource, sanitise=None) == encoded
     request = ExportTraceServiceRequest.FromString(encoded.payload)
@@ -188,13 +188,13 @@ def ours(story: Story, limits: SpanLimits) -> tuple[SpanMessage, SpanMessage]:
     return only_span(request)
 
 
-def sdks(story: Story, limits: SdkLimits) -> SpanMessage:
+def sdks(scenario: Scenario, limits: SdkLimits) -> SpanMessage:
     exporter = InMemorySpanExporter()
     provider = TracerProvider(
         resource=Resource(RESOURCE), span_limits=limits, shutdown_on_exit=False
     )
     provider.add_span_processor(SimpleSpanProcessor(exporter))
-    story.tell(provider.get_tracer("scope", "1", "https://schema", {"k": "v"}))
+    scenario.replay(provider.get_tracer("scope", "1", "https://schema", {"k": "v"}))
     return only_span(encode_spans(exporter.get_finished_spans()))
 
 
@@ -206,13 +206,13 @@ def only_span(request: ExportTraceServiceRequest) -> SpanMessage:
 
 
 def without_trace_states(request: ExportTraceServiceRequest) -> None:
-    """Forget the links' tracestates, which OTLP has and the SDK leaves out."""
+    """Clear link tracestates, which the SDK does not export."""
     for link in only_span(request).links:
         link.trace_state = ""
 
 
 def comparable(span: SpanMessage) -> SpanMessage:
-    """Take away what is random, and stack traces, which name the caller's lines."""
+    """Remove random ids, and stack traces, which differ by call site."""
     span.span_id = b""
     if not span.parent_span_id:
         span.trace_id = b""
@@ -223,20 +223,22 @@ def comparable(span: SpanMessage) -> SpanMessage:
     return span
 
 
-@given(story=stories)
-def test_our_encoder_writes_what_the_sdks_writes(story: Story) -> None:
-    ours(story, SpanLimits())
+@given(scenario=scenarios)
+def test_encoder_matches_sdk_encoder(scenario: Scenario) -> None:
+    ours(scenario, SpanLimits())
 
 
-@given(story=stories)
-def test_a_span_of_ours_is_exported_as_one_of_the_sdks(story: Story) -> None:
-    assert comparable(ours(story, SpanLimits())) == comparable(sdks(story, SdkLimits()))
+@given(scenario=scenarios)
+def test_exported_span_matches_sdk(scenario: Scenario) -> None:
+    assert comparable(ours(scenario, SpanLimits())) == comparable(
+        sdks(scenario, SdkLimits())
+    )
 
 
-@given(story=stories, both=limits())
-def test_it_is_within_any_limits_too(
-    story: Story, both: tuple[SpanLimits, SdkLimits]
+@given(scenario=scenarios, both=limits())
+def test_exported_span_matches_sdk_under_limits(
+    scenario: Scenario, both: tuple[SpanLimits, SdkLimits]
 ) -> None:
     ours_limits, sdks_limits = both
-    found = comparable(ours(story, ours_limits))
-    assert found == comparable(sdks(story, sdks_limits))
+    actual = comparable(ours(scenario, ours_limits))
+    assert actual == comparable(sdks(scenario, sdks_limits))

@@ -1,4 +1,4 @@
-"""Consistent sampling: whole traces, nested sets, and the rate that was asked for."""
+"""Properties of consistent sampling: complete traces, nested sets and accurate rates."""
 
 import math
 import random
@@ -30,7 +30,7 @@ states = st.one_of(
 SAMPLES = 20_000
 
 
-def ask(sampler, trace_id, parent=None):
+def decide(sampler, trace_id, parent=None):
     return sampler.decide(
         parent=parent,
         trace_id=trace_id,
@@ -49,21 +49,21 @@ def remote(trace_id, state, *, sampled=True):
 
 
 @given(trace_ids, states, rates, rates)
-def test_what_a_lower_rate_keeps_a_higher_keeps(trace_id, state, one, other):
+def test_higher_rate_samples_superset_of_lower_rate(trace_id, state, first, second):
     parent = remote(trace_id, state)
-    low, high = sorted((one, other))
+    low, high = sorted((first, second))
 
-    if ask(ConsistentProbability(low), trace_id, parent).sampled:
-        assert ask(ConsistentProbability(high), trace_id, parent).sampled
+    if decide(ConsistentProbability(low), trace_id, parent).sampled:
+        assert decide(ConsistentProbability(high), trace_id, parent).sampled
 
 
 @given(trace_ids, st.lists(rates, min_size=2, max_size=5))
-def test_services_in_a_row_keep_a_part_of_each_other(trace_id, chain):
-    """Each passes its context on; who samples at a higher rate keeps at least as much."""
+def test_sampling_is_consistent_along_service_chain(trace_id, chain):
+    """Each service propagates its context to the next."""
     kept = []
     parent = None
     for rate in chain:
-        decision = ask(ConsistentProbability(rate), trace_id, parent)
+        decision = decide(ConsistentProbability(rate), trace_id, parent)
         kept.append(decision.sampled)
         state = decision.trace_state
         if state is None:
@@ -77,8 +77,8 @@ def test_services_in_a_row_keep_a_part_of_each_other(trace_id, chain):
 
 
 @given(rates, rates)
-def test_a_threshold_never_falls_as_the_rate_falls(one, other):
-    low, high = sorted((one, other))
+def test_threshold_is_monotonic_in_rate(first, second):
+    low, high = sorted((first, second))
     thresholds = [threshold_of(rate) for rate in (high, low)]
     high_threshold, low_threshold = (
         MAX_THRESHOLD if threshold is None else threshold for threshold in thresholds
@@ -88,17 +88,17 @@ def test_a_threshold_never_falls_as_the_rate_falls(one, other):
 
 
 @given(st.floats(2.0**-50, 1))
-def test_a_threshold_keeps_the_rate_that_was_asked_for(rate):
-    # A threshold has 56 bits: of very low rates it can tell fewer apart.
+def test_threshold_approximates_requested_rate(rate):
+    # A 56-bit threshold has less relative precision at very low rates.
     kept = probability_of(threshold_of(rate))
     assert math.isclose(kept, rate, rel_tol=1 / 2000, abs_tol=2.0**-57)
 
 
 @pytest.mark.parametrize("rate", [0.0, 0.001, 0.01, 0.1, 1 / 3, 0.5, 0.9, 1.0])
-def test_the_share_kept_is_within_binomial_bounds(rate):
+def test_sampled_fraction_is_within_binomial_bounds(rate):
     draw = random.Random(2026)
     sampler = ParentBased(ConsistentProbability(rate))
-    kept = sum(ask(sampler, draw.getrandbits(128)).sampled for _ in range(SAMPLES))
+    kept = sum(decide(sampler, draw.getrandbits(128)).sampled for _ in range(SAMPLES))
 
     deviation = math.sqrt(SAMPLES * rate * (1 - rate))
     assert abs(kept - SAMPLES * rate) <= 4 * deviation
@@ -122,7 +122,7 @@ def test_threshold_and_randomness_round_trip(threshold, randomness, rest):
 
 
 @given(st.text(max_size=300))
-def test_any_value_is_read_and_what_is_written_again_is_good(value):
+def test_parse_and_render_normalise_any_value(value):
     once = parse_otel_value(value)
 
     assert parse_otel_value(once.render()) == once
@@ -130,9 +130,9 @@ def test_any_value_is_read_and_what_is_written_again_is_good(value):
 
 
 @given(trace_ids, states, st.booleans())
-def test_following_a_parent_never_changes_its_decision_nor_lies(trace_id, state, flag):
+def test_parent_based_preserves_flag_and_threshold_consistency(trace_id, state, flag):
     parent = remote(trace_id, state, sampled=flag)
-    decision = ask(ParentBased(ConsistentProbability(0.5)), trace_id, parent)
+    decision = decide(ParentBased(ConsistentProbability(0.5)), trace_id, parent)
     after = decision.trace_state
     otel = parse_otel_value(
         (parent.trace_state if after is None else after).get("ot", "")

@@ -1,11 +1,11 @@
-"""Known secrets never survive, wherever they stand; what is no secret is left alone."""
+"""Known secrets are redacted in any position, and other data is unchanged."""
 
 import string
 
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
-from kit.export.secrets_seen import SECRETS
+from kit.export.secret_samples import SECRETS
 from zerostate.telemetry.sanitising import build_sanitiser
 from zerostate.telemetry.sanitising.secret_patterns import (
     SECRET_PATTERNS,
@@ -19,7 +19,7 @@ TOKEN = st.text(ALNUM, min_size=36, max_size=80).filter(
     lambda text: not text.isalpha() and not text.islower()
 )
 
-MADE_UP = st.one_of(
+GENERATED = st.one_of(
     TOKEN.map(lambda core: ("gh" + "p_" + core, core)),
     TOKEN.map(lambda core: ("Bearer " + core, core)),
     TOKEN.map(lambda core: ("https://me:" + core + "@host/", core)),
@@ -33,8 +33,8 @@ MADE_UP = st.one_of(
         TOKEN,
     ).map(lambda parts: ("".join(parts), parts[2])),
 )
-SECRET = st.one_of(st.sampled_from(PAIRS), MADE_UP)
-# Quotes in front may quote a part of the secret, which then is no secret's shape.
+SECRET = st.one_of(st.sampled_from(PAIRS), GENERATED)
+# A preceding quote could split the secret so that it no longer matches a pattern.
 AROUND = st.text(max_size=40).filter(lambda text: not set(text) & set("\"'\\:=@"))
 
 LEAVES = st.one_of(
@@ -54,7 +54,7 @@ SANITISE = build_sanitiser()
 
 
 @given(AROUND, SECRET, AROUND)
-def test_a_secret_survives_in_no_place_of_a_text(before, secret, after):
+def test_secret_is_redacted_anywhere_in_string(before, secret, after):
     text, core = secret
     assume(core not in before + after)
     whole = f"{before} {text} {after}"
@@ -67,7 +67,7 @@ def test_a_secret_survives_in_no_place_of_a_text(before, secret, after):
 
 
 @given(SECRET, VALUES, st.lists(st.integers(0, 2), max_size=6))
-def test_a_secret_survives_in_no_place_of_a_value(secret, other, path):
+def test_secret_is_redacted_anywhere_in_nested_value(secret, other, path):
     text, core = secret
     assume(core not in str(other))
     value = text
@@ -78,7 +78,7 @@ def test_a_secret_survives_in_no_place_of_a_value(secret, other, path):
 
 
 @given(st.text(max_size=200), VALUES)
-def test_any_value_is_answered_and_clean_ones_are_the_same_object(key, value):
+def test_sanitiser_is_idempotent_and_preserves_clean_values(key, value):
     cleaned = SANITISE(key, value)
 
     again = SANITISE(key, cleaned)
@@ -88,7 +88,7 @@ def test_any_value_is_answered_and_clean_ones_are_the_same_object(key, value):
 
 
 @given(st.text(alphabet=st.characters(exclude_characters="=:@%_-")))
-def test_a_text_without_marks_is_no_secret_but_after_bearer_and_basic(text):
+def test_string_without_trigger_is_unchanged(text):
     words = text.lower()
     marks = ("bearer", "basic", "akia", "asia", "aiza", "eyj")
     if not any(mark in words for mark in marks):
@@ -96,22 +96,22 @@ def test_a_text_without_marks_is_no_secret_but_after_bearer_and_basic(text):
 
 
 @given(st.one_of(SECRET.map(lambda pair: pair[0]), st.text()), AROUND)
-def test_the_quick_look_misses_nothing_that_a_shape_finds(text, around):
+def test_prefilter_has_no_false_negatives(text, around):
     whole = around + text
     changed = [
-        shape.name
-        for shape in SECRET_PATTERNS
-        if shape.removed(whole, fold(whole)) != whole
+        pattern.name
+        for pattern in SECRET_PATTERNS
+        if pattern.redact(whole, fold(whole)) != whole
     ]
 
     assert not changed or may_hold_secret(whole)
-    for shape in SECRET_PATTERNS:
-        if shape.name in changed:
-            assert any(trigger in fold(whole) for trigger in shape.triggers)
+    for pattern in SECRET_PATTERNS:
+        if pattern.name in changed:
+            assert any(trigger in fold(whole) for trigger in pattern.triggers)
 
 
 @given(st.text())
-def test_folding_keeps_every_character_in_its_place(text):
+def test_fold_preserves_offsets(text):
     folded = fold(text)
 
     assert len(folded) == len(text)

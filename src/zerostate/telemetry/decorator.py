@@ -111,7 +111,8 @@ def _check_traceable(function: object) -> None:
         raise TypeError(
             f"@traced: must be placed below @{type(function).__name__}, next to the function"
         )
-    if not inspect.isroutine(function):
+    # Since Python 3.14 a partial is a method descriptor, and so counts as a routine.
+    if isinstance(function, functools.partial) or not inspect.isroutine(function):
         raise TypeError(
             f"@traced: {function!r} is not a function or method; decorate one of its"
             " methods instead"

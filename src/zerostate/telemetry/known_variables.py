@@ -65,6 +65,7 @@ READ_HERE: Final = frozenset(
         "ZEROSTATE_OTLP_HTTP",
         "ZEROSTATE_PARENT_PID",  # obsolete, but older programs may still set it
         "ZEROSTATE_PAYMENT_PASSPHRASE",
+        "ZEROSTATE_READ_ONLY",
         "ZEROSTATE_REQUIRE_TOKENS",
         "ZEROSTATE_SPOOL_DIR",
         "ZEROSTATE_STORE",

@@ -111,7 +111,7 @@ def encode_request(resource: bytes, batch: Sequence[tuple[str, bytes]]) -> bytes
 
     Args:
         resource: Encoded ``ResourceLogs.resource`` field.
-        batch: AttributeEncoder of logger name and encoded record.
+        batch: Pairs of logger name and encoded record.
     """
     by_logger: dict[str, list[bytes]] = {}
     for name, record in batch:

@@ -1,4 +1,7 @@
-"""Exports once in many ways; prints what was imported by threads: ``PORT DIRECTORY``."""
+"""Script that exports to each target type and prints imports made by background threads.
+
+Usage: ``PORT DIRECTORY``.
+"""
 
 import logging
 import sys
@@ -22,15 +25,15 @@ from zerostate.telemetry.export import (
 
 WAIT_S = 10
 EMPTY_SCOPE_SPANS = b"\x0a\x00"
-"""A request with one resource without spans, which every destination can carry."""
+"""A request with one empty resource, which every destination accepts."""
 
 
 def encode(spans) -> Encoded:
     return Encoded(EMPTY_SCOPE_SPANS)
 
 
-class Watch:
-    """Of `sys.meta_path`: told each module that is not loaded yet."""
+class ImportWatcher:
+    """A `sys.meta_path` finder that records imports made off the main thread."""
 
     def __init__(self) -> None:
         self.late: list[str] = []
@@ -64,7 +67,7 @@ def main() -> None:
     logger = logging.getLogger("watched")
     logger.setLevel(logging.CRITICAL)
     pipeline = ExportPipeline(encode, configs, Limits(), ledger, logger)
-    watch = Watch()
+    watch = ImportWatcher()
     sys.meta_path.insert(0, watch)
     ledger.started()
     ledger.ended()

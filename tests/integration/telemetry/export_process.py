@@ -1,4 +1,4 @@
-"""A program that traces itself, for tests of its end: ``MODE URL [SPOOL]``."""
+"""Script for testing export at process exit and across forks: ``MODE URL [SPOOL]``."""
 
 import logging
 import multiprocessing
@@ -27,7 +27,7 @@ def put(pipeline, ledger, first: int, count: int) -> None:
         pipeline.put(span)
 
 
-def say(line: str) -> None:
+def report(line: str) -> None:
     sys.stdout.write(line + "\n")
     sys.stdout.flush()
 
@@ -35,12 +35,12 @@ def say(line: str) -> None:
 def child_work(pipeline, ledger) -> None:
     before = ledger.snapshot()
     put(pipeline, ledger, 5000, 7)
-    say(f"child {before.ended} {before.queue_spans} {before.imbalance()}")
+    report(f"child {before.ended} {before.queue_spans} {before.imbalance()}")
 
 
 def fork_around_first_export(pipeline, ledger) -> None:
-    """Fork while the threads do for the first time what they do."""
-    put(pipeline, ledger, 50, 50)  # a batch is full: the export begins
+    """Fork repeatedly while the export threads perform their first export."""
+    put(pipeline, ledger, 50, 50)  # a full batch triggers the export
     children = []
     for number in range(FORKS):
         child = os.fork()
@@ -49,7 +49,7 @@ def fork_around_first_export(pipeline, ledger) -> None:
             os._exit(0 if pipeline.force_flush(CHILD_FLUSH_S) else 1)
         children.append(child)
     failed = sum(os.waitpid(child, 0)[1] != 0 for child in children)
-    say(f"{FORKS} children, {failed} failed")
+    report(f"{FORKS} children, {failed} failed")
 
 
 def main() -> None:
@@ -90,9 +90,9 @@ def main() -> None:
     elif mode == "spool":
         while ledger.snapshot().destinations["otlp"].spooled < 50:
             pipeline.force_flush(0.01)
-        say("spooled")
+        report("spooled")
         time.sleep(60)  # until killed
-    say(f"leaving {time.monotonic()}")
+    report(f"leaving {time.monotonic()}")
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""OTLP/JSON into files, and into a file and a receiver at once."""
+"""The OTLP/JSON file exporter, alone and alongside an HTTP destination."""
 
 import json
 from pathlib import Path
@@ -51,7 +51,7 @@ def names_in(path: Path) -> list[str]:
     ]
 
 
-def test_a_file_and_a_receiver_get_the_same_spans(tmp_path: Path) -> None:
+def test_file_and_http_destinations_receive_same_spans(tmp_path: Path) -> None:
     path = tmp_path / "spans.jsonl"
     with Receiver() as receiver:
         ledger = SpanLedger()
@@ -72,7 +72,7 @@ def test_a_file_and_a_receiver_get_the_same_spans(tmp_path: Path) -> None:
     assert ledger.snapshot().imbalance() == {}
 
 
-def test_a_full_file_makes_way_and_the_oldest_is_deleted(tmp_path: Path) -> None:
+def test_rotation_deletes_oldest_file(tmp_path: Path) -> None:
     path = tmp_path / "spans.jsonl"
     size = len(line_of("a"))
     target = FileTarget(path=str(path), max_bytes=2 * size, max_files=3)
@@ -90,7 +90,7 @@ def test_a_full_file_makes_way_and_the_oldest_is_deleted(tmp_path: Path) -> None
     ]
 
 
-def test_one_file_alone_starts_anew(tmp_path: Path) -> None:
+def test_rotation_with_single_file_truncates(tmp_path: Path) -> None:
     path = tmp_path / "spans.jsonl"
     transport = FileTarget(path=str(path), max_bytes=1, max_files=1).open()
 
@@ -102,7 +102,7 @@ def test_one_file_alone_starts_anew(tmp_path: Path) -> None:
     assert len(list(tmp_path.iterdir())) == 1
 
 
-def test_a_restart_appends(tmp_path: Path) -> None:
+def test_reopening_appends(tmp_path: Path) -> None:
     path = tmp_path / "spans.jsonl"
     for name in "ab":
         transport = FileTarget(path=str(path)).open()
@@ -112,7 +112,7 @@ def test_a_restart_appends(tmp_path: Path) -> None:
     assert names_in(path) == ["span a", "span b"]
 
 
-def test_a_disk_that_is_full_is_retried_and_leaves_no_half_line() -> None:
+def test_full_disk_is_retryable() -> None:
     transport = FileTarget(path="/dev/full").open()
 
     outcome = transport.send(line_of("a"), LONG_S)

@@ -49,7 +49,7 @@ def retry_info(seconds: int) -> tuple[tuple[str, bytes], ...]:
 
 
 @pytest.mark.parametrize("compression", [Compression.NONE, Compression.GZIP])
-def test_a_request_arrives_with_its_metadata(compression: Compression) -> None:
+def test_request_includes_metadata(compression: Compression) -> None:
     service = Service()
     with serving(service) as url:
         outcome = send_once(url, headers={"X-Key": "k"}, compression=compression)
@@ -62,14 +62,14 @@ def test_a_request_arrives_with_its_metadata(compression: Compression) -> None:
 
 
 @pytest.mark.parametrize("form", ["dns:///{}", "dns:{}", "ipv4:{}"])
-def test_a_target_in_grpcs_own_form_is_reached(form: str) -> None:
+def test_grpc_target_name_is_supported(form: str) -> None:
     service = Service()
     with serving(service) as url:
         target = form.format(url.removeprefix("http://"))
         assert send_once(target, is_insecure=True) == Delivered()
 
 
-def test_a_socket_of_this_machine_is_reached(tmp_path: Path) -> None:
+def test_unix_socket_target_is_supported(tmp_path: Path) -> None:
     server = grpc.server(ThreadPoolExecutor(1), handlers=[Service()])
     url = f"unix:{tmp_path / 's'}"
     server.add_insecure_port(url)
@@ -78,16 +78,16 @@ def test_a_socket_of_this_machine_is_reached(tmp_path: Path) -> None:
     server.stop(None).wait()
 
 
-def test_http_at_a_port_for_grpc_is_explained() -> None:
+def test_http_to_grpc_port_gives_hint() -> None:
     with serving(Service()) as url:
         transport = HttpTarget(url=url).open()
         outcome = transport.send(b"payload", LONG_S)
         transport.close()
 
-    assert outcome.message.endswith("; is the port for gRPC?")
+    assert outcome.message.endswith("; is this a gRPC port?")
 
 
-def test_a_partial_success_is_read() -> None:
+def test_partial_success_is_parsed() -> None:
     response = ExportTraceServiceResponse()
     response.partial_success.rejected_spans = 3
     with serving(Service(response.SerializeToString())) as url:
@@ -116,19 +116,19 @@ def test_a_partial_success_is_read() -> None:
         ),
     ],
 )
-def test_a_status_is_retryable_as_otlp_says(code: str, metadata, outcome) -> None:
+def test_status_codes_are_classified_per_otlp(code: str, metadata, outcome) -> None:
     with serving(Service((grpc.StatusCode[code], metadata))) as url:
         assert send_once(url) == outcome
 
 
-def test_nobody_there_is_retryable() -> None:
+def test_connection_refused_is_retryable() -> None:
     outcome = send_once(f"http://{NOBODY}")
 
     assert isinstance(outcome, Retryable)
     assert outcome.error_type == "UNAVAILABLE"
 
 
-def test_an_attempt_ends_in_time() -> None:
+def test_send_honours_timeout() -> None:
     with serving(Service("hang")) as url:
         began = monotonic()
         outcome = send_once(url, timeout_s=0.1)
@@ -138,7 +138,7 @@ def test_an_attempt_ends_in_time() -> None:
     assert monotonic() - began < 5
 
 
-def test_shutdown_breaks_off_an_attempt_that_hangs() -> None:
+def test_shutdown_aborts_hanging_request() -> None:
     service = Service("hang")
     with serving(service) as url:
         ledger = SpanLedger()
@@ -157,7 +157,7 @@ def test_shutdown_breaks_off_an_attempt_that_hangs() -> None:
         assert ledger.snapshot().destinations["otlp"].dropped == {"shutdown": 600}
 
 
-def test_after_failures_all_arrives() -> None:
+def test_all_spans_are_exported_after_retry() -> None:
     service = Service((grpc.StatusCode.UNAVAILABLE, ()))
     with serving(service) as url:
         ledger = SpanLedger()
@@ -172,7 +172,7 @@ def test_after_failures_all_arrives() -> None:
     assert ledger.snapshot().destinations["otlp"].exported == 600
 
 
-def test_both_sides_can_show_certificates(tmp_path: Path) -> None:
+def test_mutual_tls(tmp_path: Path) -> None:
     files = make_certificates(tmp_path)
     credentials = grpc.ssl_server_credentials(
         [(files.server_key.read_bytes(), files.server.read_bytes())],
@@ -186,6 +186,6 @@ def test_both_sides_can_show_certificates(tmp_path: Path) -> None:
     )
     with serving(Service(), credentials) as url:
         assert send_once(url, tls=tls) == Delivered()
-        stranger = send_once(url, tls=TlsConfig(ca_file=str(files.ca)))
+        without_certificate = send_once(url, tls=TlsConfig(ca_file=str(files.ca)))
 
-    assert isinstance(stranger, Retryable)
+    assert isinstance(without_certificate, Retryable)

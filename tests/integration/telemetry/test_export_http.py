@@ -1,4 +1,4 @@
-"""OTLP/HTTP over real sockets, to a receiver that behaves as told."""
+"""OTLP/HTTP export over real sockets to a scripted receiver."""
 
 import socket
 from time import monotonic
@@ -39,7 +39,7 @@ QUICK = RetryConfig(initial_s=0.001, max_s=0.001)
 LONG_S = 20
 SHORT_S = 0.1
 SLACK_S = 1.5
-"""What a loaded machine may add to a timeout before it counts as broken."""
+"""Tolerance added to timeouts for a loaded machine."""
 
 
 def pipeline_to(*configs: DestinationConfig) -> tuple[ExportPipeline, SpanLedger]:
@@ -55,7 +55,7 @@ def send_once(receiver: Receiver, body: bytes = b"x", timeout_s: float = LONG_S)
         transport.close()
 
 
-def test_a_request_is_what_otlp_asks_for() -> None:
+def test_request_conforms_to_otlp() -> None:
     with Receiver() as receiver:
         target = HttpTarget(url=receiver.url + "?tenant=a", headers={"X-Key": "k"})
         transport = target.open()
@@ -76,7 +76,7 @@ def test_a_request_is_what_otlp_asks_for() -> None:
     assert "content-encoding" not in request.headers
 
 
-def test_a_program_may_call_itself_otherwise() -> None:
+def test_user_agent_can_be_overridden() -> None:
     with Receiver() as receiver:
         transport = HttpTarget(url=receiver.url, headers={"user-agent": "shop"}).open()
         transport.send(b"x", LONG_S)
@@ -86,7 +86,7 @@ def test_a_program_may_call_itself_otherwise() -> None:
 
 
 @pytest.mark.parametrize("compression", [Compression.GZIP, Compression.ZSTD])
-def test_a_body_is_compressed_and_says_so(compression: Compression) -> None:
+def test_compressed_body_has_content_encoding(compression: Compression) -> None:
     body = b"span" * 1000
     with Receiver() as receiver:
         transport = HttpTarget(url=receiver.url, compression=compression).open()
@@ -102,7 +102,7 @@ def test_a_body_is_compressed_and_says_so(compression: Compression) -> None:
         assert zstandard.ZstdDecompressor().decompress(request.body) == body
 
 
-def test_one_connection_serves_many_requests() -> None:
+def test_connection_is_reused() -> None:
     with Receiver() as receiver:
         transport = HttpTarget(url=receiver.url).open()
         for _ in range(5):
@@ -112,7 +112,7 @@ def test_one_connection_serves_many_requests() -> None:
         assert receiver.connections == 1
 
 
-def test_a_connection_closed_while_idle_is_replaced_without_a_failure() -> None:
+def test_stale_connection_is_replaced_transparently() -> None:
     with Receiver(HangUp()) as receiver:
         transport = HttpTarget(url=receiver.url).open()
         outcomes = [transport.send(b"x", LONG_S) for _ in range(3)]
@@ -123,7 +123,7 @@ def test_a_connection_closed_while_idle_is_replaced_without_a_failure() -> None:
 
 
 @pytest.mark.parametrize("status", [429, 502, 503, 504])
-def test_what_may_pass_later_is_retryable(status: int) -> None:
+def test_transient_status_is_retryable(status: int) -> None:
     with Receiver(Reply(status, {"Retry-After": "7"})) as receiver:
         outcome = send_once(receiver)
 
@@ -131,7 +131,7 @@ def test_what_may_pass_later_is_retryable(status: int) -> None:
 
 
 @pytest.mark.parametrize("status", [301, 307, 400, 401, 403, 404, 413, 500, 501])
-def test_all_else_is_refused_and_redirects_are_not_followed(status: int) -> None:
+def test_other_statuses_and_redirects_are_permanent_failures(status: int) -> None:
     with Receiver(Reply(status, {"Location": f"http://{NOBODY}/"})) as receiver:
         outcome = send_once(receiver)
 
@@ -140,17 +140,17 @@ def test_all_else_is_refused_and_redirects_are_not_followed(status: int) -> None
 
 
 @pytest.mark.parametrize("status", [200, 202, 204])
-def test_every_status_of_success_is_one(status: int) -> None:
+def test_any_2xx_status_is_success(status: int) -> None:
     with Receiver(Reply(status)) as receiver:
         assert send_once(receiver) == Delivered()
 
 
-def test_a_partial_success_is_read() -> None:
+def test_partial_success_is_parsed() -> None:
     with Receiver(partial_success(3, "too old")) as receiver:
         assert send_once(receiver) == Delivered(3, "too old")
 
 
-def test_a_broken_connection_is_retryable() -> None:
+def test_connection_reset_is_retryable() -> None:
     with Receiver(Reset()) as receiver:
         outcome = send_once(receiver)
 
@@ -158,7 +158,7 @@ def test_a_broken_connection_is_retryable() -> None:
     assert outcome.error_type == "connection"
 
 
-def test_nobody_there_is_retryable() -> None:
+def test_connection_refused_is_retryable() -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         port = listener.getsockname()[1]
     transport = HttpTarget(url=f"http://127.0.0.1:{port}/").open()
@@ -170,7 +170,7 @@ def test_nobody_there_is_retryable() -> None:
 
 
 @pytest.mark.parametrize("reply", [Hang(), Drip()])
-def test_an_attempt_ends_in_time_however_the_receiver_stalls(reply) -> None:
+def test_send_times_out_on_stalled_response(reply) -> None:
     with Receiver(reply) as receiver:
         began = monotonic()
         outcome = send_once(receiver, timeout_s=SHORT_S)
@@ -181,7 +181,7 @@ def test_an_attempt_ends_in_time_however_the_receiver_stalls(reply) -> None:
     assert took_s < SHORT_S + SLACK_S
 
 
-def test_a_receiver_that_does_not_read_cannot_hold_an_attempt() -> None:
+def test_send_times_out_when_receiver_does_not_read() -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         url = f"http://127.0.0.1:{listener.getsockname()[1]}/"
         transport = HttpTarget(url=url).open()
@@ -193,7 +193,7 @@ def test_a_receiver_that_does_not_read_cannot_hold_an_attempt() -> None:
 
 
 @pytest.mark.parametrize(
-    "answer",
+    "response",
     [
         b"SSH-2.0-OpenSSH\r\n\r\n",
         b"HTTP/1.1 abc\r\n\r\n",
@@ -203,8 +203,8 @@ def test_a_receiver_that_does_not_read_cannot_hold_an_attempt() -> None:
         b"HTTP/1.1 200 OK\r\nX: " + b"x" * (2 * MAX_HEAD_BYTES),
     ],
 )
-def test_an_answer_that_is_not_http_is_retryable(answer: bytes) -> None:
-    with Receiver(answer) as receiver:
+def test_malformed_response_is_retryable(response: bytes) -> None:
+    with Receiver(response) as receiver:
         outcome = send_once(receiver)
 
     assert isinstance(outcome, Retryable)
@@ -212,15 +212,15 @@ def test_an_answer_that_is_not_http_is_retryable(answer: bytes) -> None:
 
 
 @pytest.mark.parametrize(
-    "answer",
+    "response",
     [
         b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n",
         IN_CHUNKS,
         b"HTTP/1.1 200\r\nContent-Length: 0\r\n\r\n",
     ],
 )
-def test_answers_in_all_of_https_forms_are_read(answer: bytes) -> None:
-    with Receiver(answer) as receiver:
+def test_interim_chunked_and_reasonless_responses_are_parsed(response: bytes) -> None:
+    with Receiver(response) as receiver:
         transport = HttpTarget(url=receiver.url).open()
         assert transport.send(b"x", LONG_S) == Delivered()
         assert transport.send(b"x", LONG_S) == Delivered()
@@ -230,15 +230,15 @@ def test_answers_in_all_of_https_forms_are_read(answer: bytes) -> None:
 
 
 @pytest.mark.parametrize(
-    "answer",
+    "response",
     [
         b"HTTP/1.1 200 OK\r\nContent-Length: 999999999999\r\n\r\n",
         b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nfffffff\r\n",
         b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n",
     ],
 )
-def test_of_an_endless_answer_only_the_beginning_is_read(answer: bytes) -> None:
-    with Receiver(answer + b"x" * (4 * MAX_BODY_BYTES)) as receiver:
+def test_oversized_response_body_is_truncated(response: bytes) -> None:
+    with Receiver(response + b"x" * (4 * MAX_BODY_BYTES)) as receiver:
         transport = HttpTarget(url=receiver.url).open()
         assert transport.send(b"x", LONG_S) == Delivered()
         assert transport.send(b"x", LONG_S) == Delivered()
@@ -247,7 +247,7 @@ def test_of_an_endless_answer_only_the_beginning_is_read(answer: bytes) -> None:
         assert receiver.connections == 2
 
 
-def test_after_failures_all_arrives_and_the_wait_asked_for_was_kept() -> None:
+def test_all_spans_are_exported_after_retries() -> None:
     script = [Reset(), Reply(503, {"Retry-After": "0"}), Reply(429)]
     with Receiver(*script) as receiver:
         target = HttpTarget(url=receiver.url)
@@ -264,7 +264,7 @@ def test_after_failures_all_arrives_and_the_wait_asked_for_was_kept() -> None:
 
 
 @pytest.mark.parametrize("reply", [Hang(), Drip()])
-def test_flush_and_shutdown_keep_their_timeouts_with_a_stalled_receiver(reply) -> None:
+def test_flush_and_shutdown_honour_timeouts_with_stalled_receiver(reply) -> None:
     with Receiver(*[reply] * 20) as receiver:
         pipeline, ledger = pipeline_to(destination(HttpTarget(url=receiver.url)))
         put_all(pipeline, ledger, range(1000))
@@ -280,11 +280,11 @@ def test_flush_and_shutdown_keep_their_timeouts_with_a_stalled_receiver(reply) -
         at = ledger.snapshot().destinations["otlp"]
         assert (at.queued, at.dropped) == (0, {"shutdown": 1000})
         for thread in pipeline._threads:
-            thread.join(LONG_S)  # the attempt was broken off, not left to its timeout
+            thread.join(LONG_S)  # aborted rather than timed out
             assert not thread.is_alive()
 
 
-def test_shutdown_does_not_wait_out_its_timeout_when_nobody_is_there() -> None:
+def test_shutdown_gives_up_early_on_unreachable_receiver() -> None:
     target = HttpTarget(url=f"http://{NOBODY}/v1/traces")
     pipeline, ledger = pipeline_to(destination(target, retry=QUICK))
     put_all(pipeline, ledger, range(1000))
@@ -296,7 +296,7 @@ def test_shutdown_does_not_wait_out_its_timeout_when_nobody_is_there() -> None:
     assert ledger.snapshot().destinations["otlp"].dropped == {"shutdown": 1000}
 
 
-def test_the_vendors_presets_send_what_their_documents_ask_for() -> None:
+def test_vendor_presets_send_documented_headers() -> None:
     with Receiver() as dog, Receiver() as relic:
         pipeline, ledger = pipeline_to(
             datadog("dog-key", url=dog.url), new_relic("relic-key", url=relic.url)

@@ -1,4 +1,4 @@
-"""OTLP/HTTP with JSON, for receivers that take no protobuf."""
+"""OTLP/HTTP export with JSON encoding."""
 
 import gzip
 import json
@@ -16,7 +16,7 @@ LONG_S = 20
 JSON = {"Content-Type": "application/json; charset=utf-8"}
 
 
-def test_the_environment_may_ask_for_json() -> None:
+def test_environment_selects_json_protocol() -> None:
     with Receiver() as receiver:
         environ = {
             "OTEL_SERVICE_NAME": "shop",
@@ -53,7 +53,7 @@ def test_the_environment_may_ask_for_json() -> None:
     ],
     ids=range(9),
 )
-def test_a_reply_in_json_is_read(status: int, body: str, outcome: Outcome) -> None:
+def test_json_response_is_parsed(status: int, body: str, outcome: Outcome) -> None:
     with Receiver(Reply(status, JSON, body.encode())) as receiver:
         transport = HttpTarget(url=receiver.url, is_json=True).open()
         assert transport.send(transport.prepare(b""), LONG_S) == outcome

@@ -1,4 +1,4 @@
-"""The receiver goes away under load, and comes back: where is every span?"""
+"""Span accounting while a receiver goes down under load and recovers."""
 
 import resource
 from dataclasses import dataclass
@@ -21,11 +21,11 @@ from zerostate.telemetry.export import (
 
 SPANS_PER_S = 5000
 BYTES_PER_SPAN = 218
-"""What the usual span encodes to."""
+"""Encoded size of a typical span."""
 TICK_S = 0.01
 PAYLOAD = b"x" * (BYTES_PER_SPAN - 10)
 MAX_GROWTH_BYTES = 100 * 1024 * 1024
-"""Two destinations' bounds (8 MiB each), what the receiver keeps, and slack."""
+"""Two destinations' 8 MiB limits, plus the receiver's stored requests and slack."""
 
 
 def encode(spans) -> Encoded:
@@ -34,22 +34,22 @@ def encode(spans) -> Encoded:
 
 @dataclass
 class Load:
-    """Ends spans at a steady pace on the caller's thread."""
+    """Load generator that ends spans at a constant rate on the calling thread."""
 
     pipeline: ExportPipeline
     ledger: SpanLedger
-    made: int = 0
+    generated: int = 0
 
     def run(self, seconds: float) -> None:
         pause = Event()
-        began, first = monotonic(), self.made
+        began, first = monotonic(), self.generated
         while (passed_s := monotonic() - began) < seconds:
             due = first + int(passed_s * SPANS_PER_S)
-            while self.made < due:
+            while self.generated < due:
                 self.ledger.started()
                 self.ledger.ended()
-                self.pipeline.put(self.made)
-                self.made += 1
+                self.pipeline.put(self.generated)
+                self.generated += 1
             assert self.ledger.snapshot().imbalance() == {}
             pause.wait(TICK_S)
 
@@ -68,7 +68,7 @@ def spans_at(receivers: list[Receiver], path: str) -> list[int]:
     "outage_s",
     [10, pytest.param(60, marks=[pytest.mark.slow, pytest.mark.timeout(300)])],
 )
-def test_every_span_of_an_outage_is_accounted_for(
+def test_every_span_is_accounted_for_during_outage(
     outage_s: float, tmp_path: Path
 ) -> None:
     before = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
@@ -108,14 +108,14 @@ def test_every_span_of_an_outage_is_accounted_for(
         on_disk = spans_at([receiver, back], "/spool")
 
     snapshot = ledger.snapshot()
-    assert snapshot.ended == load.made
+    assert snapshot.ended == load.generated
     assert snapshot.imbalance() == {}
     at = snapshot.destinations
     assert set(at["memory"].dropped) <= {"bytes_full", "queue_full"}
     assert at["memory"].exported == len(set(in_memory))
-    # What the encoder had no time for is gone for both; the rest the spool has saved.
+    # Spans dropped before encoding are lost for both; the spool saved the rest.
     assert set(at["spool"].dropped) <= {"queue_full"}
     assert at["spool"].exported == len(set(on_disk))
     after = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
-    if outage_s == 10:  # the receiver in this process keeps all it was sent
+    if outage_s == 10:  # the in-process receiver retains every request
         assert after - before < MAX_GROWTH_BYTES

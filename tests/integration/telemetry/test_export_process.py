@@ -1,4 +1,4 @@
-"""How a program's end and its forks treat what is in the queue."""
+"""Handling of queued spans at process exit and across forks."""
 
 import os
 import subprocess
@@ -23,7 +23,7 @@ PROGRAM = Path(__file__).with_name("export_process.py")
 IMPORT_WATCH = PROGRAM.with_name("export_import_watch.py")
 TESTS = PROGRAM.parents[2]
 
-# What this process imports, its children do too: the sources may be a changed copy.
+# Children inherit sys.path, because the sources under test may be a modified copy.
 ENVIRONMENT = {**os.environ, "PYTHONPATH": os.pathsep.join([str(TESTS), *sys.path])}
 
 
@@ -43,7 +43,7 @@ def received(receiver: Receiver) -> list[int]:
 
 
 @pytest.mark.parametrize("mode", ["end", "raise"])
-def test_a_programs_last_spans_are_sent_when_it_ends(mode: str) -> None:
+def test_pending_spans_are_exported_at_exit(mode: str) -> None:
     with Receiver() as receiver:
         result = run(mode, receiver.url)
 
@@ -52,7 +52,7 @@ def test_a_programs_last_spans_are_sent_when_it_ends(mode: str) -> None:
     assert result.stderr == ""
 
 
-def test_a_receiver_that_hangs_holds_a_programs_end_up_for_the_set_time_only() -> None:
+def test_hanging_receiver_delays_exit_only_by_exit_timeout() -> None:
     with Receiver(Hang()) as receiver:
         result = run("end", receiver.url)
         took_s = monotonic() - float(result.stdout.split()[1])
@@ -62,7 +62,7 @@ def test_a_receiver_that_hangs_holds_a_programs_end_up_for_the_set_time_only() -
 
 
 @pytest.mark.parametrize("mode", ["fork", "multiprocessing"])
-def test_a_forked_child_sends_its_own_spans_and_not_its_parents(mode: str) -> None:
+def test_forked_child_exports_only_its_own_spans(mode: str) -> None:
     with Receiver() as receiver:
         result = run(mode, receiver.url)
 
@@ -73,7 +73,7 @@ def test_a_forked_child_sends_its_own_spans_and_not_its_parents(mode: str) -> No
     assert result.stderr == ""
 
 
-def test_children_forked_around_the_first_export_can_export() -> None:
+def test_children_forked_during_first_export_can_export() -> None:
     with Receiver() as receiver:
         result = run("first-export", receiver.url)
 
@@ -82,7 +82,7 @@ def test_children_forked_around_the_first_export_can_export() -> None:
     assert "12 children, 0 failed\n" in result.stdout
 
 
-def test_no_thread_of_the_pipeline_imports_what_a_fork_could_leave_locked(
+def test_pipeline_threads_do_not_import_modules(
     tmp_path: Path,
 ) -> None:
     with Receiver() as receiver:
@@ -93,7 +93,7 @@ def test_no_thread_of_the_pipeline_imports_what_a_fork_could_leave_locked(
     assert late == "late: []"
 
 
-def test_what_was_spooled_outlives_a_killed_process(tmp_path: Path) -> None:
+def test_spooled_spans_survive_sigkill(tmp_path: Path) -> None:
     program = subprocess.Popen(
         [sys.executable, str(PROGRAM), "spool", f"http://{NOBODY}/", str(tmp_path)],
         stdout=subprocess.PIPE,
@@ -111,7 +111,7 @@ def test_what_was_spooled_outlives_a_killed_process(tmp_path: Path) -> None:
             target=HttpTarget(url=receiver.url),
             spool=SpoolConfig(directory=str(tmp_path)),
         )
-        # Not one span is needed for the backlog to be sent.
+        # The backlog is sent without waiting for a new span.
         pipeline = ExportPipeline(encode, [config], Limits(), ledger, LOGGER)
         assert receiver.wait_for_requests(1)
         pipeline.shutdown(10)
@@ -121,7 +121,7 @@ def test_what_was_spooled_outlives_a_killed_process(tmp_path: Path) -> None:
         assert (recovered.found, recovered.exported) == (50, 50)
 
 
-def test_a_fork_in_the_middle_of_everything_does_not_deadlock() -> None:
+def test_fork_during_export_does_not_deadlock() -> None:
     with Receiver(*[Hang()] * 3) as receiver:
         ledger = SpanLedger()
         pipeline = ExportPipeline(

@@ -1,4 +1,4 @@
-"""Exports through a proxy that the environment names; every end is on loopback."""
+"""Export through a proxy configured in the environment, entirely on loopback."""
 
 import ssl
 from pathlib import Path
@@ -46,7 +46,7 @@ def tls_receiver(files: Certificates) -> Receiver:
     return Receiver(context=context)
 
 
-def test_a_plain_request_is_the_proxys_to_pass_on(monkeypatch) -> None:
+def test_plain_request_is_forwarded_by_proxy(monkeypatch) -> None:
     with Receiver(Reply(), Reply(407)) as proxy:
         monkeypatch.setenv("http_proxy", f"http://me:s%40cret@127.0.0.1:{proxy.port}")
         outcomes = send(
@@ -61,39 +61,39 @@ def test_a_plain_request_is_the_proxys_to_pass_on(monkeypatch) -> None:
     assert request.body == b"payload"
 
 
-def test_an_encrypted_request_goes_through_a_tunnel(monkeypatch, files) -> None:
+def test_tls_request_uses_connect_tunnel(monkeypatch, files) -> None:
     tls = TlsConfig(ca_file=str(files.ca))
     with Tunnel() as proxy, tls_receiver(files) as receiver:
         monkeypatch.setenv("HTTPS_PROXY", f"http://me:s%40cret@{proxy.address}")
         outcomes = send(HttpTarget(url=receiver.url, tls=tls), times=2)
 
-    [asked] = proxy.asked
+    [connect] = proxy.connects
     assert outcomes == [Delivered()] * 2
-    assert asked.target == f"CONNECT 127.0.0.1:{receiver.port} HTTP/1.1"
-    assert asked.headers.items() >= USER.items()
+    assert connect.target == f"CONNECT 127.0.0.1:{receiver.port} HTTP/1.1"
+    assert connect.headers.items() >= USER.items()
     assert USER.keys().isdisjoint(receiver.requests[0].headers)
 
 
-def test_a_proxy_that_opens_no_tunnel_is_named(monkeypatch) -> None:
+def test_rejected_connect_error_names_proxy(monkeypatch) -> None:
     with Tunnel(status=407) as proxy:
         monkeypatch.setenv("https_proxy", proxy.address)
         outcome = send(HttpTarget(url=f"https://localhost:{PORT}/"))
 
-    text = f"proxy {proxy.address} answered HTTP 407"
+    text = f"proxy {proxy.address} responded with HTTP 407"
     assert outcome == Retryable("connection", text)
 
 
-def test_no_proxy_leads_past_it(monkeypatch) -> None:
+def test_no_proxy_bypasses_proxy(monkeypatch) -> None:
     with Tunnel() as proxy, Receiver() as receiver:
         monkeypatch.setenv("HTTP_PROXY", proxy.address)
         monkeypatch.setenv("NO_PROXY", "127.0.0.0/8")
         assert send(HttpTarget(url=receiver.url)) == Delivered()
 
-    assert proxy.asked == []
+    assert proxy.connects == []
 
 
 @pytest.mark.parametrize("scheme", ["http", "https"])
-def test_grpc_goes_through_a_tunnel(monkeypatch, files, scheme: str) -> None:
+def test_grpc_uses_connect_tunnel(monkeypatch, files, scheme: str) -> None:
     pair = [(Path(files.server_key).read_bytes(), Path(files.server).read_bytes())]
     credentials = grpc.ssl_server_credentials(pair) if scheme == "https" else None
     tls = TlsConfig(ca_file=str(files.ca))
@@ -102,16 +102,16 @@ def test_grpc_goes_through_a_tunnel(monkeypatch, files, scheme: str) -> None:
         monkeypatch.setenv("HTTPS_PROXY", f"http://me:s%40cret@{proxy.address}")
         assert send(GrpcTarget(url=url, tls=tls)) == Delivered()
 
-    [asked] = proxy.asked
-    assert asked.target == f"CONNECT {url.partition('//')[2]} HTTP/1.1"
-    assert asked.headers.items() >= USER.items()
+    [connect] = proxy.connects
+    assert connect.target == f"CONNECT {url.partition('//')[2]} HTTP/1.1"
+    assert connect.headers.items() >= USER.items()
     assert service.bodies == [b"payload"]
 
 
-def test_grpc_is_led_past_it_too(monkeypatch) -> None:
+def test_no_proxy_bypasses_proxy_for_grpc(monkeypatch) -> None:
     with Tunnel() as proxy, serving(Service()) as url:
         monkeypatch.setenv("HTTPS_PROXY", f"http://{proxy.address}")
         monkeypatch.setenv("NO_PROXY", "127.0.0.1")
         assert send(GrpcTarget(url=url)) == Delivered()
 
-    assert proxy.asked == []
+    assert proxy.connects == []

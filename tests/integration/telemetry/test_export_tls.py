@@ -1,4 +1,4 @@
-"""Encrypted export, with the receiver's and with our own certificate."""
+"""Export over TLS and mutual TLS."""
 
 import socket
 import ssl
@@ -21,10 +21,12 @@ def files(tmp_path_factory: pytest.TempPathFactory) -> Certificates:
     return make_certificates(tmp_path_factory.mktemp("certificates"))
 
 
-def server_context(files: Certificates, *, asks_client: bool) -> ssl.SSLContext:
+def server_context(
+    files: Certificates, *, requires_client_cert: bool
+) -> ssl.SSLContext:
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     context.load_cert_chain(files.server, files.server_key)
-    if asks_client:
+    if requires_client_cert:
         context.load_verify_locations(files.ca)
         context.verify_mode = ssl.CERT_REQUIRED
     return context
@@ -37,10 +39,10 @@ def send(receiver: Receiver, tls: TlsConfig, times: int = 1) -> list[Outcome]:
     return outcomes
 
 
-def test_a_receiver_whose_authority_is_trusted_gets_the_spans(
+def test_export_succeeds_with_trusted_ca(
     files: Certificates,
 ) -> None:
-    context = server_context(files, asks_client=False)
+    context = server_context(files, requires_client_cert=False)
     with Receiver(context=context) as receiver:
         outcomes = send(receiver, TlsConfig(ca_file=str(files.ca)), times=3)
 
@@ -49,8 +51,8 @@ def test_a_receiver_whose_authority_is_trusted_gets_the_spans(
         assert receiver.requests[0].body == b"payload"
 
 
-def test_a_receiver_that_nobody_vouches_for_gets_nothing(files: Certificates) -> None:
-    context = server_context(files, asks_client=False)
+def test_untrusted_server_certificate_is_rejected(files: Certificates) -> None:
+    context = server_context(files, requires_client_cert=False)
     with Receiver(context=context) as receiver:
         [outcome] = send(receiver, TlsConfig())
 
@@ -59,43 +61,43 @@ def test_a_receiver_that_nobody_vouches_for_gets_nothing(files: Certificates) ->
         assert receiver.requests == []
 
 
-def test_a_port_without_tls_is_explained() -> None:
+def test_tls_to_plaintext_port_gives_hint() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server, ThreadPoolExecutor() as pool:
         server.settimeout(LONG_S)
 
-        def answer() -> None:
+        def respond() -> None:
             connection, _ = server.accept()
             with connection:
                 connection.sendall(b"HTTP/1.1 400 Bad Request\r\n\r\n")
                 connection.recv(1 << 16)
 
-        answered = pool.submit(answer)
+        responded = pool.submit(respond)
         transport = HttpTarget(
             url=f"https://127.0.0.1:{server.getsockname()[1]}"
         ).open()
         outcome = transport.send(b"payload", LONG_S)
         transport.close()
-        answered.result()
+        responded.result()
 
     assert isinstance(outcome, Retryable)
     assert outcome.message.startswith("the port does not speak TLS")
 
 
-def test_a_receiver_that_asks_for_our_certificate_sees_it(files: Certificates) -> None:
+def test_client_certificate_is_presented(files: Certificates) -> None:
     tls = TlsConfig(
         ca_file=str(files.ca),
         client_certificate_file=str(files.client),
         client_key_file=str(files.client_key),
     )
-    context = server_context(files, asks_client=True)
+    context = server_context(files, requires_client_cert=True)
     with Receiver(context=context) as receiver:
         assert send(receiver, tls) == [Delivered()]
 
 
-def test_without_our_certificate_such_a_receiver_takes_nothing(
+def test_export_fails_without_required_client_certificate(
     files: Certificates,
 ) -> None:
-    context = server_context(files, asks_client=True)
+    context = server_context(files, requires_client_cert=True)
     with Receiver(context=context) as receiver:
         [outcome] = send(receiver, TlsConfig(ca_file=str(files.ca)))
 
@@ -103,7 +105,7 @@ def test_without_our_certificate_such_a_receiver_takes_nothing(
         assert receiver.requests == []
 
 
-def test_a_file_that_is_no_certificate_is_named_at_start(tmp_path: Path) -> None:
+def test_invalid_ca_file_is_reported_on_open(tmp_path: Path) -> None:
     wrong = tmp_path / "wrong.pem"
     wrong.write_text("not a certificate")
     target = HttpTarget(url="https://localhost/", tls=TlsConfig(ca_file=str(wrong)))

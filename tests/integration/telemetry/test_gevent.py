@@ -1,4 +1,4 @@
-"""gevent turns threads into green ones, also after tracing was started."""
+"""Tracing with gevent monkey-patching applied after `init_tracer`."""
 
 import os
 import subprocess
@@ -8,8 +8,8 @@ import pytest
 
 from kit.export.receiver import Receiver
 
-# What `gunicorn -k gevent --preload` does: the application is loaded, then a worker is
-# forked, and that one calls `patch_all`.
+# Mimics `gunicorn -k gevent --preload`: load the application, fork a worker, then call
+# `patch_all` in the worker.
 PROGRAM = """
 import os, signal, sys
 from zerostate import TelemetryConfig, init_tracer
@@ -35,7 +35,7 @@ def serve(number):
     served.append(number)
 gevent.joinall([gevent.spawn(serve, number) for number in range(3)])
 assert sorted(served) == [0, 1, 2]
-# Longer than the encoder waits for its next batch: whoever stops all, is found out.
+# Times out if the waiting encoder blocks all greenlets.
 assert telemetry.force_flush(4)
 gevent.spawn(serve, 3).join()
 assert telemetry.shutdown(4)
@@ -44,7 +44,7 @@ assert telemetry.stats().destinations["otlp"].exported == 4
 
 
 @pytest.mark.parametrize("before", ["exports first", "only starts"])
-def test_a_worker_that_is_patched_after_init_tracer_serves_and_exports(before):
+def test_worker_patched_after_init_tracer_serves_and_exports(before):
     with Receiver() as receiver:
         done = subprocess.run(
             [sys.executable, "-c", PROGRAM, before],

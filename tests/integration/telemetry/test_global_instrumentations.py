@@ -1,4 +1,4 @@
-"""Instrumentations that ask the global provider for more than a tracer."""
+"""Instrumentations that use SDK-specific attributes of the global provider."""
 
 import logging
 import sys
@@ -35,7 +35,7 @@ def telemetry(receiver):
         yield telemetry
 
 
-def test_log_records_name_the_service_and_the_span(telemetry, caplog):
+def test_logging_instrumentation_adds_service_and_span_id(telemetry, caplog):
     instrumentor = LoggingInstrumentor()
     instrumentor.instrument(
         inject_trace_context=True, enable_log_auto_instrumentation=False
@@ -52,7 +52,7 @@ def test_log_records_name_the_service_and_the_span(telemetry, caplog):
     assert record.otelTraceSampled
 
 
-def test_a_lambda_function_sends_its_spans_before_it_is_frozen(
+def test_lambda_instrumentation_flushes_before_returning(
     telemetry, receiver, tmp_path, monkeypatch
 ):
     (tmp_path / "orders_lambda.py").write_text(
@@ -64,10 +64,10 @@ def test_a_lambda_function_sends_its_spans_before_it_is_frozen(
     instrumentor = AwsLambdaInstrumentor()
     instrumentor.instrument()
     try:
-        answer = sys.modules["orders_lambda"].handler({}, INVOCATION)
+        response = sys.modules["orders_lambda"].handler({}, INVOCATION)
     finally:
         instrumentor.uninstrument()
 
-    assert answer == {"statusCode": 200}
+    assert response == {"statusCode": 200}
     assert telemetry.stats().destinations["otlp"].exported == 1
     assert len(receiver.requests) == 1

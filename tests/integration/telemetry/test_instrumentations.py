@@ -1,6 +1,6 @@
-"""OpenTelemetry's own instrumentations, with our provider where the SDK's would be.
+"""Compatibility of the recorder with OpenTelemetry's contrib instrumentations.
 
-They read a live span's properties, which the API's ``Span`` does not have.
+They read properties of live SDK spans that the API's ``Span`` does not define.
 """
 
 import socketserver
@@ -72,12 +72,12 @@ def test_flask(spans, provider):
     finally:
         FlaskInstrumentor().uninstrument_app(app)
 
-    found, broken_span = spans
-    assert found.name == "GET /items/<int:number>"
-    assert found.kind is SpanKind.SERVER
-    assert found.attributes["http.status_code"] == 200
-    assert found.parent.is_remote
-    assert found.context.trace_id == int(TRACEPARENT[3:35], 16)
+    ok_span, broken_span = spans
+    assert ok_span.name == "GET /items/<int:number>"
+    assert ok_span.kind is SpanKind.SERVER
+    assert ok_span.attributes["http.status_code"] == 200
+    assert ok_span.parent.is_remote
+    assert ok_span.context.trace_id == int(TRACEPARENT[3:35], 16)
     assert broken_span.status.status_code is StatusCode.ERROR
 
 
@@ -112,10 +112,10 @@ def test_django(spans, provider):
     finally:
         instrumentor.uninstrument()
 
-    found, broken_span = spans
-    assert found.name == "GET items/<int:number>"
-    assert found.kind is SpanKind.SERVER
-    assert found.attributes["http.status_code"] == 200
+    ok_span, broken_span = spans
+    assert ok_span.name == "GET items/<int:number>"
+    assert ok_span.kind is SpanKind.SERVER
+    assert ok_span.attributes["http.status_code"] == 200
     assert broken_span.status.status_code is StatusCode.ERROR
     assert [event.name for event in broken_span.events] == ["exception"]
 
@@ -165,16 +165,16 @@ def test_asgi(spans, provider):
 
 @contextmanager
 def redis_server() -> Iterator[int]:
-    """Answer every command with OK, on loopback."""
+    """Run a loopback Redis stub that replies OK to every command."""
 
-    class Answer(socketserver.StreamRequestHandler):
+    class OkHandler(socketserver.StreamRequestHandler):
         def handle(self):
             while (head := self.rfile.readline()).startswith(b"*"):
                 for _ in range(2 * int(head[1:])):
                     self.rfile.readline()
                 self.wfile.write(b"+OK\r\n")
 
-    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Answer) as server:
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), OkHandler) as server:
         server.daemon_threads = True
         thread = threading.Thread(target=server.serve_forever, args=(0.01,))
         thread.start()
@@ -213,7 +213,7 @@ def test_botocore(spans, provider):
 
     sent = []
 
-    def answer(request, **kwargs):
+    def respond(request, **kwargs):
         sent.append(request)
         return AWSResponse(request.url, 200, {"x-amzn-requestid": "r1"}, Raw())
 
@@ -231,8 +231,8 @@ def test_botocore(spans, provider):
             aws_access_key_id="test",
             aws_secret_access_key="test",
         )
-        # Instead of the transport: nothing leaves this process.
-        client.meta.events.register("before-send.s3", answer)
+        # Replaces the transport, so no request leaves the process.
+        client.meta.events.register("before-send.s3", respond)
         client.list_buckets()
     finally:
         instrumentor.uninstrument()

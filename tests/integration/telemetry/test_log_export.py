@@ -27,7 +27,7 @@ sys.exit(os.waitpid(pid, 0)[1] != 0)
 """
 
 
-def test_parent_and_forked_child_each_send_their_records_once():
+def test_parent_and_forked_child_export_their_records_once():
     with Receiver() as receiver:
         endpoint = receiver.url.removesuffix("/v1/traces")
         subprocess.run(
@@ -40,6 +40,8 @@ def test_parent_and_forked_child_each_send_their_records_once():
         resource = {pair.key: pair.value for pair in group.resource.attributes}
         assert resource["password"].string_value == "[redacted]"
         pids.add(resource["process.pid"].int_value)
-        messages += [one.body.string_value for one in group.scope_logs[0].log_records]
+        messages += [
+            record.body.string_value for record in group.scope_logs[0].log_records
+        ]
     assert sorted(messages) == ["child", "parent"]
     assert len(pids) == 2

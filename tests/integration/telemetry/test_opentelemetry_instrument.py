@@ -1,4 +1,4 @@
-"""The command of OpenTelemetry that traces a program without a change to it."""
+"""Zero-code instrumentation through the ``opentelemetry-instrument`` command."""
 
 import os
 import subprocess
@@ -21,12 +21,12 @@ with trace.get_tracer("app").start_as_current_span("work"):
 print(type(trace.get_tracer_provider()).__module__)
 print(type(metrics.get_meter_provider()).__name__)
 """
-STARTS_ITSELF = """
+CALLS_INIT_TRACER = """
 from zerostate import TelemetryConfig, init_tracer
 with init_tracer(TelemetryConfig(service_name="itself")):
 """ + PROGRAM.replace("\n", "\n    ")
 
-THEIRS = """
+OTHER_CONFIGURATOR = """
 class Configurator:
     def configure(self, **_):
         print("theirs")
@@ -34,9 +34,9 @@ class Configurator:
 
 
 @pytest.fixture
-def theirs(tmp_path):
-    """Another configurator, which the command finds before ours."""
-    (tmp_path / "theirs.py").write_text(THEIRS)
+def other_configurator_path(tmp_path):
+    """Install a competing configurator that is discovered first."""
+    (tmp_path / "theirs.py").write_text(OTHER_CONFIGURATOR)
     metadata = tmp_path / "theirs-1.dist-info"
     metadata.mkdir()
     (metadata / "METADATA").write_text("Metadata-Version: 2.1\nName: theirs\n")
@@ -83,36 +83,44 @@ def received(receiver):
     ]
 
 
-def test_it_starts_a_program_with_our_provider_and_no_other(theirs):
+def test_zerostate_configurator_is_selected_by_default(other_configurator_path):
     with Receiver() as receiver:
-        said = run(PROGRAM, receiver, OTEL_SERVICE_NAME="shop", PYTHONPATH=theirs)
+        output = run(
+            PROGRAM,
+            receiver,
+            OTEL_SERVICE_NAME="shop",
+            PYTHONPATH=other_configurator_path,
+        )
 
-        assert said == ["zerostate.telemetry.provider", "_ProxyMeterProvider"]
+        assert output == ["zerostate.telemetry.provider", "_ProxyMeterProvider"]
         assert received(receiver) == [("shop", "work")]
 
 
-def test_a_program_that_calls_init_tracer_itself_sends_each_span_once():
+def test_explicit_init_tracer_does_not_duplicate_spans():
     with Receiver() as receiver:
-        run(STARTS_ITSELF, receiver)
+        run(CALLS_INIT_TRACER, receiver)
 
         assert received(receiver) == [("itself", "work")]
 
 
-def test_another_configurator_that_is_named_is_taken(theirs):
+def test_explicitly_named_configurator_is_used(other_configurator_path):
     with Receiver() as receiver:
-        said = run(
-            PROGRAM, receiver, OTEL_PYTHON_CONFIGURATOR="theirs", PYTHONPATH=theirs
+        output = run(
+            PROGRAM,
+            receiver,
+            OTEL_PYTHON_CONFIGURATOR="theirs",
+            PYTHONPATH=other_configurator_path,
         )
 
-        assert said[0] == "theirs"
+        assert output[0] == "theirs"
         assert received(receiver) == []
 
 
-def test_metrics_are_left_to_the_sdk_where_an_exporter_is_named():
+def test_metrics_exporter_starts_sdk_meter_provider():
     with Receiver() as receiver:
-        said = run(PROGRAM, receiver, OTEL_METRICS_EXPORTER="otlp_proto_http")
+        output = run(PROGRAM, receiver, OTEL_METRICS_EXPORTER="otlp_proto_http")
 
-        assert said[1] == "MeterProvider"
+        assert output[1] == "MeterProvider"
         assert received(receiver) == [
             (f"unknown_service:{Path(sys.executable).name}", "work")
         ]

@@ -1,4 +1,4 @@
-"""The README's first program, wherever the library is installed."""
+"""The first Python example in the README."""
 
 import os
 import subprocess
@@ -13,9 +13,9 @@ from architecture.repository import ROOT
 from kit.export.receiver import Receiver
 
 
-def test_the_first_program_sends_its_span():
+def test_readme_example_exports_span():
     program = next(
-        one for one in blocks(ROOT / "README.md") if one.language == "python"
+        block for block in blocks(ROOT / "README.md") if block.language == "python"
     )
     with Receiver() as receiver:
         done = subprocess.run(

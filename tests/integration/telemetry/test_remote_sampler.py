@@ -1,4 +1,4 @@
-"""The sampler that asks a server shows it what it shows to the receiver of spans."""
+"""Forwarding of OTLP credentials by the remote sampler."""
 
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -10,7 +10,7 @@ from zerostate.telemetry.sampling.settings import sampler_from_environment
 
 @pytest.fixture
 def server():
-    """Give a server that answers once, and notes who asks."""
+    """Serve one request and record its Authorization header."""
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self):
@@ -22,7 +22,7 @@ def server():
             self.wfile.write(body)
 
         def log_message(self, *_arguments):
-            """Stay quiet."""
+            """Suppress request logging."""
 
     with HTTPServer(("127.0.0.1", 0), Handler) as serving:
         serving.shown = []
@@ -40,7 +40,7 @@ def server():
         ("https://vendor.example", None),
     ],
 )
-def test_a_token_goes_only_to_the_host_that_it_is_for(server, receiver, shown):
+def test_token_is_sent_only_to_otlp_host(server, receiver, shown):
     endpoint = f"http://127.0.0.1:{server.server_port}"
     sampler = sampler_from_environment(
         {
@@ -51,6 +51,6 @@ def test_a_token_goes_only_to_the_host_that_it_is_for(server, receiver, shown):
         }
     )
 
-    sampler.ask()
+    sampler.poll()
 
     assert server.shown == [shown]

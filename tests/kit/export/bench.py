@@ -1,4 +1,4 @@
-"""A delivery, and a whole pipeline, on a bench: what the tests of both share."""
+"""Test harnesses for a single `Delivery` and for a complete pipeline."""
 
 from collections import deque
 from collections.abc import Iterator
@@ -47,12 +47,12 @@ class Bench:
         return wait_s
 
     def work(self) -> float | None:
-        """Step until there is something to wait for."""
+        """Call `step` until the delivery is idle or backing off."""
         for _ in range(100):
             wait_s = self.step()
             if wait_s != 0:
                 return wait_s
-        raise AssertionError("never at rest")
+        raise AssertionError("delivery never became idle")
 
     def now_s(self) -> float:
         return self.clock.monotonic_ns() / NS_PER_S

@@ -1,4 +1,4 @@
-"""Certificates for loopback, made for one test run."""
+"""Temporary TLS certificates for loopback tests."""
 
 import datetime as dt
 import ipaddress
@@ -23,26 +23,26 @@ class Certificates:
 
 
 def make_certificates(directory: Path) -> Certificates:
-    """Write an authority, and a server and a client that it vouches for."""
+    """Write a CA certificate, and server and client certificates signed by it."""
     ca_key = ec.generate_private_key(ec.SECP256R1())
-    ca = _sign("test authority", ca_key, "test authority", ca_key, is_authority=True)
-    found = {"ca": _write(directory / "ca.pem", _pem(ca))}
-    for who in ("server", "client"):
+    ca = _sign("test authority", ca_key, "test authority", ca_key, is_ca=True)
+    paths = {"ca": _write(directory / "ca.pem", _pem(ca))}
+    for role in ("server", "client"):
         key = ec.generate_private_key(ec.SECP256R1())
-        certificate = _sign(who, key, "test authority", ca_key, is_authority=False)
-        found[who] = _write(directory / f"{who}.pem", _pem(certificate))
-        found[f"{who}_key"] = _write(
-            directory / f"{who}-key.pem",
+        certificate = _sign(role, key, "test authority", ca_key, is_ca=False)
+        paths[role] = _write(directory / f"{role}.pem", _pem(certificate))
+        paths[f"{role}_key"] = _write(
+            directory / f"{role}-key.pem",
             key.private_bytes(
                 serialization.Encoding.PEM,
                 serialization.PrivateFormat.PKCS8,
                 serialization.NoEncryption(),
             ),
         )
-    return Certificates(**found)
+    return Certificates(**paths)
 
 
-def _sign(name, key, issuer, issuer_key, *, is_authority: bool) -> x509.Certificate:
+def _sign(name, key, issuer, issuer_key, *, is_ca: bool) -> x509.Certificate:
     now = dt.datetime.now(dt.UTC)
     builder = (
         x509.CertificateBuilder()
@@ -52,7 +52,7 @@ def _sign(name, key, issuer, issuer_key, *, is_authority: bool) -> x509.Certific
         .serial_number(x509.random_serial_number())
         .not_valid_before(now - ONE_DAY)
         .not_valid_after(now + ONE_DAY)
-        .add_extension(x509.BasicConstraints(is_authority, None), critical=True)
+        .add_extension(x509.BasicConstraints(is_ca, None), critical=True)
         .add_extension(
             x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False
         )
@@ -61,7 +61,7 @@ def _sign(name, key, issuer, issuer_key, *, is_authority: bool) -> x509.Certific
             critical=False,
         )
     )
-    if not is_authority:
+    if not is_ca:
         names = [
             x509.DNSName("localhost"),
             x509.IPAddress(ipaddress.ip_address("127.0.0.1")),

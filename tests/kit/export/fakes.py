@@ -1,4 +1,4 @@
-"""An exporter's surroundings that a test owns: spans, encoder, transport."""
+"""Fake encoder, target and transport for export tests."""
 
 import logging
 from collections import deque
@@ -21,7 +21,7 @@ class Limits:
 
 
 def encode(spans: Sequence[int]) -> Encoded:
-    """Ten digits a span, so that a test can read back what arrived."""
+    """Encode each span as ten digits, so that tests can decode the payload."""
     return Encoded(b"".join(b"%010d" % span for span in spans))
 
 
@@ -34,7 +34,7 @@ def decode(payload: bytes) -> list[int]:
 
 @dataclass
 class FakeTarget:
-    """A destination whose answers are written down beforehand; then it takes all."""
+    """Target that returns scripted outcomes and then accepts everything."""
 
     outcomes: deque[Outcome] = field(default_factory=deque)
     bodies: list[bytes] = field(default_factory=list)

@@ -1,4 +1,4 @@
-"""An OTLP/gRPC receiver on loopback that answers as a test's script says."""
+"""Scripted OTLP/gRPC receiver on loopback."""
 
 import threading
 from collections.abc import Iterator
@@ -11,10 +11,10 @@ METHOD = "/opentelemetry.proto.collector.trace.v1.TraceService/Export"
 
 
 class Service(grpc.GenericRpcHandler):
-    """Answers each call with the next of its answers, then with success."""
+    """Service that returns the scripted responses and then succeeds."""
 
-    def __init__(self, *answers) -> None:
-        self.answers = list(answers)
+    def __init__(self, *responses) -> None:
+        self.responses = list(responses)
         self.bodies: list[bytes] = []
         self.metadata: list[dict[str, str]] = []
         self.called = threading.Event()
@@ -28,13 +28,13 @@ class Service(grpc.GenericRpcHandler):
     def _export(self, body: bytes, context: grpc.ServicerContext) -> bytes:
         self.bodies.append(body)
         self.called.set()
-        answer = self.answers.pop(0) if self.answers else b""
-        if answer == "hang":
+        response = self.responses.pop(0) if self.responses else b""
+        if response == "hang":
             self.ended.wait()
             return b""
-        if isinstance(answer, bytes):
-            return answer
-        code, metadata = answer
+        if isinstance(response, bytes):
+            return response
+        code, metadata = response
         context.set_trailing_metadata(metadata)
         context.abort(code, "as told")
         raise AssertionError

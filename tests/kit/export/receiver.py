@@ -1,4 +1,4 @@
-"""An OTLP/HTTP receiver on loopback that answers as a test's script says."""
+"""Scripted OTLP/HTTP receiver on loopback."""
 
 import contextlib
 import gzip
@@ -24,8 +24,8 @@ class Request:
 
     @property
     def payload(self) -> bytes:
-        is_packed = self.headers.get("content-encoding") == "gzip"
-        return gzip.decompress(self.body) if is_packed else self.body
+        is_gzip = self.headers.get("content-encoding") == "gzip"
+        return gzip.decompress(self.body) if is_gzip else self.body
 
 
 @dataclass
@@ -36,19 +36,19 @@ class Reply:
 
 
 class Hang:
-    """Accepts the request and never answers."""
+    """Accepts the request and never responds."""
 
 
 class Reset:
-    """Breaks the connection instead of an answer."""
+    """Resets the connection instead of responding."""
 
 
 class Drip:
-    """Sends its answer one byte at a time, so that it is never complete."""
+    """Sends an endless response one byte at a time."""
 
 
 class HangUp:
-    """Answers, and closes the connection without having said so."""
+    """Responds, then closes the connection without a ``Connection: close`` header."""
 
 
 def partial_success(rejected: int, message: str) -> Reply:
@@ -60,7 +60,7 @@ def partial_success(rejected: int, message: str) -> Reply:
 
 
 class Receiver:
-    """Serves from threads until the `with` block is left."""
+    """Threaded receiver that runs for the duration of a `with` block."""
 
     def __init__(self, *script, port: int = 0, context=None) -> None:
         self.script = deque(script)
@@ -118,14 +118,14 @@ class Receiver:
             self._open.append(connection)
             self.connections += 1
             with connection.makefile("rb") as reader:
-                while self._answer(connection, reader):
+                while self._respond(connection, reader):
                     pass
         except OSError:
             pass
         finally:
             connection.close()
 
-    def _answer(self, connection: socket.socket, reader) -> bool:
+    def _respond(self, connection: socket.socket, reader) -> bool:
         request = _read_request(reader)
         if request is None:
             return False

@@ -1,4 +1,4 @@
-"""An HTTP proxy on loopback that passes connections on, and only within loopback."""
+"""HTTP CONNECT proxy that only connects to loopback addresses."""
 
 import contextlib
 import socket
@@ -9,18 +9,18 @@ from typing import Self
 
 @dataclass
 class Connect:
-    """What a client asked for."""
+    """A received CONNECT request."""
 
     target: str
     headers: dict[str, str]
 
 
 class Tunnel:
-    """Serves CONNECT from threads until the `with` block is left."""
+    """Threaded CONNECT proxy that runs for the duration of a `with` block."""
 
     def __init__(self, status: int = 200) -> None:
         self.status = status
-        self.asked: list[Connect] = []
+        self.connects: list[Connect] = []
         self._open: list[socket.socket] = []
         self._threads: list[threading.Thread] = []
         self._listener = socket.create_server(("127.0.0.1", 0))
@@ -59,7 +59,7 @@ class Tunnel:
         line, *rest = head.decode("ascii").strip().split("\r\n")
         pairs = (header.partition(":") for header in rest)
         headers = {name.lower(): value.strip() for name, _, value in pairs}
-        self.asked.append(Connect(line, headers))
+        self.connects.append(Connect(line, headers))
         client.sendall(b"HTTP/1.1 %d Told\r\n\r\n" % self.status)
         if self.status != 200:
             client.close()
@@ -67,11 +67,11 @@ class Tunnel:
         port = int(line.split()[1].rpartition(":")[2])
         server = socket.create_connection(("127.0.0.1", port))
         self._open.append(server)
-        self._spawn(_pass_on, server, client)
-        _pass_on(client, server)
+        self._spawn(_relay, server, client)
+        _relay(client, server)
 
 
-def _pass_on(source: socket.socket, sink: socket.socket) -> None:
+def _relay(source: socket.socket, sink: socket.socket) -> None:
     with contextlib.suppress(OSError):
         while data := source.recv(65_536):
             sink.sendall(data)

@@ -1,4 +1,4 @@
-"""telemetry.headers: the grammar, the limits, and values of any text."""
+"""The W3C Baggage codec: grammar, limits and encoding."""
 
 import pytest
 from opentelemetry import baggage
@@ -36,33 +36,33 @@ def read(value):
         (",, a=1 ,", {"a": "1"}),
     ],
 )
-def test_a_baggage_is_read(header, entries):
+def test_baggage_is_parsed(header, entries):
     assert read(header) == entries
 
 
 @pytest.mark.parametrize("bad", ["a", "=1", "a b=1", "a=b c", 'a="b"', "a=\\", "é=1"])
-def test_a_malformed_member_goes_and_the_others_stay(bad):
+def test_malformed_member_is_skipped(bad):
     before = trimmed_headers["baggage"]
 
     assert read(f"x=1,{bad},y=2") == {"x": "1", "y": "2"}
     assert trimmed_headers["baggage"] == before + 1
 
 
-def test_a_header_without_a_good_member_is_dropped_and_counted():
+def test_header_without_valid_member_is_dropped_and_counted():
     before = dropped_headers["baggage"]
 
     assert read("garbage") == {}
     assert dropped_headers["baggage"] == before + 1
 
 
-def test_the_first_64_members_are_kept():
+def test_members_are_limited_to_64():
     header = ",".join(f"k{n}=1" for n in range(65))
 
     assert list(read(header)) == [f"k{n}" for n in range(64)]
     assert parse_baggage(header.rpartition(",")[0]).is_complete
 
 
-def test_as_many_whole_members_are_kept_as_8192_characters_hold():
+def test_length_limit_drops_entire_members():
     exactly = "a=" + "x" * 4093 + ",b=" + "y" * 4094
     assert len(exactly) == 8192
 
@@ -71,7 +71,7 @@ def test_as_many_whole_members_are_kept_as_8192_characters_hold():
     assert list(read(exactly + "y")) == ["a"]
 
 
-def test_properties_go_out_again_as_they_came():
+def test_properties_round_trip():
     carrier = TraceCarrier.from_headers({"baggage": "a=1;p=2;q, b=2"})
     again = TraceCarrier.inject(carrier.extract())
 
@@ -79,7 +79,7 @@ def test_properties_go_out_again_as_they_came():
     assert again.baggage == carrier.baggage
 
 
-def test_any_value_is_encoded_and_read_back():
+def test_arbitrary_values_round_trip():
     values = {"a": 'é "x", y; \\ + % = 1', "n": 5, "t": True, "empty": ""}
     header, is_complete = encode_baggage(values)
 
@@ -88,7 +88,7 @@ def test_any_value_is_encoded_and_read_back():
     assert read(header) == {key: str(value) for key, value in values.items()}
 
 
-def test_what_cannot_go_is_left_out_and_told():
+def test_unencodable_entries_are_skipped_and_reported():
     class Unprintable:
         def __str__(self):
             raise RuntimeError
@@ -104,7 +104,7 @@ def test_what_cannot_go_is_left_out_and_told():
     assert encode_baggage({"a": "\ud800"}) == ("a=?", True)
 
 
-def test_fields_sent_several_times_are_joined():
+def test_repeated_headers_are_joined():
     headers = [("Baggage", "a=1"), ("baggage", "b=2")]
     context = PROPAGATOR.extract(headers, Context())
 

@@ -1,4 +1,4 @@
-"""telemetry.bound_ids: which task, guild and peer log lines are about."""
+"""Binding of domain ids to the current context."""
 
 import threading
 
@@ -9,7 +9,7 @@ from zerostate.telemetry.bound_ids import bind_ids, bound_ids
 from zerostate.telemetry.helper import TraceHelper, with_task_id
 
 
-def test_ids_are_added_to_those_around_and_taken_back():
+def test_nested_ids_are_merged_and_restored():
     with bind_ids(task_id="t", guild_id="g"):
         with bind_ids(guild_id="h", peer_id="p", channel_id="c", message_type="m"):
             assert bound_ids() == {
@@ -23,7 +23,7 @@ def test_ids_are_added_to_those_around_and_taken_back():
     assert bound_ids() == {}
 
 
-def test_a_span_binds_the_ids_that_it_starts_with_also_when_nothing_records():
+def test_non_recording_span_binds_initial_ids():
     helper = TraceHelper("shop", provider=NoOpTracerProvider())
     with helper.start_span("order", with_task_id("t"), {"size": 3}):
         with helper.start_span("phase"):
@@ -31,7 +31,7 @@ def test_a_span_binds_the_ids_that_it_starts_with_also_when_nothing_records():
     assert bound_ids() == {}
 
 
-async def test_they_go_into_tasks_started_inside():
+async def test_child_tasks_inherit_ids():
     seen = []
 
     async def look():
@@ -45,7 +45,7 @@ async def test_they_go_into_tasks_started_inside():
     assert sorted(seen, key=len) == [{}, {"task.id": "t"}]
 
 
-def test_leaving_in_another_context_than_entered_is_harmless():
+def test_exit_in_different_context_is_safe():
     block = bind_ids(task_id="t")
     thread = threading.Thread(target=block.__enter__)
     thread.start()

@@ -1,4 +1,4 @@
-"""Where context is read from and written to: headers of any kind, bytes, environment."""
+"""Context carriers: header containers, bytes and environment variables."""
 
 import os
 import subprocess
@@ -57,7 +57,7 @@ PAIRS = [("TraceState", "a=1"), ("X", "y"), ("tracestate", "b=2")]
     ],
     ids=lambda carrier: type(carrier).__name__,
 )
-def test_every_field_of_a_name_is_found(carrier):
+def test_getter_returns_all_values_of_header(carrier):
     assert HEADER_GETTER.get(carrier, "tracestate") == ["a=1", "b=2"]
 
 
@@ -75,17 +75,17 @@ class Broken:
     "carrier",
     [None, 5, "traceparent", b"x", [], [1], [()], {1: 2}, Broken(), object(), dict],
 )
-def test_what_holds_no_headers_gives_none(carrier):
+def test_invalid_carrier_has_no_headers(carrier):
     assert HEADER_GETTER.get(carrier, "traceparent") is None
     assert HEADER_GETTER.keys(carrier) in ([], ["\0"])
     assert PROPAGATOR.extract(carrier, Context()) == Context()
 
 
-def test_the_names_of_the_fields_are_listed():
+def test_getter_keys_are_lower_case():
     assert HEADER_GETTER.keys(PAIRS) == ["tracestate", "x", "tracestate"]
 
 
-def test_a_failing_getter_and_setter_are_survived_and_counted():
+def test_getter_and_setter_failures_are_counted():
     before = dropped_headers.copy()
     recording = trace.NonRecordingSpan(FULL.span_context())
 
@@ -101,25 +101,25 @@ def test_a_failing_getter_and_setter_are_survived_and_counted():
 
 
 @pytest.mark.parametrize("carrier", [TraceCarrier(), TraceCarrier(TRACEPARENT), FULL])
-def test_a_carrier_goes_through_bytes(carrier):
+def test_carrier_round_trips_through_bytes(carrier):
     assert TraceCarrier.from_bytes(carrier.to_bytes()) == carrier
 
 
-def test_a_carrier_of_a_span_alone_is_its_traceparent():
+def test_span_only_carrier_serialises_as_traceparent():
     assert TraceCarrier(TRACEPARENT).to_bytes() == TRACEPARENT.encode()
 
 
 @pytest.mark.parametrize(
     "data", [b"\xff\xfe", b"a\nb\nc\nd", b"x" * (1 << 15), b"\0" * 55]
 )
-def test_bytes_that_are_no_carrier_give_an_empty_one(data):
+def test_malformed_bytes_yield_empty_carrier(data):
     before = dropped_headers.total()
 
     assert TraceCarrier.from_bytes(data) == TraceCarrier()
     assert dropped_headers.total() > before
 
 
-def test_the_binary_form_has_26_bytes_and_the_span_alone():
+def test_binary_form_contains_only_span_context():
     data = FULL.to_binary()
 
     assert data == bytes.fromhex(f"00{TRACE}{SPAN}01")
@@ -138,24 +138,24 @@ def test_the_binary_form_has_26_bytes_and_the_span_alone():
         (b"short", ""),
     ],
 )
-def test_the_binary_form_keeps_the_rules_of_the_header(data, trace_id):
+def test_binary_form_is_validated_like_header(data, trace_id):
     assert TraceCarrier.from_binary(data).trace_id == trace_id
 
 
-def test_a_later_version_goes_on_as_version_00_with_the_sampled_bit_alone():
+def test_future_version_is_normalised_to_00():
     carrier = TraceCarrier.from_headers({"traceparent": f"cc-{TRACE}-{SPAN}-ff-x"})
 
     assert carrier.traceparent == TRACEPARENT
 
 
-def test_undefined_flags_are_not_passed_on():
+def test_undefined_flags_are_cleared():
     carrier = TraceCarrier.from_headers({"traceparent": f"00-{TRACE}-{SPAN}-ff"})
 
     assert carrier.traceparent == f"00-{TRACE}-{SPAN}-03"
     assert carrier.span_context().trace_flags == 3
 
 
-def test_context_goes_through_the_environment():
+def test_context_round_trips_through_environment():
     child = child_environment({"PATH": "/bin", "BAGGAGE": "old=1"}, FULL.extract())
 
     assert child == {
@@ -170,17 +170,17 @@ def test_context_goes_through_the_environment():
     assert trace.get_current_span(context).get_span_context().is_remote
 
 
-def test_a_child_never_continues_what_is_not_ours():
+def test_inherited_variables_are_removed_for_child():
     assert child_environment({"TRACEPARENT": TRACEPARENT}, Context()) == {}
 
 
-def test_garbage_in_the_environment_is_no_context():
+def test_malformed_environment_yields_empty_context():
     environ = {"TRACEPARENT": "nonsense", "TRACESTATE": "a=1", "BAGGAGE": "x"}
 
     assert context_from_environment(environ) == Context()
 
 
-def test_a_real_child_process_reads_its_parents_context():
+def test_child_process_reads_parent_context():
     script = (
         "from zerostate.telemetry.environment import carrier_from_environment as c;"
         "print(c().headers())"

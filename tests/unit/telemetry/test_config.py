@@ -1,4 +1,4 @@
-"""telemetry.config: arguments, then environment, then defaults; all problems at once."""
+"""Precedence and validation of telemetry settings."""
 
 import pytest
 from opentelemetry.sdk.trace.sampling import ALWAYS_OFF
@@ -24,11 +24,11 @@ def resolved(environ=None, **fields):
         (None, "http://localhost:4318/v1/traces"),
     ],
 )
-def test_the_traces_path_is_appended_to_an_endpoint(endpoint, url):
+def test_traces_path_is_appended_to_endpoint(endpoint, url):
     assert resolved(otlp_endpoint=endpoint).traces_url == url
 
 
-def test_the_environment_names_the_endpoint_unless_an_argument_does():
+def test_endpoint_argument_overrides_environment():
     environ = {"OTEL_EXPORTER_OTLP_ENDPOINT": "http://env:1"}
 
     assert resolved(environ).traces_url == "http://env:1/v1/traces"
@@ -37,7 +37,7 @@ def test_the_environment_names_the_endpoint_unless_an_argument_does():
     )
 
 
-def test_the_traces_endpoint_of_the_environment_is_taken_as_it_is():
+def test_traces_endpoint_variable_is_used_verbatim():
     environ = {
         "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT": "http://env:1/custom",
         "OTEL_EXPORTER_OTLP_ENDPOINT": "http://other:1",
@@ -53,19 +53,19 @@ def test_the_traces_endpoint_of_the_environment_is_taken_as_it_is():
         {"OTEL_RESOURCE_ATTRIBUTES": "a=b, service.name=env"},
     ],
 )
-def test_the_environment_may_name_the_service(environ):
+def test_service_name_from_environment(environ):
     assert resolved(environ, service_name=None).service_name == "env"
 
 
 @pytest.mark.parametrize(
     ("text", "enabled"), [("true", False), ("TRUE", False), ("1", True)]
 )
-def test_the_environment_may_disable_tracing(text, enabled):
+def test_environment_can_disable_tracing(text, enabled):
     assert resolved({"OTEL_SDK_DISABLED": text}).enabled is enabled
     assert resolved({"OTEL_SDK_DISABLED": text}, enabled=True).enabled
 
 
-def test_every_problem_is_reported_at_once():
+def test_all_problems_are_reported():
     config = TelemetryConfig(
         otlp_endpoint="ftp://x",
         jaeger_ui="localhost",
@@ -87,7 +87,7 @@ def test_every_problem_is_reported_at_once():
 
 
 @pytest.mark.parametrize("endpoint", ["host:port", "http://", "http://h:99999", "://"])
-def test_an_endpoint_that_cannot_be_one_is_refused(endpoint):
+def test_invalid_endpoint_is_rejected(endpoint):
     with pytest.raises(ConfigError, match="otlp_endpoint"):
         resolved(otlp_endpoint=endpoint)
 
@@ -104,7 +104,7 @@ ENVIRON = {
 }
 
 
-def test_every_variable_of_the_exporter_is_honoured_in_its_own_unit():
+def test_exporter_variables_are_parsed_with_their_units():
     config = resolved(ENVIRON)
 
     assert config.traces_url == "http://localhost:4317"
@@ -117,7 +117,7 @@ def test_every_variable_of_the_exporter_is_honoured_in_its_own_unit():
     assert batch.delay_s == 0.2
 
 
-def test_an_argument_wins_over_every_variable():
+def test_arguments_override_variables():
     config = resolved(
         ENVIRON,
         protocol="http/protobuf",
@@ -133,7 +133,7 @@ def test_an_argument_wins_over_every_variable():
     assert config.batch == BatchConfig()
 
 
-def test_each_setting_tells_where_it_comes_from_and_hides_secrets():
+def test_origins_record_source_and_mask_secrets():
     origins = {o.name: o for o in resolved(ENVIRON, timeout_s=1).origins}
 
     assert origins["timeout_s"].source == "argument"
@@ -142,7 +142,7 @@ def test_each_setting_tells_where_it_comes_from_and_hides_secrets():
     assert origins["headers"].value == "***"
 
 
-def test_the_shorter_of_both_export_timeouts_holds():
+def test_shorter_export_timeout_applies():
     environ = {"OTEL_BSP_EXPORT_TIMEOUT": "1500"}
 
     assert resolved(environ).timeout_s == 1.5
@@ -161,12 +161,12 @@ def test_the_shorter_of_both_export_timeouts_holds():
         {"sampler": "always"},
     ],
 )
-def test_what_cannot_be_used_is_refused_at_the_start(fields):
+def test_invalid_argument_is_rejected(fields):
     with pytest.raises(ConfigError, match=next(iter(fields))):
         resolved(**fields)
 
 
-def test_a_sampler_of_the_sdk_is_taken():
+def test_sdk_sampler_is_accepted():
     decision = resolved(sampler=ALWAYS_OFF).sampler.decide(
         parent=None,
         trace_id=1,
@@ -179,7 +179,7 @@ def test_a_sampler_of_the_sdk_is_taken():
     assert not decision.record
 
 
-def test_a_password_in_an_endpoint_is_not_shown():
+def test_endpoint_password_is_masked_in_origins():
     config = resolved(otlp_endpoint="https://user:secret@h:1/base")
 
     assert "secret" not in str(config.origins)

@@ -1,4 +1,4 @@
-"""Endpoints: where spans are sent, with which protocol, and whether encrypted."""
+"""Resolution of the export endpoint, protocol and encryption."""
 
 import pytest
 
@@ -41,9 +41,7 @@ def grpc_target(endpoint, **environ) -> GrpcTarget:
         ("unix:///run/otel.sock", ("///run/otel.sock", 0), False),
     ],
 )
-def test_grpc_is_encrypted_unless_the_receiver_is_local_or_the_scheme_is_http(
-    endpoint, server, is_encrypted
-):
+def test_grpc_is_encrypted_unless_local_or_http_scheme(endpoint, server, is_encrypted):
     target = grpc_target(endpoint)
 
     assert (target.server, target.is_encrypted) == (server, is_encrypted)
@@ -62,7 +60,7 @@ def test_grpc_is_encrypted_unless_the_receiver_is_local_or_the_scheme_is_http(
         ("1", "collector.example:4317", True),
     ],
 )
-def test_the_insecure_variable_applies_to_grpc_endpoints_without_a_scheme(
+def test_insecure_variable_applies_to_grpc_without_scheme(
     insecure, endpoint, is_encrypted
 ):
     target = grpc_target(endpoint, OTEL_EXPORTER_OTLP_INSECURE=insecure)
@@ -78,7 +76,7 @@ def test_the_insecure_variable_applies_to_grpc_endpoints_without_a_scheme(
         ("http://h:1/v1/traces/", "http://h:1/v1/traces"),
     ],
 )
-def test_an_http_endpoint_is_completed(endpoint, url):
+def test_http_endpoint_is_completed(endpoint, url):
     (target,) = targets({"OTEL_EXPORTER_OTLP_ENDPOINT": endpoint})
 
     assert target.url == url
@@ -96,7 +94,7 @@ def test_an_http_endpoint_is_completed(endpoint, url):
         ("http://127.0.0.1:14317", False),
     ],
 )
-def test_port_4317_implies_grpc_unless_a_protocol_is_set(endpoint, is_grpc):
+def test_port_4317_implies_grpc_by_default(endpoint, is_grpc):
     environ = {"OTEL_EXPORTER_OTLP_ENDPOINT": endpoint}
 
     for fields in ({"environ": environ}, {"environ": {}, "otlp_endpoint": endpoint}):
@@ -107,7 +105,7 @@ def test_port_4317_implies_grpc_unless_a_protocol_is_set(endpoint, is_grpc):
         assert isinstance(target, HttpTarget)
 
 
-def test_unencrypted_headers_cause_a_warning_if_the_endpoint_has_no_scheme():
+def test_unencrypted_headers_warn_if_endpoint_has_no_scheme():
     def warnings_for(endpoint, **environ):
         config = TelemetryConfig(otlp_endpoint=endpoint, headers={"api-key": "k"})
         return [str(problem) for problem in resolve(config, environ).ignored]
@@ -120,13 +118,13 @@ def test_unencrypted_headers_cause_a_warning_if_the_endpoint_has_no_scheme():
 
 
 @pytest.mark.parametrize("endpoint", ["dns:///", "dns:", "ipv4:h:x", "grpc://h:1"])
-def test_a_grpc_endpoint_without_a_host_is_an_error(endpoint):
+def test_grpc_endpoint_without_host_is_rejected(endpoint):
     with pytest.raises(ConfigError, match="otlp_endpoint: "):
         grpc_target(endpoint)
 
 
 @pytest.mark.parametrize("protocol", ["http/protobuf", "grpc"])
-def test_a_user_in_the_endpoint_becomes_a_header(protocol):
+def test_url_credentials_become_authorization_header(protocol):
     environ = {"OTEL_EXPORTER_OTLP_PROTOCOL": protocol}
     endpoint = "https://me:s%40cret@collector.example:4318"
     (target,) = targets(environ, otlp_endpoint=endpoint)
@@ -138,7 +136,7 @@ def test_a_user_in_the_endpoint_becomes_a_header(protocol):
     assert target.headers == given
 
 
-def test_the_environment_selects_the_exporters():
+def test_environment_selects_exporters():
     def exporters(text, **fields):
         return targets({"OTEL_TRACES_EXPORTER": text}, **fields)
 
@@ -155,6 +153,6 @@ def test_the_environment_selects_the_exporters():
     ]
 
 
-def test_an_empty_list_of_destinations_is_an_error():
-    with pytest.raises(ConfigError, match="give at least one"):
+def test_empty_destinations_are_rejected():
+    with pytest.raises(ConfigError, match="must not be empty"):
         targets({}, destinations=())

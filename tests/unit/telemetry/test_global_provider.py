@@ -1,4 +1,4 @@
-"""What OpenTelemetry's global provider offers once `init_tracer` was called."""
+"""The global tracer provider installed by `init_tracer`."""
 
 import copy
 
@@ -28,7 +28,7 @@ def config(tmp_path):
     return make
 
 
-def test_it_does_what_the_sdks_provider_does(config):
+def test_global_provider_supports_sdk_methods(config):
     exporter = InMemorySpanExporter()
     with init_tracer(config()) as telemetry:
         provider = trace.get_tracer_provider()
@@ -45,7 +45,7 @@ def test_it_does_what_the_sdks_provider_does(config):
     assert telemetry.stats().ended == 1
 
 
-def test_a_program_that_uses_it_runs_with_tracing_off_too(config):
+def test_sdk_methods_work_when_tracing_is_disabled(config):
     for enabled in (False, True):
         with init_tracer(config(enabled=enabled)):
             provider = trace.get_tracer_provider()
@@ -56,7 +56,7 @@ def test_a_program_that_uses_it_runs_with_tracing_off_too(config):
         assert provider.shutdown()
 
 
-def test_it_has_no_more_than_the_current_provider():
+def test_unknown_attributes_are_not_delegated():
     provider = SwitchProvider()
 
     assert not hasattr(provider, "nonsense")
@@ -80,7 +80,7 @@ TRACERS = {
 
 
 @pytest.mark.parametrize("layer", LAYERS)
-def test_a_layers_tracer_without_a_provider_writes_to_it(config, layer):
+def test_layer_tracers_default_to_global_provider(config, layer):
     early = TRACERS[layer]()
     with LAYERS[layer](early) as span:
         assert not span.is_recording()

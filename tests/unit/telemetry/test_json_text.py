@@ -60,7 +60,7 @@ def test_newest_message_survives(path, history, is_embedded):
         messages = json.loads(messages["messages"])
     assert limit / 2 < len(short) <= limit
     assert messages[-1] == NEWEST
-    assert all(one["role"] == "user" for one in messages)
+    assert all(item["role"] == "user" for item in messages)
 
 
 def test_strings_are_shortened_before_messages_are_omitted():
@@ -68,10 +68,10 @@ def test_strings_are_shortened_before_messages_are_omitted():
 
     short = build_sanitiser()("a", text)
 
-    contents = [one["parts"][0]["content"] for one in json.loads(short)]
+    contents = [item["parts"][0]["content"] for item in json.loads(short)]
     assert type(short) is TruncatedStr
     assert len(contents) == 20
-    assert all(one.startswith("start") and one.endswith("] end") for one in contents)
+    assert all(item.startswith("start") and item.endswith("] end") for item in contents)
     assert ELLIPSIS in contents[0]
 
 

@@ -1,4 +1,4 @@
-"""telemetry.known_variables: hints for misspelt names, and no warnings otherwise."""
+"""Warnings for misspelt and unsupported environment variables."""
 
 import re
 from pathlib import Path
@@ -13,7 +13,7 @@ def warnings_for(*names):
     return [str(problem) for problem in strange_variables(dict.fromkeys(names, "x"))]
 
 
-def test_every_variable_in_the_source_code_is_listed() -> None:
+def test_every_variable_in_source_is_listed() -> None:
     named = {
         name
         for path in Path(zerostate.__file__).parent.rglob("*.py")
@@ -21,11 +21,11 @@ def test_every_variable_in_the_source_code_is_listed() -> None:
         for name in re.findall(r'"((?:OTEL|ZEROSTATE)_[A-Z_]+)"', path.read_text())
     }
 
-    # The SDK's own, which are set or read on its behalf.
-    theirs = {name for name in named if name.startswith("OTEL_PYTHON_")}
-    theirs |= {"OTEL_METRICS_EXPORTER", "OTEL_LOGS_EXPORTER"}
-    assert named - theirs <= READ_HERE
-    # A former one, which older programs may still set.
+    # SDK variables, which are set or read on the SDK's behalf.
+    sdk_variables = {name for name in named if name.startswith("OTEL_PYTHON_")}
+    sdk_variables |= {"OTEL_METRICS_EXPORTER", "OTEL_LOGS_EXPORTER"}
+    assert named - sdk_variables <= READ_HERE
+    # Obsolete, but older programs may still set it.
     assert READ_HERE - named == {"ZEROSTATE_PARENT_PID"}
 
 
@@ -42,7 +42,7 @@ def test_every_variable_in_the_source_code_is_listed() -> None:
         ("ZEROSTATE_PAYMENT_PASSPHRAZE", "ZEROSTATE_PAYMENT_PASSPHRASE"),
     ],
 )
-def test_a_misspelt_name_gets_a_hint(misspelt, meant) -> None:
+def test_misspelt_name_gets_suggestion(misspelt, meant) -> None:
     assert warnings_for(misspelt) == [
         f"{misspelt}: unknown variable; did you mean {meant}?"
     ]
@@ -77,11 +77,11 @@ def test_variables_for_other_programs_cause_no_warning() -> None:
     )
 
 
-def test_an_unsupported_variable_causes_a_warning() -> None:
+def test_unsupported_variable_warns() -> None:
     (zipkin,) = warnings_for("OTEL_EXPORTER_ZIPKIN_ENDPOINT")
     (file,) = warnings_for("OTEL_EXPERIMENTAL_CONFIG_FILE")
 
-    assert zipkin.endswith("Zipkin's format is not supported; sending spans as OTLP")
+    assert zipkin.endswith("the Zipkin format is not supported; sending spans as OTLP")
     assert file.endswith(
         "configuration files are not supported; using the other variables"
     )

@@ -1,4 +1,4 @@
-"""telemetry.locks: a fork at the wrong moment locks nobody out."""
+"""`ForkSafeLock`."""
 
 import os
 import threading
@@ -8,7 +8,7 @@ import pytest
 from zerostate.telemetry.locks import ForkSafeLock
 
 
-def test_one_at_a_time_holds_it():
+def test_lock_is_mutually_exclusive():
     lock = ForkSafeLock()
     entered = threading.Event()
 
@@ -25,7 +25,7 @@ def test_one_at_a_time_holds_it():
 
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="this platform does not fork")
-def test_a_child_can_take_what_its_parent_held():
+def test_forked_child_can_acquire_lock_held_by_parent():
     lock = ForkSafeLock()
     with lock:
         child = os.fork()

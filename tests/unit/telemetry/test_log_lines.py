@@ -1,4 +1,4 @@
-"""telemetry.log_lines: any log record as one line of JSON."""
+"""`JsonLineFormatter`."""
 
 import json
 import logging
@@ -27,22 +27,22 @@ class Unprintable:
 
 def record(message="hello", *args, exc=None, **extra):
     exc_info = (type(exc), exc, exc.__traceback__) if exc else None
-    made = logging.LogRecord(
+    log_record = logging.LogRecord(
         "shop", logging.WARNING, "f.py", 1, message, args, exc_info
     )
-    made.created = datetime(2026, 11, 22, 9, 0, 0, 1234, UTC).timestamp()
-    vars(made).update(extra)
-    return made
+    log_record.created = datetime(2026, 11, 22, 9, 0, 0, 1234, UTC).timestamp()
+    vars(log_record).update(extra)
+    return log_record
 
 
-def entry(made, **settings):
+def entry(log_record, **settings):
     formatter = JsonLineFormatter(service="shop", **settings)
-    line = formatter.format(made)
+    line = formatter.format(log_record)
     assert "\n" not in line
     return json.loads(line)
 
 
-def test_a_line_outside_of_any_span():
+def test_line_outside_span_has_base_fields():
     assert list(entry(record("paid %d of %s", 3, "ten")).items()) == [
         ("timestamp", "2026-11-22T09:00:00.001234Z"),
         ("level", "warning"),
@@ -53,7 +53,7 @@ def test_a_line_outside_of_any_span():
 
 
 @pytest.mark.parametrize("is_sampled", [True, False])
-def test_a_line_in_a_span_has_its_ids_sampled_or_not(is_sampled):
+def test_line_inside_span_has_ids_regardless_of_sampling(is_sampled):
     from opentelemetry.sdk.trace import TracerProvider
     from opentelemetry.sdk.trace.sampling import ALWAYS_OFF, ALWAYS_ON
 
@@ -61,44 +61,44 @@ def test_a_line_in_a_span_has_its_ids_sampled_or_not(is_sampled):
         sampler=ALWAYS_ON if is_sampled else ALWAYS_OFF, shutdown_on_exit=False
     )
     with TraceHelper("shop", provider=provider).start_span("order") as span:
-        found = entry(record())
+        parsed = entry(record())
 
     context = span.get_span_context()
-    assert found["trace_id"] == f"{context.trace_id:032x}"
-    assert found["span_id"] == f"{context.span_id:016x}"
-    assert found["trace_sampled"] is is_sampled
+    assert parsed["trace_id"] == f"{context.trace_id:032x}"
+    assert parsed["span_id"] == f"{context.span_id:016x}"
+    assert parsed["trace_sampled"] is is_sampled
 
 
-def test_domain_ids_fixed_fields_and_what_the_call_gave():
+def test_line_includes_bound_constant_and_call_fields():
     with bind_ids(task_id="t", peer_id="p"):
-        found = entry(record(amount=7), fields={"service.version": "1.2"})
+        parsed = entry(record(amount=7), fields={"service.version": "1.2"})
 
-    assert found["task.id"] == "t"
-    assert found["peer.id"] == "p"
-    assert found["service.version"] == "1.2"
-    assert found["amount"] == 7
+    assert parsed["task.id"] == "t"
+    assert parsed["peer.id"] == "p"
+    assert parsed["service.version"] == "1.2"
+    assert parsed["amount"] == 7
 
 
-def test_an_id_that_the_call_repeats_is_there_once():
+def test_repeated_id_is_not_duplicated():
     with bind_ids(task_id="t"):
-        found = entry(record(**{"task.id": "t"}))
+        parsed = entry(record(**{"task.id": "t"}))
 
-    assert found["task.id"] == "t"
-    assert "field.task.id" not in found
+    assert parsed["task.id"] == "t"
+    assert "field.task.id" not in parsed
 
 
-def test_a_call_cannot_pass_off_its_fields_as_ours():
+def test_call_fields_cannot_override_reserved_fields():
     with bind_ids(task_id="t"):
-        found = entry(
+        parsed = entry(
             record(**{"trace_id": "0", "service": "bank", "task.id": "u", "stack": "s"})
         )
 
-    assert "trace_id" not in found
-    assert (found["service"], found["task.id"]) == ("shop", "t")
-    assert found["field.trace_id"] == "0"
-    assert found["field.service"] == "bank"
-    assert found["field.task.id"] == "u"
-    assert found["field.stack"] == "s"
+    assert "trace_id" not in parsed
+    assert (parsed["service"], parsed["task.id"]) == ("shop", "t")
+    assert parsed["field.trace_id"] == "0"
+    assert parsed["field.service"] == "bank"
+    assert parsed["field.task.id"] == "u"
+    assert parsed["field.stack"] == "s"
 
 
 def raised(exc):
@@ -108,42 +108,42 @@ def raised(exc):
         return caught
 
 
-def test_an_exception_is_structured_and_named_as_on_the_span():
-    found = entry(record(exc=raised(PeerLostError("gone"))))
+def test_exception_is_structured_with_error_type():
+    parsed = entry(record(exc=raised(PeerLostError("gone"))))
 
-    assert found["error.type"] == "peer_lost"
-    exception = found["exception"]
+    assert parsed["error.type"] == "peer_lost"
+    exception = parsed["exception"]
     assert exception["type"] == "zerostate.errors.PeerLostError"
     assert exception["message"] == "gone"
     assert exception["stacktrace"].startswith("Traceback")
     assert exception["stacktrace"].endswith("PeerLostError: gone\n")
 
 
-def test_an_exception_group_names_its_first_failure_and_lists_all():
+def test_exception_group_reports_first_failure_and_lists_all():
     group = ExceptionGroup("two", [PeerLostError("gone"), KeyError("x")])
-    found = entry(record(exc=raised(group)))
+    parsed = entry(record(exc=raised(group)))
 
-    assert found["error.type"] == "peer_lost"
-    assert [inner["type"] for inner in found["exception"]["exceptions"]] == [
+    assert parsed["error.type"] == "peer_lost"
+    assert [inner["type"] for inner in parsed["exception"]["exceptions"]] == [
         "zerostate.errors.PeerLostError",
         "KeyError",
     ]
 
 
-def test_of_a_long_stack_trace_the_end_is_kept():
-    found = entry(record(exc=raised(ValueError("x" * 100_000))))
+def test_long_stack_trace_retains_tail():
+    parsed = entry(record(exc=raised(ValueError("x" * 100_000))))
 
-    stack = found["exception"]["stacktrace"]
+    stack = parsed["exception"]["stacktrace"]
     assert stack.endswith("x\n")
     assert len(stack) < MAX_STACK_CHARS + 100
-    assert len(found["exception"]["message"]) == 1024
+    assert len(parsed["exception"]["message"]) == 1024
 
 
-def test_the_stack_asked_for_with_stack_info_is_there():
-    made = record()
-    made.stack_info = "Stack (most recent call last):\n  here"
+def test_stack_info_is_included():
+    log_record = record()
+    log_record.stack_info = "Stack (most recent call last):\n  here"
 
-    assert entry(made)["stack"] == "Stack (most recent call last):\n  here"
+    assert entry(log_record)["stack"] == "Stack (most recent call last):\n  here"
 
 
 @pytest.mark.parametrize(
@@ -169,24 +169,24 @@ def test_the_stack_asked_for_with_stack_info_is_there():
     ],
     ids=lambda value: type(value).__name__,
 )
-def test_any_value_is_written_somehow(value, written):
-    found = entry(record(value=value))
+def test_any_value_is_serialised(value, written):
+    parsed = entry(record(value=value))
 
-    assert found.get("value") == written
+    assert parsed.get("value") == written
 
 
-def test_nesting_and_cycles_end():
+def test_cyclic_value_is_limited_in_depth():
     cycle = {}
     cycle["again"] = cycle
 
-    found = entry(record(value=cycle))["value"]
+    parsed = entry(record(value=cycle))["value"]
     for _ in range(MAX_DEPTH - 1):
-        found = found["again"]
-    assert isinstance(found["again"], str)
+        parsed = parsed["again"]
+    assert isinstance(parsed["again"], str)
 
 
 @pytest.mark.parametrize(
-    ("made", "message", "failures"),
+    ("log_record", "message", "failures"),
     [
         (record("%d apples", "three"), "%d apples ('three',)", 1),
         (record("%s", Unprintable()), "%s <tuple; reading it raised RuntimeError>", 2),
@@ -195,26 +195,24 @@ def test_nesting_and_cycles_end():
     ],
     ids=["wrong placeholder", "unprintable argument", "unprintable", "no text"],
 )
-def test_a_message_that_cannot_be_made_is_described_and_counted(
-    made, message, failures
-):
+def test_unformattable_message_is_described_and_counted(log_record, message, failures):
     formatter = JsonLineFormatter(service="shop")
 
-    assert json.loads(formatter.format(made))["message"] == message
+    assert json.loads(formatter.format(log_record))["message"] == message
     assert formatter.failed_values == failures
 
 
-def test_a_record_that_cannot_be_written_becomes_a_line_that_says_so():
-    made = record()
+def test_unformattable_record_yields_fallback_line():
+    log_record = record()
     formatter = JsonLineFormatter(service="shop", fields={"x": object()})  # not text
 
-    found = json.loads(formatter.format(made))
+    parsed = json.loads(formatter.format(log_record))
 
-    assert found["message"] == "[a record that cannot be written: TypeError]"
+    assert parsed["message"] == "[failed to format log record: TypeError]"
     assert formatter.failed_values == 1
 
 
-def test_every_value_passes_the_sanitiser_with_its_name():
+def test_sanitiser_receives_every_value_with_its_name():
     seen = {}
 
     def sanitise(key, value):
@@ -224,7 +222,7 @@ def test_every_value_passes_the_sanitiser_with_its_name():
         return value.replace("s3cret", "***") if isinstance(value, str) else value
 
     with bind_ids(task_id="s3cret-task"):
-        found = entry(
+        parsed = entry(
             record(
                 "login with %s",
                 "s3cret",
@@ -235,38 +233,38 @@ def test_every_value_passes_the_sanitiser_with_its_name():
             sanitise=sanitise,
         )
 
-    assert "s3cret" not in json.dumps(found)
-    assert "password" not in found
-    assert found["message"] == "login with ***"
-    assert found["exception"]["message"] == "bad ***"
-    assert found["task.id"] == "***-task"
+    assert "s3cret" not in json.dumps(parsed)
+    assert "password" not in parsed
+    assert parsed["message"] == "login with ***"
+    assert parsed["exception"]["message"] == "bad ***"
+    assert parsed["task.id"] == "***-task"
     assert seen["request.headers"] == "s3cret"
     assert seen["request.size"] == 3
     assert {"message", "exception.message", "exception.stacktrace"} <= seen.keys()
 
 
-def test_a_sanitiser_that_fails_lets_nothing_through_and_is_counted():
+def test_sanitiser_exception_removes_value_and_is_counted():
     def sanitise(key, value):
         raise RuntimeError(key)
 
     formatter = JsonLineFormatter(service="shop", sanitise=sanitise)
-    found = json.loads(formatter.format(record("s3cret", key="s3cret")))
+    parsed = json.loads(formatter.format(record("s3cret", key="s3cret")))
 
-    assert found["message"] == found["key"] == "[removed: the sanitiser failed]"
+    assert parsed["message"] == parsed["key"] == "[removed: the sanitiser failed]"
     assert formatter.failed_values == 2
 
 
-def test_a_message_that_the_sanitiser_drops_says_so():
+def test_dropped_message_is_marked_removed():
     assert entry(record(), sanitise=lambda *_: None)["message"] == "[removed]"
 
 
-def test_a_sanitiser_may_answer_with_a_sequence():
-    found = entry(record(a=1), sanitise=lambda _, value: (value, b"x"))
+def test_sanitiser_may_return_sequence():
+    parsed = entry(record(a=1), sanitise=lambda _, value: (value, b"x"))
 
-    assert found["a"] == [1, "0x78"]
+    assert parsed["a"] == [1, "0x78"]
 
 
-def test_a_recording_span_is_not_touched():
+def test_formatting_does_not_modify_span():
     recorder = SpanRecorder()
     with TraceHelper("shop", provider=recorder.provider).start_span("order"):
         entry(record(a=1))

@@ -34,7 +34,7 @@ def _sender(target, sanitise=None):
     return LogSender(destination, lambda: {"service.name": "shop"}, lines, own)
 
 
-def test_a_record_is_sent_whole_with_the_ids_of_its_span_and_without_secrets(logger):
+def test_record_is_exported_redacted_with_span_ids(logger):
     target = FakeTarget()
     sender = _sender(target, lambda key, value: None if key == "card" else value)
     logger.addHandler(sender)
@@ -65,12 +65,12 @@ def test_a_record_is_sent_whole_with_the_ids_of_its_span_and_without_secrets(log
     assert first.trace_id.hex() == f"{context.trace_id:032x}"
     assert first.span_id.hex() == f"{context.span_id:016x}"
     assert first.time_unix_nano == first.observed_time_unix_nano > 0
-    values = {one.key: one.value for one in first.attributes}
+    values = {pair.key: pair.value for pair in first.attributes}
     assert values.keys() == {"items", "of"}
     assert values["items"].int_value == 2
     assert len(values["of"].array_value.values) == 2
     assert {"exception.type", "exception.message", "exception.stacktrace"} <= {
-        one.key for one in second.attributes
+        pair.key for pair in second.attributes
     }
     assert (third.severity_number, third.trace_id, third.flags) == (5, b"", 0)
     assert sender.ledger.snapshot().destinations["logs"].exported == 3
@@ -99,7 +99,7 @@ def test_lost_records_are_counted_and_logged(logger, caplog, outcome, dropped):
     assert "log records dropped" in caplog.text
 
 
-def test_logs_go_beside_the_spans():
+def test_logs_target_is_derived_from_traces_endpoint():
     def target(**settings):
         return logs_target(resolve(TelemetryConfig(service_name="a", **settings), {}))
 

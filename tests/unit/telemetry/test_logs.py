@@ -1,4 +1,4 @@
-"""telemetry.logs: the process's log, from structlog and the standard library."""
+"""JSON log configuration for structlog and the standard library."""
 
 import io
 import json
@@ -26,7 +26,7 @@ class Unprintable:
 
 
 @pytest.fixture(autouse=True)
-def structlog_as_it_was():
+def reset_structlog():
     yield
     structlog.reset_defaults()
     structlog.contextvars.clear_contextvars()
@@ -36,7 +36,7 @@ def lines(stream):
     return [json.loads(line) for line in stream.getvalue().splitlines()]
 
 
-def test_structlog_and_the_standard_library_write_the_same_lines():
+def test_structlog_and_stdlib_write_identical_lines():
     stream = io.StringIO()
     recorder = SpanRecorder()
     helper = TraceHelper("shop", provider=recorder.provider)
@@ -62,7 +62,7 @@ def test_structlog_and_the_standard_library_write_the_same_lines():
     }
 
 
-def test_structlogs_exceptions_stacks_and_bound_values_are_there():
+def test_structlog_exceptions_stacks_and_bound_values_are_included():
     stream = io.StringIO()
     with configure_logs(service="shop", stream=stream):
         structlog.contextvars.bind_contextvars(customer="gold")
@@ -82,7 +82,7 @@ def test_structlogs_exceptions_stacks_and_bound_values_are_there():
     assert third["event_id"] == 1
 
 
-def test_less_severe_lines_are_not_written():
+def test_records_below_level_are_skipped():
     stream = io.StringIO()
     with configure_logs(service="shop", stream=stream, level="warning"):
         structlog.get_logger("shop").info("no")
@@ -92,7 +92,7 @@ def test_less_severe_lines_are_not_written():
     assert [line["message"] for line in lines(stream)] == ["yes"]
 
 
-def test_configuring_again_replaces_the_output_and_closing_gives_the_level_back():
+def test_reconfiguring_replaces_handler_and_close_removes_it():
     root = logging.getLogger()
     level, handlers = root.level, list(root.handlers)
     first, second = io.StringIO(), io.StringIO()
@@ -107,7 +107,7 @@ def test_configuring_again_replaces_the_output_and_closing_gives_the_level_back(
     root.setLevel(level)
 
 
-def test_a_stream_that_takes_nothing_fails_nobody_and_is_counted(capsys):
+def test_write_failure_is_counted_without_raising(capsys):
     with configure_stdlib_logs(service="shop", stream=Broken()) as output:
         logging.getLogger("shop").warning("x")
         logging.getLogger("shop").warning("x", extra={"value": Unprintable()})
@@ -120,11 +120,11 @@ def test_a_stream_that_takes_nothing_fails_nobody_and_is_counted(capsys):
 @pytest.mark.parametrize(
     ("settings", "problem"),
     [
-        ({"service": ""}, "service: empty"),
+        ({"service": ""}, "service: must not be empty"),
         ({"service": "s", "level": "loud"}, "'loud' is not one of DEBUG, INFO"),
     ],
 )
-def test_what_cannot_be_used_is_refused_and_changes_nothing(settings, problem):
+def test_invalid_settings_leave_logging_unchanged(settings, problem):
     handlers = list(logging.getLogger().handlers)
 
     with pytest.raises(ConfigError, match=problem):
@@ -144,7 +144,7 @@ def run(code):
     )
 
 
-def test_without_structlog_the_error_says_what_to_install():
+def test_missing_structlog_error_names_extra():
     done = run(
         "import sys; sys.modules['structlog'] = None\n"
         "from zerostate.telemetry.logs import configure_logs\n"
@@ -154,7 +154,7 @@ def test_without_structlog_the_error_says_what_to_install():
     assert "pip install 'zerostate[logs]'" in done.stderr
 
 
-def test_the_standard_library_alone_loads_no_structlog():
+def test_stdlib_configuration_does_not_import_structlog():
     done = run(
         "import logging, sys\n"
         "from zerostate.telemetry.logs import configure_stdlib_logs\n"

@@ -105,7 +105,7 @@ class Copier(SpanProcessor):
         span._events, span._links = span.events, span.links
 
 
-def test_both_exporters_send_the_same_hashes_and_truncation_marks(telemetry, target):
+def test_both_exporters_send_same_hashes_and_truncation_marks(telemetry, target):
     exporter = InMemorySpanExporter()
     telemetry.provider.add_span_processor(Copier())
     telemetry.provider.add_span_processor(SimpleSpanProcessor(exporter))

@@ -1,4 +1,4 @@
-"""telemetry.propagation: context on the wire, and garbage on the wire."""
+"""Injection and extraction of valid and malformed trace context."""
 
 import pytest
 from opentelemetry import baggage, propagate, trace
@@ -23,7 +23,7 @@ SPAN = "b7ad6b7169203331"
 TRACEPARENT = f"00-{TRACE}-{SPAN}-01"
 
 
-def test_a_span_goes_through_headers_and_back():
+def test_span_round_trips_through_headers():
     recorder = SpanRecorder()
     tracer = LayerTracer("test", recorder.provider)
     with tracer.span(SpanSpec("a", "CLIENT", ""), {}) as span:
@@ -36,7 +36,7 @@ def test_a_span_goes_through_headers_and_back():
     assert remote.is_remote
 
 
-def test_baggage_and_tracestate_travel_too():
+def test_baggage_and_tracestate_round_trip():
     headers = {"traceparent": TRACEPARENT, "tracestate": "a=1,b@c=2", "baggage": "k=v"}
     context = TraceCarrier.from_headers(headers).extract()
 
@@ -48,7 +48,7 @@ def test_baggage_and_tracestate_travel_too():
     assert again.baggage == "k=v"
 
 
-def test_nothing_of_the_current_context_gets_into_an_extracted_one():
+def test_extract_ignores_current_context():
     tracer = LayerTracer("test", SpanRecorder().provider)
     with tracer.span(SpanSpec("dialler", "CLIENT", ""), {}):
         context = TraceCarrier().extract()
@@ -72,7 +72,7 @@ def test_nothing_of_the_current_context_gets_into_an_extracted_one():
         f"01-{TRACE}-{SPAN}-01-" + "x" * 300,
     ],
 )
-def test_a_malformed_traceparent_is_dropped_with_its_tracestate(traceparent):
+def test_malformed_traceparent_also_drops_tracestate(traceparent):
     before = dropped_headers["traceparent"]
     headers = {"traceparent": traceparent, "tracestate": "a=1", "baggage": "k=v"}
     carrier = TraceCarrier.from_headers(headers)
@@ -81,7 +81,7 @@ def test_a_malformed_traceparent_is_dropped_with_its_tracestate(traceparent):
     assert dropped_headers["traceparent"] == before + 1
 
 
-def test_a_future_version_is_read_as_far_as_it_is_known():
+def test_future_traceparent_version_is_parsed():
     carrier = TraceCarrier.from_headers({"traceparent": f"01-{TRACE}-{SPAN}-01-x"})
 
     assert carrier.trace_id == TRACE
@@ -98,13 +98,13 @@ def test_a_future_version_is_read_as_far_as_it_is_known():
         ",".join(f"k{i}=1" for i in range(33)),
     ],
 )
-def test_a_malformed_tracestate_is_dropped_alone(tracestate):
+def test_malformed_tracestate_preserves_traceparent(tracestate):
     headers = {"traceparent": TRACEPARENT, "tracestate": tracestate}
 
     assert TraceCarrier.from_headers(headers) == TraceCarrier(TRACEPARENT)
 
 
-def test_a_link_names_the_carried_span():
+def test_link_references_carried_span():
     (link,) = TraceCarrier(TRACEPARENT).link({"why": "test"})
 
     assert f"{link.context.span_id:016x}" == SPAN
@@ -112,13 +112,13 @@ def test_a_link_names_the_carried_span():
     assert TraceCarrier().link({}) == ()
 
 
-def test_the_propagator_is_installed_for_everybody():
+def test_install_propagator_sets_global_textmap():
     install_propagator()
 
     assert propagate.get_global_textmap() is PROPAGATOR
 
 
-def test_injecting_without_a_span_gives_no_headers():
+def test_inject_without_span_yields_no_headers():
     assert TraceCarrier.inject(Context()).headers() == {}
 
 
@@ -131,7 +131,7 @@ def in_context(span):
     return trace.set_span_in_context(span, Context())
 
 
-MISTAKEN = [
+INVALID_CONTEXTS = [
     5,
     "context",
     pytest.param(object(), id="object"),
@@ -144,11 +144,11 @@ MISTAKEN = [
         id="text as tracestate",
     ),
 ]
-"""What a caller, or a sampler, may have made a context of by mistake."""
+"""Invalid contexts that a caller or sampler could produce by mistake."""
 
 
-@pytest.mark.parametrize("context", MISTAKEN)
-def test_what_is_no_context_gives_an_empty_carrier_and_is_counted(context):
+@pytest.mark.parametrize("context", INVALID_CONTEXTS)
+def test_invalid_context_yields_empty_carrier_and_is_counted(context):
     before = dropped_headers["context"]
 
     assert TraceCarrier.inject(context) == TraceCarrier()
@@ -157,8 +157,8 @@ def test_what_is_no_context_gives_an_empty_carrier_and_is_counted(context):
     assert dropped_headers["context"] == before + 3
 
 
-@pytest.mark.parametrize("context", MISTAKEN)
-def test_the_propagator_survives_what_is_no_context(context):
+@pytest.mark.parametrize("context", INVALID_CONTEXTS)
+def test_propagator_inject_tolerates_invalid_context(context):
     before = dropped_headers.total()
     headers = {}
 
@@ -168,20 +168,20 @@ def test_the_propagator_survives_what_is_no_context(context):
     assert dropped_headers.total() == before + 1
 
 
-@pytest.mark.parametrize("context", MISTAKEN[:4])
-def test_what_is_no_context_is_extracted_into_an_empty_one(context):
+@pytest.mark.parametrize("context", INVALID_CONTEXTS[:4])
+def test_extract_replaces_invalid_context_with_empty_one(context):
     before = dropped_headers["context"]
 
-    for found in (
+    for extracted in (
         PROPAGATOR.extract({"traceparent": TRACEPARENT}, context),
         extract_trace_context(TRACEPARENT, context),
     ):
-        span = trace.get_current_span(found).get_span_context()
+        span = trace.get_current_span(extracted).get_span_context()
         assert f"{span.trace_id:032x}" == TRACE
     assert dropped_headers["context"] == before + 2
 
 
-def test_a_plain_dictionary_serves_as_a_context():
+def test_plain_dict_is_accepted_as_context():
     context = dict(in_context(trace.NonRecordingSpan(trace.SpanContext(1, 2, False))))
 
     assert TraceCarrier.inject(context).trace_id == f"{1:032x}"

@@ -1,4 +1,4 @@
-"""Which propagation format the process gets: OTEL_PROPAGATORS, or a user's own."""
+"""Selection of the global propagator."""
 
 import logging
 import os
@@ -26,7 +26,7 @@ SPAN = SpanContext(7, 8, False, TraceFlags(1), TraceState([("v", "x")]))
 
 @pytest.fixture
 def textmap():
-    """Leave the process's propagator as it was."""
+    """Restore the global propagator after the test."""
     before = propagate.get_global_textmap()
     yield
     propagate.set_global_textmap(before)
@@ -59,7 +59,7 @@ SPAN_HEADERS = {"traceparent", "tracestate"}
         ("none", set()),
     ],
 )
-def test_the_variable_names_what_is_sent_and_read(names, headers):
+def test_variable_selects_propagators(names, headers):
     propagator = configured_propagator(LOGGER, {"OTEL_PROPAGATORS": names})
 
     assert sent(propagator) == headers
@@ -74,20 +74,20 @@ def test_the_variable_names_what_is_sent_and_read(names, headers):
 
 
 @pytest.mark.parametrize(
-    ("names", "headers", "told"),
+    ("names", "headers", "warning"),
     [
         ("jaeger,b3", {"b3"}, "opentelemetry-propagator-jaeger"),
-        ("b33", SPAN_HEADERS | {"baggage"}, "'b33' is left out"),
+        ("b33", SPAN_HEADERS | {"baggage"}, "'b33' is not available"),
     ],
 )
-def test_a_name_without_a_propagator_is_told_and_the_others_hold(
-    caplog, names, headers, told
+def test_unavailable_propagator_is_skipped_with_warning(
+    caplog, names, headers, warning
 ):
     assert sent(configured_propagator(LOGGER, {"OTEL_PROPAGATORS": names})) == headers
-    assert told in caplog.text
+    assert warning in caplog.text
 
 
-def test_a_propagator_that_a_user_installed_stays(textmap):
+def test_user_installed_propagator_is_preserved(textmap):
     theirs = B3MultiFormat()
     propagate.set_global_textmap(theirs)
 
@@ -96,7 +96,7 @@ def test_a_propagator_that_a_user_installed_stays(textmap):
     assert propagate.get_global_textmap() is theirs
 
 
-def test_what_was_installed_here_follows_the_variable(textmap):
+def test_reinstalling_follows_variable(textmap):
     install_configured_propagator(LOGGER, {})
     assert propagate.get_global_textmap() is PROPAGATOR
 
@@ -107,14 +107,14 @@ def test_what_was_installed_here_follows_the_variable(textmap):
     assert propagate.get_global_textmap() is PROPAGATOR
 
 
-def test_our_own_messages_stay_w3c(textmap):
+def test_message_context_always_uses_w3c(textmap):
     propagate.set_global_textmap(B3MultiFormat())
 
     assert set(inject_trace_context_map(context())) == SPAN_HEADERS | {"baggage"}
 
 
-def test_a_program_starts_whatever_the_variable_names():
-    # OpenTelemetry's own module would refuse to be imported first.
+def test_unknown_propagator_does_not_prevent_startup():
+    # Importing opentelemetry.propagate directly would raise.
     code = f"""
 from zerostate import TelemetryConfig, init_tracer
 with init_tracer(TelemetryConfig(service_name="shop", otlp_endpoint="{NOBODY}")):
@@ -131,4 +131,4 @@ with init_tracer(TelemetryConfig(service_name="shop", otlp_endpoint="{NOBODY}"))
     )
 
     assert (done.returncode, done.stdout) == (0, "b3\n"), done.stderr
-    assert "'b33' is left out" in done.stderr
+    assert "'b33' is not available" in done.stderr

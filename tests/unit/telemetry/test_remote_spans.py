@@ -1,4 +1,4 @@
-"""telemetry.remote: trace context inside one's own messages."""
+"""Trace context in application-defined messages."""
 
 import pytest
 from opentelemetry import baggage, trace
@@ -55,13 +55,13 @@ def recorder():
     return SpanRecorder()
 
 
-def test_without_tracestate_and_baggage_the_text_is_the_bare_traceparent():
+def test_span_only_context_serialises_as_traceparent():
     assert inject_trace_context(sending_context()) == TRACEPARENT
     assert inject_trace_context_bytes(sending_context()) == TRACEPARENT.encode()
     assert inject_trace_context_map(sending_context()) == {"traceparent": TRACEPARENT}
 
 
-def test_outside_of_any_span_there_is_nothing_to_send():
+def test_inject_outside_span_is_empty():
     assert inject_trace_context() == ""
     assert inject_trace_context_bytes() == b""
     assert inject_trace_context_map() == {}
@@ -75,7 +75,7 @@ def test_outside_of_any_span_there_is_nothing_to_send():
         (inject_trace_context_map, extract_trace_context_map),
     ],
 )
-def test_what_is_injected_comes_out_with_tracestate_and_baggage(inject, extract):
+def test_tracestate_and_baggage_round_trip(inject, extract):
     sent = sending_context(state="vendor=1", customer="gold")
 
     trace_id, span_id, state, entries = received(extract(inject(sent)))
@@ -85,7 +85,7 @@ def test_what_is_injected_comes_out_with_tracestate_and_baggage(inject, extract)
     assert entries == {"customer": "gold"}
 
 
-def test_baggage_travels_without_a_span_too():
+def test_baggage_propagates_without_span():
     sent = baggage.set_baggage("customer", "gold", Context())
 
     assert received(extract_trace_context(inject_trace_context(sent)))[3] == {
@@ -93,7 +93,7 @@ def test_baggage_travels_without_a_span_too():
     }
 
 
-def test_it_is_added_to_the_context_given_and_otherwise_to_none():
+def test_extract_extends_given_context_but_not_current():
     here = baggage.set_baggage("here", "1", Context())
     text = inject_trace_context(sending_context(there="2"))
 
@@ -105,21 +105,21 @@ def test_it_is_added_to_the_context_given_and_otherwise_to_none():
         detach(token)
 
 
-def test_garbage_leaves_the_context_given_as_it_was():
+def test_malformed_input_leaves_given_context_unchanged():
     here = sending_context(here="1")
 
     assert received(extract_trace_context("00-garbage", here)) == received(here)
 
 
 @pytest.mark.parametrize("garbage", ["00-garbage", "é\ud800", "\n" * 10, "x" * 100_000])
-def test_garbage_is_dropped_and_counted(garbage):
+def test_malformed_input_is_dropped_and_counted(garbage):
     before = dropped_headers.total()
 
     assert extract_trace_context(garbage) == Context()
     assert dropped_headers.total() > before
 
 
-def test_the_remote_span_is_at_hand_and_continues_the_senders_trace(recorder):
+def test_remote_span_continues_sender_trace(recorder):
     sender = TraceHelper("p2p", provider=recorder.provider)
     with sender.start_span("p2p.send_message"):
         text = inject_trace_context()
@@ -155,7 +155,7 @@ def test_the_remote_span_is_at_hand_and_continues_the_senders_trace(recorder):
         TraceCarrier(TRACEPARENT),
     ],
 )
-def test_a_trace_context_may_have_any_form_that_a_message_may_hold(recorder, form):
+def test_remote_span_accepts_every_context_form(recorder, form):
     with with_remote_span(
         "p2p", "handle", form, kind=SpanKind.CONSUMER, provider=recorder.provider
     ):
@@ -167,7 +167,7 @@ def test_a_trace_context_may_have_any_form_that_a_message_may_hold(recorder, for
 
 
 @pytest.mark.parametrize("form", ["", b"", {}, None, "garbage", b"\xff\xfe"])
-def test_without_a_usable_context_the_span_starts_a_trace_of_its_own(recorder, form):
+def test_remote_span_without_valid_context_starts_new_trace(recorder, form):
     with TraceHelper("p2p", provider=recorder.provider).start_span("somebody else's"):
         with with_remote_span("p2p", "handle", form, provider=recorder.provider):
             pass
@@ -175,7 +175,7 @@ def test_without_a_usable_context_the_span_starts_a_trace_of_its_own(recorder, f
     assert_trace(recorder.spans, "somebody else's\nhandle SERVER")
 
 
-def test_the_senders_baggage_is_current_inside_and_the_receivers_again_after():
+def test_sender_baggage_is_current_only_inside_block():
     text = inject_trace_context(sending_context(there="2"))
     token = attach(baggage.set_baggage("here", "1", Context()))
     try:

@@ -1,4 +1,4 @@
-"""What spans say of the process that they come from."""
+"""Resource attributes of the process."""
 
 import json
 import os
@@ -15,16 +15,16 @@ from zerostate.telemetry.export import DestinationConfig, FileTarget
 from zerostate.telemetry.resource import refresh_after_fork, resource_attributes
 
 
-def found(environ=None, **fields):
+def resource_for(environ=None, **fields):
     config = TelemetryConfig(service_name="shop", **fields)
     return resource_attributes(resolve(config, {}), environ or {})
 
 
-def test_a_process_tells_who_and_where_it_is():
-    told = found(service_version="1.2")
+def test_default_resource_attributes():
+    attributes = resource_for(service_version="1.2")
 
-    assert UUID(told.pop("service.instance.id")).version == 4
-    assert told == {
+    assert UUID(attributes.pop("service.instance.id")).version == 4
+    assert attributes == {
         "host.name": socket.gethostname(),
         "process.pid": os.getpid(),
         "service.name": "shop",
@@ -35,36 +35,39 @@ def test_a_process_tells_who_and_where_it_is():
     }
 
 
-def test_what_the_environment_says_comes_before_what_was_found_out():
+def test_environment_overrides_detected_attributes():
     environ = {"OTEL_RESOURCE_ATTRIBUTES": "host.name=node%2D7,process.pid=1"}
 
-    told = found(environ)
-    assert (told["host.name"], told["process.pid"]) == ("node-7", "1")
-    assert found(environ, resource_attributes={"host.name": "own"})["host.name"] == (
-        "own"
+    attributes = resource_for(environ)
+    assert (attributes["host.name"], attributes["process.pid"]) == ("node-7", "1")
+    assert resource_for(environ, resource_attributes={"host.name": "own"})[
+        "host.name"
+    ] == ("own")
+
+
+def test_configured_detectors_are_run(monkeypatch):
+    monkeypatch.setenv("OTEL_EXPERIMENTAL_RESOURCE_DETECTORS", "process")
+
+    attributes = resource_for(os.environ)
+
+    assert attributes["process.runtime.name"] == sys.implementation.name
+    assert (attributes["service.name"], attributes["telemetry.sdk.name"]) == (
+        "shop",
+        "zerostate",
     )
 
 
-def test_detectors_that_the_environment_names_are_asked(monkeypatch):
-    monkeypatch.setenv("OTEL_EXPERIMENTAL_RESOURCE_DETECTORS", "process")
-
-    told = found(os.environ)
-
-    assert told["process.runtime.name"] == sys.implementation.name
-    assert (told["service.name"], told["telemetry.sdk.name"]) == ("shop", "zerostate")
-
-
-def test_all_of_a_process_has_one_instance_id_and_a_forked_child_another():
-    ours = found()
-    assert found() == ours
-    chosen = found(resource_attributes={"service.instance.id": "shop-1"})
+def test_instance_id_is_stable_and_changes_after_fork():
+    ours = resource_for()
+    assert resource_for() == ours
+    chosen = resource_for(resource_attributes={"service.instance.id": "shop-1"})
 
     child = os.fork()
     if child == 0:
         other = refresh_after_fork(ours)["service.instance.id"]
         is_right = (
             other not in {ours["service.instance.id"], None}
-            and other == found()["service.instance.id"]
+            and other == resource_for()["service.instance.id"]
             and refresh_after_fork(chosen)["service.instance.id"] == "shop-1"
         )
         os._exit(0 if is_right else 1)
@@ -72,7 +75,7 @@ def test_all_of_a_process_has_one_instance_id_and_a_forked_child_another():
 
 
 @pytest.mark.parametrize("given", [{}, {"process.pid": "container-1"}])
-def test_a_forked_child_tells_its_own_pid(tmp_path, given):
+def test_forked_child_reports_its_own_pid(tmp_path, given):
     path = tmp_path / "spans.jsonl"
     to_file = DestinationConfig(name="file", target=FileTarget(path=str(path)))
     config = TelemetryConfig(
@@ -90,7 +93,9 @@ def test_a_forked_child_tells_its_own_pid(tmp_path, given):
         assert os.waitpid(child, 0)[1] == 0
 
     (resource,) = json.loads(path.read_text())["resourceSpans"]
-    told = {pair["key"]: pair["value"] for pair in resource["resource"]["attributes"]}
-    assert told["process.pid"] == (
+    attributes = {
+        pair["key"]: pair["value"] for pair in resource["resource"]["attributes"]
+    }
+    assert attributes["process.pid"] == (
         {"stringValue": "container-1"} if given else {"intValue": str(child)}
     )

@@ -1,4 +1,4 @@
-"""telemetry.marks: what is said on a span that is open."""
+"""The ``record_*`` span helpers."""
 
 import pytest
 from opentelemetry import trace
@@ -20,7 +20,7 @@ from zerostate.testing import SpanRecorder
         (span_attributes.record_count, 3, "count"),
     ],
 )
-def test_each_mark_sets_the_attribute_of_the_guide(record, value, key):
+def test_helper_sets_documented_attribute(record, value, key):
     recorder = SpanRecorder()
     with recorder.provider.get_tracer("t").start_as_current_span("work") as span:
         record(span, value)
@@ -29,8 +29,8 @@ def test_each_mark_sets_the_attribute_of_the_guide(record, value, key):
     assert recorder.named("work").attributes == {key: value}
 
 
-def test_success_on_a_span_of_somebody_else_leaves_its_status_unset():
-    """OK would be final there, and a failure could still follow."""
+def test_record_success_leaves_unmanaged_span_unset():
+    """An OK status would be final, although the span could still fail."""
     recorder = SpanRecorder()
     with recorder.provider.get_tracer("t").start_as_current_span("work") as span:
         span_attributes.record_success(span, 3)
@@ -39,6 +39,6 @@ def test_success_on_a_span_of_somebody_else_leaves_its_status_unset():
     assert recorder.named("work").attributes == {"duration.ms": 3}
 
 
-def test_marks_on_a_span_that_does_not_record_have_no_effect():
+def test_helpers_accept_non_recording_span():
     span_attributes.record_success(trace.INVALID_SPAN, 1)
     span_attributes.record_count(trace.INVALID_SPAN, 1)

@@ -1,4 +1,4 @@
-"""telemetry.spans: one way to open a span, and what it says of the outcome."""
+"""`LayerTracer` and the recording of span outcomes."""
 
 import pytest
 import trio
@@ -35,7 +35,7 @@ def tracer(recorder):
     return LayerTracer("test", recorder.provider)
 
 
-def test_success_leaves_the_status_unset(recorder, tracer):
+def test_success_leaves_status_unset(recorder, tracer):
     with tracer.span(CALL, {"size": 1}, type="ping"):
         pass
 
@@ -46,7 +46,7 @@ def test_success_leaves_the_status_unset(recorder, tracer):
     assert_trace(recorder.spans, "call.ping CLIENT")
 
 
-def test_a_failure_is_an_error_with_its_code_and_one_exception_event(recorder, tracer):
+def test_failure_sets_error_code_and_one_exception_event(recorder, tracer):
     with pytest.raises(PeerLostError), tracer.span(WORK, {}):
         raise PeerLostError("gone" * 1000)
 
@@ -57,14 +57,14 @@ def test_a_failure_is_an_error_with_its_code_and_one_exception_event(recorder, t
     assert [event.name for event in span.events] == ["exception"]
 
 
-def test_an_error_that_a_peer_answered_with_keeps_that_peers_code(recorder, tracer):
+def test_remote_error_uses_peer_code(recorder, tracer):
     with pytest.raises(RemoteError), tracer.span(WORK, {}):
         raise RemoteError("guild_full", "50 members")
 
     assert recorder.named("work").attributes["error.type"] == "guild_full"
 
 
-def test_an_error_not_of_ours_is_named_by_its_class(recorder, tracer):
+def test_other_exception_uses_class_name(recorder, tracer):
     with pytest.raises(KeyError), tracer.span(WORK, {}):
         raise KeyError("x")
 
@@ -81,7 +81,7 @@ async def test_cancellation_is_not_an_error(recorder, tracer, autojump_clock):
     assert not span.events
 
 
-async def test_the_failure_inside_an_exception_group_is_the_one_named(recorder, tracer):
+async def test_exception_group_is_unwrapped(recorder, tracer):
     async def fail():
         raise PeerLostError("gone")
 
@@ -93,7 +93,7 @@ async def test_the_failure_inside_an_exception_group_is_the_one_named(recorder, 
     assert recorder.named("work").attributes["error.type"] == "peer_lost"
 
 
-def test_an_empty_context_starts_a_trace_of_its_own(recorder, tracer):
+def test_empty_context_starts_new_trace(recorder, tracer):
     with tracer.span(WORK, {}):
         with tracer.span(CALL, {}, type="a"):
             pass
@@ -110,12 +110,12 @@ def test_an_empty_context_starts_a_trace_of_its_own(recorder, tracer):
     )
 
 
-def test_without_a_provider_nothing_is_recorded_and_nothing_fails():
+def test_span_without_provider_is_no_op():
     with LayerTracer("test").span(WORK, {"a": 1}) as span:
         assert not span.is_recording()
 
 
-def test_with_tracing_off_ids_are_bound_and_the_trace_that_came_in_goes_on():
+def test_disabled_tracing_binds_ids_and_propagates_context():
     switch = SwitchProvider()
     tracer = LayerTracer("test", switch)
     parent = set_span_in_context(NonRecordingSpan(SpanContext(1, 2, is_remote=True)))
@@ -133,14 +133,14 @@ def test_with_tracing_off_ids_are_bound_and_the_trace_that_came_in_goes_on():
         detach(token)
 
 
-def test_with_tracing_off_somebody_elses_span_gets_none_of_our_attributes(recorder):
+def test_disabled_tracing_does_not_modify_third_party_span(recorder):
     with recorder.provider.get_tracer("theirs").start_as_current_span("theirs"):
         with LayerTracer("test").span(WORK, {}) as span:
             span.set_attribute("ours", 1)
     assert recorder.named("theirs").attributes == {}
 
 
-def test_spans_are_made_from_the_moment_tracing_is_switched_on(recorder):
+def test_tracer_follows_provider_switch(recorder):
     switch = SwitchProvider()
     tracer = LayerTracer("test", switch)
     with tracer.span(WORK, {}):
@@ -154,18 +154,18 @@ def test_spans_are_made_from_the_moment_tracing_is_switched_on(recorder):
     assert_trace(recorder.spans, "call.ping CLIENT")
 
 
-def test_a_span_opened_by_hand_around_a_call_is_the_calls_span(recorder, tracer):
+def test_equivalent_enclosing_span_is_adopted(recorder, tracer):
     same_layer = LayerTracer("test", recorder.provider)
     with same_layer.span(WORK, {"peer.id": "a"}) as by_hand:
         with tracer.span(WORK, {"peer.id": "a", "size": 1}, adopts=True) as own:
             assert own is by_hand
-        assert not recorder.spans, "the hand that opened it ends it"
+        assert not recorder.spans, "the outer block ends the span"
 
     assert_trace(recorder.spans, "work")
     assert recorder.named("work").attributes == {"peer.id": "a", "size": 1}
 
 
-def test_a_span_about_something_else_is_not_taken_over(recorder, tracer):
+def test_different_span_is_not_adopted(recorder, tracer):
     with tracer.span(WORK, {"peer.id": "a"}):
         with tracer.span(WORK, {"peer.id": "b"}, adopts=True):
             pass
@@ -175,7 +175,7 @@ def test_a_span_about_something_else_is_not_taken_over(recorder, tracer):
     assert_trace(recorder.spans, "work\n  work\n  call.ping CLIENT")
 
 
-def test_a_span_is_taken_over_once(recorder, tracer):
+def test_span_is_adopted_only_once(recorder, tracer):
     with tracer.span(WORK, {}):
         for _ in range(2):
             with tracer.span(WORK, {}, adopts=True):
@@ -184,7 +184,7 @@ def test_a_span_is_taken_over_once(recorder, tracer):
     assert_trace(recorder.spans, "work\n  work")
 
 
-def test_a_failure_in_a_span_taken_over_is_recorded_once(recorder, tracer):
+def test_failure_in_adopted_span_is_recorded_once(recorder, tracer):
     with (
         pytest.raises(PeerLostError),
         tracer.span(WORK, {}),

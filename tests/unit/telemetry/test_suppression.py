@@ -1,4 +1,4 @@
-"""telemetry.suppression: sections without spans, in which propagation goes on."""
+"""`suppress_tracing` and `is_tracing_enabled`."""
 
 import asyncio
 import threading
@@ -32,7 +32,7 @@ def helper(recorder):
     return TraceHelper("shop", provider=recorder.provider)
 
 
-def test_no_span_of_ours_is_started_inside_however_it_is_opened(recorder, helper):
+def test_no_api_starts_spans_while_suppressed(recorder, helper):
     @traced(provider=recorder.provider)
     def work():
         pass
@@ -59,7 +59,7 @@ def test_no_span_of_ours_is_started_inside_however_it_is_opened(recorder, helper
     )
 
 
-def test_the_context_around_is_what_goes_out_from_inside(helper):
+def test_enclosing_context_is_propagated_while_suppressed(helper):
     with helper.start_span("outer"):
         outside = TraceCarrier.inject()
         with suppress_tracing(), helper.start_span("inner") as inner:
@@ -67,14 +67,14 @@ def test_the_context_around_is_what_goes_out_from_inside(helper):
             assert not inner.is_recording()
 
 
-def test_attributes_set_inside_do_not_end_up_on_the_span_around(recorder, helper):
+def test_suppressed_attributes_do_not_reach_enclosing_span(recorder, helper):
     with helper.start_span("outer"), suppress_tracing(), helper.start_span("inner"):
         trace.get_current_span().set_attribute("inner", True)
 
     assert recorder.named("outer").attributes == {}
 
 
-def test_a_failure_inside_still_marks_the_span_around(recorder, helper):
+def test_suppressed_failure_marks_enclosing_span(recorder, helper):
     with pytest.raises(KeyError), helper.start_span("outer"):
         with suppress_tracing(), helper.start_span("inner"):
             raise KeyError("x")
@@ -82,7 +82,7 @@ def test_a_failure_inside_still_marks_the_span_around(recorder, helper):
     assert_trace(recorder.spans, "outer ERROR=KeyError")
 
 
-async def test_it_goes_with_trio_tasks_and_their_threads_and_no_further(recorder):
+async def test_suppression_is_inherited_by_trio_tasks_and_threads(recorder):
     seen = {}
 
     async def look(name):
@@ -99,7 +99,7 @@ async def test_it_goes_with_trio_tasks_and_their_threads_and_no_further(recorder
     assert seen == {"started inside": False, "thread": False, "started after": True}
 
 
-def test_it_goes_with_asyncio_tasks_and_their_threads(recorder):
+def test_suppression_is_inherited_by_asyncio_tasks_and_threads(recorder):
     async def look():
         return is_tracing_enabled(recorder.provider)
 
@@ -124,7 +124,7 @@ def test_other_threads_are_not_suppressed(recorder):
     assert seen == [True]
 
 
-def test_sections_nest(recorder):
+def test_suppression_nests(recorder):
     with suppress_tracing():
         with suppress_tracing():
             pass
@@ -132,7 +132,7 @@ def test_sections_nest(recorder):
     assert is_tracing_enabled(recorder.provider)
 
 
-def test_leaving_in_another_context_than_entered_is_harmless():
+def test_exit_in_different_context_is_safe():
     section = suppress_tracing()
     thread = threading.Thread(target=section.__enter__)
     thread.start()
@@ -142,7 +142,7 @@ def test_leaving_in_another_context_than_entered_is_harmless():
     assert is_tracing_enabled(SdkTracerProvider(shutdown_on_exit=False))
 
 
-def test_enabled_is_what_init_tracer_made_of_this_process():
+def test_is_tracing_enabled_follows_init_tracer():
     config = TelemetryConfig(service_name="s", otlp_endpoint=NOBODY)
     assert not is_tracing_enabled()
     with init_tracer(config):

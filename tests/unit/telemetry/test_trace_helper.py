@@ -1,4 +1,4 @@
-"""telemetry.helper and telemetry.block: a user's own spans, and their outcome."""
+"""`TraceHelper` spans and their outcomes."""
 
 import asyncio
 import contextvars
@@ -35,7 +35,7 @@ def helper(recorder):
     return TraceHelper("shop", provider=recorder.provider)
 
 
-def test_a_span_is_current_in_its_block_and_has_its_options(recorder, helper):
+def test_span_is_current_and_has_option_attributes(recorder, helper):
     with helper.start_span(
         "order",
         with_task_id("t"),
@@ -61,7 +61,7 @@ def test_a_span_is_current_in_its_block_and_has_its_options(recorder, helper):
     assert_trace(recorder.spans, "order CLIENT")
 
 
-def test_phases_opened_one_after_the_other_are_siblings(recorder, helper):
+def test_sequential_spans_are_siblings(recorder, helper):
     with helper.start_span("order"):
         with helper.start_span("price"):
             pass
@@ -78,7 +78,7 @@ def test_phases_opened_one_after_the_other_are_siblings(recorder, helper):
     )
 
 
-def test_a_failure_marks_the_span_and_goes_on_unchanged(recorder, helper):
+def test_failure_marks_span_and_propagates(recorder, helper):
     failure = PeerLostError("gone")
     with pytest.raises(PeerLostError) as caught, helper.start_span("order"):
         raise failure
@@ -88,7 +88,7 @@ def test_a_failure_marks_the_span_and_goes_on_unchanged(recorder, helper):
 
 
 @pytest.mark.parametrize("when", ["raised in the block", "recorded in the block"])
-def test_success_before_a_failure_does_not_hide_it(recorder, helper, when):
+def test_earlier_success_does_not_hide_failure(recorder, helper, when):
     failure = PeerLostError("gone")
     try:
         with helper.start_span("order") as span:
@@ -102,7 +102,7 @@ def test_success_before_a_failure_does_not_hide_it(recorder, helper, when):
     assert_trace(recorder.spans, "order ERROR=peer_lost")
 
 
-def test_success_after_a_recorded_failure_does_not_hide_it(recorder, helper):
+def test_later_success_does_not_hide_failure(recorder, helper):
     with helper.start_span("order") as span:
         record_error(span, PeerLostError("gone"))
         record_success(span)
@@ -110,9 +110,7 @@ def test_success_after_a_recorded_failure_does_not_hide_it(recorder, helper):
     assert_trace(recorder.spans, "order ERROR=peer_lost")
 
 
-def test_success_with_no_failure_makes_the_span_ok_when_its_block_ends(
-    recorder, helper
-):
+def test_success_sets_ok_on_block_exit(recorder, helper):
     with helper.start_span("order") as span:
         record_success(span, 12.5)
         assert span.status.status_code is StatusCode.UNSET
@@ -121,7 +119,7 @@ def test_success_with_no_failure_makes_the_span_ok_when_its_block_ends(
     assert recorder.named("order").attributes == {"duration.ms": 12.5}
 
 
-def test_success_of_the_parent_says_nothing_of_its_children(recorder, helper):
+def test_parent_success_does_not_affect_children(recorder, helper):
     with helper.start_span("order") as order:
         with helper.start_span("price"):
             record_success(order)
@@ -130,7 +128,7 @@ def test_success_of_the_parent_says_nothing_of_its_children(recorder, helper):
     assert recorder.named("price").status.status_code is StatusCode.UNSET
 
 
-async def test_cancellation_after_success_is_neither_ok_nor_an_error(
+async def test_cancellation_after_success_leaves_status_unset(
     recorder, helper, autojump_clock
 ):
     with trio.move_on_after(1), helper.start_span("order") as span:
@@ -141,7 +139,7 @@ async def test_cancellation_after_success_is_neither_ok_nor_an_error(
     assert recorder.named("order").attributes["zerostate.cancelled"] is True
 
 
-def test_asyncios_cancellation_is_not_an_error(recorder, helper):
+def test_asyncio_cancellation_is_not_an_error(recorder, helper):
     async def wait():
         with helper.start_span("order"):
             await asyncio.Event().wait()
@@ -158,7 +156,7 @@ def test_asyncios_cancellation_is_not_an_error(recorder, helper):
     assert_trace(recorder.spans, "order")
 
 
-def test_a_manual_span_is_ended_by_its_caller_and_never_current(recorder, helper):
+def test_manual_span_is_not_current_and_ended_by_caller(recorder, helper):
     span = helper.start_manual_span("order", with_task_id("t"))
     assert trace.get_current_span() is trace.INVALID_SPAN
     record_success(span)
@@ -170,7 +168,7 @@ def test_a_manual_span_is_ended_by_its_caller_and_never_current(recorder, helper
     assert recorder.named("order").attributes["task.id"] == "t"
 
 
-def test_a_context_given_is_current_inside_with_its_baggage(recorder, helper):
+def test_explicit_context_and_baggage_are_current_inside(recorder, helper):
     context = baggage.set_baggage("customer", "gold", Context())
     with helper.start_span("outer"):
         with helper.start_span("inner", context=context):
@@ -187,13 +185,13 @@ def test_a_context_given_is_current_inside_with_its_baggage(recorder, helper):
 
 
 def items(helper):
-    """A span around a ``yield``: a mistake, that must not spread."""
+    """Open a span around a ``yield``, a misuse that must stay contained."""
     with helper.start_span("items", context=Context()):
         yield 1
         yield 2
 
 
-def test_a_generator_that_is_left_early_takes_its_span_along(recorder, helper, caplog):
+def test_abandoned_generator_ends_its_span(recorder, helper, caplog):
     for _ in items(helper):
         break
 
@@ -202,9 +200,7 @@ def test_a_generator_that_is_left_early_takes_its_span_along(recorder, helper, c
     assert recorder.named("items").attributes == {"zerostate.cancelled": True}
 
 
-def test_a_generator_finalised_elsewhere_does_not_change_what_is_current_there(
-    recorder, helper
-):
+def test_generator_finalised_elsewhere_preserves_current_span(recorder, helper):
     generator = items(helper)
     contextvars.copy_context().run(next, generator)
 
@@ -215,7 +211,7 @@ def test_a_generator_finalised_elsewhere_does_not_change_what_is_current_there(
     assert_trace(recorder.spans, "items\nelsewhere")
 
 
-def test_success_can_be_said_of_a_layers_span_too(recorder):
+def test_record_success_works_on_layer_span(recorder):
     work = SpanSpec("work", "INTERNAL", "")
     with LayerTracer("test", recorder.provider).span(work, {}) as span:
         record_success(span)
@@ -223,18 +219,18 @@ def test_success_can_be_said_of_a_layers_span_too(recorder):
     assert recorder.named("work").status.status_code is StatusCode.OK
 
 
-def test_without_a_provider_nothing_is_recorded_and_nothing_fails():
+def test_span_without_provider_is_no_op():
     with TraceHelper("shop").start_span("order") as span:
         record_success(span, 1)
         assert not span.is_recording()
 
 
-def test_a_component_without_a_name_is_refused():
-    with pytest.raises(ValueError, match="component: empty"):
+def test_empty_component_is_rejected():
+    with pytest.raises(ValueError, match="component: must not be empty"):
         TraceHelper("")
 
 
-def test_an_exception_that_cannot_be_printed_is_still_a_failure(recorder, helper):
+def test_exception_with_broken_str_is_recorded(recorder, helper):
     class SilentError(Exception):
         def __str__(self):
             raise RuntimeError("no")

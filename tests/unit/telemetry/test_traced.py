@@ -1,4 +1,4 @@
-"""telemetry.decorator: a span for each call."""
+"""The `traced` decorator."""
 
 import asyncio
 import functools
@@ -21,7 +21,7 @@ def recorder():
     return SpanRecorder()
 
 
-def test_a_plain_function_keeps_its_result_name_and_signature(recorder):
+def test_wrapper_preserves_result_name_and_signature(recorder):
     @traced("add", provider=recorder.provider)
     def add(left: int, *, right: int = 2) -> int:
         """Add."""
@@ -33,7 +33,7 @@ def test_a_plain_function_keeps_its_result_name_and_signature(recorder):
     assert_trace(recorder.spans, "add")
 
 
-def test_the_default_name_says_module_and_function_but_not_where_it_was_defined(
+def test_default_name_omits_locals(
     recorder,
 ):
     class Shop:
@@ -44,12 +44,12 @@ def test_the_default_name_says_module_and_function_but_not_where_it_was_defined(
     Shop().charge()
 
     (span,) = recorder.spans
-    test = "test_the_default_name_says_module_and_function_but_not_where_it_was_defined"
+    test = "test_default_name_omits_locals"
     assert span.name == f"{__name__}.{test}.Shop.charge"
     assert span.instrumentation_scope.name == __name__
 
 
-def test_options_and_kind_are_set_at_the_start_of_each_span(recorder):
+def test_options_and_kind_apply_to_each_span(recorder):
     @traced(
         "handle",
         with_message_type("ping"),
@@ -69,7 +69,7 @@ def test_options_and_kind_are_set_at_the_start_of_each_span(recorder):
     assert_trace(recorder.spans, "handle CONSUMER\nhandle CONSUMER")
 
 
-async def test_an_async_function_is_covered_until_it_returns(recorder):
+async def test_span_covers_entire_async_call(recorder):
     @traced("outer", provider=recorder.provider)
     async def outer():
         await trio.lowlevel.checkpoint()
@@ -85,7 +85,7 @@ async def test_an_async_function_is_covered_until_it_returns(recorder):
     assert_trace(recorder.spans, "outer\n  inner")
 
 
-def test_concurrent_calls_do_not_become_each_others_children(recorder):
+def test_concurrent_calls_create_separate_traces(recorder):
     @traced("work", provider=recorder.provider)
     async def work():
         await asyncio.sleep(0)
@@ -98,7 +98,7 @@ def test_concurrent_calls_do_not_become_each_others_children(recorder):
     assert_trace(recorder.spans, "work\nwork")
 
 
-def test_a_failure_is_recorded_once_and_goes_on(recorder):
+def test_failure_is_recorded_once_and_propagates(recorder):
     @traced("outer", provider=recorder.provider)
     def fail():
         raise PeerLostError("gone")
@@ -122,7 +122,7 @@ async def test_cancellation_is_not_an_error(recorder, autojump_clock):
     assert recorder.named("wait").attributes == {"zerostate.cancelled": True}
 
 
-async def test_the_failure_inside_a_nursery_is_the_one_named(recorder):
+async def test_nursery_exception_group_is_unwrapped(recorder):
     @traced("work", provider=recorder.provider)
     async def work():
         async with trio.open_nursery():
@@ -143,25 +143,27 @@ async def async_generator():
 
 
 @pytest.mark.parametrize("function", [generator, async_generator])
-def test_a_generator_is_refused_with_what_to_do_instead(function):
-    with pytest.raises(TypeError, match=r"generator function.*open a span inside it"):
+def test_generator_is_rejected_with_hint(function):
+    with pytest.raises(
+        TypeError, match=r"generator function.*wrap the work on each item"
+    ):
         traced(function)
     with pytest.raises(TypeError, match="generator function"):
         traced("named")(function)
 
 
-def test_what_goes_below_another_decorator_says_so():
+def test_wrong_decorator_order_is_rejected():
     with pytest.raises(TypeError, match="below @staticmethod"):
         traced(staticmethod(record_error))
 
 
 @pytest.mark.parametrize("thing", [SpanRecorder, functools.partial(print)])
-def test_what_is_no_function_is_refused(thing):
-    with pytest.raises(TypeError, match="no function or method"):
+def test_non_function_is_rejected(thing):
+    with pytest.raises(TypeError, match="not a function or method"):
         traced(thing)
 
 
-def test_static_and_class_methods_work_with_the_decorator_below(recorder):
+def test_static_and_class_methods_are_supported(recorder):
     class Shop:
         @staticmethod
         @traced("static", provider=recorder.provider)
@@ -177,7 +179,7 @@ def test_static_and_class_methods_work_with_the_decorator_below(recorder):
     assert_trace(recorder.spans, "static\nof class")
 
 
-def test_bare_it_uses_the_process_provider_of_the_moment(recorder):
+def test_bare_decorator_uses_current_global_provider(recorder):
     @traced
     def work():
         pass

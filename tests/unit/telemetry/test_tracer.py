@@ -27,7 +27,7 @@ from zerostate.telemetry.suppression import suppress_tracing
 
 
 class Receiver(http.server.ThreadingHTTPServer):
-    """Keeps what it is sent; answers only once `gate` is set."""
+    """Receiver that stores requests and responds only once `gate` is set."""
 
     daemon_threads = True
 
@@ -84,7 +84,7 @@ def config(receiver, **fields):
     )
 
 
-def test_a_span_arrives_with_its_service(receiver):
+def test_span_is_exported_with_resource(receiver):
     with init_tracer(
         config(receiver, service_version="1.2", resource_attributes={"peer.id": "p"})
     ) as telemetry:
@@ -99,7 +99,7 @@ def test_a_span_arrives_with_its_service(receiver):
     assert attributes["peer.id"] == "p"
 
 
-def test_the_environment_is_enough(receiver, monkeypatch):
+def test_init_tracer_works_from_environment_alone(receiver, monkeypatch):
     monkeypatch.setenv("OTEL_SERVICE_NAME", "from outside")
     monkeypatch.setenv("OTEL_EXPORTER_OTLP_ENDPOINT", f"http://{receiver.endpoint}")
 
@@ -113,7 +113,7 @@ def test_the_environment_is_enough(receiver, monkeypatch):
     assert names == ["from outside"]
 
 
-def test_force_flush_hands_over_without_waiting_for_the_batch(receiver):
+def test_force_flush_exports_before_batch_delay(receiver):
     with init_tracer(config(receiver, batch=BatchConfig(delay_s=3600))) as telemetry:
         telemetry.get_tracer("t").start_span("early").end()
 
@@ -121,7 +121,7 @@ def test_force_flush_hands_over_without_waiting_for_the_batch(receiver):
         assert [span.name for _, span in receiver.spans()] == ["early"]
 
 
-def test_the_global_api_reaches_it_also_after_a_shutdown_and_a_new_start(receiver):
+def test_global_tracer_works_across_restart(receiver):
     tracer = trace.get_tracer("made before anything")
     with init_tracer(config(receiver)):
         tracer.start_span("first").end()
@@ -135,7 +135,7 @@ def test_the_global_api_reaches_it_also_after_a_shutdown_and_a_new_start(receive
     assert names == {"first", "second", "third"}
 
 
-def test_disabled_records_nothing_and_still_propagates(receiver):
+def test_disabled_tracing_records_nothing_but_propagates(receiver):
     with init_tracer(config(receiver, enabled=False)) as telemetry:
         assert not telemetry.is_enabled
         assert telemetry.force_flush(1)
@@ -146,14 +146,14 @@ def test_disabled_records_nothing_and_still_propagates(receiver):
     assert receiver.requests == []
 
 
-def test_a_rate_of_zero_records_nothing_that_starts_here(receiver):
+def test_zero_rate_records_no_root_spans(receiver):
     with init_tracer(config(receiver, sampling_rate=0.0)) as telemetry:
         telemetry.get_tracer("t").start_span("x").end()
 
     assert receiver.requests == []
 
 
-def test_flush_and_shutdown_keep_their_time_when_the_receiver_hangs(receiver):
+def test_flush_and_shutdown_honour_timeouts_with_hanging_receiver(receiver):
     receiver.gate.clear()
     telemetry = init_tracer(config(receiver))
     telemetry.get_tracer("t").start_span("x").end()
@@ -168,7 +168,7 @@ def test_flush_and_shutdown_keep_their_time_when_the_receiver_hangs(receiver):
 
 
 @pytest.mark.parametrize("timeout_s", [math.inf, math.nan, 1e10, None, -1])
-def test_a_timeout_that_makes_no_sense_loses_nothing(receiver, timeout_s):
+def test_invalid_timeout_accounts_for_every_span(receiver, timeout_s):
     telemetry = init_tracer(config(receiver))
     telemetry.get_tracer("t").start_span("x").end()
     telemetry.force_flush(timeout_s)
@@ -179,7 +179,7 @@ def test_a_timeout_that_makes_no_sense_loses_nothing(receiver, timeout_s):
     assert stats.destinations["otlp"].queued == 0
 
 
-def test_destinations_may_stand_in_place_of_the_endpoint(receiver, tmp_path):
+def test_destinations_replace_endpoint(receiver, tmp_path):
     path = tmp_path / "spans.jsonl"
     to_file = DestinationConfig(name="file", target=FileTarget(path=str(path)))
     with init_tracer(config(receiver, destinations=(to_file,))) as telemetry:
@@ -190,7 +190,7 @@ def test_destinations_may_stand_in_place_of_the_endpoint(receiver, tmp_path):
     assert set(telemetry.stats().destinations) == {"file"}
 
 
-def test_a_small_bound_in_bytes_is_enough_to_set(receiver):
+def test_minimum_queue_bytes_is_accepted(receiver):
     batch = BatchConfig(max_queue_bytes=64 << 10)
     with init_tracer(config(receiver, batch=batch)) as telemetry:
         telemetry.get_tracer("t").start_span("x").end()
@@ -213,7 +213,7 @@ def test_stats_account_for_every_span(receiver):
     assert stats.imbalance() == {}
 
 
-def test_stats_are_metrics_too(receiver):
+def test_stats_are_exposed_as_metrics(receiver):
     reader = InMemoryMetricReader()
     with init_tracer(config(receiver)) as telemetry:
         telemetry.observe(MeterProvider([reader]))
@@ -233,7 +233,7 @@ def test_stats_are_metrics_too(receiver):
     assert {"otel.sdk.span.started", "otel.sdk.exporter.span.exported"} <= names
 
 
-def test_secrets_are_masked_before_they_leave(receiver):
+def test_secrets_are_redacted_before_export(receiver):
     with init_tracer(config(receiver)) as telemetry:
         with telemetry.get_tracer("t").start_as_current_span("x") as span:
             span.set_attribute("http.request.header.authorization", "Bearer abcdef0123")
@@ -242,7 +242,7 @@ def test_secrets_are_masked_before_they_leave(receiver):
     assert "abcdef0123" not in str(span)
 
 
-def test_suppression_holds_for_every_tracer_and_context_goes_on(receiver):
+def test_suppression_applies_to_api_tracers(receiver):
     with init_tracer(config(receiver)) as telemetry:
         tracer = telemetry.get_tracer("t")
         with tracer.start_as_current_span("seen") as seen, suppress_tracing():
@@ -254,7 +254,7 @@ def test_suppression_holds_for_every_tracer_and_context_goes_on(receiver):
     assert [span.name for _, span in receiver.spans()] == ["seen"]
 
 
-def test_more_destinations_get_every_span_too(receiver, tmp_path):
+def test_additional_destinations_receive_every_span(receiver, tmp_path):
     path = tmp_path / "spans.jsonl"
     to_file = DestinationConfig(name="file", target=FileTarget(path=str(path)))
     with init_tracer(config(receiver, more_destinations=(to_file,))) as telemetry:
@@ -271,12 +271,12 @@ def test_more_destinations_get_every_span_too(receiver, tmp_path):
         (None, None),
     ],
 )
-def test_trace_url_points_at_the_page(receiver, jaeger_ui, url):
+def test_trace_url(receiver, jaeger_ui, url):
     with init_tracer(config(receiver, jaeger_ui=jaeger_ui)) as telemetry:
         assert telemetry.trace_url(1) == url
 
 
-def test_somebody_elses_provider_is_left_alone():
+def test_third_party_provider_is_not_replaced():
     code = f"""
 import logging
 from opentelemetry import trace

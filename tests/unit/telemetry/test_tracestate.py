@@ -1,4 +1,4 @@
-"""telemetry.tracestate: level-2 keys survive every change, limits hold."""
+"""`W3CTraceState`: level 2 grammar and limits."""
 
 import pytest
 from opentelemetry.trace import TraceState
@@ -14,7 +14,7 @@ TRACEPARENT = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 LEVEL_2 = {"foo@bar@baz": "1", "1a": "2"}
 
 
-def test_it_is_opentelemetrys_and_keeps_keys_of_level_2():
+def test_level_2_keys_are_accepted():
     state = W3CTraceState(list(LEVEL_2.items()))
 
     assert isinstance(state, TraceState)
@@ -24,7 +24,7 @@ def test_it_is_opentelemetrys_and_keeps_keys_of_level_2():
     assert dict(W3CTraceState.from_header(["A=1"])) == {}
 
 
-def test_a_changed_member_moves_to_the_front():
+def test_changed_member_moves_to_front():
     state = W3CTraceState(checked=dict(LEVEL_2))
 
     assert list(state.update("1a", "3").items()) == [("1a", "3"), ("foo@bar@baz", "1")]
@@ -36,14 +36,14 @@ def test_a_changed_member_moves_to_the_front():
 @pytest.mark.parametrize(
     ("key", "value"), [("", "1"), ("A", "1"), ("a", ""), ("a", "1 "), ("a", "x" * 257)]
 )
-def test_a_change_that_breaks_the_grammar_changes_nothing(key, value):
+def test_invalid_update_is_ignored(key, value):
     state = W3CTraceState(checked={"a": "0"})
 
     assert state.update(key, value) is state
     assert dict(W3CTraceState([(key, value)])) == {}
 
 
-def test_a_33rd_member_is_not_taken():
+def test_members_are_limited_to_32():
     full = W3CTraceState([(f"k{n}", "v") for n in range(40)])
 
     assert len(full) == 32
@@ -53,7 +53,7 @@ def test_a_33rd_member_is_not_taken():
     assert full.update("k0", "x")["k0"] == "x"
 
 
-def test_trimming_takes_large_members_first_and_then_from_the_end():
+def test_trim_drops_large_members_then_last_ones():
     small = {f"k{n:02}": "v" * 30 for n in range(5)}
     members = {"big1": "x" * 200} | small | {"big2": "x" * 200}
 
@@ -65,7 +65,7 @@ def test_trimming_takes_large_members_first_and_then_from_the_end():
     assert trim({"a": "x" * 256, "b": "y" * 252}) == {"a": "x" * 256}
 
 
-def test_a_long_tracestate_is_trimmed_on_its_way_in_and_out():
+def test_long_tracestate_is_trimmed():
     before = trimmed_headers["tracestate"], dropped_headers["tracestate"]
     members = ",".join(f"k{n:02}=" + "v" * 30 for n in range(20))
     carrier = TraceCarrier.from_headers(
@@ -78,7 +78,7 @@ def test_a_long_tracestate_is_trimmed_on_its_way_in_and_out():
     assert dropped_headers["tracestate"] == before[1]
 
 
-def test_of_a_repeated_key_the_first_stays_with_all_others_and_it_is_counted():
+def test_duplicate_key_retains_first_value_and_is_counted():
     before = trimmed_headers["tracestate"]
     headers = {"traceparent": TRACEPARENT, "tracestate": "a=1,b=2,a=3,c=4"}
 

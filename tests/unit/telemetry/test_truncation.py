@@ -1,4 +1,4 @@
-"""What is too long is cut where it hurts least, and a reader of the span sees it."""
+"""Truncation of long values, and how it is reported on the span."""
 
 import json
 
@@ -19,7 +19,7 @@ DEFAULT_CHARS = 16_384
 
 @pytest.fixture
 def export(tmp_path):
-    """Return what becomes of a span that `write` writes to, and the handle's stats."""
+    """Return a function that exports one span and returns it with the handle's stats."""
 
     def run(write, **fields):
         path = tmp_path / "spans.jsonl"
@@ -58,7 +58,7 @@ def set_long_ones(span):
     span.add_event("answer", {"gen_ai.completion": LONG})
 
 
-def test_a_value_above_our_limit_is_cut_listed_and_counted(export):
+def test_long_value_is_truncated_listed_and_counted(export):
     span, stats = export(set_long_ones)
 
     assert attributes(span)["gen_ai.prompt"] == LONG[:DEFAULT_CHARS]
@@ -78,7 +78,7 @@ def test_a_value_above_our_limit_is_cut_listed_and_counted(export):
     ],
     ids=["variable", "span variable", "limits", "sanitising off", "sanitising"],
 )
-def test_whoever_sets_a_limit_is_obeyed(export, monkeypatch, variables, fields):
+def test_configured_limit_overrides_default(export, monkeypatch, variables, fields):
     for name, value in variables.items():
         monkeypatch.setenv(name, value)
 
@@ -89,7 +89,7 @@ def test_whoever_sets_a_limit_is_obeyed(export, monkeypatch, variables, fields):
     assert (listed(span), stats.truncated_values) == ([], 0)
 
 
-def test_a_limit_below_ours_cuts_exactly_there(export, monkeypatch):
+def test_lower_limit_truncates_exactly(export, monkeypatch):
     monkeypatch.setenv("OTEL_ATTRIBUTE_VALUE_LENGTH_LIMIT", "5")
 
     span, stats = export(set_long_ones)
@@ -115,7 +115,7 @@ def fail_deep_down(span):
 
 
 @pytest.mark.parametrize("limit", [None, 4096])
-def test_a_stack_trace_keeps_its_beginning_and_its_end(export, monkeypatch, limit):
+def test_stack_trace_retains_head_and_tail(export, monkeypatch, limit):
     if limit:
         monkeypatch.setenv("OTEL_ATTRIBUTE_VALUE_LENGTH_LIMIT", str(limit))
 
@@ -133,14 +133,14 @@ def test_a_stack_trace_keeps_its_beginning_and_its_end(export, monkeypatch, limi
 
 @pytest.mark.parametrize("chars", [0, 10, 255, 256, 300, 999])
 @pytest.mark.parametrize("text", ["x" * 1000, "line\n" * 200, "x" * 999 + "\n"])
-def test_without_its_middle_a_text_has_the_asked_length_at_most(text, chars):
-    left = truncate_middle(text, chars)
+def test_truncate_middle_respects_limit(text, chars):
+    truncated = truncate_middle(text, chars)
 
-    assert len(left) <= chars
-    assert text.endswith(left[len(left) // 2 + 30 :])
+    assert len(truncated) <= chars
+    assert text.endswith(truncated[len(truncated) // 2 + 30 :])
 
 
-def test_a_secret_across_the_cut_of_a_stack_trace_does_not_leave(export):
+def test_secret_spanning_stack_trace_truncation_is_redacted(export):
     key = "-----BEGIN PRIVATE KEY-----\n" + "secretsecret\n" * 1500
     text = "frame\n" * 2000 + key + "-----END PRIVATE KEY-----\n" + "frame\n" * 100
 
@@ -149,7 +149,7 @@ def test_a_secret_across_the_cut_of_a_stack_trace_does_not_leave(export):
     assert "secret" not in attributes(span)["exception.stacktrace"]
 
 
-def test_what_is_cut_inside_of_a_value_is_told_too(export):
+def test_nested_truncation_is_reported(export):
     def write(span):
         span.set_attribute("embedding", [0.5] * 20_000)
         span.set_attribute("messages", [{"content": LONG}])
@@ -162,14 +162,14 @@ def test_what_is_cut_inside_of_a_value_is_told_too(export):
     assert stats.truncated_values == 4
 
 
-def test_a_status_that_we_keep_short_is_told_too(export):
+def test_truncated_status_message_is_reported(export):
     span, _ = export(lambda span: record_error(span, ValueError("e" * 2000)))
 
     assert len(span["status"]["message"]) == MAX_MESSAGE_CHARS
     assert listed(span) == ["status.message"]
 
 
-def test_each_cut_value_counts_once_however_often_it_is_encoded(tmp_path):
+def test_truncation_is_counted_once_when_batch_is_split(tmp_path):
     target = FileTarget(path=str(tmp_path / "spans.jsonl"))
     destination = DestinationConfig(
         name="file",

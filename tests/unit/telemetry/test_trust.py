@@ -1,4 +1,4 @@
-"""telemetry.trust: who signed it decides, whatever it says."""
+"""`TrustPolicy` and `TrustGate`."""
 
 import json
 from concurrent.futures import ThreadPoolExecutor
@@ -33,7 +33,7 @@ def admit(trust, relation, author="eve", carrier=CARRIER, **more):
 
 
 @pytest.mark.parametrize("relation", [Relation.COUNTERPART, Relation.KNOWN])
-def test_who_is_trusted_without_being_a_member_is_continued_without_baggage(relation):
+def test_trusted_non_member_is_continued_without_baggage(relation):
     trust, _ = gate()
     admission = admit(trust, relation)
 
@@ -45,7 +45,7 @@ def test_who_is_trusted_without_being_a_member_is_continued_without_baggage(rela
 
 
 @pytest.mark.parametrize("relation", INSIDERS)
-def test_who_has_full_context_is_continued_with_everything(relation):
+def test_full_context_preserves_baggage_and_tracestate(relation):
     trust, _ = gate(full_context=set(INSIDERS))
     admission = admit(trust, relation)
 
@@ -58,7 +58,7 @@ def test_who_has_full_context_is_continued_with_everything(relation):
     assert admission.attributes == {}
 
 
-def test_a_stranger_gets_a_link_and_nothing_else():
+def test_stranger_context_is_only_linked():
     trust, _ = gate()
     admission = admit(trust, Relation.STRANGER)
 
@@ -75,7 +75,7 @@ def test_a_stranger_gets_a_link_and_nothing_else():
     }
 
 
-def test_of_a_banned_peer_nothing_is_kept():
+def test_banned_peer_context_is_ignored():
     trust, _ = gate()
     admission = admit(trust, Relation.BANNED)
 
@@ -85,7 +85,7 @@ def test_of_a_banned_peer_nothing_is_kept():
 
 
 @pytest.mark.parametrize("relation", [Relation.MEMBER, Relation.KNOWN])
-def test_what_does_not_concern_us_is_linked_even_from_the_trusted(relation):
+def test_may_continue_false_links_trusted_peer(relation):
     trust, _ = gate()
     admission = admit(trust, relation, may_continue=False)
 
@@ -95,7 +95,7 @@ def test_what_does_not_concern_us_is_linked_even_from_the_trusted(relation):
     assert admit(trust, Relation.BANNED, may_continue=False).links == ()
 
 
-def test_a_message_without_a_span_has_nothing_to_link():
+def test_carrier_without_span_yields_no_link():
     trust, _ = gate()
 
     for relation in Relation:
@@ -105,7 +105,7 @@ def test_a_message_without_a_span_has_nothing_to_link():
         assert not span.is_valid
 
 
-def test_a_known_peer_beyond_its_budget_is_linked_until_it_refills():
+def test_known_peer_over_rate_limit_is_linked_until_refill():
     trust, clock = gate(peer_rate_per_s=2, peer_burst=3)
 
     def treatments(count):
@@ -122,23 +122,23 @@ def test_a_known_peer_beyond_its_budget_is_linked_until_it_refills():
     }
 
 
-def test_members_and_counterparts_have_no_budget():
+def test_members_and_counterparts_are_not_rate_limited():
     trust, _ = gate(peer_burst=0, peer_rate_per_s=0)
 
     for relation in (Relation.MEMBER, Relation.COUNTERPART):
         assert admit(trust, relation).treatment is Treatment.CONTINUE
 
 
-def test_a_stranger_beyond_its_budget_is_ignored():
+def test_stranger_over_rate_limit_is_ignored():
     trust, clock = gate(peer_rate_per_s=1, peer_burst=2)
 
-    found = [admit(trust, Relation.STRANGER).treatment.value for _ in range(3)]
-    assert found == ["restart", "restart", "ignore"]
+    treatments = [admit(trust, Relation.STRANGER).treatment.value for _ in range(3)]
+    assert treatments == ["restart", "restart", "ignore"]
     clock.advance(1)
     assert admit(trust, Relation.STRANGER).treatment is Treatment.RESTART
 
 
-def test_many_identities_share_one_budget():
+def test_strangers_share_one_rate_limit():
     trust, clock = gate(stranger_rate_per_s=10, stranger_burst=20)
     links = 0
     for number in range(10_000):
@@ -150,7 +150,7 @@ def test_many_identities_share_one_budget():
     assert trust.stats()["stranger.exhausted"] == 10_000 - links
 
 
-def test_an_exhausted_stranger_does_not_use_up_what_is_for_all():
+def test_rate_limited_stranger_does_not_drain_shared_bucket():
     trust, _ = gate(peer_burst=1, peer_rate_per_s=0, stranger_burst=3)
     for _ in range(100):
         admit(trust, Relation.STRANGER, "eve")
@@ -160,7 +160,7 @@ def test_an_exhausted_stranger_does_not_use_up_what_is_for_all():
     assert not admit(trust, Relation.STRANGER, "dave").links
 
 
-def test_strangers_cannot_use_up_the_budget_of_the_known():
+def test_strangers_do_not_affect_known_peer_limit():
     trust, _ = gate(stranger_burst=5, stranger_rate_per_s=0, max_buckets=1)
     for number in range(100):
         admit(trust, Relation.STRANGER, f"id-{number}")
@@ -168,7 +168,7 @@ def test_strangers_cannot_use_up_the_budget_of_the_known():
     assert admit(trust, Relation.KNOWN).treatment is Treatment.CONTINUE
 
 
-def test_memory_is_bounded_whoever_comes():
+def test_bucket_tables_are_bounded():
     trust, _ = gate(max_buckets=16)
     for number in range(1000):
         admit(trust, Relation.STRANGER, f"s-{number}")
@@ -178,7 +178,7 @@ def test_memory_is_bounded_whoever_comes():
     assert len(trust._peers) == 16
 
 
-def test_who_forwards_is_charged_too():
+def test_forwarder_is_rate_limited():
     trust, _ = gate(peer_burst=2, peer_rate_per_s=0)
 
     def links(author):
@@ -190,8 +190,8 @@ def test_who_forwards_is_charged_too():
     assert admit(trust, Relation.STRANGER, "c", forwarder="c").links
 
 
-def test_a_stranger_cannot_force_sampling():
-    """At a rate of 1 in 4, all its ground ids and flags buy what one bucket allows."""
+def test_stranger_cannot_force_sampling():
+    """Crafted ids and flags force sampling only up to the randomness bucket's burst."""
     trust, _ = gate(stranger_randomness_per_s=1)
     sampler = ParentBased(ConsistentProbability(0.25))
     provider_sampler = ToSdk(sampler)
@@ -206,7 +206,7 @@ def test_a_stranger_cannot_force_sampling():
     assert taken_over == 10
 
 
-def test_a_trusted_peers_restarted_trace_is_kept_with_its_own():
+def test_restarted_trace_is_sampled_with_trusted_peer_trace():
     trust, _ = gate()
     sampler = ToSdk(ParentBased(ConsistentProbability(0.25)))
     for trace_id, kept in ((TRACE, True), (TRACE[:18] + "0" * 14, False)):
@@ -218,7 +218,7 @@ def test_a_trusted_peers_restarted_trace_is_kept_with_its_own():
         assert (result.decision is result.decision.RECORD_AND_SAMPLE) == kept
 
 
-def test_baggage_and_tracestate_are_exchanged_with_whom_the_policy_names():
+def test_visible_filters_by_full_context():
     trust, _ = gate(full_context=(Relation.MEMBER,))
 
     assert trust.visible(CARRIER, Relation.MEMBER) == CARRIER
@@ -230,7 +230,7 @@ def test_baggage_and_tracestate_are_exchanged_with_whom_the_policy_names():
     assert TraceCarrier.inject(context).trace_id == TRACE
 
 
-def test_a_policy_goes_through_json():
+def test_policy_round_trips_through_json():
     policy = TrustPolicy(known=Treatment.RESTART, full_context=(Relation.MEMBER,))
     text = json.dumps(policy.to_mapping())
 
@@ -256,22 +256,25 @@ def test_a_policy_goes_through_json():
         ({"max_buckets": float("inf")}, "trust.max_buckets"),
         ({"full_context": "member"}, "trust.full_context"),
         ({"full_context": ["friend"]}, "trust.full_context"),
-        ({"full_context": ["stranger"]}, "trust.full_context: stranger"),
+        (
+            {"full_context": ["stranger"]},
+            "trust.full_context: must not include stranger",
+        ),
     ],
 )
-def test_a_policy_that_cannot_be_is_refused(mapping, problem):
+def test_invalid_policy_is_rejected(mapping, problem):
     with pytest.raises(ConfigError, match=problem):
         TrustPolicy.from_mapping(mapping)
 
 
-def test_every_problem_is_told_at_once():
+def test_all_problems_are_reported():
     with pytest.raises(ConfigError) as caught:
         TrustPolicy.from_mapping({"friend": 1, "member": "x"})
 
     assert len(caught.value.problems) == 2
 
 
-def test_every_decision_is_counted_from_any_thread():
+def test_stats_are_exact_across_threads():
     trust, _ = gate()
     with ThreadPoolExecutor(8) as pool:
         list(pool.map(lambda _: admit(trust, Relation.MEMBER), range(2000)))
@@ -279,7 +282,7 @@ def test_every_decision_is_counted_from_any_thread():
     assert trust.stats() == {"member.continue": 2000}
 
 
-def test_plain_words_are_treatments_and_others_are_refused():
+def test_string_treatments_are_coerced_or_rejected():
     assert TrustPolicy(known="continue").known is Treatment.CONTINUE
-    with pytest.raises(ConfigError, match=r"trust.known: 'welcome' is none of"):
+    with pytest.raises(ConfigError, match=r"trust.known: 'welcome' is not one of"):
         TrustPolicy(known="welcome")

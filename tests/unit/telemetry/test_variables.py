@@ -1,4 +1,4 @@
-"""telemetry.variables: invalid variables cause a warning and never an error."""
+"""Invalid environment variables cause a warning, never an error."""
 
 import logging
 import subprocess
@@ -27,10 +27,10 @@ UNUSABLE = [
     ("OTEL_EXPORTER_OTLP_COMPRESSION", "brotli", "'brotli' is not one of", "none"),
     ("OTEL_EXPORTER_OTLP_TIMEOUT", "-1", "'-1' is not a number", "10000"),
     ("OTEL_BSP_EXPORT_TIMEOUT", "nan", "'nan' is not a number", "600000"),
-    ("OTEL_BSP_MAX_QUEUE_SIZE", "0", "'0' is not a whole number", "2048"),
-    ("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", "9" * 99, "is not a whole number", "512"),
+    ("OTEL_BSP_MAX_QUEUE_SIZE", "0", "'0' is not a positive integer", "2048"),
+    ("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", "9" * 99, "is not a positive integer", "512"),
     ("OTEL_BSP_SCHEDULE_DELAY", "soon", "'soon' is not a number", "5000"),
-    ("OTEL_SPAN_ATTRIBUTE_COUNT_LIMIT", "-1", "'-1' is not a whole", "128"),
+    ("OTEL_SPAN_ATTRIBUTE_COUNT_LIMIT", "-1", "'-1' is not a non-negative", "128"),
     ("OTEL_LOG_LEVEL", "loud", "'loud' is not one of debug", "the current level"),
     ("OTEL_ATTRIBUTE_VALUE_LENGTH_LIMIT", "a\nb", r"'a\nb' is not", "no limit"),
     ("ZEROSTATE_SPOOL_DIR", f"{__file__}/x", "Not a directory", "no spool"),
@@ -61,7 +61,7 @@ def warnings_for(environ, **fields):
 @pytest.mark.parametrize(
     ("variable", "text", "reason", "instead"), UNUSABLE, ids=[c[0] for c in UNUSABLE]
 )
-def test_an_invalid_variable_is_ignored_with_a_warning(variable, text, reason, instead):
+def test_invalid_variable_is_ignored_with_warning(variable, text, reason, instead):
     (line,) = warnings_for({variable: text})
 
     assert line.startswith(f"{variable}: ")
@@ -77,14 +77,14 @@ def test_an_invalid_variable_is_ignored_with_a_warning(variable, text, reason, i
     USABLE,
     ids=[f"{c[0]}={c[1]}" for c in USABLE],
 )
-def test_a_valid_value_is_accepted_in_any_case(variable, text, field, value):
+def test_valid_value_is_case_insensitive(variable, text, field, value):
     config = resolved({variable: text})
 
     assert getattr(config, field) == value
     assert config.ignored == ()
 
 
-def test_an_invalid_variable_for_traces_falls_back_to_the_general_one():
+def test_invalid_traces_variable_falls_back_to_general_one():
     environ = {
         "OTEL_EXPORTER_OTLP_TRACES_TIMEOUT": "long",
         "OTEL_EXPORTER_OTLP_TIMEOUT": "2000",
@@ -94,7 +94,7 @@ def test_an_invalid_variable_for_traces_falls_back_to_the_general_one():
     assert warnings_for(environ)[0].endswith("; using 2000 instead")
 
 
-def test_a_batch_is_never_larger_than_the_queue():
+def test_batch_size_is_limited_to_queue_size():
     assert resolved({"OTEL_BSP_MAX_QUEUE_SIZE": "100"}).batch.max_batch_spans == 100
 
     environ = {"OTEL_BSP_MAX_EXPORT_BATCH_SIZE": "4096"}
@@ -102,15 +102,17 @@ def test_a_batch_is_never_larger_than_the_queue():
     assert "exceeds the queue size" in warnings_for(environ)[0]
 
 
-def test_a_delay_of_zero_does_not_keep_a_core_busy():
+def test_zero_delay_is_raised_to_minimum():
     assert resolved({"OTEL_BSP_SCHEDULE_DELAY": "0"}).batch.delay_s == 0.1
 
 
-def test_a_timeout_written_in_seconds_causes_a_warning():
+def test_timeout_that_looks_like_seconds_warns():
     environ = {"OTEL_EXPORTER_OTLP_TIMEOUT": "10"}
 
     assert resolved(environ).timeout_s == 0.01
     assert warnings_for(environ)[0].endswith("; use 10000 for 10 s")
+    (warning,) = warnings_for({"OTEL_EXPORTER_OTLP_TIMEOUT": "1,5"})
+    assert warning.endswith("; use 1500 for 1,5 s")
 
 
 def test_invalid_headers_are_skipped_and_not_quoted():
@@ -126,29 +128,29 @@ def test_invalid_headers_are_skipped_and_not_quoted():
     assert "s3cret" not in str(config.ignored)
 
 
-def test_a_resource_attribute_without_a_value_is_skipped():
-    found = resolve(TelemetryConfig(), {"OTEL_RESOURCE_ATTRIBUTES": "a=b, c,"})
+def test_resource_attribute_without_value_is_skipped():
+    config = resolve(TelemetryConfig(), {"OTEL_RESOURCE_ATTRIBUTES": "a=b, c,"})
 
-    assert [str(problem) for problem in found.ignored] == [
+    assert [str(problem) for problem in config.ignored] == [
         "OTEL_RESOURCE_ATTRIBUTES: entry 2 is not a key=value pair; skipping it"
     ]
 
 
-def test_a_spool_is_made_where_the_variable_says(tmp_path):
+def test_spool_directory_variable_is_used(tmp_path):
     wanted = tmp_path / "new" / "spool"
 
-    found = resolve(TelemetryConfig(), {"ZEROSTATE_SPOOL_DIR": str(wanted)})
+    config = resolve(TelemetryConfig(), {"ZEROSTATE_SPOOL_DIR": str(wanted)})
 
-    assert (found.spool_dir, found.ignored) == (wanted, ())
+    assert (config.spool_dir, config.ignored) == (wanted, ())
 
 
-def test_a_password_in_an_endpoint_is_not_logged():
+def test_endpoint_password_is_not_logged():
     environ = {"OTEL_EXPORTER_OTLP_ENDPOINT": "ftp://me:s3cret@h/a?key=s3cret"}
 
     assert "'ftp://***@h/a?***'" in warnings_for(environ)[0]
 
 
-def test_an_invalid_proxy_causes_a_warning():
+def test_invalid_proxy_warns():
     environ = {"HTTP_PROXY": "socks5://me:s3cret@127.0.0.1:9"}
 
     (line,) = warnings_for(environ)
@@ -157,7 +159,7 @@ def test_an_invalid_proxy_causes_a_warning():
     assert warnings_for(environ | {"NO_PROXY": "localhost"}) == []
 
 
-def test_a_remote_sampler_begins_with_its_initial_rate():
+def test_remote_sampler_starts_with_initial_rate():
     environ = {
         "OTEL_TRACES_SAMPLER": "parentbased_jaeger_remote",
         "OTEL_TRACES_SAMPLER_ARG": "endpoint=http://x:1, initialSamplingRate=0.25",
@@ -171,13 +173,13 @@ def test_a_remote_sampler_begins_with_its_initial_rate():
 @pytest.mark.parametrize(
     ("argument", "problem"),
     [
-        ("endpoint=x:1", "no URL of http"),
+        ("endpoint=x:1", "not an http or https URL"),
         ("endpoint=http://x:1,initialSamplingRate=2", "2.0 is not a probability"),
         ("pollingIntervalMs=-5", "a number of milliseconds"),
         ("0.25", "'0.25' is unknown"),
     ],
 )
-def test_an_invalid_argument_of_a_remote_sampler_causes_a_warning(argument, problem):
+def test_invalid_remote_sampler_argument_warns(argument, problem):
     environ = {
         "OTEL_TRACES_SAMPLER": "jaeger_remote",
         "OTEL_TRACES_SAMPLER_ARG": argument,
@@ -188,7 +190,7 @@ def test_an_invalid_argument_of_a_remote_sampler_causes_a_warning(argument, prob
     assert "using the defaults instead" in line
 
 
-def test_a_sampler_argument_without_a_sampler_causes_a_warning():
+def test_sampler_argument_without_sampler_warns():
     assert (
         "no effect unless OTEL_TRACES_SAMPLER is set"
         in warnings_for({"OTEL_TRACES_SAMPLER_ARG": "0.1"})[0]
@@ -226,7 +228,7 @@ def test_valid_certificates_are_used(tmp_path):
     assert config.client_certificate_file == config.client_key_file == both
 
 
-def test_a_key_without_a_certificate_is_ignored():
+def test_key_without_certificate_is_ignored():
     config = resolved({"OTEL_EXPORTER_OTLP_CLIENT_KEY": "key.pem"})
 
     assert config.client_key_file is None
@@ -235,20 +237,20 @@ def test_a_key_without_a_certificate_is_ignored():
     ]
 
 
-def test_an_invalid_argument_is_still_an_error():
+def test_invalid_argument_raises():
     with pytest.raises(ConfigError, match="protocol: 'GRPC'"):
         resolved(protocol="GRPC")
-    with pytest.raises(ConfigError, match="timeout_s: 0"):
+    with pytest.raises(ConfigError, match="timeout_s: must be > 0"):
         resolved(timeout_s=0)
 
 
-def test_an_unnamed_service_gets_the_same_name_as_from_the_sdk():
+def test_default_service_name_matches_sdk():
     name = resolve(TelemetryConfig(), {}).service_name
 
     assert name.startswith("unknown_service:python")
 
 
-def test_the_resource_may_name_the_service():
+def test_resource_attribute_sets_service_name():
     config = TelemetryConfig(resource_attributes={"service.name": "shop"})
 
     assert resolve(config, {"OTEL_SERVICE_NAME": "env"}).service_name == "shop"
@@ -279,26 +281,28 @@ def test_disabled_tracing_logs_no_warnings(caplog, monkeypatch):
 
 
 @pytest.fixture
-def our_logger():
+def telemetry_logger():
     logger = logging.getLogger("zerostate.telemetry")
     level = logger.level
     yield logger
     logger.setLevel(level)
 
 
-def test_the_log_level_applies_to_our_logger_only(our_logger, caplog, monkeypatch):
+def test_log_level_applies_only_to_default_logger(
+    telemetry_logger, caplog, monkeypatch
+):
     monkeypatch.setenv("OTEL_LOG_LEVEL", "Error")
     monkeypatch.setenv("OTEL_TRACES_SAMPLER", "xray")
 
     with init_tracer(TelemetryConfig()):
-        assert our_logger.level == logging.ERROR
+        assert telemetry_logger.level == logging.ERROR
     assert caplog.records == []
     own = logging.getLogger("test.own")
     with init_tracer(TelemetryConfig(logger=own)):
         assert own.level == logging.NOTSET
 
 
-def test_a_value_that_needs_a_missing_package_is_ignored():
+def test_value_requiring_missing_package_is_ignored():
     script = """
 import sys
 sys.modules["grpc"] = sys.modules["zstandard"] = None
@@ -319,8 +323,8 @@ for environ in (
         [sys.executable, "-c", script], capture_output=True, text=True, check=True
     )
 
-    grpc = "'grpc' needs the package 'grpc' (pip install 'zerostate[grpc]')"
-    zstd = "'zstd' needs the package 'zstandard' (pip install 'zerostate[zstd]')"
+    grpc = "'grpc' requires the package 'grpc' (pip install 'zerostate[grpc]')"
+    zstd = "'zstd' requires the package 'zstandard' (pip install 'zerostate[zstd]')"
     assert done.stdout.splitlines() == [
         f"http/protobuf none {reason}" for reason in (grpc, zstd, grpc, grpc)
     ]

@@ -1,4 +1,4 @@
-"""Versions of others' packages that do not work are named."""
+"""Runtime checks of dependency versions."""
 
 import re
 import subprocess
@@ -21,7 +21,7 @@ from zerostate.telemetry.versions import SUPPORTED, check_version
         ("structlog", "21.5.0"),
     ],
 )
-def test_a_version_that_does_not_work_is_named(module, installed):
+def test_unsupported_version_is_reported(module, installed):
     wanted = SUPPORTED[module]
 
     with pytest.raises(ConfigError) as caught:
@@ -31,11 +31,11 @@ def test_a_version_that_does_not_work_is_named(module, installed):
 
 
 @pytest.mark.parametrize("installed", ["1.31.0", "1.99.3", "1.47.0.dev"])
-def test_a_later_minor_version_is_let_pass(installed):
+def test_later_minor_version_is_accepted(installed):
     check_version("opentelemetry", installed)
 
 
-def test_installers_are_told_the_same_versions():
+def test_supported_ranges_match_pyproject():
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     extras = project["optional-dependencies"]
     declared = {
@@ -46,8 +46,8 @@ def test_installers_are_told_the_same_versions():
     assert {str(wanted) for wanted in SUPPORTED.values()} <= declared
 
 
-def test_an_opentelemetry_that_cannot_be_imported_is_named(tmp_path):
-    """Without what came later, the first import of ours would fail on a name."""
+def test_too_old_opentelemetry_is_reported_on_import(tmp_path):
+    """Old versions lack a name that the library imports, which would raise ImportError."""
     for module, content in (
         ("version", '__version__ = "1.27.0"'),
         ("util", ""),

@@ -1,9 +1,7 @@
-"""The W3C validation service's cases (w3c/trace-context, test/test.py), as a table.
+"""The cases of the W3C validation service (w3c/trace-context, test/test.py), as a table.
 
-All 41 of its strict run at specification level 2, under its names, each with what it
-sends and what must come out at the other side of a service. The service is played by
-the propagator around a span of its own; what a peer-to-peer message would carry is
-checked beside it.
+Covers all 41 cases of its strict level 2 run, under their original names. Each is checked
+against a simulated service (the propagator around a span) and against `TraceCarrier`.
 """
 
 from dataclasses import dataclass, field
@@ -27,13 +25,12 @@ Headers = list[tuple[str, str]]
 
 @dataclass
 class Case:
-    """What the harness sends, and what it expects of the call that the service makes.
+    """Request headers, and the expected headers of the service's outgoing call.
 
     Attributes:
-        sent: Header fields.
-        continues: Whether the trace id goes on.
-        state: Members that must be there, in that order, and nothing else.
-        random: Whether the random flag goes on.
+        continues: Whether the trace id is propagated.
+        state: Exact tracestate members, in order.
+        random: Whether the random flag is propagated.
     """
 
     sent: Headers
@@ -168,7 +165,7 @@ CASES: dict[str, list[Case]] = {
             kept={"foo": "1", "bar": "2", "rojo": "1", "congo": "2", "baz": "3"},
         )
     ],
-    # Since w3c/trace-context#477 it accepts either member, or both; ours is the first.
+    # Since w3c/trace-context#477 either member or both may remain; we retain the first.
     "tracestate_duplicated_keys": [
         states("foo=1,foo=1", kept={"foo": "1"}),
         states("foo=1,foo=2", kept={"foo": "1"}),
@@ -195,8 +192,8 @@ CASES: dict[str, list[Case]] = {
         states("FOO=1"),
         states("foo.bar=1"),
     ],
-    # Since w3c/trace-context#584 by the level-2 grammar: an at sign is a character like
-    # others, only not the first.
+    # Since w3c/trace-context#584 the level 2 grammar allows "@" anywhere but at the
+    # start.
     "tracestate_key_illegal_vendor_format": [
         states(f"{key}=1,bar=2", kept={key: "1", "bar": "2"})
         for key in ("foo@", "foo@@bar", "foo@bar@baz")
@@ -238,11 +235,11 @@ CASES: dict[str, list[Case]] = {
 }
 
 HARNESS_CASES = 41
-"""What the harness runs with STRICT_LEVEL=2 and SPEC_LEVEL=2."""
+"""Number of cases that the harness runs with STRICT_LEVEL=2 and SPEC_LEVEL=2."""
 
 
 def serve(sent: Headers) -> dict[str, str]:
-    """Play a service: go on with what came, and return the headers of its own call."""
+    """Simulate a service: continue the incoming context and return its outgoing headers."""
     tracer = RecorderProvider(
         resource={},
         sampler=AlwaysOn(),
@@ -257,12 +254,12 @@ def serve(sent: Headers) -> dict[str, str]:
     return outgoing
 
 
-def test_the_table_has_all_cases_of_the_harness():
+def test_table_covers_all_harness_cases():
     assert len(CASES) == HARNESS_CASES
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_the_harness_case(name):
+def test_propagator_passes_harness_case(name):
     span_ids = set()
     for case in CASES[name]:
         out = serve(case.sent)
@@ -285,7 +282,7 @@ def test_the_harness_case(name):
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_a_carrier_takes_the_same_of_the_harness_case(name):
+def test_carrier_passes_harness_case(name):
     for case in CASES[name]:
         headers: dict[str, object] = {}
         for field_name, value in case.sent:

@@ -1,4 +1,4 @@
-"""testing.traces: the tree that assert_trace draws and compares."""
+"""`assert_trace` and `SpanRecorder`."""
 
 import pytest
 from opentelemetry.trace import SpanKind
@@ -17,7 +17,7 @@ def recorder():
     return recorder
 
 
-def test_a_tree_that_is_as_expected_passes(recorder):
+def test_matching_tree_passes(recorder):
     assert_trace(
         recorder.spans,
         """
@@ -31,15 +31,15 @@ def test_a_tree_that_is_as_expected_passes(recorder):
 @pytest.mark.parametrize(
     "expected", ["root", "root\n  b\n  a CLIENT", "root\n  a\n  b"]
 )
-def test_another_tree_fails_and_shows_both(recorder, expected):
-    with pytest.raises(AssertionError, match="the trace is"):
+def test_different_tree_fails(recorder, expected):
+    with pytest.raises(AssertionError, match="trace mismatch"):
         assert_trace(recorder.spans, expected)
 
 
-def test_a_span_whose_parent_is_not_there_is_marked(recorder):
+def test_span_with_missing_parent_is_marked(recorder):
     assert_trace([recorder.named("b")], "b remote-parent")
 
 
-def test_named_insists_on_exactly_one(recorder):
+def test_named_requires_exactly_one_match(recorder):
     with pytest.raises(LookupError, match="0 spans called 'x'"):
         recorder.named("x")

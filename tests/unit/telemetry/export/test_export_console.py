@@ -1,4 +1,4 @@
-"""Spans on standard output, as the SDK writes them there."""
+"""The console exporter's output matches the SDK's."""
 
 import io
 import json
@@ -35,7 +35,7 @@ REMOTE = SpanContext(
 
 
 def record(exporter: str) -> str:
-    """Record two spans, and return what the SDK's exporter makes of them."""
+    """Record two spans and return the output of the SDK's console exporter."""
     environ = {"OTEL_TRACES_EXPORTER": exporter, "OTEL_SERVICE_NAME": "shop"}
     out = io.StringIO()
     with TelemetryHandle(resolve(TelemetryConfig(), environ)) as telemetry:
@@ -60,21 +60,21 @@ def record(exporter: str) -> str:
 
 
 def documents(text: str) -> list[object]:
-    found, at, decoder = [], 0, json.JSONDecoder()
-    while text[at:].strip():
-        document, at = decoder.raw_decode(text, at)
-        found.append(document)
-        at += 1
-    return found
+    parsed, offset, decoder = [], 0, json.JSONDecoder()
+    while text[offset:].strip():
+        document, offset = decoder.raw_decode(text, offset)
+        parsed.append(document)
+        offset += 1
+    return parsed
 
 
-def test_the_console_shows_what_the_sdk_shows(capsys) -> None:
+def test_console_output_matches_sdk(capsys) -> None:
     expected = record("console")
 
     assert documents(capsys.readouterr().out) == documents(expected)
 
 
-def test_otlp_on_standard_output_is_one_request_a_line(capsys) -> None:
+def test_otlp_stdout_writes_one_request_per_line(capsys) -> None:
     record("otlp/stdout")
 
     [line] = capsys.readouterr().out.splitlines()
@@ -83,7 +83,7 @@ def test_otlp_on_standard_output_is_one_request_a_line(capsys) -> None:
 
 
 @pytest.mark.parametrize("stream", [None, io.StringIO()], ids=["absent", "closed"])
-def test_without_standard_output_spans_are_refused(monkeypatch, stream) -> None:
+def test_missing_stdout_is_permanent_failure(monkeypatch, stream) -> None:
     if stream is not None:
         stream.close()
     monkeypatch.setattr(sys, "stdout", stream)

@@ -1,4 +1,4 @@
-"""One destination, driven step by step, in a time that the test owns."""
+"""`Delivery`, driven step by step with a fake clock."""
 
 import logging
 import math
@@ -29,7 +29,7 @@ def test_batches_are_sent_in_order_and_counted() -> None:
 @pytest.mark.parametrize(
     "limit", [{"max_batch_spans": 3}, {"max_batch_spans": 100, "max_request_bytes": 30}]
 )
-def test_batches_that_wait_are_sent_together_up_to_a_limit(limit) -> None:
+def test_pending_batches_are_merged_up_to_limit(limit) -> None:
     target = FakeTarget()
     bench = Bench(target, **limit)
     for spans in ([1], [2, 3], [4], [5], [6, 7]):
@@ -41,7 +41,7 @@ def test_batches_that_wait_are_sent_together_up_to_a_limit(limit) -> None:
     assert (bench.at.exported, bench.at.queued, bench.at.pending_bytes) == (7, 0, 0)
 
 
-def test_a_flush_waits_for_a_batch_that_is_sent_with_later_ones() -> None:
+def test_flush_waits_for_merged_batch() -> None:
     bench = Bench(FakeTarget.answering(DOWN), max_batch_spans=10)
     bench.offer(1)
     mark = bench.delivery.mark()
@@ -55,8 +55,8 @@ def test_a_flush_waits_for_a_batch_that_is_sent_with_later_ones() -> None:
     assert bench.delivery.wait_for(mark, 0)
 
 
-def test_a_batch_that_is_tried_again_stays_the_same() -> None:
-    """Receivers know a repeated request by its bytes."""
+def test_retried_batch_is_not_merged() -> None:
+    """Receivers deduplicate retried requests by their bytes."""
     target = FakeTarget.answering(DOWN)
     bench = Bench(target, max_batch_spans=10)
     bench.offer(1)
@@ -70,7 +70,7 @@ def test_a_batch_that_is_tried_again_stays_the_same() -> None:
     assert [decode(body) for body in target.bodies] == [[1], [2, 3]]
 
 
-def test_a_failed_batch_is_tried_again_exponentially_later() -> None:
+def test_retry_uses_exponential_backoff() -> None:
     target = FakeTarget.answering(DOWN, DOWN, DOWN)
     bench = Bench(target, retry=RetryConfig(initial_s=1, max_s=30))
     bench.offer(1)
@@ -84,7 +84,7 @@ def test_a_failed_batch_is_tried_again_exponentially_later() -> None:
     assert target.received == [1]
 
 
-def test_a_receivers_own_wish_to_wait_is_honoured() -> None:
+def test_retry_after_is_honoured() -> None:
     target = FakeTarget.answering(Retryable("429", retry_after_s=17))
     bench = Bench(target)
     bench.offer(1)
@@ -97,7 +97,7 @@ def test_a_receivers_own_wish_to_wait_is_honoured() -> None:
     assert target.received == [1]
 
 
-def test_hurry_cuts_our_own_wait_short_once() -> None:
+def test_hurry_skips_one_backoff() -> None:
     bench = Bench(FakeTarget.answering(DOWN, DOWN))
     bench.offer(1)
     bench.work()
@@ -108,7 +108,7 @@ def test_hurry_cuts_our_own_wait_short_once() -> None:
     assert bench.at.queued == 1
 
 
-def test_a_batch_is_given_up_after_its_time_and_the_next_one_is_tried() -> None:
+def test_batch_is_dropped_after_max_elapsed_time() -> None:
     target = FakeTarget.answering(DOWN, DOWN, DOWN)
     bench = Bench(target, retry=RetryConfig(initial_s=1, max_s=1, max_elapsed_s=2.5))
     bench.offer(1)
@@ -121,7 +121,7 @@ def test_a_batch_is_given_up_after_its_time_and_the_next_one_is_tried() -> None:
     assert bench.at.dropped == {"gave_up": 1}
 
 
-def test_without_time_for_a_second_attempt_there_is_one() -> None:
+def test_zero_max_elapsed_disables_retries() -> None:
     bench = Bench(FakeTarget.answering(DOWN), retry=RetryConfig(max_elapsed_s=0))
     bench.offer(1)
 
@@ -130,7 +130,7 @@ def test_without_time_for_a_second_attempt_there_is_one() -> None:
     assert bench.at.dropped == {"gave_up": 1}
 
 
-def test_a_refused_batch_is_not_tried_again() -> None:
+def test_permanent_failure_is_not_retried() -> None:
     target = FakeTarget.answering(Refused("400", "HTTP 400: no"))
     bench = Bench(target)
     bench.offer(1, 2)
@@ -142,7 +142,7 @@ def test_a_refused_batch_is_not_tried_again() -> None:
     assert bench.at.dropped == {"refused": 2}
 
 
-def test_spans_that_the_receiver_rejected_are_counted(caplog) -> None:
+def test_partially_rejected_spans_are_counted(caplog) -> None:
     bench = Bench(FakeTarget.answering(Delivered(2, "too old")))
     bench.offer(1, 2, 3)
 
@@ -152,7 +152,7 @@ def test_spans_that_the_receiver_rejected_are_counted(caplog) -> None:
     assert [r.getMessage() for r in caplog.records] == ["telemetry: otlp: too old"]
 
 
-def test_beyond_the_bound_in_bytes_new_batches_are_dropped() -> None:
+def test_batches_over_memory_limit_are_dropped() -> None:
     target = FakeTarget.answering(DOWN)
     bench = Bench(target, max_pending_bytes=50, max_request_bytes=50)
     bench.offer(1, 2, 3)
@@ -168,7 +168,7 @@ def test_beyond_the_bound_in_bytes_new_batches_are_dropped() -> None:
     assert bench.at.pending_bytes == 0
 
 
-def test_a_failure_and_its_end_are_each_one_line(caplog) -> None:
+def test_failure_and_recovery_are_logged_once(caplog) -> None:
     caplog.set_level(logging.INFO)
     bench = Bench(FakeTarget.answering(DOWN, DOWN, DOWN))
     bench.offer(1)
@@ -177,12 +177,12 @@ def test_a_failure_and_its_end_are_each_one_line(caplog) -> None:
         bench.clock.advance(wait_s)
 
     assert [record.getMessage() for record in caplog.records] == [
-        "telemetry: otlp does not take spans: HTTP 503",
-        "telemetry: otlp takes spans again",
+        "telemetry: otlp: failed to export spans: HTTP 503",
+        "telemetry: otlp: export of spans resumed",
     ]
 
 
-def test_a_failure_names_the_address_but_no_key_in_it(caplog) -> None:
+def test_failure_log_includes_url_without_query(caplog) -> None:
     target = FakeTarget.answering(Refused("404", "HTTP 404"))
     target.url = "http://127.0.0.1:4318/traces?api-key=secret"
     bench = Bench(target)
@@ -191,11 +191,11 @@ def test_a_failure_names_the_address_but_no_key_in_it(caplog) -> None:
     bench.work()
 
     assert [record.getMessage() for record in caplog.records] == [
-        "telemetry: otlp at http://127.0.0.1:4318/traces does not take spans: HTTP 404"
+        "telemetry: otlp at http://127.0.0.1:4318/traces: failed to export spans: HTTP 404"
     ]
 
 
-def test_a_drain_stops_when_all_is_sent() -> None:
+def test_drain_stops_after_sending_everything() -> None:
     target = FakeTarget()
     bench = Bench(target)
     bench.offer(1)
@@ -207,7 +207,7 @@ def test_a_drain_stops_when_all_is_sent() -> None:
     assert target.received == [1]
 
 
-def test_a_drain_gives_up_on_a_receiver_that_is_gone() -> None:
+def test_drain_gives_up_on_unavailable_receiver() -> None:
     bench = Bench(FakeTarget.answering(*[DOWN] * 50))
     bench.offer(1)
     bench.offer(2)
@@ -222,7 +222,7 @@ def test_a_drain_gives_up_on_a_receiver_that_is_gone() -> None:
     assert bench.now_s() < 30
 
 
-def test_a_drain_after_a_long_outage_takes_no_longer() -> None:
+def test_drain_caps_backoff_after_long_outage() -> None:
     bench = Bench(FakeTarget.answering(*[DOWN] * 50))
     bench.offer(1)
     for _ in range(6):
@@ -236,7 +236,7 @@ def test_a_drain_after_a_long_outage_takes_no_longer() -> None:
     assert bench.now_s() - began_s <= DRAIN_ATTEMPTS * DRAIN_WAIT_S
 
 
-def test_a_drain_does_not_wait_for_what_comes_too_late() -> None:
+def test_drain_gives_up_if_retry_is_past_deadline() -> None:
     bench = Bench(FakeTarget.answering(Retryable("503", retry_after_s=60)))
     bench.offer(1)
     bench.work()
@@ -248,7 +248,7 @@ def test_a_drain_does_not_wait_for_what_comes_too_late() -> None:
     assert bench.at.dropped == {"shutdown": 1}
 
 
-def test_what_comes_after_the_end_is_counted() -> None:
+def test_batch_offered_after_stop_is_counted() -> None:
     bench = Bench(FakeTarget())
     bench.delivery.abandon()
 
@@ -257,7 +257,7 @@ def test_what_comes_after_the_end_is_counted() -> None:
     assert bench.at.dropped == {"shutdown": 1}
 
 
-def test_abandoning_breaks_off_the_attempt_under_way() -> None:
+def test_abandon_aborts_transport() -> None:
     target = FakeTarget()
     bench = Bench(target)
 
@@ -266,7 +266,7 @@ def test_abandoning_breaks_off_the_attempt_under_way() -> None:
     assert target.is_aborted
 
 
-def test_waiting_for_a_mark_ends_when_no_earlier_batch_is_in_memory() -> None:
+def test_wait_for_ignores_later_batches() -> None:
     bench = Bench(FakeTarget())
     bench.offer(1)
     mark = bench.delivery.mark()
@@ -278,7 +278,7 @@ def test_waiting_for_a_mark_ends_when_no_earlier_batch_is_in_memory() -> None:
     assert not bench.delivery.wait_for(bench.delivery.mark(), 0)
 
 
-def test_a_complaint_is_repeated_once_a_minute(caplog) -> None:
+def test_repeated_warning_is_rate_limited(caplog) -> None:
     bench = Bench(FakeTarget.answering(*[Refused("401", "HTTP 401")] * 12))
 
     for span in range(10):
@@ -291,13 +291,13 @@ def test_a_complaint_is_repeated_once_a_minute(caplog) -> None:
         bench.work()
 
     assert [record.getMessage() for record in caplog.records] == [
-        "telemetry: otlp does not take spans: HTTP 401"
+        "telemetry: otlp: failed to export spans: HTTP 401"
     ] * 2
     assert bench.at.dropped == {"refused": 12}
 
 
 @pytest.mark.parametrize("endless", [math.inf, 1e10])
-def test_a_batch_is_tried_for_ever_where_the_policy_says_so(endless: float) -> None:
+def test_infinite_max_elapsed_retries_forever(endless: float) -> None:
     target = FakeTarget.answering(*[DOWN] * 10)
     bench = Bench(target, retry=RetryConfig(max_s=endless, max_elapsed_s=endless))
     bench.offer(1)
@@ -312,7 +312,7 @@ def test_a_batch_is_tried_for_ever_where_the_policy_says_so(endless: float) -> N
 
 
 @pytest.mark.parametrize("endless", [math.inf, 1e10])
-def test_an_attempt_gets_a_timeout_that_sockets_know(endless: float) -> None:
+def test_attempt_timeout_is_clamped(endless: float) -> None:
     target = FakeTarget()
     bench = Bench(target, timeout_s=endless)
     bench.offer(1)

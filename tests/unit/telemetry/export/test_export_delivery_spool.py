@@ -1,4 +1,4 @@
-"""One destination with a spool, driven step by step, in a time that the test owns."""
+"""`Delivery` with a spool, driven step by step with a fake clock."""
 
 from pathlib import Path
 
@@ -19,12 +19,12 @@ def spooled(tmp_path: Path) -> dict[str, object]:
     }
 
 
-def test_what_would_be_lost_is_spooled_and_sent_later(spooled) -> None:
+def test_undeliverable_batches_are_spooled_and_sent_later(spooled) -> None:
     target = FakeTarget.answering(*[DOWN] * 5)
     bench = Bench(target, **spooled, max_pending_bytes=20, max_request_bytes=20)
     bench.offer(1, 2)
-    bench.offer(3)  # no room in memory
-    bench.work()  # 1 and 2 are given up
+    bench.offer(3)  # memory is full
+    bench.work()  # retries for 1 and 2 are exhausted
 
     assert (bench.at.spooled, bench.at.queued, bench.at.dropped) == (3, 0, {})
     while (wait_s := bench.work()) is not None:
@@ -34,7 +34,7 @@ def test_what_would_be_lost_is_spooled_and_sent_later(spooled) -> None:
     bench.delivery.close()
 
 
-def test_memory_and_disk_take_turns(spooled) -> None:
+def test_delivery_alternates_between_memory_and_spool(spooled) -> None:
     target = FakeTarget.answering(DOWN, DOWN)
     bench = Bench(target, **spooled)
     bench.offer(1)
@@ -52,7 +52,7 @@ def test_memory_and_disk_take_turns(spooled) -> None:
     bench.delivery.close()
 
 
-def test_a_restart_delivers_what_the_last_process_left(spooled) -> None:
+def test_restart_delivers_spooled_batches(spooled) -> None:
     first = Bench(FakeTarget.answering(*[DOWN] * 5), **spooled)
     first.offer(1, 2)
     first.offer(3)
@@ -73,9 +73,7 @@ def test_a_restart_delivers_what_the_last_process_left(spooled) -> None:
     second.delivery.close()
 
 
-def test_a_corrupt_batch_is_counted_and_the_next_one_sent(
-    spooled, tmp_path: Path
-) -> None:
+def test_corrupt_batch_is_counted_and_skipped(spooled, tmp_path: Path) -> None:
     bench = Bench(FakeTarget.answering(DOWN, DOWN), **spooled)
     bench.offer(1, 2)
     bench.step()
@@ -91,7 +89,7 @@ def test_a_corrupt_batch_is_counted_and_the_next_one_sent(
     bench.delivery.close()
 
 
-def test_the_oldest_on_disk_makes_room_and_is_counted(tmp_path: Path) -> None:
+def test_full_spool_evicts_and_counts_oldest_batch(tmp_path: Path) -> None:
     spool = SpoolConfig(directory=str(tmp_path), max_bytes=80)
     bench = Bench(
         FakeTarget.answering(*[DOWN] * 9),
@@ -108,7 +106,9 @@ def test_the_oldest_on_disk_makes_room_and_is_counted(tmp_path: Path) -> None:
     bench.delivery.close()
 
 
-def test_a_refused_batch_from_disk_is_deleted(spooled, tmp_path: Path) -> None:
+def test_permanently_rejected_batch_is_deleted_from_spool(
+    spooled, tmp_path: Path
+) -> None:
     bench = Bench(FakeTarget.answering(DOWN, Refused("400")), **spooled)
     bench.offer(1)
     bench.step()
@@ -121,7 +121,7 @@ def test_a_refused_batch_from_disk_is_deleted(spooled, tmp_path: Path) -> None:
     bench.delivery.close()
 
 
-def test_a_batch_from_disk_goes_back_when_all_is_abandoned(spooled) -> None:
+def test_abandon_returns_loaded_batch_to_spool(spooled) -> None:
     bench = Bench(FakeTarget.answering(*[DOWN] * 9), **spooled)
     bench.offer(1)
     bench.work()
@@ -134,13 +134,13 @@ def test_a_batch_from_disk_goes_back_when_all_is_abandoned(spooled) -> None:
     bench.delivery.close()
 
 
-def test_a_disk_that_refuses_is_a_counted_loss(spooled, tmp_path: Path, caplog) -> None:
+def test_spool_write_error_counts_as_drop(spooled, tmp_path: Path, caplog) -> None:
     bench = Bench(FakeTarget.answering(DOWN), **spooled)
     bench.delivery.close()
-    for place in tmp_path.glob("otlp/*"):
-        for file in place.iterdir():
+    for slot in tmp_path.glob("otlp/*"):
+        for file in slot.iterdir():
             file.unlink()
-        place.rmdir()
+        slot.rmdir()
     bench.offer(1)
 
     bench.work()
@@ -149,12 +149,10 @@ def test_a_disk_that_refuses_is_a_counted_loss(spooled, tmp_path: Path, caplog) 
     assert "spool" in caplog.text
 
 
-def test_a_deleted_batch_is_counted_and_the_next_ones_are_sent(
-    spooled, tmp_path: Path
-) -> None:
+def test_deleted_batch_is_counted_and_skipped(spooled, tmp_path: Path) -> None:
     target = FakeTarget.answering(DOWN)
     bench = Bench(target, **spooled, max_pending_bytes=10, max_request_bytes=10)
-    bench.offer(0)  # in memory; the others have no room
+    bench.offer(0)  # fills memory, so the others are spooled
     for span in (1, 2, 3):
         bench.offer(span)
     sorted(tmp_path.glob("otlp/000/*.otlp"))[1].unlink()
@@ -168,7 +166,7 @@ def test_a_deleted_batch_is_counted_and_the_next_ones_are_sent(
     bench.delivery.close()
 
 
-def test_the_books_do_not_end_with_files_that_are_gone(spooled, tmp_path: Path) -> None:
+def test_drain_counts_deleted_files_as_dropped(spooled, tmp_path: Path) -> None:
     target = FakeTarget()
     bench = Bench(target, **spooled, max_pending_bytes=10, max_request_bytes=10)
     bench.offer(0)
@@ -184,7 +182,7 @@ def test_the_books_do_not_end_with_files_that_are_gone(spooled, tmp_path: Path) 
     bench.delivery.close()
 
 
-def test_a_batch_put_back_whose_file_is_gone_is_lost(spooled, tmp_path: Path) -> None:
+def test_abandon_counts_loaded_batch_with_deleted_file(spooled, tmp_path: Path) -> None:
     bench = Bench(FakeTarget.answering(*[DOWN] * 9), **spooled)
     bench.offer(1)
     bench.work()

@@ -22,7 +22,7 @@ def values(ledger: SpanLedger) -> dict[tuple[str, str], object]:
     }
 
 
-def test_a_tally_counts_exactly_from_many_threads_while_it_is_read() -> None:
+def test_tally_is_exact_under_concurrent_adds_and_reads() -> None:
     tally = Tally()
     add = tally.add
     seen = []
@@ -43,7 +43,7 @@ def test_a_tally_counts_exactly_from_many_threads_while_it_is_read() -> None:
     assert seen == sorted(seen)
 
 
-def test_a_tally_starts_anew_under_those_who_kept_its_add() -> None:
+def test_tally_reset_applies_to_bound_add() -> None:
     tally = Tally()
     add = tally.add
     add()
@@ -55,7 +55,7 @@ def test_a_tally_starts_anew_under_those_who_kept_its_add() -> None:
     assert tally.value() == 8
 
 
-def test_live_spans_are_those_that_have_not_ended() -> None:
+def test_live_counts_spans_not_yet_ended() -> None:
     ledger = SpanLedger()
     for _ in range(3):
         ledger.started()
@@ -68,7 +68,7 @@ def test_live_spans_are_those_that_have_not_ended() -> None:
     assert snapshot.sampled_out == 1
 
 
-def test_a_batch_is_settled_once() -> None:
+def test_batch_is_settled_once() -> None:
     ledger = SpanLedger()
     account = account_of(ledger)
     for _ in range(5):
@@ -88,7 +88,7 @@ def test_a_batch_is_settled_once() -> None:
 
 
 @pytest.mark.parametrize(("claimed", "counted"), [(2, 2), (99, 5), (-1, 0)])
-def test_a_receiver_cannot_reject_more_than_it_got(claimed: int, counted: int) -> None:
+def test_rejected_count_is_clamped_to_batch_size(claimed: int, counted: int) -> None:
     ledger = SpanLedger()
     account = account_of(ledger)
     account.queued = 5
@@ -100,7 +100,7 @@ def test_a_receiver_cannot_reject_more_than_it_got(claimed: int, counted: int) -
     assert sum(at.dropped.values()) == counted
 
 
-def test_a_missing_span_is_found() -> None:
+def test_imbalance_reports_missing_span() -> None:
     ledger = SpanLedger()
     account_of(ledger)
     ledger.started()
@@ -109,7 +109,7 @@ def test_a_missing_span_is_found() -> None:
     assert ledger.snapshot().imbalance() == {"otlp": 1}
 
 
-def test_a_span_that_slips_in_after_the_end_is_counted() -> None:
+def test_span_queued_after_close_is_counted() -> None:
     ledger = SpanLedger()
     account_of(ledger)
     queue: deque[object] = deque()
@@ -125,15 +125,15 @@ def test_a_span_that_slips_in_after_the_end_is_counted() -> None:
     assert snapshot.imbalance() == {}
 
 
-def test_two_destinations_cannot_share_a_name() -> None:
+def test_duplicate_destination_name_is_rejected() -> None:
     ledger = SpanLedger()
     account_of(ledger)
 
-    with pytest.raises(ValueError, match="two destinations"):
+    with pytest.raises(ValueError, match="duplicate destination name"):
         account_of(ledger)
 
 
-def test_a_forked_child_starts_with_the_spans_that_are_open() -> None:
+def test_after_fork_retains_only_open_spans() -> None:
     ledger = SpanLedger()
     account = account_of(ledger)
     started = ledger.started
@@ -154,7 +154,7 @@ def test_a_forked_child_starts_with_the_spans_that_are_open() -> None:
     assert ledger.snapshot().started == 3
 
 
-def test_the_metrics_have_opentelemetrys_names() -> None:
+def test_metrics_use_opentelemetry_names() -> None:
     ledger = SpanLedger()
     account = account_of(ledger)
     ledger.watch(deque(["waiting"]), 2048)
@@ -169,14 +169,14 @@ def test_the_metrics_have_opentelemetrys_names() -> None:
     account.exported(Batch(b"", 5, 1), rejected_spans=2)
     batch = Batch(b"", 3, 2)
     account.sending(batch)
-    account.took(0.02, "")
-    account.took(700, "timeout")
+    account.record_duration(0.02, "")
+    account.record_duration(700, "timeout")
 
-    found = values(ledger)
+    points = values(ledger)
 
-    duration = found.pop(("otel.sdk.exporter.operation.duration", ""))
-    failure = found.pop(("otel.sdk.exporter.operation.duration", "timeout"))
-    assert found == {
+    duration = points.pop(("otel.sdk.exporter.operation.duration", ""))
+    failure = points.pop(("otel.sdk.exporter.operation.duration", "timeout"))
+    assert points == {
         ("otel.sdk.span.started", ""): 1,  # sampled out; the recorded come first
         ("otel.sdk.span.live", ""): 1,
         ("otel.sdk.processor.span.queue.size", ""): 1,
@@ -193,7 +193,7 @@ def test_the_metrics_have_opentelemetrys_names() -> None:
     assert failure.counts[-1] == 1
 
 
-def test_the_metrics_reach_a_meter_provider() -> None:
+def test_metrics_are_reported_to_meter_provider() -> None:
     from opentelemetry.sdk.metrics import MeterProvider
     from opentelemetry.sdk.metrics.export import InMemoryMetricReader
 
@@ -203,7 +203,7 @@ def test_the_metrics_reach_a_meter_provider() -> None:
     account = account_of(ledger)
     ledger.started()
     ledger.observe(provider)
-    account.took(0.25, "503")
+    account.record_duration(0.25, "503")
 
     data = reader.get_metrics_data()
     provider.shutdown()
@@ -223,7 +223,7 @@ def test_the_metrics_reach_a_meter_provider() -> None:
     assert duration.attributes["server.port"] == 4318
 
 
-def test_drops_are_one_line_a_minute_with_counts(caplog) -> None:
+def test_drop_report_is_logged_once_per_minute(caplog) -> None:
     ledger, clock = SpanLedger(), FakeClock()
     account = account_of(ledger)
     report = DropReport(ledger, clock, logging.getLogger("test.drops"))
@@ -247,7 +247,7 @@ def test_drops_are_one_line_a_minute_with_counts(caplog) -> None:
     ]
 
 
-def test_the_last_drops_are_logged_at_once(caplog) -> None:
+def test_final_drop_report_ignores_rate_limit(caplog) -> None:
     ledger = SpanLedger()
     report = DropReport(ledger, FakeClock(), logging.getLogger("test.drops"))
     ledger.dropped_queue_full()
@@ -259,7 +259,7 @@ def test_the_last_drops_are_logged_at_once(caplog) -> None:
     assert len(caplog.records) == 2
 
 
-def test_spans_that_are_not_exported_are_counted_without_the_lock() -> None:
+def test_unsampled_drop_is_counted_without_lock() -> None:
     ledger = SpanLedger()
     account_of(ledger)
     ledger.started()

@@ -125,7 +125,7 @@ def as_otlp_json(value):
 
 
 @given(requests)
-def test_a_request_becomes_what_protobufs_own_library_makes_of_it(
+def test_json_line_matches_protobuf_library(
     request_: ExportTraceServiceRequest,
 ) -> None:
     line = json_line(request_.SerializeToString())
@@ -137,7 +137,7 @@ def test_a_request_becomes_what_protobufs_own_library_makes_of_it(
 
 
 @given(st.binary(max_size=60))
-def test_any_bytes_are_a_line_or_a_value_error(data: bytes) -> None:
+def test_arbitrary_bytes_yield_json_or_value_error(data: bytes) -> None:
     try:
         line = json_line(data)
     except ValueError:
@@ -153,7 +153,7 @@ def field(number: int, content: bytes) -> bytes:
     return bytes([number << 3 | 2]) + prefix + bytes([size]) + content
 
 
-def test_nesting_is_bounded() -> None:
+def test_nesting_depth_is_limited() -> None:
     value = b""
     for _ in range(120):
         value = field(5, field(1, value))  # AnyValue.array_value.values

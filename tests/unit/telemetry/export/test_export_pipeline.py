@@ -1,4 +1,4 @@
-"""The whole pipeline with its threads; the network alone is a fake."""
+"""`ExportPipeline` with real threads and a fake transport."""
 
 import gc
 import logging
@@ -24,81 +24,81 @@ from zerostate.telemetry.export import Encoded, ExportPipeline, SpanLedger
 from zerostate.telemetry.export.batch import Outcome, Refused, Retryable
 
 LONG_S = 20
-"""Longer than any test may take, so that only what is meant to wakes a thread."""
+"""Longer than any test, so that threads never wake by timeout."""
 
 
-class HeldTransport(FakeTransport):
-    """Keeps each request until it is let go or aborted."""
+class BlockingTransport(FakeTransport):
+    """Transport that blocks each request until it is released or aborted."""
 
-    def __init__(self, target: "HeldTarget") -> None:
+    def __init__(self, target: "BlockingTarget") -> None:
         super().__init__(target)
         self._held = target
 
     def send(self, body: bytes, timeout_s: float) -> Outcome:
         self._held.is_sending.set()
-        assert self._held.may_answer.wait(LONG_S)
+        assert self._held.may_respond.wait(LONG_S)
         if self._held.is_aborted:
             return Retryable("connection")
         return super().send(body, timeout_s)
 
     def abort(self) -> None:
         super().abort()
-        self._held.may_answer.set()
+        self._held.may_respond.set()
 
 
-class HeldTarget(FakeTarget):
+class BlockingTarget(FakeTarget):
     def __init__(self) -> None:
         super().__init__()
         self.is_sending = threading.Event()
-        self.may_answer = threading.Event()
+        self.may_respond = threading.Event()
 
-    def open(self) -> HeldTransport:
-        return HeldTransport(self)
+    def open(self) -> BlockingTransport:
+        return BlockingTransport(self)
 
 
-def test_spans_are_encoded_once_and_reach_every_destination() -> None:
-    one, two = FakeTarget(), FakeTarget()
+def test_spans_are_encoded_once_for_all_destinations() -> None:
+    first, second = FakeTarget(), FakeTarget()
     sizes = []
 
     def counted(spans) -> Encoded:
         sizes.append(len(spans))
         return encode(spans)
 
-    with pipeline_to(one, two, encoder=counted) as (pipeline, ledger):
+    with pipeline_to(first, second, encoder=counted) as (pipeline, ledger):
         put_all(pipeline, ledger, range(1300))
 
         assert pipeline.force_flush(LONG_S)
 
-        assert one.received == two.received == list(range(1300))
+        assert first.received == second.received == list(range(1300))
         assert sum(sizes) == 1300
         assert max(sizes) <= 512
         for at in ledger.snapshot().destinations.values():
             assert (at.exported, at.queued, at.dropped) == (1300, 0, {})
 
 
-def test_a_full_batch_does_not_wait_for_the_delay() -> None:
-    target = HeldTarget()
+def test_full_batch_is_sent_before_delay() -> None:
+    target = BlockingTarget()
 
     with pipeline_to(target) as (pipeline, ledger):
         put_all(pipeline, ledger, range(512))
 
         assert target.is_sending.wait(LONG_S)
-        target.may_answer.set()
+        target.may_respond.set()
 
 
-def test_a_partial_batch_waits_for_the_delay_only() -> None:
-    target = HeldTarget()
+def test_partial_batch_is_sent_after_delay() -> None:
+    target = BlockingTarget()
 
     with pipeline_to(target, limits=Limits(delay_s=0.01)) as (pipeline, ledger):
         put_all(pipeline, ledger, range(3))
 
         assert target.is_sending.wait(LONG_S)
-        target.may_answer.set()
+        target.may_respond.set()
         assert pipeline.force_flush(LONG_S)
         assert target.received == [0, 1, 2]
 
 
-def test_a_full_queue_drops_the_newest_and_counts_them() -> None:
+def test_full_queue_drops_and_counts_newest_spans() -> None:
     stuck = threading.Event()
 
     def encoder(spans) -> Encoded:
@@ -120,8 +120,8 @@ def test_a_full_queue_drops_the_newest_and_counts_them() -> None:
         assert target.received[:100] == list(range(100))
 
 
-def test_a_slow_destination_does_not_hold_up_another() -> None:
-    slow, quick = HeldTarget(), FakeTarget()
+def test_slow_destination_does_not_block_others() -> None:
+    slow, quick = BlockingTarget(), FakeTarget()
 
     with pipeline_to(slow, quick) as (pipeline, ledger):
         put_all(pipeline, ledger, range(2000))
@@ -129,12 +129,12 @@ def test_a_slow_destination_does_not_hold_up_another() -> None:
 
         pipeline._deliveries[1].wait_for(4, LONG_S)
         assert quick.received == list(range(2000))
-        slow.may_answer.set()
+        slow.may_respond.set()
         assert pipeline.force_flush(LONG_S)
         assert slow.received == list(range(2000))
 
 
-def test_each_destination_has_its_own_ledger() -> None:
+def test_destinations_are_counted_separately() -> None:
     good, bad = FakeTarget(), FakeTarget.answering(Refused("401"))
 
     with pipeline_to(good, bad) as (pipeline, ledger):
@@ -147,7 +147,7 @@ def test_each_destination_has_its_own_ledger() -> None:
         assert (at["d1"].exported, at["d1"].dropped) == (0, {"refused": 10})
 
 
-def test_a_span_that_cannot_be_encoded_is_counted() -> None:
+def test_unencodable_span_is_counted() -> None:
     target = FakeTarget()
 
     def encoder(spans) -> Encoded:
@@ -163,7 +163,7 @@ def test_a_span_that_cannot_be_encoded_is_counted() -> None:
         assert target.received == [1, 3, 5, 7, 9]
 
 
-def test_nothing_is_sent_when_nothing_could_be_encoded() -> None:
+def test_empty_batch_is_not_sent() -> None:
     target = FakeTarget()
 
     with pipeline_to(target, encoder=lambda s: Encoded(b"", len(s))) as (p, ledger):
@@ -174,7 +174,7 @@ def test_nothing_is_sent_when_nothing_could_be_encoded() -> None:
         assert ledger.snapshot().destinations["d0"].dropped == {"encoding": 3}
 
 
-def test_an_encoder_that_raises_costs_its_batch_and_no_more(caplog) -> None:
+def test_encoder_exception_drops_only_its_batch(caplog) -> None:
     target = FakeTarget()
 
     def encoder(spans) -> Encoded:
@@ -190,10 +190,10 @@ def test_an_encoder_that_raises_costs_its_batch_and_no_more(caplog) -> None:
 
         assert target.received == [3, 4, 5]
         assert ledger.snapshot().destinations["d0"].dropped == {"encoding": 3}
-    assert "3 spans not encoded" in caplog.text
+    assert "failed to encode 3 spans" in caplog.text
 
 
-def test_a_transport_that_raises_costs_its_batch_and_no_more(caplog) -> None:
+def test_transport_exception_drops_only_its_batch(caplog) -> None:
     class Broken(FakeTransport):
         def send(self, body: bytes, timeout_s: float) -> Outcome:
             raise RuntimeError("bug")
@@ -210,7 +210,7 @@ def test_a_transport_that_raises_costs_its_batch_and_no_more(caplog) -> None:
     assert "export failed" in caplog.text
 
 
-def test_a_batch_too_large_for_one_request_is_split() -> None:
+def test_oversized_batch_is_split() -> None:
     target = FakeTarget()
     bound = 3 * BYTES_PER_SPAN
 
@@ -222,7 +222,7 @@ def test_a_batch_too_large_for_one_request_is_split() -> None:
     assert max(len(body) for body in target.bodies) <= bound
 
 
-def test_one_span_too_large_for_any_request_is_counted() -> None:
+def test_oversized_span_is_dropped_and_counted() -> None:
     target = FakeTarget()
 
     def encoder(spans) -> Encoded:
@@ -236,7 +236,7 @@ def test_one_span_too_large_for_any_request_is_counted() -> None:
     assert target.received == [0, 1, 2, 3, 5, 6, 7]
 
 
-def test_shutdown_hands_over_what_is_left_and_counts_what_comes_later() -> None:
+def test_shutdown_flushes_and_counts_later_spans() -> None:
     target = FakeTarget()
 
     with pipeline_to(target) as (pipeline, ledger):
@@ -251,7 +251,7 @@ def test_shutdown_hands_over_what_is_left_and_counts_what_comes_later() -> None:
         assert (at.exported, at.queued, at.dropped) == (700, 0, {"shutdown": 5})
 
 
-def test_shutdown_before_the_first_span_starts_no_thread() -> None:
+def test_shutdown_before_first_span_starts_no_thread() -> None:
     before = threading.active_count()
 
     with pipeline_to(FakeTarget()) as (pipeline, _):
@@ -260,8 +260,8 @@ def test_shutdown_before_the_first_span_starts_no_thread() -> None:
         assert threading.active_count() == before
 
 
-def test_shutdown_keeps_its_timeout_and_settles_every_span() -> None:
-    target = HeldTarget()
+def test_shutdown_honours_timeout_and_counts_every_span() -> None:
+    target = BlockingTarget()
 
     with pipeline_to(target) as (pipeline, ledger):
         put_all(pipeline, ledger, range(700))
@@ -273,7 +273,7 @@ def test_shutdown_keeps_its_timeout_and_settles_every_span() -> None:
         assert (at.exported, at.queued, at.dropped) == (0, 0, {"shutdown": 700})
 
 
-def test_shutdown_keeps_its_timeout_when_the_encoder_hangs() -> None:
+def test_shutdown_honours_timeout_when_encoder_hangs() -> None:
     may_encode = threading.Event()
 
     def encoder(spans) -> Encoded:
@@ -293,7 +293,7 @@ def test_shutdown_keeps_its_timeout_when_the_encoder_hangs() -> None:
         assert (at.queued, at.dropped) == (0, {"shutdown": 700})
 
 
-def test_shutdown_by_several_threads_at_once_is_one_shutdown() -> None:
+def test_concurrent_shutdown_exports_once() -> None:
     target = FakeTarget()
 
     with pipeline_to(target) as (pipeline, ledger):
@@ -309,7 +309,7 @@ def test_shutdown_by_several_threads_at_once_is_one_shutdown() -> None:
         assert target.received == list(range(100))
 
 
-def test_the_export_itself_is_not_traced() -> None:
+def test_export_threads_suppress_instrumentation() -> None:
     seen = []
     key = context._SUPPRESS_INSTRUMENTATION_KEY
 
@@ -334,7 +334,7 @@ def test_the_export_itself_is_not_traced() -> None:
     assert context.get_value(key) is None
 
 
-def test_a_span_that_ends_in_a_finaliser_within_an_end_does_no_harm() -> None:
+def test_put_from_finaliser_is_safe() -> None:
     class Node:
         pass
 
@@ -354,7 +354,7 @@ def test_a_span_that_ends_in_a_finaliser_within_an_end_does_no_harm() -> None:
         assert sorted(target.received) == list(range(200))
 
 
-def test_many_threads_lose_and_double_nothing() -> None:
+def test_concurrent_puts_export_each_span_once() -> None:
     target = FakeTarget()
     limits = Limits(max_queue_spans=1 << 20, max_batch_spans=64)
 
@@ -378,7 +378,7 @@ def test_many_threads_lose_and_double_nothing() -> None:
         assert sorted(target.received) == list(range(12_000))
 
 
-def test_drops_are_reported_at_the_end(caplog) -> None:
+def test_drops_are_reported_at_shutdown(caplog) -> None:
     with pipeline_to(FakeTarget.answering(Refused("400"))) as (pipeline, ledger):
         put_all(pipeline, ledger, range(3))
         pipeline.shutdown(LONG_S)
@@ -387,12 +387,12 @@ def test_drops_are_reported_at_the_end(caplog) -> None:
     assert lines[-1] == "telemetry: spans dropped: d0 refused=3"
 
 
-def test_a_pipeline_needs_destinations_with_different_names() -> None:
+def test_pipeline_requires_uniquely_named_destinations() -> None:
     def build(*names: str) -> None:
         configs = [destination(FakeTarget(), name) for name in names]
         ExportPipeline(encode, configs, Limits(), SpanLedger(), LOGGER)
 
-    with pytest.raises(ConfigError, match="at least one"):
+    with pytest.raises(ConfigError, match="must not be empty"):
         build()
-    with pytest.raises(ConfigError, match="twice"):
+    with pytest.raises(ConfigError, match="duplicate name"):
         build("a", "a")

@@ -1,4 +1,4 @@
-"""The whole pipeline with every length of time that somebody may give it."""
+"""`ExportPipeline` with extreme and invalid timeouts and delays."""
 
 import math
 
@@ -18,11 +18,11 @@ from zerostate.telemetry.export import ExportPipeline, RetryConfig, SpanLedger
 from zerostate.telemetry.export.batch import Retryable
 
 LONG_S = 20
-"""Longer than any test may take, so that only what is meant to wakes a thread."""
+"""Longer than any test, so that threads never wake by timeout."""
 
 
 @pytest.mark.parametrize("delay_s", [math.inf, 1e10])
-def test_an_endless_delay_leaves_flush_and_shutdown_working(delay_s: float) -> None:
+def test_flush_and_shutdown_work_with_infinite_delay(delay_s: float) -> None:
     target = FakeTarget()
     with pipeline_to(target, limits=Limits(delay_s=delay_s)) as (pipeline, ledger):
         put_all(pipeline, ledger, [1])
@@ -34,7 +34,7 @@ def test_an_endless_delay_leaves_flush_and_shutdown_working(delay_s: float) -> N
 
 
 @pytest.mark.parametrize("timeout_s", [math.inf, 1e10, math.nan, None, "soon"])
-def test_flush_and_shutdown_take_any_timeout(timeout_s) -> None:
+def test_flush_and_shutdown_accept_any_timeout(timeout_s) -> None:
     target = FakeTarget()
     with pipeline_to(target) as (pipeline, ledger):
         put_all(pipeline, ledger, [1])
@@ -45,7 +45,7 @@ def test_flush_and_shutdown_take_any_timeout(timeout_s) -> None:
     assert target.received == [1, 2]
 
 
-def test_flushing_does_not_disturb_a_receiver_that_is_left_alone() -> None:
+def test_flush_respects_backoff() -> None:
     target = FakeTarget.answering(Retryable("429"))
     hour = RetryConfig(initial_s=3600, max_s=3600, max_elapsed_s=math.inf)
     with pipeline_to(target, retry=hour) as (pipeline, ledger):
@@ -60,7 +60,7 @@ def test_flushing_does_not_disturb_a_receiver_that_is_left_alone() -> None:
     assert target.received == [1]
 
 
-def test_a_flush_waits_for_the_others_where_one_destination_rests() -> None:
+def test_flush_waits_for_other_destinations_during_backoff() -> None:
     resting, slow = FakeTarget.answering(Retryable("429")), FakeTarget.answering(DOWN)
     hour = RetryConfig(initial_s=3600, max_s=3600)
     moment = RetryConfig(initial_s=0.05, max_s=0.05)
@@ -78,7 +78,7 @@ def test_a_flush_waits_for_the_others_where_one_destination_rests() -> None:
     pipeline.shutdown(LONG_S)
 
 
-def test_a_flush_waits_for_an_attempt_within_its_time() -> None:
+def test_flush_waits_for_retry_within_timeout() -> None:
     target = FakeTarget.answering(Retryable("503"))
     soon = RetryConfig(initial_s=0.01, max_s=0.01)
     with pipeline_to(target, retry=soon) as (pipeline, ledger):
@@ -89,7 +89,7 @@ def test_a_flush_waits_for_an_attempt_within_its_time() -> None:
     assert target.received == [1]
 
 
-def test_no_time_at_all_settles_every_span() -> None:
+def test_negative_timeout_accounts_for_every_span() -> None:
     with pipeline_to(FakeTarget()) as (pipeline, ledger):
         put_all(pipeline, ledger, [1])
         pipeline.force_flush(-5)
@@ -99,7 +99,7 @@ def test_no_time_at_all_settles_every_span() -> None:
 
 
 @pytest.mark.parametrize("nonsense", [math.nan, -1, None, "5"])
-def test_a_pipeline_refuses_what_is_no_length_of_time(nonsense) -> None:
+def test_invalid_durations_are_rejected(nonsense) -> None:
     configs = [destination(FakeTarget())]
 
     with pytest.raises(ConfigError, match="delay_s"):

@@ -1,4 +1,4 @@
-"""Which proxy the environment names for which receiver."""
+"""Proxy selection from environment variables."""
 
 import pytest
 
@@ -30,7 +30,7 @@ BOTH = {"HTTP_PROXY": "http://one.example:1", "HTTPS_PROXY": "two.example:2"}
     ],
     ids=range(13),
 )
-def test_the_variable_for_the_scheme_names_the_proxy(scheme, environ, proxy) -> None:
+def test_proxy_variable_is_selected_by_scheme(scheme, environ, proxy) -> None:
     assert find_proxy(scheme, *FAR, environ) == proxy
 
 
@@ -56,14 +56,16 @@ def test_the_variable_for_the_scheme_names_the_proxy(scheme, environ, proxy) -> 
         ("192.0.2.0/24", "collector.example", False),
     ],
 )
-def test_no_proxy_lists_names_suffixes_and_networks(no_proxy, host, is_direct) -> None:
+def test_no_proxy_matches_names_suffixes_and_networks(
+    no_proxy, host, is_direct
+) -> None:
     environ = BOTH | {"NO_PROXY": no_proxy}
 
     for scheme in ("http", "https", GRPC):
         assert (find_proxy(scheme, host, 4318, environ) is None) is is_direct
 
 
-def test_grpc_has_a_list_of_its_own() -> None:
+def test_no_grpc_proxy_overrides_no_proxy() -> None:
     environ = BOTH | {"no_proxy": "*", "no_grpc_proxy": "other"}
 
     assert find_proxy(GRPC, *FAR, environ) == TWO
@@ -71,14 +73,14 @@ def test_grpc_has_a_list_of_its_own() -> None:
 
 
 @pytest.mark.parametrize("host", ["localhost", "127.0.0.1", "::1"])
-def test_a_receiver_on_this_machine_is_no_matter_for_a_proxy_elsewhere(host) -> None:
+def test_local_receiver_bypasses_remote_proxy(host) -> None:
     here = {"HTTP_PROXY": "http://127.0.0.1:3128"}
 
     assert find_proxy("http", host, 4318, BOTH) is None
     assert find_proxy("http", host, 4318, here) == Proxy("127.0.0.1", 3128)
 
 
-def test_a_proxy_gets_its_password_and_shows_it_to_nobody_else() -> None:
+def test_proxy_password_is_sent_but_not_logged() -> None:
     proxy = parse_proxy("http://me:s%40cret@[::1]:3128/")
 
     assert proxy.url == "http://me:s%40cret@[::1]:3128"

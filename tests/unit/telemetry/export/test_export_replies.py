@@ -18,28 +18,28 @@ from zerostate.telemetry.export.retry import MAX_RETRY_AFTER_S
 
 
 @given(st.integers(-(2**63), 2**63 - 1), st.text(max_size=20))
-def test_rejected_spans_are_read_and_never_negative(rejected: int, text: str) -> None:
+def test_rejected_span_count_is_never_negative(rejected: int, text: str) -> None:
     response = ExportTraceServiceResponse()
     response.partial_success.rejected_spans = rejected
     response.partial_success.error_message = text
 
-    found = parse_export_response(response.SerializeToString())
+    outcome = parse_export_response(response.SerializeToString())
 
-    assert found.rejected_spans == max(rejected, 0)
-    assert len(found.message) <= MAX_MESSAGE_CHARS
+    assert outcome.rejected_spans == max(rejected, 0)
+    assert len(outcome.message) <= MAX_MESSAGE_CHARS
 
 
-def test_an_empty_response_is_a_full_success() -> None:
+def test_empty_response_is_success() -> None:
     assert parse_export_response(b"") == Delivered()
 
 
 @given(st.binary(max_size=60))
-def test_any_bytes_as_a_response_are_a_success(data: bytes) -> None:
+def test_arbitrary_response_bytes_count_as_success(data: bytes) -> None:
     assert parse_export_response(data).rejected_spans >= 0
 
 
 @given(st.binary(max_size=60))
-def test_any_bytes_as_a_status_are_harmless(data: bytes) -> None:
+def test_arbitrary_status_bytes_never_raise(data: bytes) -> None:
     text, wait_s = parse_status(data)
 
     assert text.isprintable()
@@ -47,7 +47,7 @@ def test_any_bytes_as_a_status_are_harmless(data: bytes) -> None:
 
 
 @given(st.integers(-10, 10**10), st.integers(0, 999_999_999))
-def test_the_wait_of_a_retry_info_is_read(seconds: int, nanos: int) -> None:
+def test_retry_info_delay_is_parsed(seconds: int, nanos: int) -> None:
     detail = Any()
     detail.Pack(RetryInfo(retry_delay=Duration(seconds=seconds, nanos=nanos)))
     other = Any(type_url="type.googleapis.com/google.rpc.Help", value=b"\x01")
@@ -59,7 +59,7 @@ def test_the_wait_of_a_retry_info_is_read(seconds: int, nanos: int) -> None:
     assert wait_s == min(max(seconds + nanos / 1e9, 0), MAX_RETRY_AFTER_S)
 
 
-def test_a_wait_of_nothing_is_still_a_wait() -> None:
+def test_zero_retry_delay_is_preserved() -> None:
     detail = Any()
     detail.Pack(RetryInfo())
     status = Status(message="try again", details=[detail])
@@ -67,7 +67,7 @@ def test_a_wait_of_nothing_is_still_a_wait() -> None:
     assert parse_status(status.SerializeToString()) == ("try again", 0)
 
 
-def test_a_receivers_words_are_made_safe_to_log() -> None:
+def test_status_message_is_sanitised_for_logging() -> None:
     status = Status(message="bad\nline\x1b[31m" + "x" * 1000)
 
     text, _ = parse_status(status.SerializeToString())

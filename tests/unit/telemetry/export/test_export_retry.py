@@ -36,19 +36,19 @@ NOW = datetime(2026, 11, 22, 10, 0, 0, tzinfo=UTC)
         ("2026-11-22T10:00:30Z", None),
     ],
 )
-def test_retry_after_is_seconds_or_a_date(text: str, wait_s: float | None) -> None:
+def test_retry_after_accepts_seconds_or_date(text: str, wait_s: float | None) -> None:
     assert parse_retry_after(text, NOW) == wait_s
 
 
 @given(st.text(max_size=40))
-def test_any_retry_after_is_bounded_or_ignored(text: str) -> None:
+def test_retry_after_is_bounded_or_ignored(text: str) -> None:
     wait_s = parse_retry_after(text, NOW)
 
     assert wait_s is None or 0 <= wait_s <= MAX_RETRY_AFTER_S
 
 
 @given(st.datetimes(timezones=st.just(UTC)), st.datetimes(timezones=st.just(UTC)))
-def test_any_date_is_counted_as_the_calendar_does(
+def test_retry_after_date_matches_datetime_arithmetic(
     then: datetime, now: datetime
 ) -> None:
     then = then.replace(microsecond=0)
@@ -69,18 +69,18 @@ def test_any_date_is_counted_as_the_calendar_does(
         ("31 Dec 0000", False),
     ],
 )
-def test_a_day_that_no_calendar_has_is_no_date(day: str, *, is_date: bool) -> None:
+def test_retry_after_with_invalid_day_is_ignored(day: str, *, is_date: bool) -> None:
     wait_s = parse_retry_after(f"Sun, {day} 10:00:00 GMT", NOW)
 
     assert wait_s == (MAX_RETRY_AFTER_S if is_date else None)
 
 
 @pytest.mark.parametrize("time", ["24:00:00", "10:60:00", "10:00:60"])
-def test_a_time_that_no_day_has_is_no_date(time: str) -> None:
+def test_retry_after_with_invalid_time_is_ignored(time: str) -> None:
     assert parse_retry_after(f"Sun, 22 Nov 2026 {time} GMT", NOW) is None
 
 
-def test_waits_double_up_to_the_longest() -> None:
+def test_backoff_doubles_up_to_maximum() -> None:
     retry = RetryConfig(initial_s=1, max_s=30)
 
     waits = [retry.wait_s(failures, 1) for failures in range(1, 8)]
@@ -89,18 +89,20 @@ def test_waits_double_up_to_the_longest() -> None:
 
 
 @given(st.integers(0, 10**9), st.floats(0, 1))
-def test_a_wait_is_spread_over_its_upper_half(failures: int, ratio: float) -> None:
+def test_jitter_scales_backoff_between_half_and_full(
+    failures: int, ratio: float
+) -> None:
     retry = RetryConfig(initial_s=2, max_s=30)
     longest = retry.wait_s(failures, 1)
 
     assert longest / 2 <= retry.wait_s(failures, ratio) <= longest <= 30
 
 
-def test_jitter_is_a_ratio() -> None:
+def test_random_ratio_is_between_0_and_1() -> None:
     assert all(0 <= random_ratio() <= 1 for _ in range(100))
 
 
-def test_every_problem_of_a_retry_policy_is_reported_at_once() -> None:
+def test_retry_config_reports_all_problems() -> None:
     with pytest.raises(ConfigError) as caught:
         RetryConfig(initial_s=0, max_s=-1, max_elapsed_s=-1)
 
@@ -109,13 +111,13 @@ def test_every_problem_of_a_retry_policy_is_reported_at_once() -> None:
 
 @pytest.mark.parametrize("nonsense", [math.nan, -1, None, "5", -math.inf])
 @pytest.mark.parametrize("setting", ["initial_s", "max_s", "max_elapsed_s"])
-def test_what_is_no_length_of_time_is_refused(setting: str, nonsense: object) -> None:
+def test_invalid_duration_is_rejected(setting: str, nonsense: object) -> None:
     with pytest.raises(ConfigError, match=f"^retry.{setting}: "):
         RetryConfig(**{setting: nonsense})
 
 
 @pytest.mark.parametrize("endless", [math.inf, 1e300, 10**400])
-def test_an_endless_policy_still_waits_a_length_that_clocks_know(endless) -> None:
+def test_infinite_backoff_is_clamped(endless) -> None:
     policy = RetryConfig(initial_s=endless, max_s=endless, max_elapsed_s=endless)
 
     assert policy.wait_s(1, 1.0) == policy.wait_s(100, 1.0) == MAX_WAIT_S

@@ -1,4 +1,4 @@
-"""What an operator may write, and what is said about what they may not."""
+"""Validation of export destination settings."""
 
 import gzip
 import math
@@ -46,18 +46,18 @@ def test_headers_are_percent_decoded() -> None:
     [
         ("key", "entry 1 is not key=value"),
         ("a=1,b", "entry 2 is not key=value"),
-        ("a%20b=1", "'a b' is not a header's name"),
-        ("=1", "'' is not a header's name"),
-        ("a=1%0d%0aEvil:%20yes", "the value of 'a' has characters"),
+        ("a%20b=1", "'a b' is not a valid header name"),
+        ("=1", "'' is not a valid header name"),
+        ("a=1%0d%0aEvil:%20yes", "the value of 'a' contains invalid characters"),
         ("Content-Length=1", "'content-length' is set by the exporter itself"),
     ],
 )
-def test_a_header_that_cannot_be_sent_is_refused(text: str, problem: str) -> None:
+def test_invalid_header_is_rejected(text: str, problem: str) -> None:
     with pytest.raises(ConfigError, match=problem):
         parse_headers(text, setting="HEADERS")
 
 
-def test_an_error_about_headers_does_not_repeat_their_values() -> None:
+def test_header_error_omits_values() -> None:
     with pytest.raises(ConfigError) as caught:
         HttpTarget(url=URL, headers={"api-key": "s3cret\n"})
 
@@ -66,8 +66,8 @@ def test_an_error_about_headers_does_not_repeat_their_values() -> None:
 
 @pytest.mark.parametrize("target", [HttpTarget, GrpcTarget])
 @pytest.mark.parametrize("headers", [{"a": 5}, {"a": b"x"}, {"a": None}, {5: "x"}])
-def test_a_header_that_is_not_text_is_refused(target, headers) -> None:
-    with pytest.raises(ConfigError, match="is not a text"):
+def test_non_string_header_is_rejected(target, headers) -> None:
+    with pytest.raises(ConfigError, match="is not a string"):
         target(url=URL, headers=headers)
 
 
@@ -83,20 +83,20 @@ def test_a_header_that_is_not_text_is_refused(target, headers) -> None:
         ("a", "\t"),
     ],
 )
-def test_what_grpc_refuses_is_refused_for_grpc_alone(key: str, value: str) -> None:
+def test_invalid_grpc_metadata_is_rejected_only_for_grpc(key: str, value: str) -> None:
     HttpTarget(url=URL, headers={key: value})
 
     with pytest.raises(ConfigError, match="gRPC"):
         GrpcTarget(url=URL, headers={key: value})
 
 
-def test_what_grpc_sends_is_taken() -> None:
+def test_valid_grpc_metadata_is_accepted() -> None:
     GrpcTarget(
         url=URL, headers={"X-api_key.2": " ~a b!", "tenant": "", "x-binary": "1"}
     )
 
 
-def test_headers_are_not_shown() -> None:
+def test_repr_omits_headers() -> None:
     target = HttpTarget(url=URL, headers={"api-key": "s3cret"})
 
     assert "s3cret" not in repr(target)
@@ -120,12 +120,12 @@ def test_headers_are_not_shown() -> None:
         "http://hö.example/",
     ],
 )
-def test_an_unusable_url_is_refused_with_an_example(target, url: str) -> None:
-    with pytest.raises(ConfigError, match="write for example http://localhost"):
+def test_invalid_url_error_includes_example(target, url: str) -> None:
+    with pytest.raises(ConfigError, match="for example, use http://localhost"):
         target(url=url)
 
 
-def test_a_password_in_a_url_is_refused_and_not_repeated() -> None:
+def test_url_password_is_rejected_and_not_quoted() -> None:
     with pytest.raises(ConfigError) as caught:
         HttpTarget(url="http://me:s3cret@localhost/")
 
@@ -142,12 +142,12 @@ def test_a_password_in_a_url_is_refused_and_not_repeated() -> None:
         (FileTarget(path="spans.jsonl"), ("", 0)),
     ],
 )
-def test_a_target_knows_its_server(target, server: tuple[str, int]) -> None:
+def test_target_reports_host_and_port(target, server: tuple[str, int]) -> None:
     assert target.server == server
 
 
-def test_grpc_has_no_zstd() -> None:
-    with pytest.raises(ConfigError, match="choose gzip or none"):
+def test_grpc_rejects_zstd() -> None:
+    with pytest.raises(ConfigError, match="use gzip or none"):
         GrpcTarget(url="http://localhost:4317", compression=Compression.ZSTD)
 
 
@@ -159,7 +159,7 @@ def test_grpc_has_no_zstd() -> None:
     ],
     ids=["zstd", "grpc"],
 )
-def test_a_missing_package_is_named_with_its_extra(
+def test_missing_package_error_names_extra(
     module: str,
     extra: str,
     target: HttpTarget | GrpcTarget,
@@ -171,7 +171,7 @@ def test_a_missing_package_is_named_with_its_extra(
         target.open()
 
 
-def test_compressed_bytes_are_read_back() -> None:
+def test_compression_round_trips() -> None:
     data = b"span" * 1000
 
     assert gzip.decompress(compressor(Compression.GZIP)(data)) == data
@@ -180,7 +180,7 @@ def test_compressed_bytes_are_read_back() -> None:
     assert compressor(Compression.NONE)(data) is data
 
 
-def test_every_problem_of_a_destination_is_reported_at_once() -> None:
+def test_destination_config_reports_all_problems() -> None:
     with pytest.raises(ConfigError) as caught:
         DestinationConfig(
             target=HttpTarget(url=URL),
@@ -195,32 +195,32 @@ def test_every_problem_of_a_destination_is_reported_at_once() -> None:
 
 
 @pytest.mark.parametrize("nonsense", [math.nan, -1, 0, None, "5"])
-def test_a_timeout_that_is_no_length_of_time_is_refused(nonsense) -> None:
+def test_invalid_timeout_is_rejected(nonsense) -> None:
     with pytest.raises(ConfigError, match=r"^timeout_s: "):
         DestinationConfig(target=HttpTarget(url=URL), timeout_s=nonsense)
 
 
-def test_a_file_destination_needs_its_directory(tmp_path: Path) -> None:
+def test_file_target_requires_existing_directory(tmp_path: Path) -> None:
     target = FileTarget(path=str(tmp_path / "missing" / "spans.jsonl"))
 
     with pytest.raises(ConfigError, match="create it first"):
         target.open()
 
 
-def test_every_problem_of_a_file_is_reported_at_once() -> None:
+def test_file_target_reports_all_problems() -> None:
     with pytest.raises(ConfigError) as caught:
         FileTarget(path="", max_bytes=0, max_files=0)
 
     assert len(caught.value.problems) == 3
 
 
-def test_a_client_certificate_needs_its_key() -> None:
-    with pytest.raises(ConfigError, match="belong together"):
+def test_client_certificate_requires_key() -> None:
+    with pytest.raises(ConfigError, match="must be set together"):
         TlsConfig(client_certificate_file="me.pem")
 
 
 @pytest.mark.parametrize("name", ["ca_file", "client_certificate_file"])
-def test_an_unreadable_certificate_is_named(tmp_path: Path, name: str) -> None:
+def test_unreadable_certificate_error_names_file(tmp_path: Path, name: str) -> None:
     missing = str(tmp_path / "missing.pem")
     files = {"ca_file": missing}
     if name != "ca_file":
@@ -231,7 +231,7 @@ def test_an_unreadable_certificate_is_named(tmp_path: Path, name: str) -> None:
         target.open()
 
 
-def test_datadog_is_its_site_and_a_key() -> None:
+def test_datadog_preset() -> None:
     destination = datadog("key", site="datadoghq.eu")
 
     target = destination.target
@@ -241,7 +241,7 @@ def test_datadog_is_its_site_and_a_key() -> None:
     assert destination.max_request_bytes == 3_200_000
 
 
-def test_new_relic_is_its_region_and_a_key() -> None:
+def test_new_relic_preset() -> None:
     destination = new_relic("key", region="eu")
 
     target = destination.target
@@ -255,17 +255,17 @@ def test_new_relic_is_its_region_and_a_key() -> None:
     ("make", "problem"),
     [
         (lambda: datadog(""), "set DD_API_KEY"),
-        (lambda: datadog("key", site="example.com"), "is none of datadoghq.com"),
+        (lambda: datadog("key", site="example.com"), "is not one of datadoghq.com"),
         (lambda: new_relic(""), "set NEW_RELIC_LICENSE_KEY"),
-        (lambda: new_relic("key", region="moon"), "is none of us, eu"),
+        (lambda: new_relic("key", region="moon"), "is not one of us, eu"),
     ],
 )
-def test_a_preset_says_what_it_lacks(make, problem: str) -> None:
+def test_preset_rejects_invalid_arguments(make, problem: str) -> None:
     with pytest.raises(ConfigError, match=problem):
         make()
 
 
-def test_the_password_of_an_encrypted_key_is_not_asked_for(tmp_path: Path) -> None:
+def test_encrypted_key_does_not_prompt_for_password(tmp_path: Path) -> None:
     files = make_certificates(tmp_path)
     key = load_pem_private_key(files.client_key.read_bytes(), None)
     encrypted = tmp_path / "encrypted.pem"

@@ -15,12 +15,12 @@ def open_spool(directory: Path, max_bytes: int = 10_000, name: str = "otlp") -> 
 
 
 def read_all(spool: Spool) -> list[bytes | None]:
-    found = []
+    payloads = []
     while (entry := spool.oldest()) is not None:
-        found.append(payload := spool.load(entry))
+        payloads.append(payload := spool.load(entry))
         if payload is not None:
             spool.remove(entry)
-    return found
+    return payloads
 
 
 def files(directory: Path, pattern: str = "*.otlp") -> list[Path]:
@@ -35,7 +35,7 @@ def yes() -> bool:
     return True
 
 
-def test_batches_come_back_after_a_restart_oldest_first(tmp_path: Path) -> None:
+def test_batches_are_recovered_oldest_first(tmp_path: Path) -> None:
     spool = open_spool(tmp_path)
     for number in range(12):
         spool.write(b"%d" % number, number + 1, never, written=yes)
@@ -49,7 +49,7 @@ def test_batches_come_back_after_a_restart_oldest_first(tmp_path: Path) -> None:
     again.close()
 
 
-def test_only_the_owner_may_read_a_batch(tmp_path: Path) -> None:
+def test_files_are_owner_only(tmp_path: Path) -> None:
     spool = open_spool(tmp_path / "new" / "place")
     spool.write(PAYLOAD, 5, never, written=yes)
 
@@ -59,22 +59,22 @@ def test_only_the_owner_may_read_a_batch(tmp_path: Path) -> None:
     spool.close()
 
 
-def test_a_batch_is_told_of_once_it_outlives_a_crash(tmp_path: Path) -> None:
+def test_written_callback_runs_after_durable_write(tmp_path: Path) -> None:
     spool = open_spool(tmp_path)
-    found: list[bytes | None] = []
+    payloads: list[bytes | None] = []
 
     def written() -> bool:
         [file] = files(tmp_path)
-        found.append(spool_file.read(file))
+        payloads.append(spool_file.read(file))
         return True
 
     spool.write(PAYLOAD, 5, never, written=written)
 
-    assert found == [PAYLOAD]
+    assert payloads == [PAYLOAD]
     spool.close()
 
 
-def test_a_batch_that_nobody_wants_any_more_is_not_kept(tmp_path: Path) -> None:
+def test_batch_is_deleted_if_written_callback_returns_false(tmp_path: Path) -> None:
     spool = open_spool(tmp_path)
 
     spool.write(PAYLOAD, 5, never, written=lambda: False)
@@ -84,7 +84,7 @@ def test_a_batch_that_nobody_wants_any_more_is_not_kept(tmp_path: Path) -> None:
     spool.close()
 
 
-def test_the_oldest_makes_room_but_not_the_one_being_delivered(tmp_path: Path) -> None:
+def test_eviction_skips_batch_in_use(tmp_path: Path) -> None:
     spool = open_spool(tmp_path, max_bytes=350)
     evicted: list[int] = []
     for spans in (1, 2, 3):
@@ -98,7 +98,7 @@ def test_the_oldest_makes_room_but_not_the_one_being_delivered(tmp_path: Path) -
     spool.close()
 
 
-def test_what_never_fits_is_an_error_and_leaves_nothing(tmp_path: Path) -> None:
+def test_oversized_batch_raises_and_leaves_no_file(tmp_path: Path) -> None:
     spool = open_spool(tmp_path, max_bytes=100)
 
     with pytest.raises(OSError, match="full"):
@@ -118,7 +118,7 @@ def test_what_never_fits_is_an_error_and_leaves_nothing(tmp_path: Path) -> None:
         lambda data: b"",
     ],
 )
-def test_a_corrupt_batch_is_set_aside(tmp_path: Path, damage) -> None:
+def test_corrupt_batch_is_quarantined(tmp_path: Path, damage) -> None:
     spool = open_spool(tmp_path)
     spool.write(PAYLOAD, 5, never, written=yes)
     spool.write(b"good", 1, never, written=yes)
@@ -132,7 +132,7 @@ def test_a_corrupt_batch_is_set_aside(tmp_path: Path, damage) -> None:
     spool.close()
 
 
-def test_few_corrupt_files_are_kept(tmp_path: Path) -> None:
+def test_quarantined_files_are_limited(tmp_path: Path) -> None:
     spool = open_spool(tmp_path)
     for _ in range(MAX_CORRUPT_FILES + 3):
         spool.write(PAYLOAD, 5, never, written=yes)
@@ -145,7 +145,7 @@ def test_few_corrupt_files_are_kept(tmp_path: Path) -> None:
     spool.close()
 
 
-def test_half_a_file_is_removed_at_the_next_start(tmp_path: Path) -> None:
+def test_partial_file_is_removed_on_open(tmp_path: Path) -> None:
     open_spool(tmp_path).close()
     partial = tmp_path / "otlp" / "000" / "0000000000000000-5.otlp.partial"
     partial.write_bytes(b"ZSP1")
@@ -157,50 +157,50 @@ def test_half_a_file_is_removed_at_the_next_start(tmp_path: Path) -> None:
     spool.close()
 
 
-def test_strange_files_are_left_alone(tmp_path: Path) -> None:
+def test_unrelated_files_are_ignored(tmp_path: Path) -> None:
     open_spool(tmp_path).close()
-    stranger = tmp_path / "otlp" / "000" / "notes.txt"
-    stranger.write_text("mine")
+    unrelated = tmp_path / "otlp" / "000" / "notes.txt"
+    unrelated.write_text("mine")
 
     spool = open_spool(tmp_path)
 
     assert read_all(spool) == []
-    assert stranger.exists()
+    assert unrelated.exists()
     spool.close()
 
 
-def test_two_users_of_one_directory_do_not_meet(tmp_path: Path) -> None:
-    one, two = open_spool(tmp_path), open_spool(tmp_path)
+def test_spools_sharing_directory_are_isolated(tmp_path: Path) -> None:
+    first, second = open_spool(tmp_path), open_spool(tmp_path)
 
-    one.write(b"one", 1, never, written=yes)
+    first.write(b"one", 1, never, written=yes)
 
-    assert read_all(two) == []
-    assert read_all(one) == [b"one"]
-    one.close()
-    two.close()
+    assert read_all(second) == []
+    assert read_all(first) == [b"one"]
+    first.close()
+    second.close()
 
 
-def test_what_a_dead_process_left_is_adopted(tmp_path: Path) -> None:
-    one, two = open_spool(tmp_path), open_spool(tmp_path)
-    one.write(b"one", 1, never, written=yes)
-    two.write(b"two", 2, never, written=yes)
-    two.close()
+def test_batches_of_dead_process_are_adopted(tmp_path: Path) -> None:
+    first, second = open_spool(tmp_path), open_spool(tmp_path)
+    first.write(b"one", 1, never, written=yes)
+    second.write(b"two", 2, never, written=yes)
+    second.close()
 
-    three = open_spool(tmp_path, name="otlp")
-    four = open_spool(tmp_path)
+    third = open_spool(tmp_path, name="otlp")
+    fourth = open_spool(tmp_path)
 
-    assert read_all(three) == [b"two"]
-    assert read_all(four) == []
-    for spool in (one, three, four):
+    assert read_all(third) == [b"two"]
+    assert read_all(fourth) == []
+    for spool in (first, third, fourth):
         spool.close()
 
 
-def test_orphans_in_other_places_move_to_ours(tmp_path: Path) -> None:
-    one, two = open_spool(tmp_path), open_spool(tmp_path)
-    one.write(b"one", 1, never, written=yes)
-    two.write(b"two", 2, never, written=yes)
-    one.close()
-    two.close()
+def test_orphans_in_other_slots_are_adopted(tmp_path: Path) -> None:
+    first, second = open_spool(tmp_path), open_spool(tmp_path)
+    first.write(b"one", 1, never, written=yes)
+    second.write(b"two", 2, never, written=yes)
+    first.close()
+    second.close()
 
     spool = open_spool(tmp_path)
 
@@ -209,24 +209,24 @@ def test_orphans_in_other_places_move_to_ours(tmp_path: Path) -> None:
 
 
 def test_destinations_do_not_share_batches(tmp_path: Path) -> None:
-    one = open_spool(tmp_path, name="one")
-    one.write(b"one", 1, never, written=yes)
-    one.close()
+    first = open_spool(tmp_path, name="one")
+    first.write(b"one", 1, never, written=yes)
+    first.close()
 
-    two = open_spool(tmp_path, name="two")
+    second = open_spool(tmp_path, name="two")
 
-    assert read_all(two) == []
-    two.close()
+    assert read_all(second) == []
+    second.close()
 
 
-def test_a_directory_that_cannot_be_used_is_named(tmp_path: Path) -> None:
+def test_unusable_directory_error_names_path(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("not a directory")
 
     with pytest.raises(ConfigError, match=r"spool\.directory: .*file"):
         open_spool(tmp_path / "file")
 
 
-def test_a_deleted_file_does_not_hold_up_the_next_one(tmp_path: Path) -> None:
+def test_deleted_file_does_not_block_later_batches(tmp_path: Path) -> None:
     spool = open_spool(tmp_path)
     for number in range(3):
         spool.write(b"%d" % number, 1, never, written=yes)
@@ -237,7 +237,7 @@ def test_a_deleted_file_does_not_hold_up_the_next_one(tmp_path: Path) -> None:
     spool.close()
 
 
-def test_deleted_files_are_told_but_for_the_one_in_use(tmp_path: Path) -> None:
+def test_forget_missing_skips_batch_in_use(tmp_path: Path) -> None:
     spool = open_spool(tmp_path)
     for spans in range(1, 5):
         spool.write(PAYLOAD, spans, never, written=yes)
@@ -251,7 +251,7 @@ def test_deleted_files_are_told_but_for_the_one_in_use(tmp_path: Path) -> None:
     spool.close()
 
 
-def test_a_deleted_directory_is_made_again(tmp_path: Path) -> None:
+def test_deleted_directory_is_recreated(tmp_path: Path) -> None:
     spool = open_spool(tmp_path / "spool")
     spool.write(b"lost", 1, never, written=yes)
     shutil.rmtree(tmp_path / "spool")
@@ -262,7 +262,7 @@ def test_a_deleted_directory_is_made_again(tmp_path: Path) -> None:
     spool.close()
 
 
-def test_a_place_that_another_took_meanwhile_is_left_to_it(tmp_path: Path) -> None:
+def test_slot_taken_by_another_spool_is_not_reused(tmp_path: Path) -> None:
     first = open_spool(tmp_path / "spool")
     first.write(b"lost", 1, never, written=yes)
     shutil.rmtree(tmp_path / "spool")
@@ -277,7 +277,7 @@ def test_a_place_that_another_took_meanwhile_is_left_to_it(tmp_path: Path) -> No
     second.close()
 
 
-def test_a_place_taken_anew_keeps_what_is_in_it(tmp_path: Path) -> None:
+def test_reacquired_slot_retains_its_batches(tmp_path: Path) -> None:
     first = open_spool(tmp_path)
     first.write(b"mine", 1, never, written=yes)
     next(tmp_path.glob("*/*/LOCK")).unlink()

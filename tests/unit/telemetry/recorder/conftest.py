@@ -1,4 +1,4 @@
-"""A recorder whose spans end up in a list."""
+"""Fixtures for a recorder that collects spans in a list."""
 
 import logging
 from collections.abc import Mapping, Sequence
@@ -18,7 +18,7 @@ from zerostate.telemetry.sampling import AlwaysOn, ParentBased, Sampler
 
 @dataclass
 class Recording:
-    """One provider, and what it recorded, in the order of ending."""
+    """A provider and its spans, in the order in which they ended."""
 
     limits: SpanLimits = field(default_factory=SpanLimits)
     sampler: Sampler = field(default_factory=lambda: ParentBased(AlwaysOn()))

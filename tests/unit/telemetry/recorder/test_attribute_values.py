@@ -14,7 +14,7 @@ class Colour(enum.StrEnum):
     RED = "red"
 
 
-class Old(str, enum.Enum):  # noqa: UP042  # its own text is not its value
+class Old(str, enum.Enum):  # noqa: UP042  # str() differs from the value
     RED = "red"
 
 
@@ -24,7 +24,7 @@ class Level(enum.IntEnum):
 
 class Ratio(float):
     def __float__(self):
-        raise AssertionError("not asked")
+        raise AssertionError("must not be called")
 
 
 class Loud(str):
@@ -35,7 +35,7 @@ class Loud(str):
 
 
 class Scalar:
-    """As numpy's integers are: no int, but with a text."""
+    """Like a NumPy integer: not an int, but has a string form."""
 
     def __str__(self):
         return "7"
@@ -71,14 +71,14 @@ class Plain:
         (1 + 2j, "(1+2j)"),
     ],
 )
-def test_a_value_is_kept_or_becomes_text(value, kept):
-    found = clean_value(value, None)
+def test_clean_value_normalises_or_stringifies(value, kept):
+    cleaned = clean_value(value, None)
 
-    assert found == kept
-    assert type(found) is type(kept)
+    assert cleaned == kept
+    assert type(cleaned) is type(kept)
 
 
-def test_what_is_recorded_does_not_change_with_its_source(recording):
+def test_recorded_value_is_copied(recording):
     source = {"list": [1], "map": {"k": 1}}
     span = recording.tracer.start_span("n", attributes=source)
 
@@ -88,19 +88,19 @@ def test_what_is_recorded_does_not_change_with_its_source(recording):
     assert dict(span.attributes) == {"list": (1,), "map": {"k": 1}}
 
 
-def test_nesting_ends_at_a_depth():
+def test_nesting_is_limited_to_max_depth():
     endless: list[object] = []
     endless.append(endless)
-    found = clean_value(endless, None)
+    cleaned = clean_value(endless, None)
 
     depth = 0
-    while found is not None:
-        (found,) = found
+    while cleaned is not None:
+        (cleaned,) = cleaned
         depth += 1
     assert depth == MAX_DEPTH
 
 
-def test_a_value_that_holds_itself_twice_is_cut_in_size():
+def test_self_referential_value_is_limited_in_size():
     double: list[object] = []
     double += [double, double]
 
@@ -110,19 +110,19 @@ def test_a_value_that_holds_itself_twice_is_cut_in_size():
     assert size(clean_value(double, None)) <= MAX_ITEMS + 1
 
 
-def test_a_long_list_is_cut():
+def test_long_list_is_truncated():
     assert len(clean_value([0] * (MAX_ITEMS + 5), None)) == MAX_ITEMS
 
 
 @pytest.mark.parametrize("key", ["", None, 0, b"", (), Plain()])
-def test_a_key_without_text_is_dropped_and_counted(recording, key):
+def test_invalid_key_is_dropped_and_counted(recording, key):
     span = recording.tracer.start_span("n", attributes={key: 1, "a": 1})
 
     assert dict(span.attributes) == {"a": 1}
     assert span.dropped_attributes == 1
 
 
-def test_a_single_attribute_needs_a_text_as_key(recording, caplog):
+def test_set_attribute_requires_non_empty_string_key(recording, caplog):
     span = recording.tracer.start_span("n")
 
     span.set_attribute("", "none")
@@ -132,14 +132,16 @@ def test_a_single_attribute_needs_a_text_as_key(recording, caplog):
     assert dict(span.attributes) == {"soft": 1}
     assert span.dropped_attributes == 2
     [record] = caplog.records
-    assert "attribute '' is left out: a key must be text" in record.getMessage()
+    assert (
+        "attribute '' was dropped: the key must be a non-empty" in record.getMessage()
+    )
 
 
-def test_values_whose_own_code_raises_are_dropped_and_counted():
+def test_value_that_raises_is_dropped_and_counted():
     class Broken:
         def __str__(self):
             raise RuntimeError
 
-    found = clean_mapping({"a": 1, "b": Broken(), "c": [Broken()]}, 128, None)
+    cleaned = clean_mapping({"a": 1, "b": Broken(), "c": [Broken()]}, 128, None)
 
-    assert found == ({"a": 1}, 2)
+    assert cleaned == ({"a": 1}, 2)

@@ -18,7 +18,7 @@ REMOTE = SpanContext(7, 8, True, TraceFlags(1))
 
 
 @pytest.fixture(autouse=True)
-def nothing_is_left_behind(caplog):
+def assert_context_is_restored(caplog):
     caplog.set_level(logging.WARNING)
     yield
     assert trace.get_current_span() is trace.INVALID_SPAN
@@ -29,7 +29,7 @@ def current():
     return trace.get_current_span()
 
 
-def test_the_span_is_current_inside_and_ended_after(recording):
+def test_span_is_current_inside_block_and_ended_after(recording):
     with recording.tracer.start_as_current_span("outer") as outer:
         assert current() is outer
         with recording.tracer.start_as_current_span("inner") as inner:
@@ -41,21 +41,21 @@ def test_the_span_is_current_inside_and_ended_after(recording):
     assert recording.names == ["inner", "outer"]
 
 
-def test_baggage_and_other_context_go_on(recording):
+def test_other_context_values_are_preserved(recording):
     token = otel_context.attach(otel_context.set_value("other", 1))
     with recording.tracer.start_as_current_span("name"):
         assert otel_context.get_value("other") == 1
     otel_context.detach(token)
 
 
-def test_a_context_given_is_the_parents_and_not_the_surroundings(recording):
+def test_explicit_context_sets_parent(recording):
     given = trace.set_span_in_context(NonRecordingSpan(REMOTE))
     with recording.tracer.start_as_current_span("here"):
         with recording.tracer.start_as_current_span("there", context=given) as span:
             assert span.parent == REMOTE
 
 
-def test_a_span_may_outlive_its_block(recording):
+def test_end_on_exit_false_leaves_span_open(recording):
     with recording.tracer.start_as_current_span("n", end_on_exit=False) as span:
         pass
 
@@ -63,7 +63,7 @@ def test_a_span_may_outlive_its_block(recording):
     span.end()
 
 
-def test_a_failure_is_recorded_as_the_block_was_told_to(recording):
+def test_failure_recording_follows_options(recording):
     for options in (
         {},
         {"record_exception": False},
@@ -73,8 +73,8 @@ def test_a_failure_is_recorded_as_the_block_was_told_to(recording):
             with recording.tracer.start_as_current_span("n", **options):
                 raise ValueError("x")
 
-    found = [(len(s.events), s.status.status_code) for s in recording.spans]
-    assert found == [
+    actual = [(len(s.events), s.status.status_code) for s in recording.spans]
+    assert actual == [
         (1, StatusCode.ERROR),
         (0, StatusCode.ERROR),
         (1, StatusCode.UNSET),
@@ -83,7 +83,7 @@ def test_a_failure_is_recorded_as_the_block_was_told_to(recording):
     assert recording.spans[0].events[0].attributes["exception.escaped"] == "False"
 
 
-def test_while_tracing_is_suppressed_no_tracer_starts_a_span(recording):
+def test_suppressed_tracing_starts_no_span(recording):
     with recording.tracer.start_as_current_span("outer") as outer:
         with suppress_tracing():
             with recording.tracer.start_as_current_span("inner") as inner:
@@ -94,7 +94,7 @@ def test_while_tracing_is_suppressed_no_tracer_starts_a_span(recording):
     assert dict(outer.attributes) == {}
 
 
-def test_the_apis_use_span_works_with_our_spans(recording):
+def test_use_span_accepts_recorded_span(recording):
     span = recording.tracer.start_span("n")
     with pytest.raises(ValueError, match="x"):
         with trace.use_span(span, end_on_exit=True):
@@ -104,7 +104,7 @@ def test_the_apis_use_span_works_with_our_spans(recording):
     assert recording.only.status.description == "ValueError: x"
 
 
-def test_a_function_can_be_decorated(recording):
+def test_decorates_function(recording):
     @recording.tracer.start_as_current_span("call")
     def double(number):
         """Double."""
@@ -117,7 +117,7 @@ def test_a_function_can_be_decorated(recording):
     assert len({span.context.trace_id for span in recording.spans}) == 2
 
 
-def test_a_decorated_function_may_call_itself(recording):
+def test_decorated_function_can_recurse(recording):
     @recording.tracer.start_as_current_span("call")
     def down(number):
         return down(number - 1) if number else 0
@@ -128,7 +128,7 @@ def test_a_decorated_function_may_call_itself(recording):
     assert sum(span.parent is None for span in recording.spans) == 1
 
 
-def test_a_coroutine_function_can_be_decorated(recording):
+def test_decorates_coroutine_function(recording):
     @recording.tracer.start_as_current_span("call")
     async def work():
         await asyncio.sleep(0)
@@ -142,7 +142,7 @@ def test_a_coroutine_function_can_be_decorated(recording):
     assert len({span.context.trace_id for span in recording.spans}) == 2
 
 
-def test_asyncio_tasks_are_children_of_where_they_were_started(recording):
+def test_asyncio_tasks_inherit_current_span(recording):
     async def child(name):
         with recording.tracer.start_as_current_span(name):
             await asyncio.sleep(0)
@@ -157,7 +157,7 @@ def test_asyncio_tasks_are_children_of_where_they_were_started(recording):
     assert all(span.parent == root.context for span in recording.spans[:-1])
 
 
-async def test_trio_tasks_are_children_of_where_they_were_started(recording):
+async def test_trio_tasks_inherit_current_span(recording):
     async def child(name):
         with recording.tracer.start_as_current_span(name):
             await trio.lowlevel.checkpoint()
@@ -170,7 +170,7 @@ async def test_trio_tasks_are_children_of_where_they_were_started(recording):
     assert all(span.parent == root.context for span in recording.spans[:-1])
 
 
-async def test_a_cancelled_trio_task_did_not_fail(recording):
+async def test_trio_cancellation_is_not_an_error(recording):
     with trio.CancelScope() as scope:
         with recording.tracer.start_as_current_span("n"):
             scope.cancel()
@@ -179,7 +179,7 @@ async def test_a_cancelled_trio_task_did_not_fail(recording):
     assert recording.only.status.status_code is StatusCode.UNSET
 
 
-def test_a_cancelled_asyncio_task_did_not_fail(recording):
+def test_asyncio_cancellation_is_not_an_error(recording):
     async def work():
         with recording.tracer.start_span("n"):
             await asyncio.Event().wait()
@@ -195,17 +195,17 @@ def test_a_cancelled_asyncio_task_did_not_fail(recording):
     assert recording.only.status.status_code is StatusCode.UNSET
 
 
-def test_a_thread_starts_without_a_span_unless_it_gets_the_context(recording):
-    found = []
+def test_thread_inherits_span_only_with_copied_context(recording):
+    actual = []
     with recording.tracer.start_as_current_span("here") as here:
         with ThreadPoolExecutor(1) as pool:
-            found.append(pool.submit(current).result())
-            found.append(pool.submit(copy_context().run, current).result())
+            actual.append(pool.submit(current).result())
+            actual.append(pool.submit(copy_context().run, current).result())
 
-    assert found == [trace.INVALID_SPAN, here]
+    assert actual == [trace.INVALID_SPAN, here]
 
 
-# Left in another order or another context than entered in: what generators do.
+# Blocks exited out of order or in a different context, as in generators.
 
 
 def spans_of(recording, name="generator"):
@@ -214,7 +214,7 @@ def spans_of(recording, name="generator"):
         yield span
 
 
-def test_a_generator_left_early_ends_its_span(recording):
+def test_abandoned_generator_ends_its_span(recording):
     for _ in spans_of(recording):
         break
     gc.collect()
@@ -223,7 +223,7 @@ def test_a_generator_left_early_ends_its_span(recording):
     assert recording.only.status.status_code is StatusCode.UNSET
 
 
-def test_a_generator_closed_inside_another_span_does_not_take_that_away(recording):
+def test_closing_generator_preserves_consumer_span(recording):
     generator = spans_of(recording)
     next(generator)
     with recording.tracer.start_as_current_span("consumer") as consumer:
@@ -235,7 +235,7 @@ def test_a_generator_closed_inside_another_span_does_not_take_that_away(recordin
     assert current() is trace.INVALID_SPAN, "nor does its own span come back"
 
 
-def test_blocks_left_crosswise_leave_nothing_behind(recording):
+def test_interleaved_exits_restore_context(recording):
     outer = recording.tracer.start_as_current_span("outer")
     first = recording.tracer.start_as_current_span("first")
     second = recording.tracer.start_as_current_span("second")
@@ -248,14 +248,14 @@ def test_blocks_left_crosswise_leave_nothing_behind(recording):
         assert current() is span
 
 
-def test_what_others_attached_inside_and_forgot_is_put_right(recording):
+def test_leaked_attach_is_undone_on_exit(recording):
     with recording.tracer.start_as_current_span("name"):
         otel_context.attach(otel_context.set_value("forgotten", 1))
 
     assert otel_context.get_value("forgotten") is None
 
 
-def test_an_asynchronous_generator_left_early_gives_the_span_before_it_back(recording):
+def test_abandoned_asyncio_generator_restores_previous_span(recording):
     async def stream():
         with recording.tracer.start_as_current_span("stream"):
             yield 1
@@ -266,7 +266,7 @@ def test_an_asynchronous_generator_left_early_gives_the_span_before_it_back(reco
             async for _ in stream():
                 break
             gc.collect()
-            # Finalised by a task of the loop's own, in another context.
+            # The event loop finalises it in a separate task, with a different context.
             for _ in range(5):
                 await asyncio.sleep(0)
             assert recording.names == ["stream"]
@@ -275,7 +275,7 @@ def test_an_asynchronous_generator_left_early_gives_the_span_before_it_back(reco
     asyncio.run(main())
 
 
-async def test_a_trio_generator_left_early_gives_the_span_before_it_back(recording):
+async def test_abandoned_trio_generator_restores_previous_span(recording):
     async def stream():
         with recording.tracer.start_as_current_span("stream"):
             yield 1
@@ -290,7 +290,7 @@ async def test_a_trio_generator_left_early_gives_the_span_before_it_back(recordi
         assert current() is consumer
 
 
-def test_a_block_entered_in_one_thread_may_be_left_in_another(recording):
+def test_block_can_exit_in_another_thread(recording):
     block = recording.tracer.start_as_current_span("n")
     for method in (block.__enter__, lambda: block.__exit__(None, None, None)):
         thread = threading.Thread(target=method)
@@ -300,7 +300,7 @@ def test_a_block_entered_in_one_thread_may_be_left_in_another(recording):
     assert recording.names == ["n"]
 
 
-def test_a_task_started_in_a_block_keeps_its_span_after_the_block_is_left(recording):
+def test_task_retains_span_after_block_exits(recording):
     async def late(event):
         await event.wait()
         return current()

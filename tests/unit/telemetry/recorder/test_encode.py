@@ -28,7 +28,7 @@ def attributes_in(message):
     return {pair.key: pair.value for pair in message.attributes}
 
 
-def test_spans_stand_under_their_scopes_and_the_resource_once(recording):
+def test_spans_are_grouped_by_scope_under_one_resource(recording):
     other = recording.provider.get_tracer("other", "2", "https://s", {"k": 1})
     for tracer in (recording.tracer, other, recording.tracer):
         tracer.start_span("n").end()
@@ -51,11 +51,11 @@ def test_spans_stand_under_their_scopes_and_the_resource_once(recording):
     assert attributes_in(second.scope)["k"].int_value == 1
 
 
-def test_no_spans_are_an_empty_request(recording):
+def test_no_spans_encode_to_empty_payload(recording):
     assert encode_request([], {}, sanitise=None) == (b"", 0)
 
 
-def test_what_cannot_be_encoded_is_left_out_and_counted(recording, caplog):
+def test_unencodable_span_is_skipped_and_counted(recording, caplog):
     for name in ("good", "bad", "good"):
         recording.tracer.start_span(name).end()
     recording.spans[1].raw_attributes["odd"] = object()
@@ -68,56 +68,56 @@ def test_what_cannot_be_encoded_is_left_out_and_counted(recording, caplog):
     assert len(caplog.records) == 1
 
 
-def test_a_lone_surrogate_is_written_as_its_escape(recording):
+def test_lone_surrogate_is_escaped(recording):
     text = "a\udc80"
     span = recording.tracer.start_span(text, attributes={text: text, "l": [text]})
     span.add_event(text, {text: text})
     span.set_status(StatusCode.ERROR, text)
     span.end()
 
-    (found,) = spans_in(SpanEncoder({text: text}).encode(recording.spans))
+    (decoded,) = spans_in(SpanEncoder({text: text}).encode(recording.spans))
 
     escaped = "a\\udc80"
-    assert found.name == found.status.message == found.events[0].name == escaped
-    assert attributes_in(found)[escaped].string_value == escaped
-    assert attributes_in(found)["l"].array_value.values[0].string_value == escaped
+    assert decoded.name == decoded.status.message == decoded.events[0].name == escaped
+    assert attributes_in(decoded)[escaped].string_value == escaped
+    assert attributes_in(decoded)["l"].array_value.values[0].string_value == escaped
 
 
 @pytest.mark.parametrize("exponent", [63, 64, 200])
 @pytest.mark.parametrize("sign", [1, -1])
-def test_an_integer_beyond_64_bits_is_text(recording, exponent, sign):
+def test_integer_beyond_64_bits_becomes_string(recording, exponent, sign):
     number = sign * (1 << exponent) + (-1 if sign < 0 else 0)
     recording.tracer.start_span("n", attributes={"i": number}).end()
 
-    (found,) = spans_in(SpanEncoder({}).encode(recording.spans))
+    (decoded,) = spans_in(SpanEncoder({}).encode(recording.spans))
 
-    assert attributes_in(found)["i"].string_value == str(number)
+    assert attributes_in(decoded)["i"].string_value == str(number)
 
 
-def test_an_integer_of_any_size_costs_no_span(recording):
+def test_huge_integer_becomes_placeholder(recording):
     recording.tracer.start_span("n", attributes={"i": 1 << 100_000}).end()
 
-    (found,) = spans_in(SpanEncoder({}).encode(recording.spans))
+    (decoded,) = spans_in(SpanEncoder({}).encode(recording.spans))
 
-    assert attributes_in(found)["i"].string_value == "integer of 100001 bits"
+    assert attributes_in(decoded)["i"].string_value == "integer of 100001 bits"
 
 
 @pytest.mark.parametrize("number", [0, -1, 127, 128, 2**63 - 1, -(2**63)])
-def test_integers_of_64_bits_are_integers(recording, number):
+def test_int64_is_encoded_as_integer(recording, number):
     recording.tracer.start_span("n", attributes={"i": number}).end()
 
-    (found,) = spans_in(SpanEncoder({}).encode(recording.spans))
+    (decoded,) = spans_in(SpanEncoder({}).encode(recording.spans))
 
-    assert attributes_in(found)["i"].int_value == number
+    assert attributes_in(decoded)["i"].int_value == number
 
 
-def test_equal_values_of_different_types_are_told_apart(recording):
+def test_cache_distinguishes_equal_values_of_different_types(recording):
     for value in (1, True, 1.0, 0, False, 0.0, -0.0, "1"):
         recording.tracer.start_span("n", attributes={"k": value}).end()
 
-    found = spans_in(SpanEncoder({}).encode(recording.spans))
+    decoded = spans_in(SpanEncoder({}).encode(recording.spans))
 
-    kinds = [attributes_in(span)["k"].WhichOneof("value") for span in found]
+    kinds = [attributes_in(span)["k"].WhichOneof("value") for span in decoded]
     assert kinds == [
         "int_value",
         "bool_value",
@@ -128,37 +128,37 @@ def test_equal_values_of_different_types_are_told_apart(recording):
         "double_value",
         "string_value",
     ]
-    assert str(attributes_in(found[6])["k"].double_value) == "-0.0"
+    assert str(attributes_in(decoded[6])["k"].double_value) == "-0.0"
 
 
-def test_a_link_keeps_the_tracestate_it_was_made_with(recording):
+def test_link_tracestate_is_encoded(recording):
     span = recording.tracer.start_span("n")
     span.add_link(LINKED)
     span.end()
 
-    (found,) = spans_in(SpanEncoder({}).encode(recording.spans))
+    (decoded,) = spans_in(SpanEncoder({}).encode(recording.spans))
 
-    assert found.links[0].trace_state == "v=x"
-    assert found.links[0].flags == 0x300
+    assert decoded.links[0].trace_state == "v=x"
+    assert decoded.links[0].flags == 0x300
 
 
-def test_what_is_remembered_has_a_bound(recording):
+def test_attribute_cache_is_bounded(recording):
     encoder = SpanEncoder({})
     for number in range(MAX_KEYS + 3):
         recording.tracer.start_span("n", attributes={f"k{number}": number}).end()
     for number in range(MAX_VALUES + 3):
         recording.tracer.start_span("n", attributes={"k": f"v{number}"}).end()
 
-    found = spans_in(encoder.encode(recording.spans))
+    decoded = spans_in(encoder.encode(recording.spans))
     again = spans_in(encoder.encode(recording.spans))
 
-    assert found == again
-    pairs = encoder._pairs
+    assert decoded == again
+    pairs = encoder._attribute_encoder
     assert len(pairs._ints) <= MAX_KEYS
     assert len(pairs._texts["k"]) <= MAX_VALUES
 
 
-def test_a_thread_still_setting_attributes_costs_nothing(recording):
+def test_concurrent_attribute_change_is_retried(recording):
     span = recording.tracer.start_span("n", attributes={"a": 1})
     span.end()
 
@@ -177,22 +177,22 @@ def test_a_thread_still_setting_attributes_costs_nothing(recording):
 
     span.raw_attributes = Growing({"a": 1, "b": 2})
 
-    (found,) = spans_in(SpanEncoder({}).encode([span]))
+    (decoded,) = spans_in(SpanEncoder({}).encode([span]))
 
-    assert [pair.key for pair in found.attributes] == ["a", "b"]
+    assert [pair.key for pair in decoded.attributes] == ["a", "b"]
 
 
 # Sanitising
 
 
 class Sanitise:
-    """Drops secrets, masks card numbers, counts what it was asked."""
+    """Fake sanitiser that drops passwords, masks card numbers and records its calls."""
 
     def __init__(self):
-        self.asked = []
+        self.calls = []
 
     def __call__(self, key, value):
-        self.asked.append((key, value))
+        self.calls.append((key, value))
         if key == "password":
             return None
         return "****" if value in ("4111", 4111, 41.11) else value
@@ -201,7 +201,7 @@ class Sanitise:
         return text.replace("4111", "****")
 
 
-def test_everything_that_leaves_is_sanitised(recording):
+def test_all_exported_fields_are_sanitised(recording):
     span = recording.tracer.start_span(
         "n",
         attributes={
@@ -221,18 +221,18 @@ def test_everything_that_leaves_is_sanitised(recording):
         recording.spans, {"password": "x", "text": "4111"}, sanitise=Sanitise()
     )
 
-    (found,) = spans_in(encoded)
+    (decoded,) = spans_in(encoded)
     masked = {"text": "****"}
-    assert {k: v.string_value for k, v in attributes_in(found).items()} == {
+    assert {k: v.string_value for k, v in attributes_in(decoded).items()} == {
         "text": "****",
         "int": "****",
         "float": "****",
         "fine": "",
     }
-    assert attributes_in(found)["fine"].double_value == 1.5
-    for message in (found.events[0], found.links[0]):
+    assert attributes_in(decoded)["fine"].double_value == 1.5
+    for message in (decoded.events[0], decoded.links[0]):
         assert {k: v.string_value for k, v in attributes_in(message).items()} == masked
-    assert found.status.message == "card ****"
+    assert decoded.status.message == "card ****"
     resource = read(encoded).resource_spans[0].resource
     assert {k: v.string_value for k, v in attributes_in(resource).items()} == masked
 
@@ -244,10 +244,10 @@ def test_repeated_attributes_are_sanitised_once(recording):
 
     SpanEncoder({}, sanitise=sanitise).encode(recording.spans)
 
-    assert sanitise.asked == [("a", "x"), ("b", 1)]
+    assert sanitise.calls == [("a", "x"), ("b", 1)]
 
 
-def test_a_sanitiser_that_raises_lets_nothing_out(recording):
+def test_sanitiser_exception_skips_span(recording):
     def broken(key, value):
         raise RuntimeError
 
@@ -259,11 +259,11 @@ def test_a_sanitiser_that_raises_lets_nothing_out(recording):
     assert encoded == (b"", 3)
 
 
-# Numbers that the issue asks for
+# Encoded size
 
 
 def record_message_traces(tracer, spans, rnd):
-    """The mix of facts/span-cost.md: receiving a message, and four layers below."""
+    """Record a typical workload: a message receipt with four child spans."""
     layers = ["transport", "session", "routing", "consensus"]
     for _ in range(0, spans, 1 + len(layers)):
         with tracer.start_as_current_span("p2p.message.receive") as span:
@@ -282,7 +282,7 @@ def record_message_traces(tracer, spans, rnd):
                     inner.set_attribute("layer.ok", True)
 
 
-def test_a_span_takes_at_most_52_bytes_on_the_wire(make_recording):
+def test_compressed_span_is_at_most_52_bytes(make_recording):
     recording = make_recording(
         resource={
             "service.name": "node-7",
@@ -303,7 +303,7 @@ def test_a_span_takes_at_most_52_bytes_on_the_wire(make_recording):
     assert len(zlib.compress(payload, 9)) / len(batch) <= 52
 
 
-def test_threads_may_record_while_another_encodes(recording):
+def test_encoding_is_safe_during_concurrent_recording(recording):
     encoder = SpanEncoder({})
     stop = threading.Event()
 
@@ -316,14 +316,14 @@ def test_threads_may_record_while_another_encodes(recording):
     threads = [threading.Thread(target=work) for _ in range(3)]
     for thread in threads:
         thread.start()
-    found = 0
+    encoded_count = 0
     try:
-        while found < 2000:
+        while encoded_count < 2000:
             batch = recording.spans[:100]
             del recording.spans[: len(batch)]
             encoded = encoder.encode(batch)
             assert encoded.skipped_spans == 0
-            found += len(batch)
+            encoded_count += len(batch)
     finally:
         stop.set()
         for thread in threads:

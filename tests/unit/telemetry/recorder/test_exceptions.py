@@ -7,7 +7,7 @@ from opentelemetry.trace import StatusCode
 from zerostate.telemetry.recorder.stacktrace import format_exception
 
 
-class UnspeakableError(Exception):
+class BrokenStrError(Exception):
     def __str__(self):
         raise RuntimeError("no text")
 
@@ -115,7 +115,7 @@ def circle():
 
 
 def no_text():
-    raise UnspeakableError
+    raise BrokenStrError
 
 
 def multi_line_call():
@@ -150,7 +150,7 @@ RAISERS = [
 
 
 @pytest.mark.parametrize("raiser", RAISERS, ids=lambda raiser: raiser.__name__)
-def test_the_text_is_the_standard_librarys(raiser):
+def test_format_exception_matches_stdlib(raiser):
     try:
         raiser()
     except Exception as exc:  # noqa: BLE001  # whatever the table raises
@@ -162,7 +162,7 @@ def test_the_text_is_the_standard_librarys(raiser):
 
 
 @pytest.mark.parametrize("raiser", RAISERS, ids=lambda raiser: raiser.__name__)
-def test_the_text_is_that_of_wherever_it_was_caught(raiser):
+def test_format_exception_matches_stdlib_with_extra_frames(raiser):
     def through():
         raiser()
 
@@ -174,11 +174,11 @@ def test_the_text_is_that_of_wherever_it_was_caught(raiser):
     assert format_exception(failure) == "".join(traceback.format_exception(failure))
 
 
-def test_an_exception_that_was_never_raised_has_a_text():
+def test_format_exception_without_traceback():
     assert format_exception(ValueError("x")) == "ValueError: x\n"
 
 
-def test_an_exception_is_an_event_with_type_message_and_stacktrace(recording):
+def test_record_exception_adds_type_message_and_stacktrace(recording):
     span = recording.tracer.start_span("name")
     try:
         nested_class()
@@ -197,17 +197,17 @@ def test_an_exception_is_an_event_with_type_message_and_stacktrace(recording):
     }
 
 
-def test_an_exception_without_text_is_recorded_all_the_same(recording):
-    with contextlib.suppress(UnspeakableError):
+def test_exception_with_broken_str_is_recorded(recording):
+    with contextlib.suppress(BrokenStrError):
         with recording.tracer.start_as_current_span("name"):
-            raise UnspeakableError
+            raise BrokenStrError
 
     span = recording.only
     assert span.status.description == "UnspeakableError: <exception str() failed>"
     assert span.events[0].attributes["exception.type"].endswith("UnspeakableError")
 
 
-def test_with_start_span_records_a_failure_and_ends(recording):
+def test_span_context_manager_records_failure_and_ends(recording):
     with pytest.raises(ValueError, match="simple"):
         with recording.tracer.start_span("name"):
             simple()
@@ -218,7 +218,7 @@ def test_with_start_span_records_a_failure_and_ends(recording):
     assert span.events[0].attributes["exception.escaped"] == "True"
 
 
-def test_with_start_span_records_only_what_it_was_told_to(recording):
+def test_span_context_manager_follows_options(recording):
     with pytest.raises(ValueError, match="simple"):
         with recording.tracer.start_span("name", record_exception=False):
             simple()
@@ -235,7 +235,7 @@ def test_with_start_span_records_only_what_it_was_told_to(recording):
 @pytest.mark.parametrize(
     "leaving", [KeyboardInterrupt(), GeneratorExit(), SystemExit(0)]
 )
-def test_a_cancellation_or_an_exit_is_no_failure(recording, opening, leaving):
+def test_cancellation_and_exit_are_not_failures(recording, opening, leaving):
     with pytest.raises(type(leaving)):
         with getattr(recording.tracer, opening)("name"):
             raise leaving
@@ -244,7 +244,7 @@ def test_a_cancellation_or_an_exit_is_no_failure(recording, opening, leaving):
     assert recording.only.events == ()
 
 
-def test_an_exception_group_is_recorded_with_all_that_is_in_it(recording):
+def test_exception_group_stacktrace_includes_members(recording):
     with pytest.raises(ExceptionGroup):
         with recording.tracer.start_as_current_span("name"):
             group()
@@ -254,7 +254,7 @@ def test_an_exception_group_is_recorded_with_all_that_is_in_it(recording):
     assert "KeyError: 'outer'" in text
 
 
-def test_a_group_with_a_cancellation_in_it_is_no_failure(recording):
+def test_group_containing_cancellation_is_not_a_failure(recording):
     with pytest.raises(BaseExceptionGroup):
         with recording.tracer.start_as_current_span("name"):
             raise BaseExceptionGroup("g", [KeyboardInterrupt(), ValueError()])

@@ -7,7 +7,7 @@ import pytest
 from zerostate.telemetry.recorder.ids import RandomIds, random_bits
 
 
-def test_seeding_the_programs_random_does_not_make_ids_repeat(recording):
+def test_ids_are_independent_of_random_seed(recording):
     def ids():
         random.seed(1)
         return recording.tracer.start_span("n").context
@@ -18,7 +18,7 @@ def test_seeding_the_programs_random_does_not_make_ids_repeat(recording):
     assert first.span_id != second.span_id
 
 
-def test_drawing_ids_does_not_disturb_the_programs_random(recording):
+def test_id_generation_does_not_affect_global_random(recording):
     random.seed(1)
     undisturbed = random.random()
     random.seed(1)
@@ -27,7 +27,7 @@ def test_drawing_ids_does_not_disturb_the_programs_random(recording):
     assert random.random() == undisturbed
 
 
-def test_all_bits_of_the_ids_vary():
+def test_all_id_bits_vary():
     traces = [RandomIds().generate_trace_id() for _ in range(200)]
     spans = [RandomIds().generate_span_id() for _ in range(200)]
 
@@ -41,9 +41,9 @@ def test_all_bits_of_the_ids_vary():
 
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="this system does not fork")
-# Python warns of a fork beside threads from 3.12 on; none of ours is running.
+# Python 3.12+ warns about forking with threads; no telemetry thread is running here.
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
-def test_a_forked_child_draws_other_ids_than_its_parent():
+def test_forked_child_generates_different_ids():
     read, write = os.pipe()
     pid = os.fork()
     if pid == 0:

@@ -4,7 +4,7 @@ import tracemalloc
 SPANS = 2048
 
 
-def test_a_span_waiting_in_the_queue_takes_at_most_800_bytes(recording):
+def test_queued_span_uses_at_most_800_bytes(recording):
     tracer, spans = recording.tracer, recording.spans
 
     def record(number):

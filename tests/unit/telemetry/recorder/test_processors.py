@@ -51,7 +51,7 @@ def check(span, live):
     )
 
 
-def test_the_sdks_simple_processor_exports_our_spans(recording):
+def test_sdk_simple_processor_exports_recorded_spans(recording):
     exporter = InMemorySpanExporter()
     recording.provider.add_span_processor(SimpleSpanProcessor(exporter))
 
@@ -59,10 +59,10 @@ def test_the_sdks_simple_processor_exports_our_spans(recording):
 
     (span,) = exporter.get_finished_spans()
     check(span, live)
-    assert recording.only is live, "and our own sink has it too"
+    assert recording.only is live, "the sink receives the span too"
 
 
-def test_the_sdks_batch_processor_exports_our_spans(recording):
+def test_sdk_batch_processor_exports_recorded_spans(recording):
     exporter = InMemorySpanExporter()
     recording.provider.add_span_processor(BatchSpanProcessor(exporter))
 
@@ -89,7 +89,7 @@ class Watcher(SpanProcessor):
         self.seen.append(("end", span, None))
 
 
-def test_a_processor_sees_the_live_span_first_and_may_write_to_it(recording):
+def test_on_start_receives_writable_live_span(recording):
     watcher = Watcher()
     recording.provider.add_span_processor(watcher)
     context = trace.Context()
@@ -97,21 +97,21 @@ def test_a_processor_sees_the_live_span_first_and_may_write_to_it(recording):
     span = recording.tracer.start_span("n", context, attributes={"given": 1})
     span.end()
 
-    assert [what for what, _, _ in watcher.seen] == ["start", "ending", "end"]
+    assert [hook for hook, _, _ in watcher.seen] == ["start", "ending", "end"]
     assert watcher.seen[0][1:] == (span, context)
     assert watcher.seen[1][1] is span
     assert isinstance(watcher.seen[0][1], RecordedSpan)
     assert dict(watcher.seen[2][1].attributes) == {"given": 1, "from.processor": True}
 
 
-def test_tracers_that_exist_already_serve_new_processors(recording):
+def test_new_processor_applies_to_existing_tracers(recording):
     recording.tracer.start_span("before").end()
     watcher = Watcher()
     recording.provider.add_span_processor(watcher)
 
     recording.tracer.start_span("after").end()
 
-    assert [span.name for what, span, _ in watcher.seen if what == "end"] == ["after"]
+    assert [span.name for hook, span, _ in watcher.seen if hook == "end"] == ["after"]
 
 
 class Broken(SpanProcessor):
@@ -131,7 +131,7 @@ class Broken(SpanProcessor):
         raise RuntimeError("flush")
 
 
-def test_a_processor_that_raises_harms_nobody_and_is_logged_once(recording, caplog):
+def test_processor_exception_is_isolated_and_logged_once(recording, caplog):
     watcher = Watcher()
     recording.provider.add_span_processor(Broken())
     recording.provider.add_span_processor(watcher)
@@ -147,7 +147,7 @@ def test_a_processor_that_raises_harms_nobody_and_is_logged_once(recording, capl
     assert recording.provider.shutdown() is False
 
 
-def test_a_processor_that_hangs_holds_nobody_up_beyond_the_timeout(recording):
+def test_hanging_processor_does_not_exceed_timeout(recording):
     release = threading.Event()
 
     class Hanging(SpanProcessor):
@@ -164,7 +164,7 @@ def test_a_processor_that_hangs_holds_nobody_up_beyond_the_timeout(recording):
     release.set()
 
 
-def test_a_snapshot_has_the_dropped_counts(make_recording):
+def test_snapshot_includes_dropped_counts(make_recording):
     from zerostate.telemetry.recorder import SpanLimits
 
     limits = SpanLimits(max_attributes=1, max_events=1, max_links=1)
@@ -174,21 +174,25 @@ def test_a_snapshot_has_the_dropped_counts(make_recording):
         span.add_event("e")
         span.add_link(REMOTE, {"": 1})
 
-    found = span.snapshot()
+    snapshot = span.snapshot()
 
-    assert (found.dropped_attributes, found.dropped_events, found.dropped_links) == (
+    assert (
+        snapshot.dropped_attributes,
+        snapshot.dropped_events,
+        snapshot.dropped_links,
+    ) == (
         1,
         2,
         2,
     )
-    assert found.links[0].dropped_attributes == 1
+    assert snapshot.links[0].dropped_attributes == 1
 
 
-def test_a_snapshot_does_not_change_with_the_span(recording):
+def test_snapshot_is_independent_of_span(recording):
     span = recording.tracer.start_span("n")
-    found = span.snapshot()
+    snapshot = span.snapshot()
 
     span.set_attribute("a", 1)
     span.add_event("e")
 
-    assert (dict(found.attributes), found.events) == ({}, ())
+    assert (dict(snapshot.attributes), snapshot.events) == ({}, ())

@@ -1,4 +1,4 @@
-"""What becomes of foreign processors that nobody shuts down, in real processes."""
+"""Shutdown of span processors, explicitly and at process exit."""
 
 import subprocess
 import sys
@@ -58,7 +58,7 @@ if case == "without the provider":
         pytest.param("hanging", marks=pytest.mark.slow),  # waits EXIT_TIMEOUT_S
     ],
 )
-def test_the_end_of_a_program_brings_the_last_spans_out_once(case):
+def test_exit_flushes_and_stops_processors_once(case):
     started_s = monotonic()
     done = subprocess.run(
         [sys.executable, "-c", PROGRAM, case],
@@ -81,7 +81,7 @@ class Stopped(SpanProcessor):
         self.times += 1
 
 
-def test_processors_are_shut_down_once_however_often_the_provider_is(recording):
+def test_repeated_shutdown_stops_each_processor_once(recording):
     first, second = Stopped(), Stopped()
     recording.provider.add_span_processor(first)
     assert recording.provider.shutdown()
@@ -93,7 +93,7 @@ def test_processors_are_shut_down_once_however_often_the_provider_is(recording):
     assert (first.times, second.times) == (1, 1)
 
 
-def test_a_processor_that_hangs_takes_no_time_from_the_others(recording):
+def test_hanging_processor_does_not_delay_others(recording):
     release = threading.Event()
 
     class Hanging(SpanProcessor):
@@ -109,7 +109,7 @@ def test_a_processor_that_hangs_takes_no_time_from_the_others(recording):
     assert stopped.times == 1
 
 
-def test_what_is_no_processor_at_all_harms_nobody(recording):
+def test_invalid_processor_does_not_break_recording(recording):
     recording.provider.add_span_processor(object())
 
     recording.tracer.start_span("n").end()
@@ -119,7 +119,7 @@ def test_what_is_no_processor_at_all_harms_nobody(recording):
     assert recording.provider.shutdown() is False
 
 
-def test_without_a_thread_the_processor_is_left_and_that_is_told(recording, caplog):
+def test_thread_start_failure_is_logged(recording, caplog):
     stopped = Stopped()
     recording.provider.add_span_processor(stopped)
     before = threading.stack_size(64 << 40)  # more than there is address space for

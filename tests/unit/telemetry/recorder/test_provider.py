@@ -14,11 +14,11 @@ from zerostate.telemetry.recorder.provider import MAX_TRACERS
 from zerostate.telemetry.sampling import AlwaysOn
 
 
-def test_the_backend_has_a_name():
+def test_backend_name():
     assert BACKEND == "python"
 
 
-def test_one_scope_has_one_tracer(recording):
+def test_tracers_are_cached_by_scope(recording):
     provider = recording.provider
 
     assert provider.get_tracer("a") is provider.get_tracer("a", None, None, {})
@@ -29,21 +29,21 @@ def test_one_scope_has_one_tracer(recording):
     assert provider.get_tracer("a", None, "url") is not provider.get_tracer("a")
 
 
-def test_a_scope_without_a_name_is_warned_of(recording, caplog):
+def test_empty_scope_name_warns_once(recording, caplog):
     recording.provider.get_tracer("")
     recording.provider.get_tracer(None)
 
     assert len(caplog.records) == 1
 
 
-def test_the_api_accepts_the_provider(recording):
+def test_api_get_tracer_accepts_provider(recording):
     span = get_tracer("a", tracer_provider=recording.provider).start_span("n")
 
     assert isinstance(span, RecordedSpan)
     assert not isinstance(recording.provider, NoOpTracerProvider)
 
 
-def test_more_scopes_than_are_kept_work_all_the_same(recording):
+def test_scopes_beyond_cache_size_work(recording):
     for number in range(MAX_TRACERS + 2):
         tracer = recording.provider.get_tracer(f"scope {number}")
     tracer.start_span("n").end()
@@ -77,7 +77,7 @@ def provider_with(sink):
     )
 
 
-def test_flush_and_shutdown_reach_the_sink_with_their_timeouts():
+def test_flush_and_shutdown_pass_timeouts_to_sink():
     sink = Sink()
     provider = provider_with(sink)
 
@@ -86,7 +86,7 @@ def test_flush_and_shutdown_reach_the_sink_with_their_timeouts():
     assert sink.calls == [("flush", 4), ("shutdown", 3.0)]
 
 
-def test_without_a_sink_spans_are_counted_and_go_nowhere():
+def test_provider_works_without_sink():
     provider = provider_with(None)
     with provider.get_tracer("a").start_as_current_span("n") as span:
         pass
@@ -96,8 +96,8 @@ def test_without_a_sink_spans_are_counted_and_go_nowhere():
     assert provider.shutdown()
 
 
-def test_recording_and_encoding_do_not_load_the_sdk():
-    # Without the packages above, which load more on their own account.
+def test_recording_and_encoding_do_not_import_sdk():
+    # Stub the parent packages, whose __init__ modules import more.
     code = """
 import importlib.util, sys, types
 root = importlib.util.find_spec("zerostate").submodule_search_locations[0]

@@ -22,7 +22,7 @@ def under(context):
     return trace.set_span_in_context(NonRecordingSpan(context))
 
 
-def test_a_root_span_has_fresh_ids_and_the_sampled_and_random_flags(recording):
+def test_root_span_has_new_ids_and_sampled_and_random_flags(recording):
     span = recording.tracer.start_span("root")
 
     context = span.get_span_context()
@@ -33,7 +33,7 @@ def test_a_root_span_has_fresh_ids_and_the_sampled_and_random_flags(recording):
     assert span.get_span_context() is context
 
 
-def test_a_child_shares_its_parents_trace(recording):
+def test_child_shares_parent_trace_id(recording):
     with recording.tracer.start_as_current_span("parent") as parent:
         child = recording.tracer.start_span("child")
 
@@ -43,7 +43,7 @@ def test_a_child_shares_its_parents_trace(recording):
     assert not child.parent.is_remote
 
 
-def test_a_remote_parent_is_kept_as_it_came(recording):
+def test_remote_parent_context_is_preserved(recording):
     child = recording.tracer.start_span("child", context=under(REMOTE))
 
     assert child.parent is REMOTE
@@ -53,7 +53,7 @@ def test_a_remote_parent_is_kept_as_it_came(recording):
     assert not child.context.is_remote
 
 
-def test_the_random_flag_is_the_parents_and_unknown_flags_do_not_go_on(recording):
+def test_random_flag_is_inherited_and_unknown_flags_are_cleared(recording):
     plain = SpanContext(7, 8, True, TraceFlags(1))
     odd = SpanContext(7, 8, True, TraceFlags(0xFD))
 
@@ -64,7 +64,7 @@ def test_the_random_flag_is_the_parents_and_unknown_flags_do_not_go_on(recording
     assert of_odd.context.trace_flags == 1
 
 
-def test_a_tracestate_goes_on_to_grandchildren(recording):
+def test_tracestate_propagates_to_grandchildren(recording):
     with recording.tracer.start_as_current_span("child", context=under(REMOTE)):
         grandchild = recording.tracer.start_span("grandchild")
 
@@ -73,14 +73,14 @@ def test_a_tracestate_goes_on_to_grandchildren(recording):
 
 
 @pytest.mark.parametrize("context", [trace.INVALID_SPAN_CONTEXT, None])
-def test_an_invalid_parent_is_no_parent(recording, context):
+def test_invalid_parent_creates_root_span(recording, context):
     span = recording.tracer.start_span("root", context=under(context))
 
     assert span.parent is None
     assert span.context.trace_id != 0
 
 
-def test_all_that_was_set_can_be_read_live(recording):
+def test_live_span_exposes_recorded_data(recording):
     span = recording.tracer.start_span(
         "name",
         kind=SpanKind.SERVER,
@@ -113,14 +113,14 @@ def test_all_that_was_set_can_be_read_live(recording):
     assert "renamed" in repr(span)
 
 
-def test_attributes_cannot_be_written_past_the_span(recording):
+def test_attributes_view_is_read_only(recording):
     span = recording.tracer.start_span("name")
 
     with pytest.raises(TypeError):
         span.attributes["a"] = 1
 
 
-def test_end_takes_a_time_and_hands_the_span_over_once(recording):
+def test_end_sets_time_and_passes_span_to_sink(recording):
     span = recording.tracer.start_span("name", start_time=5)
 
     span.end(9)
@@ -130,9 +130,7 @@ def test_end_takes_a_time_and_hands_the_span_over_once(recording):
     assert not span.is_recording()
 
 
-def test_after_the_end_nothing_changes_and_each_attempt_is_warned_of_once(
-    recording, caplog
-):
+def test_changes_after_end_are_ignored_with_one_warning_each(recording, caplog):
     span = recording.tracer.start_span("name")
     span.end()
     before = span.snapshot().to_json()
@@ -165,7 +163,7 @@ def test_after_the_end_nothing_changes_and_each_attempt_is_warned_of_once(
     )
 
 
-def test_ok_is_final_and_unset_changes_nothing(recording):
+def test_ok_status_is_final_and_unset_is_ignored(recording):
     span = recording.tracer.start_span("name")
     span.set_status(StatusCode.ERROR, "first")
     span.set_status(StatusCode.UNSET)
@@ -181,7 +179,7 @@ def test_ok_is_final_and_unset_changes_nothing(recording):
     assert span.status.description is None
 
 
-def test_only_an_error_has_a_description(recording):
+def test_only_error_status_has_description(recording):
     span = recording.tracer.start_span("name")
 
     span.set_status(StatusCode.OK, "all well")
@@ -190,7 +188,7 @@ def test_only_an_error_has_a_description(recording):
 
 
 @pytest.mark.parametrize("status", [None, 1, "ERROR", object()])
-def test_what_is_no_status_is_ignored(recording, status):
+def test_invalid_status_is_ignored(recording, status):
     span = recording.tracer.start_span("name")
 
     span.set_status(status)
@@ -198,7 +196,7 @@ def test_what_is_no_status_is_ignored(recording, status):
     assert span.status.status_code is StatusCode.UNSET
 
 
-def test_a_link_needs_ids_or_something_to_tell(recording):
+def test_invalid_link_is_dropped_unless_it_has_attributes(recording):
     span = recording.tracer.start_span("name")
 
     span.add_link(trace.INVALID_SPAN_CONTEXT)
@@ -215,7 +213,7 @@ class Stubborn:
     __repr__ = __iter__ = __len__ = __bool__ = __str__
 
 
-def test_no_argument_whatsoever_makes_a_span_raise(recording):
+def test_span_methods_never_raise(recording):
     odd = Stubborn()
     for value in (odd, None, 1.5, "text", b"\xff", [odd], {"k": odd}, {odd: 1}):
         span = recording.tracer.start_span(
@@ -237,7 +235,7 @@ def test_no_argument_whatsoever_makes_a_span_raise(recording):
 @pytest.mark.parametrize(
     ("given", "kept"), [(-1, 0), (2**64, 2**64 - 1), (1.9, 1), (True, 1)]
 )
-def test_times_are_such_as_otlp_can_carry(recording, given, kept):
+def test_timestamps_are_clamped_to_otlp_range(recording, given, kept):
     span = recording.tracer.start_span("name", start_time=given)
     span.add_event("event", timestamp=given)
     span.end(given)
@@ -246,13 +244,13 @@ def test_times_are_such_as_otlp_can_carry(recording, given, kept):
 
 
 @pytest.mark.parametrize("given", [float("nan"), float("inf"), "soon"])
-def test_what_is_no_time_is_now(recording, given):
+def test_invalid_timestamp_defaults_to_now(recording, given):
     span = recording.tracer.start_span("name", start_time=given)
 
     assert span.start_time > 10**18
 
 
-def test_spans_are_counted_from_start_to_end(recording):
+def test_ledger_counts_starts_and_ends(recording):
     first = recording.tracer.start_span("first")
     recording.tracer.start_span("second")
     first.end()
@@ -262,7 +260,7 @@ def test_spans_are_counted_from_start_to_end(recording):
     assert (snapshot.started, snapshot.live, snapshot.ended) == (2, 1, 1)
 
 
-def test_of_many_threads_ending_a_span_exactly_one_does(recording):
+def test_concurrent_end_exports_span_once(recording):
     before_s = sys.getswitchinterval()
     sys.setswitchinterval(1e-6)
     try:
@@ -288,7 +286,7 @@ def test_of_many_threads_ending_a_span_exactly_one_does(recording):
     assert (snapshot.started, snapshot.ended) == (50, 50)
 
 
-def test_no_event_of_another_thread_is_lost(recording):
+def test_concurrent_events_are_not_lost(recording):
     before_s = sys.getswitchinterval()
     sys.setswitchinterval(1e-6)
     try:

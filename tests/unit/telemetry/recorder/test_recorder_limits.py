@@ -7,7 +7,7 @@ from zerostate.telemetry.recorder import SpanLimits
 LINKED = SpanContext(7, 8, True)
 
 
-def test_a_full_span_drops_the_oldest_and_counts_it(make_recording):
+def test_limits_evict_and_count_oldest_items(make_recording):
     limits = SpanLimits(
         max_attributes=2,
         max_events=2,
@@ -36,7 +36,7 @@ def test_a_full_span_drops_the_oldest_and_counts_it(make_recording):
     assert [link.dropped_attributes for link in span.links] == [1, 1]
 
 
-def test_a_limit_of_zero_keeps_nothing(make_recording):
+def test_zero_limit_drops_everything(make_recording):
     limits = SpanLimits(max_attributes=0, max_events=0, max_links=0)
     span = make_recording(limits).tracer.start_span("empty")
 
@@ -50,7 +50,7 @@ def test_a_limit_of_zero_keeps_nothing(make_recording):
     assert (span.dropped_events, span.dropped_links) == (1, 1)
 
 
-def test_long_strings_are_cut_in_every_depth(make_recording):
+def test_long_strings_are_truncated_at_any_depth(make_recording):
     limits = SpanLimits(max_value_chars=3, max_detail_chars=2)
     span = make_recording(limits).tracer.start_span("long")
 
@@ -71,12 +71,12 @@ def test_long_strings_are_cut_in_every_depth(make_recording):
     assert dict(span.links[0].attributes) == {"text": "ab"}
 
 
-def test_the_defaults_are_the_specifications():
+def test_defaults_match_specification():
     assert SpanLimits.from_environ({}) == SpanLimits()
     assert SpanLimits().max_attributes == SpanLimits().max_events == 128
 
 
-def test_narrow_variables_go_before_general_ones():
+def test_specific_variables_override_general_ones():
     limits = SpanLimits.from_environ(
         {
             "OTEL_ATTRIBUTE_COUNT_LIMIT": "9",
@@ -100,7 +100,7 @@ def test_narrow_variables_go_before_general_ones():
     )
 
 
-def test_general_variables_stand_in_for_narrow_ones():
+def test_general_variables_are_fallbacks():
     limits = SpanLimits.from_environ(
         {
             "OTEL_ATTRIBUTE_COUNT_LIMIT": "0",
@@ -113,11 +113,11 @@ def test_general_variables_stand_in_for_narrow_ones():
 
 
 @pytest.mark.parametrize("text", ["many", "-1", "1.5", "²"])
-def test_a_variable_that_is_no_count_is_named(text):
+def test_invalid_variable_is_named_in_error(text):
     with pytest.raises(ConfigError, match="OTEL_SPAN_LINK_COUNT_LIMIT"):
         SpanLimits.from_environ({"OTEL_SPAN_LINK_COUNT_LIMIT": text})
 
 
-def test_negative_limits_are_all_named():
+def test_all_negative_limits_are_reported():
     with pytest.raises(ConfigError, match=r"(?s)max_events.*max_value_chars"):
         SpanLimits(max_events=-1, max_value_chars=-2)

@@ -1,4 +1,4 @@
-"""What span processors write to a span, the ways people do it with the SDK, is exported."""
+"""Changes that span processors make through the SDK's private fields are exported."""
 
 import pytest
 from opentelemetry.attributes import BoundedAttributes
@@ -17,7 +17,7 @@ LINKED = SpanContext(7, 8, True)
 
 
 class Rewriter(SpanProcessor):
-    """Does `rewrite` to each span in one of the hooks."""
+    """Processor that calls `rewrite` on each span in the given hook."""
 
     def __init__(self, hook, rewrite):
         setattr(self, hook, lambda span, *_: rewrite(span))
@@ -33,11 +33,11 @@ def exported(recording, count_truncated=None):
 
 
 def attributes(message):
-    found = {}
+    values = {}
     for pair in message.attributes:
         kind = pair.value.WhichOneof("value")
-        found[pair.key] = getattr(pair.value, kind) if kind else None
-    return found
+        values[pair.key] = getattr(pair.value, kind) if kind else None
+    return values
 
 
 def record(recording):
@@ -84,9 +84,9 @@ def test_attributes_are_redacted(recording, hook, redact):
 
     _, span = exported(recording)
     assert span.name == "GET /users/7"
-    found = attributes(span)
-    assert (found["user"], found["size"], len(found)) == ("***", 7, 3)
-    assert [item.string_value for item in found["tags"].values] == ["a", "b"]
+    values = attributes(span)
+    assert (values["user"], values["size"], len(values)) == ("***", 7, 3)
+    assert [item.string_value for item in values["tags"].values] == ["a", "b"]
 
 
 def remove(span):
@@ -118,7 +118,7 @@ def rewrite_all(span):
 
 
 @pytest.mark.parametrize("hook", ["on_end", "_on_ending"])
-def test_everything_else_can_be_rewritten_too(recording, hook):
+def test_all_other_fields_can_be_rewritten(recording, hook):
     recording.provider.add_span_processor(Rewriter(hook, rewrite_all))
 
     record(recording)
@@ -158,7 +158,7 @@ def use_the_api(span):
     span.set_status(StatusCode.OK)
 
 
-def test_while_a_span_is_ending_it_can_be_written_to_by_the_api(recording, caplog):
+def test_span_is_writable_through_api_in_on_ending(recording, caplog):
     recording.provider.add_span_processor(Rewriter("_on_ending", use_the_api))
 
     record(recording)
@@ -185,9 +185,7 @@ def do_not_sample(span):
 
 
 @pytest.mark.parametrize("hook", ["on_start", "_on_ending", "on_end"])
-def test_a_span_that_a_processor_takes_the_sampled_flag_from_stays_here(
-    recording, hook
-):
+def test_clearing_sampled_flag_prevents_export(recording, hook):
     recording.provider.add_span_processor(Rewriter(hook, do_not_sample))
 
     record(recording)
@@ -196,7 +194,7 @@ def test_a_span_that_a_processor_takes_the_sampled_flag_from_stays_here(
     assert recording.ledger.snapshot().ended == 1
 
 
-def test_a_live_span_is_rewritten_at_its_start(recording):
+def test_live_span_can_be_rewritten_in_on_start(recording):
     def rewrite(span):
         assert (span._name, span._kind) == ("GET /users/7", SpanKind.SERVER)
         span._name = "renamed"
@@ -213,9 +211,9 @@ def test_a_live_span_is_rewritten_at_its_start(recording):
     assert attributes(span)["from"] == "start"
 
 
-def test_what_no_processor_touches_is_exported_as_without_them(make_recording):
+def test_no_op_processor_does_not_change_export(make_recording):
     limits = SpanLimits(max_value_chars=2, max_detail_chars=2, max_attributes=3)
-    found = []
+    results = []
     for processors in ([SpanProcessor()], []):
         recording = make_recording(limits)
         for processor in processors:
@@ -225,10 +223,10 @@ def test_what_no_processor_touches_is_exported_as_without_them(make_recording):
         _, span = exported(recording, cuts.append)
         span.trace_id = span.span_id = b""
         span.start_time_unix_nano = span.end_time_unix_nano = 0
-        found.append((span, cuts))
+        results.append((span, cuts))
 
-    assert found[0] == found[1]
-    assert attributes(found[0][0])[TRUNCATED]
+    assert results[0] == results[1]
+    assert attributes(results[0][0])[TRUNCATED]
 
 
 def leave_garbage(span):
@@ -237,7 +235,7 @@ def leave_garbage(span):
     span._name = None
 
 
-def test_garbage_that_a_processor_leaves_costs_no_span(recording, caplog):
+def test_invalid_processor_changes_do_not_lose_span(recording, caplog):
     recording.provider.add_span_processor(Rewriter("on_end", leave_garbage))
 
     record(recording)

@@ -39,7 +39,7 @@ def in_threads(work):
 
 @pytest.mark.usefixtures("frequent_switches")
 @pytest.mark.parametrize("limit", [0, 1, 128])
-def test_a_full_span_takes_attributes_of_many_threads(make_recording, limit):
+def test_concurrent_set_attribute_counts_evictions_exactly(make_recording, limit):
     span = make_recording(SpanLimits(max_attributes=limit)).tracer.start_span("n")
 
     def work(number):
@@ -54,7 +54,7 @@ def test_a_full_span_takes_attributes_of_many_threads(make_recording, limit):
 
 
 @pytest.mark.usefixtures("frequent_switches")
-def test_a_span_can_be_read_while_others_write(make_recording):
+def test_attributes_are_readable_during_concurrent_writes(make_recording):
     span = make_recording(SpanLimits(max_attributes=8)).tracer.start_span("n")
 
     def work(number):

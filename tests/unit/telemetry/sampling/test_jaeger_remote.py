@@ -10,10 +10,10 @@ from zerostate.telemetry.sampling.strategy import parse_strategy
 from zerostate.testing import FakeClock
 
 LOW, HIGH = 1 << 54, 3 << 54
-"""Trace ids that a share of 0.5 leaves out and keeps."""
+"""Trace ids that a rate of 0.5 drops and samples, respectively."""
 
 
-def operations(default: float, least: float = 0.0, **rates: float) -> bytes:
+def operations(default: float, lower_bound: float = 0.0, **rates: float) -> bytes:
     named = [
         {
             "operation": name,
@@ -26,7 +26,7 @@ def operations(default: float, least: float = 0.0, **rates: float) -> bytes:
             "strategyType": "PROBABILISTIC",
             "operationSampling": {
                 "defaultSamplingProbability": default,
-                "defaultLowerBoundTracesPerSecond": least,
+                "defaultLowerBoundTracesPerSecond": lower_bound,
                 "perOperationStrategies": named,
             },
         }
@@ -34,18 +34,18 @@ def operations(default: float, least: float = 0.0, **rates: float) -> bytes:
 
 
 class Server:
-    """Answers with `answer`, or is away while that is None."""
+    """Fake server that returns `response`, or is unavailable if that is None."""
 
-    def __init__(self, answer: bytes | None = None) -> None:
-        self.answer = answer
+    def __init__(self, response: bytes | None = None) -> None:
+        self.response = response
 
     def __call__(self) -> bytes:
-        if self.answer is None:
+        if self.response is None:
             raise ConnectionRefusedError("nobody listens")
-        return self.answer
+        return self.response
 
 
-def keeps(sampler: JaegerRemote, name: str, trace_id: int) -> bool:
+def is_sampled(sampler: JaegerRemote, name: str, trace_id: int) -> bool:
     decision = sampler.decide(
         parent=None,
         trace_id=trace_id,
@@ -63,59 +63,62 @@ def remote(server: Server, clock: FakeClock | None = None) -> JaegerRemote:
     )
 
 
-def test_each_operation_is_sampled_as_the_server_says() -> None:
+def test_per_operation_rates_are_applied() -> None:
     sampler = remote(Server(operations(0.5, all=1.0, none=0.0)))
-    sampler.ask()
-    assert [keeps(sampler, name, LOW) for name in ("all", "none", "other")] == [
+    sampler.poll()
+    assert [is_sampled(sampler, name, LOW) for name in ("all", "none", "other")] == [
         True,
         False,
         False,
     ]
-    assert keeps(sampler, "other", HIGH)
+    assert is_sampled(sampler, "other", HIGH)
 
 
-def test_while_the_server_is_away_it_goes_on_as_before(caplog) -> None:
+def test_previous_strategy_is_used_while_server_fails(caplog) -> None:
     server = Server()
     sampler = remote(server)
     with caplog.at_level(logging.WARNING):
-        sampler.ask()
-        sampler.ask()
-        assert (keeps(sampler, "a", LOW), keeps(sampler, "a", HIGH)) == (False, True)
-        for answer in (b"<html>", b"{}", b"[]", operations(7.0)):
-            server.answer = answer
-            sampler.ask()
-        server.answer = operations(1.0)
-        sampler.ask()
-    assert keeps(sampler, "a", LOW)
-    assert [one.message.partition(";")[0] for one in caplog.records] == [
-        "telemetry: no answer about sampling: nobody listens",
-        "telemetry: there is an answer about sampling again",
+        sampler.poll()
+        sampler.poll()
+        assert (is_sampled(sampler, "a", LOW), is_sampled(sampler, "a", HIGH)) == (
+            False,
+            True,
+        )
+        for response in (b"<html>", b"{}", b"[]", operations(7.0)):
+            server.response = response
+            sampler.poll()
+        server.response = operations(1.0)
+        sampler.poll()
+    assert is_sampled(sampler, "a", LOW)
+    assert [record.message.partition(";")[0] for record in caplog.records] == [
+        "telemetry: failed to fetch sampling strategy: nobody listens",
+        "telemetry: sampling server is available again",
     ]
 
 
-def test_a_few_traces_of_rare_operations_are_kept() -> None:
+def test_lower_bound_samples_rare_operations() -> None:
     clock = FakeClock()
-    sampler = remote(Server(operations(0.0, least=0.1)), clock)
-    sampler.ask()
-    assert [keeps(sampler, name, LOW) for name in "aab"] == [True, False, True]
+    sampler = remote(Server(operations(0.0, lower_bound=0.1)), clock)
+    sampler.poll()
+    assert [is_sampled(sampler, name, LOW) for name in "aab"] == [True, False, True]
     clock.advance(10)
-    assert keeps(sampler, "a", LOW)
+    assert is_sampled(sampler, "a", LOW)
 
 
-def test_a_thread_asks_once_there_are_spans() -> None:
-    is_asked = threading.Event()
+def test_polling_thread_starts_on_first_span() -> None:
+    was_polled = threading.Event()
 
-    def answer() -> bytes:
-        is_asked.set()
+    def response() -> bytes:
+        was_polled.set()
         return operations(1.0)
 
-    sampler = JaegerRemote(answer)
-    keeps(sampler, "a", LOW)
-    assert is_asked.wait(30)
+    sampler = JaegerRemote(response)
+    is_sampled(sampler, "a", LOW)
+    assert was_polled.wait(30)
 
 
 @pytest.mark.parametrize(
-    ("answer", "expected"),
+    ("response", "expected"),
     [
         (
             b'{"probabilisticSampling": {"samplingRate": 0.5}}',
@@ -128,5 +131,5 @@ def test_a_thread_asks_once_there_are_spans() -> None:
         (b'{"strategyType": "RATE_LIMITING"}', "AlwaysOff()"),
     ],
 )
-def test_other_strategies_are_understood(answer, expected) -> None:
-    assert repr(parse_strategy(answer).sampler) == expected
+def test_other_strategy_types_are_parsed(response, expected) -> None:
+    assert repr(parse_strategy(response).sampler) == expected

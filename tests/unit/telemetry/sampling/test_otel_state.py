@@ -1,4 +1,4 @@
-"""sampling.otel_state: ``ot=th:…;rv:…`` as the specification has it."""
+"""Parsing and rendering of the ``ot`` tracestate member."""
 
 import pytest
 from opentelemetry.trace import SpanContext, TraceState
@@ -37,21 +37,21 @@ from zerostate.telemetry.tracestate import W3CTraceState
         (1_000_000, "ffffef39"),
     ],
 )
-def test_thresholds_are_those_of_the_specification(one_in, rendered):
+def test_thresholds_match_specification(one_in, rendered):
     threshold = threshold_of(1 / one_in)
 
     assert render_threshold(threshold) == rendered
     assert probability_of(threshold) == pytest.approx(1 / one_in, rel=1e-3)
 
 
-def test_the_smallest_probability_keeps_something_and_0_is_never():
+def test_threshold_of_tiny_and_zero_probability():
     assert threshold_of(0.0) is None
     assert threshold_of(5e-324) == MAX_THRESHOLD - 1
     assert threshold_of(2.0**-56) == MAX_THRESHOLD - 1
 
 
 @pytest.mark.parametrize("probability", [-0.1, 1.1, float("nan"), float("inf")])
-def test_what_is_no_probability_is_refused(probability):
+def test_invalid_probability_is_rejected(probability):
     with pytest.raises(ValueError, match="not a probability"):
         threshold_of(probability)
 
@@ -68,7 +68,7 @@ def test_what_is_no_probability_is_refused(probability):
         ("a:1;th:8;b:", OtelState(threshold=1 << 55, rest=("a:1", "b:"))),
     ],
 )
-def test_a_value_is_read_and_written_again(value, state):
+def test_value_round_trips(value, state):
     parsed = parse_otel_value(value)
 
     assert parsed == state
@@ -94,17 +94,17 @@ def test_a_value_is_read_and_written_again(value, state):
         ("a:" + "x" * 255, ""),
     ],
 )
-def test_what_is_malformed_is_ignored_and_gone_when_written_again(value, repaired):
+def test_malformed_sub_keys_are_dropped(value, repaired):
     assert parse_otel_value(value).render() == repaired
 
 
-def test_other_sub_keys_give_way_to_the_limit():
+def test_extra_sub_keys_are_dropped_over_length_limit():
     state = OtelState(threshold=0, rest=("a:" + "x" * 200, "b:" + "x" * 60, "c:1"))
 
     assert state.render() == "th:0;a:" + "x" * 200 + ";c:1"
 
 
-def test_the_member_moves_to_the_front_and_others_stay():
+def test_with_otel_state_moves_member_to_front():
     state = W3CTraceState(checked={"a": "1", "ot": "th:8;x:1", "b": "2"})
     changed = with_otel_state(state, otel_state(state)._replace(threshold=0))
 
@@ -114,14 +114,14 @@ def test_the_member_moves_to_the_front_and_others_stay():
     assert state.to_header() == "a=1,ot=th:8;x:1,b=2"
 
 
-def test_the_last_of_32_members_makes_room():
+def test_full_tracestate_evicts_last_member():
     full = TraceState([(f"k{n}", "v") for n in range(32)])
     changed = with_otel_state(full, OtelState(threshold=0))
 
     assert list(changed) == ["ot", *(f"k{n}" for n in range(31))]
 
 
-def test_randomness_is_explicit_or_the_trace_ids_last_56_bits():
+def test_randomness_is_explicit_or_from_trace_id():
     def span(state):
         return SpanContext(
             0xABCDEF0123456789ABCDEF0123456789, 1, is_remote=True, trace_state=state

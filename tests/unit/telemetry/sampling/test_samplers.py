@@ -1,4 +1,4 @@
-"""sampling: what each sampler keeps, and what it writes into the tracestate."""
+"""Sampler decisions and their effect on the tracestate."""
 
 import logging
 import random
@@ -33,7 +33,7 @@ from zerostate.telemetry.tracestate import W3CTraceState
 from zerostate.testing.clocks import FakeClock
 
 HIGH = (0xAB << 120) | 0xFFFFFFFFFFFFFF
-"""A trace id of the highest randomness, and one of the lowest."""
+"""Trace ids with the highest and the lowest randomness."""
 LOW = 0xAB << 120
 
 
@@ -47,7 +47,7 @@ def span(trace_id=HIGH, *, sampled=True, state="", remote=True, random_id=True):
     )
 
 
-def ask(sampler, parent=None, trace_id=HIGH, name="a", **changes):
+def decide(sampler, parent=None, trace_id=HIGH, name="a", **changes):
     if parent is not None:
         trace_id = parent.trace_id
     wanted = {"kind": SpanKind.INTERNAL, "attributes": None, "links": ()} | changes
@@ -58,40 +58,40 @@ def header(decision):
     return None if decision.trace_state is None else decision.trace_state.to_header()
 
 
-def test_always_and_never():
-    assert ask(AlwaysOn()) == KEEP
-    assert ask(AlwaysOn(), span(sampled=False)) == KEEP
-    assert ask(AlwaysOff()) == DROP
-    assert ask(AlwaysOff(), span()) == DROP
+def test_always_on_and_always_off():
+    assert decide(AlwaysOn()) == KEEP
+    assert decide(AlwaysOn(), span(sampled=False)) == KEEP
+    assert decide(AlwaysOff()) == DROP
+    assert decide(AlwaysOff(), span()) == DROP
 
 
 @pytest.mark.parametrize(
     "sampler", [ConsistentProbability(0), parent_based(0), ConsistentProbability(0.0)]
 )
-def test_a_rate_of_0_keeps_nothing(sampler):
-    assert ask(sampler) == DROP
-    assert ask(sampler, trace_id=LOW) == DROP
+def test_rate_0_samples_nothing(sampler):
+    assert decide(sampler) == DROP
+    assert decide(sampler, trace_id=LOW) == DROP
 
 
-def test_a_rate_of_1_keeps_everything_and_says_so():
-    assert header(ask(ConsistentProbability(1), trace_id=LOW)) == "ot=th:0"
+def test_rate_1_writes_zero_threshold():
+    assert header(decide(ConsistentProbability(1), trace_id=LOW)) == "ot=th:0"
 
 
-def test_a_rate_keeps_traces_of_high_randomness_and_writes_its_threshold():
+def test_probability_sampler_compares_and_writes_threshold():
     sampler = ConsistentProbability(0.25)
 
-    assert ask(sampler) == Decision(
+    assert decide(sampler) == Decision(
         record=True, sampled=True, trace_state=W3CTraceState(checked={"ot": "th:c"})
     )
-    assert ask(sampler, trace_id=LOW) == DROP
-    assert ask(sampler, trace_id=0xC0000000000000).sampled
-    assert not ask(sampler, trace_id=0xBFFFFFFFFFFFFF).sampled
+    assert decide(sampler, trace_id=LOW) == DROP
+    assert decide(sampler, trace_id=0xC0000000000000).sampled
+    assert not decide(sampler, trace_id=0xBFFFFFFFFFFFFF).sampled
 
 
-def test_explicit_randomness_overrules_the_trace_id_and_goes_on():
+def test_explicit_randomness_overrides_trace_id_and_propagates():
     sampler = ConsistentProbability(0.25)
-    kept = ask(sampler, span(LOW, state="x=1,ot=rv:ffffffffffffff;k:v"))
-    dropped = ask(sampler, span(HIGH, state="ot=rv:00000000000000"))
+    kept = decide(sampler, span(LOW, state="x=1,ot=rv:ffffffffffffff;k:v"))
+    dropped = decide(sampler, span(HIGH, state="ot=rv:00000000000000"))
 
     assert kept.sampled
     assert header(kept) == "ot=th:c;rv:ffffffffffffff;k:v,x=1"
@@ -99,41 +99,41 @@ def test_explicit_randomness_overrules_the_trace_id_and_goes_on():
     assert header(dropped) is None
 
 
-def test_a_dropped_span_loses_its_parents_threshold():
-    decision = ask(ConsistentProbability(0.25), span(LOW, state="ot=th:0,x=1"))
+def test_dropped_span_clears_parent_threshold():
+    decision = decide(ConsistentProbability(0.25), span(LOW, state="ot=th:0,x=1"))
 
     assert not decision.sampled
     assert header(decision) == "x=1"
 
 
-def test_a_malformed_member_is_repaired_when_the_threshold_is_written():
-    decision = ask(ConsistentProbability(1), span(state="ot=TH:8;rv:zz;k:v"))
+def test_malformed_member_is_repaired_when_threshold_is_written():
+    decision = decide(ConsistentProbability(1), span(state="ot=TH:8;rv:zz;k:v"))
 
     assert header(decision) == "ot=th:0;k:v"
 
 
-def test_always_on_leaves_no_threshold_that_is_not_its_own():
-    assert header(ask(AlwaysOn(), span(LOW, state="ot=th:c,x=1"))) == "ot=th:0,x=1"
-    assert header(ask(AlwaysOn(), span(LOW, state="x=1"))) is None
+def test_always_on_replaces_inherited_threshold():
+    assert header(decide(AlwaysOn(), span(LOW, state="ot=th:c,x=1"))) == "ot=th:0,x=1"
+    assert header(decide(AlwaysOn(), span(LOW, state="x=1"))) is None
 
 
-def test_presumed_randomness_is_told_once(caplog):
+def test_missing_random_flag_warns_once(caplog):
     sampler = ConsistentProbability(0.25)
     with caplog.at_level(logging.WARNING):
         for _ in range(2):
-            ask(sampler, span(random_id=False))
+            decide(sampler, span(random_id=False))
 
-    # Once a process: another test may have been first.
+    # The warning is per process, so another test may already have triggered it.
     assert len(caplog.records) <= 1
 
 
 @pytest.mark.parametrize("remote", [True, False])
-def test_parent_based_follows_the_parent(remote):
+def test_parent_based_follows_parent(remote):
     sampler = ParentBased(root=AlwaysOff())
 
-    assert ask(sampler, span(remote=remote)) == KEEP
-    assert ask(ParentBased(AlwaysOn()), span(sampled=False, remote=remote)) == DROP
-    assert ask(sampler) == DROP
+    assert decide(sampler, span(remote=remote)) == KEEP
+    assert decide(ParentBased(AlwaysOn()), span(sampled=False, remote=remote)) == DROP
+    assert decide(sampler) == DROP
     assert sampler.only_follows
 
 
@@ -147,39 +147,39 @@ def test_parent_based_follows_the_parent(remote):
         (False, "ot=th:c;rv:00000000000000", None),
     ],
 )
-def test_a_threshold_that_contradicts_the_flag_is_erased(sampled, state, kept):
-    decision = ask(ParentBased(AlwaysOn()), span(sampled=sampled, state=state))
+def test_threshold_inconsistent_with_flag_is_removed(sampled, state, kept):
+    decision = decide(ParentBased(AlwaysOn()), span(sampled=sampled, state=state))
 
     assert decision.sampled == sampled
     assert header(decision) == kept
 
 
-def test_parent_based_asks_others_where_told_to():
+def test_parent_based_uses_configured_delegates():
     sampler = ParentBased(
         AlwaysOff(),
         remote_parent_sampled=AlwaysOff(),
         local_parent_not_sampled=AlwaysOn(),
     )
 
-    assert ask(sampler, span()) == DROP
-    assert ask(sampler, span(remote=False)) == KEEP
-    assert ask(sampler, span(sampled=False, remote=False)) == KEEP
+    assert decide(sampler, span()) == DROP
+    assert decide(sampler, span(remote=False)) == KEEP
+    assert decide(sampler, span(sampled=False, remote=False)) == KEEP
     assert not sampler.only_follows
 
 
-def test_parent_based_can_stand_inside_another():
+def test_parent_based_is_composable():
     inner = Annotated(ParentBased(ConsistentProbability(0.25)), {"why": "x"})
 
-    assert header(ask(inner)) == "ot=th:c"
-    assert header(ask(inner, span(state="ot=th:8"))) is None
-    assert header(ask(inner, span(LOW, state="ot=th:8"))) == ""
-    assert ask(inner, span(LOW, state="ot=th:8")).sampled
-    assert ask(inner, span(sampled=False)) == DROP
+    assert header(decide(inner)) == "ot=th:c"
+    assert header(decide(inner, span(state="ot=th:8"))) is None
+    assert header(decide(inner, span(LOW, state="ot=th:8"))) == ""
+    assert decide(inner, span(LOW, state="ot=th:8")).sampled
+    assert decide(inner, span(sampled=False)) == DROP
     foreign = Annotated(ParentBased(FromSdk(sdk.ALWAYS_ON)), {})
-    assert ask(foreign).sampled
+    assert decide(foreign).sampled
 
 
-def test_rules_by_name_attribute_and_kind():
+def test_rules_match_name_attribute_and_kind():
     sampler = Rules(
         [
             Rule(name="health.*", sampler=AlwaysOff()),
@@ -190,20 +190,20 @@ def test_rules_by_name_attribute_and_kind():
         otherwise=ConsistentProbability(0.25),
     )
 
-    assert not ask(sampler, name="health.check").sampled
-    assert ask(sampler, name="unhealth.check", trace_id=HIGH).sampled
+    assert not decide(sampler, name="health.check").sampled
+    assert decide(sampler, name="unhealth.check", trace_id=HIGH).sampled
     low = {"trace_id": LOW}
-    assert ask(sampler, attributes={"route": "/pay/me", "n": 5}, **low).sampled
-    assert not ask(sampler, attributes={"route": "/pay/me", "n": 6}, **low).sampled
-    assert not ask(sampler, attributes={"route": 7, "n": 5}, **low).sampled
-    assert not ask(sampler, attributes={"n": 5}, **low).sampled
-    assert ask(sampler, kind=SpanKind.SERVER, **low).sampled
-    assert not ask(sampler, **low).sampled
-    assert ask(sampler, span(LOW, sampled=False)).sampled
+    assert decide(sampler, attributes={"route": "/pay/me", "n": 5}, **low).sampled
+    assert not decide(sampler, attributes={"route": "/pay/me", "n": 6}, **low).sampled
+    assert not decide(sampler, attributes={"route": 7, "n": 5}, **low).sampled
+    assert not decide(sampler, attributes={"n": 5}, **low).sampled
+    assert decide(sampler, kind=SpanKind.SERVER, **low).sampled
+    assert not decide(sampler, **low).sampled
+    assert decide(sampler, span(LOW, sampled=False)).sampled
     assert "health.*: AlwaysOff()" in repr(sampler)
 
 
-def test_a_value_that_cannot_be_compared_does_not_match():
+def test_uncomparable_attribute_does_not_match():
     class Odd:
         def __eq__(self, other):
             raise RuntimeError
@@ -212,18 +212,18 @@ def test_a_value_that_cannot_be_compared_does_not_match():
 
     rules = Rules([Rule(attributes={"k": 1}, sampler=AlwaysOn())], AlwaysOff())
 
-    assert ask(rules, attributes={"k": Odd()}) == DROP
+    assert decide(rules, attributes={"k": Odd()}) == DROP
 
 
-def test_annotations_are_on_what_is_kept():
+def test_annotated_adds_attributes_to_sampled_spans():
     inner = Annotated(ConsistentProbability(0.25), {"why": "rate", "x": 1})
     sampler = Annotated(inner, {"why": "outer", "y": 2})
 
-    assert ask(sampler).attributes == {"why": "rate", "x": 1, "y": 2}
-    assert ask(sampler, trace_id=LOW).attributes is None
+    assert decide(sampler).attributes == {"why": "rate", "x": 1, "y": 2}
+    assert decide(sampler, trace_id=LOW).attributes is None
 
 
-def test_a_ceiling_bounds_every_second_and_adapts_its_threshold():
+def test_ceiling_limits_rate_and_adapts_threshold():
     clock = FakeClock()
     sampler = Ceiling(AlwaysOn(), 10, clock)
     draw = random.Random(1)
@@ -232,7 +232,7 @@ def test_a_ceiling_bounds_every_second_and_adapts_its_threshold():
         kept = []
         for _ in range(200):
             clock.advance(1 / 200)
-            decision = ask(sampler, trace_id=draw.getrandbits(128))
+            decision = decide(sampler, trace_id=draw.getrandbits(128))
             kept += [decision] if decision.sampled else []
         kept_by_second.append(len(kept))
 
@@ -244,64 +244,64 @@ def test_a_ceiling_bounds_every_second_and_adapts_its_threshold():
     assert header(kept[-1]).startswith("ot=th:f3")
 
 
-def test_below_its_ceiling_a_sampler_is_as_without():
+def test_ceiling_has_no_effect_below_limit():
     clock = FakeClock()
     sampler = Ceiling(ConsistentProbability(0.25), 100, clock)
     for _ in range(50):
         clock.advance(0.1)
-        assert header(ask(sampler)) == "ot=th:c"
-        assert ask(sampler, trace_id=LOW) == DROP
-    assert ask(Ceiling(AlwaysOff(), 1, clock)) == DROP
+        assert header(decide(sampler)) == "ot=th:c"
+        assert decide(sampler, trace_id=LOW) == DROP
+    assert decide(Ceiling(AlwaysOff(), 1, clock)) == DROP
 
 
-def test_a_ceiling_after_a_pause_lets_a_seconds_worth_through():
+def test_ceiling_allows_one_second_burst():
     clock = FakeClock()
     sampler = Ceiling(Ceiling(AlwaysOn(), 5, clock), 3, clock)
-    kept = [ask(sampler).sampled for _ in range(50)]
+    kept = [decide(sampler).sampled for _ in range(50)]
 
     assert sum(kept) == 3
 
 
 @pytest.mark.parametrize("per_second", [0, -1, float("nan"), float("inf")])
-def test_a_ceiling_must_be_above_0(per_second):
-    with pytest.raises(ValueError, match="above 0"):
+def test_ceiling_requires_positive_rate(per_second):
+    with pytest.raises(ValueError, match="must be > 0"):
         Ceiling(AlwaysOn(), per_second)
 
 
-def test_a_restarted_trace_is_kept_with_the_one_that_it_links():
+def test_restarted_trace_is_sampled_with_linked_trace():
     sampler = ConsistentProbability(0.25)
     for linked, sampled in ((span(HIGH), True), (span(LOW), False)):
         state = restart_trace_state(linked)
         link = Link(SpanContext(linked.trace_id, 7, True, trace_state=state))
-        decision = ask(sampler, trace_id=HIGH ^ linked.trace_id, links=[link])
+        decision = decide(sampler, trace_id=HIGH ^ linked.trace_id, links=[link])
 
         assert decision.sampled == sampled
         randomness = f"rv:{linked.trace_id & (1 << 56) - 1:014x}"
         assert header(decision) == f"ot={'th:c;' * sampled}{randomness}"
-    assert header(ask(AlwaysOn(), links=[link])) == f"ot={randomness}"
+    assert header(decide(AlwaysOn(), links=[link])) == f"ot={randomness}"
 
 
-def test_explicit_randomness_is_carried_over_a_restart():
+def test_restart_preserves_explicit_randomness():
     state = restart_trace_state(span(LOW, state="ot=th:8;rv:6e6d1a75832a2f;x:1,y=2"))
 
     assert state.to_header() == "ot=rv:6e6d1a75832a2f"
 
 
-def test_a_link_that_a_stranger_wrote_gives_no_randomness():
+def test_untrusted_link_cannot_set_randomness():
     forged = span(HIGH, state="ot=rv:ffffffffffffff")
 
     for sampler in (ConsistentProbability(0.25), AlwaysOn()):
-        assert header(ask(sampler, trace_id=LOW, links=[Link(forged)])) is None
+        assert header(decide(sampler, trace_id=LOW, links=[Link(forged)])) is None
     changed = restart_trace_state(forged).update("a", "1")
     link = Link(SpanContext(HIGH, 7, True, trace_state=changed))
-    assert not ask(ConsistentProbability(0.25), trace_id=LOW, links=[link]).sampled
+    assert not decide(ConsistentProbability(0.25), trace_id=LOW, links=[link]).sampled
 
 
-def test_a_sampler_of_the_sdk_serves_as_ours():
-    assert ask(FromSdk(sdk.ALWAYS_ON), span(state="a=1")) == KEEP
-    assert ask(FromSdk(sdk.ALWAYS_OFF)) == DROP
-    assert ask(FromSdk(sdk.DEFAULT_ON), span(sampled=False)) == DROP
-    recorded = ask(FromSdk(sdk.StaticSampler(sdk.Decision.RECORD_ONLY)))
+def test_from_sdk_adapts_sdk_sampler():
+    assert decide(FromSdk(sdk.ALWAYS_ON), span(state="a=1")) == KEEP
+    assert decide(FromSdk(sdk.ALWAYS_OFF)) == DROP
+    assert decide(FromSdk(sdk.DEFAULT_ON), span(sampled=False)) == DROP
+    recorded = decide(FromSdk(sdk.StaticSampler(sdk.Decision.RECORD_ONLY)))
     assert recorded == Decision(record=True, sampled=False)
 
     class Adding(sdk.Sampler):
@@ -313,23 +313,23 @@ def test_a_sampler_of_the_sdk_serves_as_ours():
         def get_description(self):
             return "Adding"
 
-    decision = ask(FromSdk(Adding()), span(state="x=1"), attributes={"a": 1})
+    decision = decide(FromSdk(Adding()), span(state="x=1"), attributes={"a": 1})
     assert decision.attributes == {"b": 2}
     assert header(decision) == ""
 
 
-def test_a_raising_sampler_drops_and_is_logged_once(caplog):
+def test_from_sdk_drops_and_logs_once_on_exception(caplog):
     class Raising(sdk.StaticSampler):
         def should_sample(self, *args, **kwargs):
             raise RuntimeError
 
     sampler = FromSdk(Raising(sdk.Decision.DROP))
 
-    assert [ask(sampler), ask(sampler)] == [DROP, DROP]
+    assert [decide(sampler), decide(sampler)] == [DROP, DROP]
     assert len(caplog.records) == 1
 
 
-def test_ours_serve_a_provider_of_the_sdk():
+def test_to_sdk_works_with_sdk_provider():
     exporter = InMemorySpanExporter()
     sampler = Annotated(ParentBased(ConsistentProbability(1)), {"why": "all"})
     provider = TracerProvider(sampler=ToSdk(sampler), shutdown_on_exit=False)
@@ -362,7 +362,7 @@ def test_ours_serve_a_provider_of_the_sdk():
         (" parentbased_traceidratio ", "1", "ParentBased(AlwaysOn())"),
     ],
 )
-def test_the_environment_names_a_sampler(name, argument, wanted):
+def test_sampler_from_environment(name, argument, wanted):
     environ = {"OTEL_TRACES_SAMPLER": name, "OTEL_TRACES_SAMPLER_ARG": argument}
 
     assert repr(sampler_from_environment(environ)) == wanted
@@ -373,7 +373,7 @@ def test_the_environment_names_a_sampler(name, argument, wanted):
     ("name", "argument"),
     [("sometimes", ""), ("traceidratio", "much"), ("parentbased_traceidratio", "2")],
 )
-def test_an_environment_that_names_none_is_an_error(name, argument):
+def test_invalid_sampler_variables_raise(name, argument):
     environ = {"OTEL_TRACES_SAMPLER": name, "OTEL_TRACES_SAMPLER_ARG": argument}
 
     with pytest.raises(ConfigError, match="OTEL_TRACES_SAMPLER"):

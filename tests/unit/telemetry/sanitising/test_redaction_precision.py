@@ -118,7 +118,7 @@ def test_only_the_secret_is_replaced(template, secret):
     assert CLEAN("note", expected) == expected
 
 
-def test_message_in_exception_group_is_not_taken_for_source():
+def test_exception_group_message_is_not_treated_as_source():
     try:
         try:
             raise ValueError(

@@ -1,4 +1,4 @@
-"""What leaves of an attribute: by its class, by a user's rule, by what is in it."""
+"""Attribute redaction by sensitivity class, custom rule and content."""
 
 import enum
 import re
@@ -6,18 +6,18 @@ import time
 
 import pytest
 
-from kit.export.secrets_seen import BODY, HARMLESS, SECRETS
+from kit.export.secret_samples import BODY, HARMLESS, SECRETS
 from zerostate.semconv import attributes as attr
 from zerostate.telemetry.sanitising import REDACTED, SanitiseConfig, build_sanitiser
 from zerostate.telemetry.sanitising.sanitiser import MAX_DEPTH, MAX_EVIDENCE_BYTES
 
 KEY = b"0123456789abcdef"
 MARY = "5899bf1f069a4975"
-"""HMAC-SHA256 of "mary" by KEY, as openssl has it."""
+"""HMAC-SHA256 of "mary" with KEY, computed with openssl."""
 
 
 @pytest.mark.parametrize("shape", SECRETS)
-def test_a_known_secret_is_replaced_and_counted(shape):
+def test_known_secret_is_redacted_and_counted(shape):
     for text, core in SECRETS[shape]:
         sanitise = build_sanitiser()
         cleaned = sanitise("log.line", f"before {text} after")
@@ -31,7 +31,7 @@ def test_a_known_secret_is_replaced_and_counted(shape):
 
 
 @pytest.mark.parametrize("shape", SECRETS)
-def test_a_secret_is_counted_under_its_shape(shape):
+def test_redaction_is_counted_by_pattern_name(shape):
     sanitise = build_sanitiser()
     sanitise("note", SECRETS[shape][0][0])
 
@@ -39,7 +39,7 @@ def test_a_secret_is_counted_under_its_shape(shape):
 
 
 @pytest.mark.parametrize("text", HARMLESS)
-def test_a_harmless_text_is_handed_back_as_it_is(text):
+def test_harmless_string_is_returned_unchanged(text):
     sanitise = build_sanitiser()
 
     assert sanitise("note", text) is text
@@ -47,7 +47,7 @@ def test_a_harmless_text_is_handed_back_as_it_is(text):
     assert not sanitise.sanitised
 
 
-def test_only_the_secret_goes_and_the_rest_stays_readable():
+def test_surrounding_text_is_preserved():
     clean = build_sanitiser().clean_text
 
     assert clean(f"GET /x?a=1&token={BODY}&b=2") == f"GET /x?a=1&token={REDACTED}&b=2"
@@ -68,7 +68,7 @@ def test_only_the_secret_goes_and_the_rest_stays_readable():
         *("client_secret", "AWS_SECRET_ACCESS_KEY", "wallet.mnemonic", "PRIVATE_KEY"),
     ],
 )
-def test_an_attribute_named_like_a_secret_is_replaced_whole(key):
+def test_value_of_secret_key_is_fully_redacted(key):
     sanitise = build_sanitiser()
 
     assert sanitise(key, "hunter2") == REDACTED
@@ -86,11 +86,11 @@ def test_an_attribute_named_like_a_secret_is_replaced_whole(key):
         *("cookie.policy", "secretary", "monkey", "author", "task.id", "bypass"),
     ],
 )
-def test_an_attribute_named_only_nearly_so_is_kept(key):
+def test_similar_key_is_not_redacted(key):
     assert build_sanitiser()(key, "seven") == "seven"
 
 
-def test_a_user_names_more_secrets():
+def test_custom_secret_names_are_redacted():
     sanitise = build_sanitiser(SanitiseConfig(secret_names=("pin", "X-Ticket")))
 
     assert sanitise("card.pin", 1234) == REDACTED
@@ -98,7 +98,7 @@ def test_a_user_names_more_secrets():
     assert sanitise("card.spin", 1234) == 1234
 
 
-def test_secrets_are_found_in_sequences_mappings_and_bytes():
+def test_secrets_are_redacted_in_sequences_mappings_and_bytes():
     sanitise = build_sanitiser()
     secret = f"token={BODY}"
     clean = ("a", "b")
@@ -115,7 +115,7 @@ def test_secrets_are_found_in_sequences_mappings_and_bytes():
     }
 
 
-def test_what_is_nested_too_deeply_does_not_leave():
+def test_value_beyond_max_depth_is_dropped():
     value = "deep"
     for _ in range(MAX_DEPTH + 1):
         value = [value]
@@ -124,7 +124,7 @@ def test_what_is_nested_too_deeply_does_not_leave():
     assert "deep" not in str(cleaned)
 
 
-def test_signed_records_leave_whole_or_not_at_all():
+def test_signed_record_is_exported_intact_or_dropped():
     sanitise = build_sanitiser()
     record = f"password={BODY}".encode().ljust(MAX_EVIDENCE_BYTES, b"\0")
 
@@ -141,39 +141,39 @@ def test_signed_records_leave_whole_or_not_at_all():
         ("public", ["libp2p", "hash", None, None]),
     ],
 )
-def test_the_audience_decides_about_each_class(audience, expected):
+def test_audience_selects_action_per_class(audience, expected):
     sanitise = build_sanitiser(SanitiseConfig(audience=audience, hash_key=KEY))
-    given = {
+    attributes = {
         attr.MESSAGING_SYSTEM: "libp2p",
         attr.TASK_ID: "task-1",
         attr.NETWORK_PEER_ADDRESS: "192.0.2.7",
         attr.RECEIPT_ENVELOPE: b"signed",
     }
-    left = [sanitise(key, value) for key, value in given.items()]
+    results = [sanitise(key, value) for key, value in attributes.items()]
 
     assert [
         "hash" if isinstance(v, str) and re.fullmatch("[0-9a-f]{16}", v) else v
-        for v in left
+        for v in results
     ] == expected
 
 
-def test_hashes_can_be_compared_by_whoever_has_the_same_key():
+def test_hashes_match_for_same_key():
     rules = {"user.id": "hash"}
-    one, same = (
+    first, same = (
         build_sanitiser(SanitiseConfig(attributes=rules, hash_key=KEY)) for _ in "ab"
     )
     other = build_sanitiser(SanitiseConfig(attributes=rules))
 
-    assert one("user.id", "mary") == same("user.id", "mary") == MARY
-    assert one("user.id", b"mary") == MARY
-    assert one("user.id", ["mary", "mary"]) == [MARY, MARY]
-    assert one("user.id", "\ud800") != one("user.id", "\ud801")
-    assert one("user.id", 7) is None
+    assert first("user.id", "mary") == same("user.id", "mary") == MARY
+    assert first("user.id", b"mary") == MARY
+    assert first("user.id", ["mary", "mary"]) == [MARY, MARY]
+    assert first("user.id", "\ud800") != first("user.id", "\ud801")
+    assert first("user.id", 7) is None
     assert other("user.id", "mary") not in (MARY, "mary")
     assert other("user.id", "mary") == other("user.id", "mary")
 
 
-def test_a_users_rule_comes_before_the_class():
+def test_attribute_rule_overrides_class():
     rules = {
         attr.TASK_ID: "drop",
         attr.NETWORK_PEER_ADDRESS: "keep",
@@ -190,13 +190,13 @@ def test_a_users_rule_comes_before_the_class():
     assert sanitise.sanitised == {"drop": 1, "truncate": 1}
 
 
-def test_a_secret_inside_a_mapping_goes_whatever_the_rule_of_the_whole():
+def test_nested_secret_is_redacted_despite_outer_rule():
     sanitise = build_sanitiser(SanitiseConfig(attributes={"form": "truncate"}))
 
     assert sanitise("form", {"password": "p"}) == {"password": REDACTED}
 
 
-def test_a_users_patterns_are_replaced_and_counted_by_name():
+def test_custom_patterns_are_redacted_and_counted_by_name():
     sanitise = build_sanitiser(
         SanitiseConfig(patterns={"email": r"[\w.]+@[\w.]+\w", "card": r"\b\d{16}\b"})
     )
@@ -207,7 +207,7 @@ def test_a_users_patterns_are_replaced_and_counted_by_name():
     assert sanitise.sanitised == {"pattern.email": 1, "pattern.card": 1}
 
 
-def test_without_the_search_for_secrets_the_rules_still_hold():
+def test_custom_rules_apply_when_detection_is_disabled():
     sanitise = build_sanitiser(
         SanitiseConfig(enabled=False, attributes={"x": "drop"}, patterns={"p": "abc"})
     )
@@ -217,7 +217,7 @@ def test_without_the_search_for_secrets_the_rules_still_hold():
     assert sanitise("y", "abcd") == f"{REDACTED}d"
 
 
-def test_a_long_text_is_cut_and_no_secret_survives_across_the_cut():
+def test_secret_spanning_truncation_point_is_redacted():
     limit = 1000
     sanitise = build_sanitiser(SanitiseConfig(max_value_chars=limit))
 
@@ -231,7 +231,7 @@ def test_a_long_text_is_cut_and_no_secret_survives_across_the_cut():
 
 
 class Broken(str):
-    """A text that cannot be shown."""
+    """A string subclass whose methods raise."""
 
     __slots__ = ()
 
@@ -251,7 +251,7 @@ class Colour(enum.StrEnum):
     RED = "red"
 
 
-def test_nothing_raises_and_what_cannot_be_looked_into_does_not_leave():
+def test_uninspectable_value_is_dropped_without_raising():
     sanitise = build_sanitiser()
 
     assert sanitise("x", Broken(f"token={BODY}")) == f"token={REDACTED}"
@@ -272,7 +272,7 @@ def test_nothing_raises_and_what_cannot_be_looked_into_does_not_leave():
         *("password \\\\\\", "secret_", "gh", "xoxb-", "authorization" + " " * 99),
     ],
 )
-def test_no_text_makes_the_known_shapes_slow(piece):
+def test_patterns_are_fast_on_adversarial_input(piece):
     text = (piece * 20_000)[:16_384]
     sanitise = build_sanitiser()
     started_s = time.process_time()

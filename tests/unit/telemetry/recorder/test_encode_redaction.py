@@ -1,4 +1,4 @@
-"""With the real sanitiser, no secret is on the wire, wherever the program put it."""
+"""With the real sanitiser, secrets in any span field are absent from the encoded request."""
 
 import pytest
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
@@ -6,7 +6,7 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
 )
 from opentelemetry.trace import Link, SpanContext, StatusCode
 
-from kit.export.secrets_seen import SECRETS
+from kit.export.secret_samples import SECRETS
 from zerostate.telemetry.recorder.encode import SpanEncoder
 from zerostate.telemetry.recorder.sanitised_strings import MAX_TEXT_CHARS, MAX_TEXTS
 from zerostate.telemetry.sanitising import build_sanitiser
@@ -19,7 +19,7 @@ def encoder_for(resource=None):
 
 
 def record(tracer, text):
-    """Put `text` everywhere at once, beside values of every type."""
+    """Record a span with `text` in every field and alongside values of every type."""
     keys = {f"{text} {number}": value for number, value in enumerate((1, 1.5, True))}
     keys |= {text: "x", f"{text} list": ["x", text], f"{text} map": {text: text}}
     with tracer.start_as_current_span(
@@ -31,29 +31,29 @@ def record(tracer, text):
 
 
 @pytest.mark.parametrize("shape", SECRETS)
-def test_a_secret_is_nowhere_on_the_wire(make_recording, shape):
+def test_secret_is_absent_from_payload(make_recording, shape):
     for text, secret in SECRETS[shape]:
         recording = make_recording()
         record(recording.provider.get_tracer(text, text, text, {text: text}), text)
         encoder = encoder_for({text: text})
 
-        for _ in range(2):  # also from what is remembered
+        for _ in range(2):  # the second pass uses the caches
             encoded = encoder.encode(recording.spans)
 
             assert encoded.skipped_spans == 0
             assert secret.encode() not in encoded.payload, text
-            (found,) = (
+            (decoded,) = (
                 ExportTraceServiceRequest.FromString(encoded.payload)
                 .resource_spans[0]
                 .scope_spans[0]
                 .spans
             )
-            assert len(found.attributes) == 7
-            assert len(found.events[0].attributes) == 6
-            assert len(found.links[0].attributes) == 6
+            assert len(decoded.attributes) == 7
+            assert len(decoded.events[0].attributes) == 6
+            assert len(decoded.links[0].attributes) == 6
 
 
-def test_a_long_name_is_cleaned_and_not_remembered(recording):
+def test_long_name_is_sanitised_and_not_cached(recording):
     text, secret = next(iter(SECRETS.values()))[0]
     name = f"{'x ' * MAX_TEXT_CHARS}{text}"
     recording.tracer.start_span(name).end()
@@ -63,10 +63,10 @@ def test_a_long_name_is_cleaned_and_not_remembered(recording):
 
     assert b"x x x" in payload
     assert secret.encode() not in payload
-    assert not encoder._span_names._known
+    assert not encoder._span_names._cache
 
 
-def test_names_and_keys_remembered_have_a_bound(recording):
+def test_name_and_key_caches_are_bounded(recording):
     for number in range(MAX_TEXTS + 3):
         span = recording.tracer.start_span(f"n{number}", attributes={f"k{number}": 1})
         span.add_event(f"e{number}")
@@ -74,5 +74,9 @@ def test_names_and_keys_remembered_have_a_bound(recording):
     encoder = encoder_for()
 
     assert encoder.encode(recording.spans) == encoder.encode(recording.spans)
-    places = (encoder._span_names, encoder._event_names, encoder._pairs._keys)
-    assert all(0 < len(place._known) <= MAX_TEXTS for place in places)
+    caches = (
+        encoder._span_names,
+        encoder._event_names,
+        encoder._attribute_encoder._keys,
+    )
+    assert all(0 < len(cache._cache) <= MAX_TEXTS for cache in caches)

@@ -1,6 +1,6 @@
-"""Secrets of every known shape, made up, each spelled so that no scanner minds this file.
+"""Fake secrets for every built-in pattern, split up to avoid triggering secret scanners.
 
-AttributeEncoder of a text and the part of it that must never leave.
+Each sample is a pair of a string and the substring that must be redacted.
 """
 
 DIGITS = "0123456789"
@@ -9,7 +9,7 @@ UPPER = "Q7" + DIGITS * 2
 
 
 def pem(kind):
-    """Return a private key in the armour of `kind`."""
+    """Return a PEM private key of type `kind`."""
     armour = f"{kind}PRIVATE KEY-----"
     return f"-----BEGIN {armour}\nMIIE{BODY}\n-----END {armour}"
 
@@ -56,20 +56,20 @@ SECRETS = {
         ("basic OnB3MTIzNA", "OnB3MTIzNA"),
     ],
     "assignment": [
-        (f"{name}{gives}{BODY}", BODY)
+        (f"{name}{operator}{BODY}", BODY)
         for name in (
             *("password", "Passwd", "PASSPHRASE", "pwd", "DB_PASSWORD", "password2"),
             *("api_key", "apikey", "X-Api-Key", "apiKey", "aws_secret_access_key"),
             *("client_secret", "secretKey", "private_key", "credential", "mnemonic"),
             *("seed phrase".replace(" ", "_"), "AccountKey", "secret"),
         )
-        for gives in ("=", ": ", " = ", "%3D", '": "', "': '", '\\": \\"', '="')
+        for operator in ("=", ": ", " = ", "%3D", '": "', "': '", '\\": \\"', '="')
     ],
     "token": [
         *(
-            (f"{name}{gives}{BODY}", BODY)
+            (f"{name}{operator}{BODY}", BODY)
             for name in ("token", "access_token", "id-token", "Token", "refreshToken")
-            for gives in ("=", " = ", "%3D", '": "', "': '", '="')
+            for operator in ("=", " = ", "%3D", '": "', "': '", '="')
         ),
         (f"https://host/blob?sv=1&sig={BODY}&se=2", BODY),
         (f"https://host/?X-Amz-Signature={BODY}", BODY),
@@ -102,4 +102,4 @@ HARMLESS = [
     "Größe: 4 İstanbul ẞ \N{KELVIN SIGN} \U0001f512",
     "eyJ is how JSON begins in base64",
 ]
-"""Texts that look a little like secrets, and are none."""
+"""Harmless strings that resemble secrets."""

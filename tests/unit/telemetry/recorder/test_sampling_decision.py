@@ -1,4 +1,4 @@
-"""What the recorder decides without asking is what the sampler would have said."""
+"""The recorder's sampling fast paths agree with the sampler."""
 
 import itertools
 
@@ -50,7 +50,7 @@ LINKS = [(), (Link(PARENTS[-1], {}),)]
 
 
 @pytest.mark.parametrize("sampler", SAMPLERS, ids=repr)
-def test_a_span_is_as_the_sampler_says(make_recording, sampler):
+def test_span_matches_sampler_decision(make_recording, sampler):
     tracer = make_recording(sampler=sampler).tracer
     for parent, links in itertools.product((None, *PARENTS), LINKS):
         context = trace.Context()
@@ -77,7 +77,7 @@ def test_a_span_is_as_the_sampler_says(make_recording, sampler):
 
 
 @pytest.mark.parametrize("sampler", SAMPLERS, ids=repr)
-def test_a_child_of_one_of_ours_is_as_the_sampler_says(make_recording, sampler):
+def test_child_of_recorded_span_matches_sampler_decision(make_recording, sampler):
     tracer = make_recording(sampler=sampler).tracer
     above_all = make_recording(sampler=ParentBased(AlwaysOn())).tracer
     for state in STATES:
@@ -111,16 +111,16 @@ def test_a_child_of_one_of_ours_is_as_the_sampler_says(make_recording, sampler):
 class Fixed:
     def __init__(self, decision):
         self.decision = decision
-        self.asked = []
+        self.queries = []
 
     def decide(self, **query):
-        self.asked.append(query)
+        self.queries.append(query)
         if isinstance(self.decision, Exception):
             raise self.decision
         return self.decision
 
 
-def test_a_sampler_sees_what_the_span_starts_with_and_may_add_to_it(make_recording):
+def test_sampler_receives_start_arguments_and_adds_attributes(make_recording):
     state = TraceState([("k", "v")])
     sampler = Fixed(Decision(True, True, state, {"added": 1, "both": "sampler"}))
     recording = make_recording(sampler=sampler)
@@ -133,8 +133,8 @@ def test_a_sampler_sees_what_the_span_starts_with_and_may_add_to_it(make_recordi
         links=[link],
     )
 
-    (asked,) = sampler.asked
-    assert asked == {
+    (query,) = sampler.queries
+    assert query == {
         "parent": None,
         "trace_id": span.context.trace_id,
         "name": "n",
@@ -146,7 +146,7 @@ def test_a_sampler_sees_what_the_span_starts_with_and_may_add_to_it(make_recordi
     assert span.context.trace_state == state
 
 
-def test_recorded_but_not_sampled_is_counted_and_not_sent(make_recording):
+def test_record_only_span_is_counted_and_not_exported(make_recording):
     recording = make_recording(sampler=Fixed(Decision(True, False)))
     account = recording.ledger.account("d", "t", ("", 0))
 
@@ -160,9 +160,7 @@ def test_recorded_but_not_sampled_is_counted_and_not_sent(make_recording):
     assert snapshot.imbalance() == {}
 
 
-def test_a_sampler_that_raises_leaves_the_span_out_and_is_logged_once(
-    make_recording, caplog
-):
+def test_sampler_exception_drops_span_and_logs_once(make_recording, caplog):
     recording = make_recording(sampler=Fixed(RuntimeError("broken")))
 
     spans = [recording.tracer.start_span("n") for _ in range(3)]
@@ -173,7 +171,7 @@ def test_a_sampler_that_raises_leaves_the_span_out_and_is_logged_once(
 
 
 @pytest.mark.parametrize(
-    "answer",
+    "decision",
     [
         None,
         True,
@@ -185,10 +183,8 @@ def test_a_sampler_that_raises_leaves_the_span_out_and_is_logged_once(
     ],
     ids=repr,
 )
-def test_an_answer_that_is_no_decision_leaves_the_span_out_and_is_counted(
-    make_recording, caplog, answer
-):
-    recording = make_recording(sampler=Fixed(answer))
+def test_invalid_decision_drops_span_and_is_counted(make_recording, caplog, decision):
+    recording = make_recording(sampler=Fixed(decision))
 
     with (
         recording.tracer.start_as_current_span("outer") as outer,
@@ -203,7 +199,7 @@ def test_an_answer_that_is_no_decision_leaves_the_span_out_and_is_counted(
     assert recording.ledger.snapshot().sampled_out == 2
 
 
-def test_attributes_of_a_decision_that_are_none_are_counted_on_the_span(make_recording):
+def test_invalid_decision_attributes_count_as_dropped(make_recording):
     recording = make_recording(sampler=Fixed(Decision(True, True, None, 5)))
 
     with recording.tracer.start_as_current_span("n") as span:
@@ -212,7 +208,7 @@ def test_attributes_of_a_decision_that_are_none_are_counted_on_the_span(make_rec
     assert (dict(span.attributes), span.dropped_attributes) == ({}, 1)
 
 
-def test_a_parent_that_raises_is_no_parent_and_is_counted(recording, caplog):
+def test_parent_that_raises_is_ignored_and_counted(recording, caplog):
     class Broken(NonRecordingSpan):
         def get_span_context(self):
             raise RuntimeError
@@ -226,7 +222,7 @@ def test_a_parent_that_raises_is_no_parent_and_is_counted(recording, caplog):
     assert len(caplog.records) == 1
 
 
-def test_what_is_left_out_still_carries_a_trace(make_recording):
+def test_unsampled_span_propagates_context(make_recording):
     recording = make_recording(sampler=ParentBased(AlwaysOff()))
 
     with recording.tracer.start_as_current_span("outer") as outer:
