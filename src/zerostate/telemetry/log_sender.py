@@ -102,8 +102,8 @@ class LogSender(logging.Handler):
 
 def _is_from_export_thread(record: logging.LogRecord) -> bool:
     # Exporting the report of a failed export would cause the next one.
-    is_ours = (record.threadName or "").startswith("zerostate-")
-    return is_ours and bool(get_value(_SUPPRESS_INSTRUMENTATION_KEY))
+    is_export_thread = (record.threadName or "").startswith("zerostate-")
+    return is_export_thread and bool(get_value(_SUPPRESS_INSTRUMENTATION_KEY))
 
 
 def encode_request(resource: bytes, batch: Sequence[tuple[str, bytes]]) -> bytes:

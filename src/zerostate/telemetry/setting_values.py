@@ -115,7 +115,7 @@ def _parse_ms(text: str) -> float:
 def parse_timeout(max_s: float) -> Callable[[str], float]:
     """Return a parser that converts milliseconds to seconds, capped at `max_s`.
 
-    0 means no limit, as the OpenTelemetry specification says.
+    0 means no limit, as the OpenTelemetry specification requires.
     """
 
     def parse(text: str) -> float:

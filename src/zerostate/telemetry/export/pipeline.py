@@ -291,7 +291,7 @@ class ExportPipeline(Generic[SpanT]):
     def force_flush(self, timeout_s: float = DEFAULT_TIMEOUT_S) -> bool:
         """Export all spans that have ended so far.
 
-        Respects the back-off after a failure: returns at once if the next attempt is due
+        Respects the backoff after a failure: returns immediately if the next attempt is due
         after `timeout_s`. Never raises. Waits at most `MAX_WAIT_S`, or
         `DEFAULT_TIMEOUT_S` if `timeout_s` is not a number.
 

@@ -77,7 +77,7 @@ class AttributeEncoder:
         "_ints",
         "_keys",
         "_sanitise",
-        "_texts",
+        "_strings",
         "truncated_keys",
     )
 
@@ -96,7 +96,7 @@ class AttributeEncoder:
         self._keys: Final = StringFieldCache(b"\x0a", clean_text, self.truncated_keys)
         # Separate caches per type, because 1, 1.0 and True are equal as dictionary
         # keys.
-        self._texts: Final[_Fields] = {}
+        self._strings: Final[_Fields] = {}
         self._ints: Final[_Fields] = {}
         self._bools: Final[_Fields] = {}
         self._floats: Final[dict[str, bytes]] = {}
@@ -110,7 +110,7 @@ class AttributeEncoder:
         for key, value in attributes.items():
             kind = type(value)
             if kind is str:
-                fields = self._texts
+                fields = self._strings
             elif kind is int:
                 fields = self._ints
             elif kind is bool:

@@ -7,7 +7,10 @@ from weakref import WeakKeyDictionary
 from opentelemetry.util.types import AnyValue
 
 from zerostate.semconv.attributes import TRUNCATED
-from zerostate.telemetry.recorder.sanitised_strings import MAX_TEXT_CHARS, MAX_TEXTS
+from zerostate.telemetry.recorder.sanitised_strings import (
+    MAX_CACHED_STRINGS,
+    MAX_TEXT_CHARS,
+)
 from zerostate.telemetry.recorder.scope import Scope
 from zerostate.telemetry.truncation import TRUNCATED_TYPES
 
@@ -39,7 +42,7 @@ class Redactor:
         if cleaned != text:
             return cleaned
         if len(text) <= MAX_TEXT_CHARS:
-            if len(self._unchanged) >= MAX_TEXTS:
+            if len(self._unchanged) >= MAX_CACHED_STRINGS:
                 self._unchanged.clear()
             self._unchanged.add(text)
         return text

@@ -51,7 +51,7 @@ class RewritableView(ReadableView):
             snapshot: The span that a processor received.
             before: ``vars(snapshot)`` before the processor ran.
         """
-        after, texts = vars(snapshot), self._texts()
+        after, text_fields = vars(snapshot), self._text_fields()
         for name in _REPLACED:
             if after[name] is not before[name]:
                 setattr(self, name, after[name])
@@ -60,9 +60,9 @@ class RewritableView(ReadableView):
         if self.detail is not None or after["_events"] or after["_links"]:
             self._events = after["_events"]
             self._links = after["_links"]
-        return self._texts() != texts
+        return self._text_fields() != text_fields
 
-    def _texts(self) -> tuple[object, ...]:
+    def _text_fields(self) -> tuple[object, ...]:
         detail = self.detail
         details = detail and (detail.description, detail.events, detail.links)
         return self.name, self.raw_attributes, self.origin.scope, details

@@ -6,7 +6,7 @@ from typing import Final, final
 from zerostate.telemetry.recorder.wire import delimited, text_bytes
 from zerostate.telemetry.truncation import TruncatedStr
 
-MAX_TEXTS: Final = 1024
+MAX_CACHED_STRINGS: Final = 1024
 """Entries per cache; it is cleared when full. Names and keys should have low cardinality."""
 
 MAX_TEXT_CHARS: Final = 256
@@ -46,7 +46,7 @@ class StringFieldCache:
         if type(cleaned) is TruncatedStr:
             self._truncated_keys.append("name")
         elif len(text) <= MAX_TEXT_CHARS:
-            if len(self._cache) >= MAX_TEXTS:
+            if len(self._cache) >= MAX_CACHED_STRINGS:
                 self._cache.clear()
             self._cache[text] = field
         return field

@@ -153,9 +153,8 @@ class Sanitiser:
                 if kind is int or kind is bool or kind is float:
                     return value
                 if kind is TruncatedStr:
-                    return self._cleaned(
-                        value, keeps_end=key.endswith(STACKTRACE_SUFFIXES)
-                    )  # type: ignore[arg-type]  # checked above
+                    keeps_end = key.endswith(STACKTRACE_SUFFIXES)
+                    return self._cleaned(value, keeps_end=keeps_end)  # type: ignore[arg-type]  # checked above
             return self._apply_plan(plan, key, value, 0)  # type: ignore[return-value]  # same type as the input
         except Exception:  # noqa: BLE001  # fail closed; counted
             self._count("error")

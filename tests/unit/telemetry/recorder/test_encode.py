@@ -155,7 +155,7 @@ def test_attribute_cache_is_bounded(recording):
     assert decoded == again
     pairs = encoder._attribute_encoder
     assert len(pairs._ints) <= MAX_KEYS
-    assert len(pairs._texts["k"]) <= MAX_VALUES
+    assert len(pairs._strings["k"]) <= MAX_VALUES
 
 
 def test_concurrent_attribute_change_is_retried(recording):

@@ -8,7 +8,10 @@ from opentelemetry.trace import Link, SpanContext, StatusCode
 
 from kit.export.secret_samples import SECRETS
 from zerostate.telemetry.recorder.encode import SpanEncoder
-from zerostate.telemetry.recorder.sanitised_strings import MAX_TEXT_CHARS, MAX_TEXTS
+from zerostate.telemetry.recorder.sanitised_strings import (
+    MAX_CACHED_STRINGS,
+    MAX_TEXT_CHARS,
+)
 from zerostate.telemetry.sanitising import build_sanitiser
 
 LINKED = SpanContext(7, 8, True)
@@ -67,7 +70,7 @@ def test_long_name_is_sanitised_and_not_cached(recording):
 
 
 def test_name_and_key_caches_are_bounded(recording):
-    for number in range(MAX_TEXTS + 3):
+    for number in range(MAX_CACHED_STRINGS + 3):
         span = recording.tracer.start_span(f"n{number}", attributes={f"k{number}": 1})
         span.add_event(f"e{number}")
         span.end()
@@ -79,4 +82,4 @@ def test_name_and_key_caches_are_bounded(recording):
         encoder._event_names,
         encoder._attribute_encoder._keys,
     )
-    assert all(0 < len(cache._cache) <= MAX_TEXTS for cache in caches)
+    assert all(0 < len(cache._cache) <= MAX_CACHED_STRINGS for cache in caches)

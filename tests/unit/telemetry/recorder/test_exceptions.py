@@ -203,8 +203,8 @@ def test_exception_with_broken_str_is_recorded(recording):
             raise BrokenStrError
 
     span = recording.only
-    assert span.status.description == "UnspeakableError: <exception str() failed>"
-    assert span.events[0].attributes["exception.type"].endswith("UnspeakableError")
+    assert span.status.description == "BrokenStrError: <exception str() failed>"
+    assert span.events[0].attributes["exception.type"].endswith("BrokenStrError")
 
 
 def test_span_context_manager_records_failure_and_ends(recording):
