@@ -98,7 +98,7 @@ class LedgerMachine(RuleBasedStateMachine):
 
     @rule(which=st.integers(0, 1))
     def flush(self, which: int) -> None:
-        self.deliveries[which].hurry()
+        self.deliveries[which].skip_backoff()
 
     @rule(seconds=st.floats(0, 30))
     def advance_clock(self, seconds: float) -> None:

@@ -40,19 +40,19 @@ RESOURCE: Mapping[str, object] = {"service.name": "t", "process.pid": 7}
 
 # Surrogates and wider integers make the SDK drop the attribute or batch; they are
 # tested separately.
-texts = st.text(st.characters(codec="utf-8"), max_size=12)
+strings = st.text(st.characters(codec="utf-8"), max_size=12)
 numbers = st.integers(-(2**63), 2**63 - 1)
 scalars = st.one_of(
-    texts, st.booleans(), numbers, st.floats(allow_nan=False), st.none(), st.binary()
+    strings, st.booleans(), numbers, st.floats(allow_nan=False), st.none(), st.binary()
 )
 values = st.recursive(
     scalars,
     lambda inner: (
-        st.lists(inner, max_size=3) | st.dictionaries(texts, inner, max_size=3)
+        st.lists(inner, max_size=3) | st.dictionaries(strings, inner, max_size=3)
     ),
     max_leaves=6,
 )
-keys = st.one_of(st.sampled_from(["a", "b", "c"]), texts)
+keys = st.one_of(st.sampled_from(["a", "b", "c"]), strings)
 mappings = st.dictionaries(keys, values, max_size=5)
 times = st.integers(1, 2**63)
 contexts = st.builds(
@@ -80,13 +80,13 @@ steps = st.lists(
     st.one_of(
         step("set_attribute", keys, values),
         step("set_attributes", mappings),
-        step("add_event", texts, mappings, times),
+        step("add_event", strings, mappings, times),
         step("add_link", contexts, mappings),
-        step("update_name", texts),
-        step("set_status", st.just(StatusCode.ERROR), texts),
+        step("update_name", strings),
+        step("set_status", st.just(StatusCode.ERROR), strings),
         step("set_status", codes),
-        step("set_status", st.builds(Status, st.just(StatusCode.ERROR), texts)),
-        step("record_exception", st.builds(ValueError, texts), mappings, times),
+        step("set_status", st.builds(Status, st.just(StatusCode.ERROR), strings)),
+        step("record_exception", st.builds(ValueError, strings), mappings, times),
     ),
     max_size=8,
 )
@@ -122,7 +122,7 @@ class Scenario:
 
 scenarios = st.builds(
     Scenario,
-    texts,
+    strings,
     st.sampled_from(SpanKind),
     st.none() | mappings,
     st.lists(links, max_size=3),
@@ -139,7 +139,7 @@ def limits(draw: st.DrawFn) -> tuple[SpanLimits, SdkLimits]:
     bounds = [draw(counts) for _ in range(5)]
     chars = draw(st.none() | st.integers(0, 5))
     detail_chars = draw(st.none() | st.integers(0, 5))
-    ours = SpanLimits(
+    recorder = SpanLimits(
         max_attributes=bounds[0],
         max_events=bounds[1],
         max_links=bounds[2],
@@ -149,7 +149,7 @@ def limits(draw: st.DrawFn) -> tuple[SpanLimits, SdkLimits]:
         max_detail_chars=detail_chars,
     )
     unset = SdkLimits.UNSET
-    sdks = SdkLimits(
+    sdk = SdkLimits(
         max_span_attributes=bounds[0],
         max_events=bounds[1],
         max_links=bounds[2],
@@ -158,14 +158,16 @@ def limits(draw: st.DrawFn) -> tuple[SpanLimits, SdkLimits]:
         max_span_attribute_length=unset if chars is None else chars,
         max_attribute_length=unset if detail_chars is None else detail_chars,
     )
-    return ours, sdks
+    return recorder, sdk
 
 
 class List(list[RecordedSpan]):
     put = list.append
 
 
-def ours(scenario: Scenario, limits: SpanLimits) -> tuple[SpanMessage, SpanMessage]:
+def recorder_span(
+    scenario: Scenario, limits: SpanLimits
+) -> tuple[SpanMessage, SpanMessage]:
     """Encode the span, checking the result against the SDK's encoding of its snapshot."""
     sink = List()
     provider = RecorderProvider(
@@ -182,13 +184,13 @@ def ours(scenario: Scenario, limits: SpanLimits) -> tuple[SpanMessage, SpanMessa
     resource = provider.resource_attributes
     assert PLAIN.encode_request(sink, resource, sanitise=None) == encoded
     request = ExportTraceServiceRequest.FromString(encoded.payload)
-    theirs = encode_spans([span.snapshot() for span in sink])
+    expected = encode_spans([span.snapshot() for span in sink])
     without_trace_states(request)
-    assert request == theirs
+    assert request == expected
     return only_span(request)
 
 
-def sdks(scenario: Scenario, limits: SdkLimits) -> SpanMessage:
+def sdk_span(scenario: Scenario, limits: SdkLimits) -> SpanMessage:
     exporter = InMemorySpanExporter()
     provider = TracerProvider(
         resource=Resource(RESOURCE), span_limits=limits, shutdown_on_exit=False
@@ -225,13 +227,13 @@ def comparable(span: SpanMessage) -> SpanMessage:
 
 @given(scenario=scenarios)
 def test_encoder_matches_sdk_encoder(scenario: Scenario) -> None:
-    ours(scenario, SpanLimits())
+    recorder_span(scenario, SpanLimits())
 
 
 @given(scenario=scenarios)
 def test_exported_span_matches_sdk(scenario: Scenario) -> None:
-    assert comparable(ours(scenario, SpanLimits())) == comparable(
-        sdks(scenario, SdkLimits())
+    assert comparable(recorder_span(scenario, SpanLimits())) == comparable(
+        sdk_span(scenario, SdkLimits())
     )
 
 
@@ -239,6 +241,6 @@ def test_exported_span_matches_sdk(scenario: Scenario) -> None:
 def test_exported_span_matches_sdk_under_limits(
     scenario: Scenario, both: tuple[SpanLimits, SdkLimits]
 ) -> None:
-    ours_limits, sdks_limits = both
-    actual = comparable(ours(scenario, ours_limits))
-    assert actual == comparable(sdks(scenario, sdks_limits))
+    recorder_limits, sdk_limits = both
+    actual = comparable(recorder_span(scenario, recorder_limits))
+    assert actual == comparable(sdk_span(scenario, sdk_limits))

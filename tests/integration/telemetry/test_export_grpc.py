@@ -97,22 +97,22 @@ def test_partial_success_is_parsed() -> None:
 @pytest.mark.parametrize(
     ("code", "metadata", "outcome"),
     [
-        ("UNAVAILABLE", (), Retryable("UNAVAILABLE", "gRPC UNAVAILABLE: as told")),
-        ("ABORTED", (), Retryable("ABORTED", "gRPC ABORTED: as told")),
+        ("UNAVAILABLE", (), Retryable("UNAVAILABLE", "gRPC UNAVAILABLE: scripted")),
+        ("ABORTED", (), Retryable("ABORTED", "gRPC ABORTED: scripted")),
         (
             "RESOURCE_EXHAUSTED",
             retry_info(7),
-            Retryable("RESOURCE_EXHAUSTED", "gRPC RESOURCE_EXHAUSTED: as told", 7),
+            Retryable("RESOURCE_EXHAUSTED", "gRPC RESOURCE_EXHAUSTED: scripted", 7),
         ),
         (
             "RESOURCE_EXHAUSTED",
             (),
-            Refused("RESOURCE_EXHAUSTED", "gRPC RESOURCE_EXHAUSTED: as told"),
+            Refused("RESOURCE_EXHAUSTED", "gRPC RESOURCE_EXHAUSTED: scripted"),
         ),
         (
             "UNAUTHENTICATED",
             (),
-            Refused("UNAUTHENTICATED", "gRPC UNAUTHENTICATED: as told"),
+            Refused("UNAUTHENTICATED", "gRPC UNAUTHENTICATED: scripted"),
         ),
     ],
 )
@@ -130,12 +130,12 @@ def test_connection_refused_is_retryable() -> None:
 
 def test_send_honours_timeout() -> None:
     with serving(Service("hang")) as url:
-        began = monotonic()
+        started = monotonic()
         outcome = send_once(url, timeout_s=0.1)
 
     assert isinstance(outcome, Retryable)
     assert outcome.error_type == "DEADLINE_EXCEEDED"
-    assert monotonic() - began < 5
+    assert monotonic() - started < 5
 
 
 def test_shutdown_aborts_hanging_request() -> None:
@@ -147,10 +147,10 @@ def test_shutdown_aborts_hanging_request() -> None:
         put_all(pipeline, ledger, range(600))
         assert service.called.wait(LONG_S)
 
-        began = monotonic()
+        started = monotonic()
         assert not pipeline.shutdown(0.1)
 
-        assert monotonic() - began < 5
+        assert monotonic() - started < 5
         for thread in pipeline._threads:
             thread.join(LONG_S)
             assert not thread.is_alive()

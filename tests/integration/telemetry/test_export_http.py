@@ -172,9 +172,9 @@ def test_connection_refused_is_retryable() -> None:
 @pytest.mark.parametrize("reply", [Hang(), Drip()])
 def test_send_times_out_on_stalled_response(reply) -> None:
     with Receiver(reply) as receiver:
-        began = monotonic()
+        started = monotonic()
         outcome = send_once(receiver, timeout_s=SHORT_S)
-        took_s = monotonic() - began
+        took_s = monotonic() - started
 
     assert isinstance(outcome, Retryable)
     assert outcome.error_type == "timeout"
@@ -269,12 +269,12 @@ def test_flush_and_shutdown_honour_timeouts_with_stalled_receiver(reply) -> None
         pipeline, ledger = pipeline_to(destination(HttpTarget(url=receiver.url)))
         put_all(pipeline, ledger, range(1000))
 
-        began = monotonic()
+        started = monotonic()
         assert not pipeline.force_flush(SHORT_S)
-        flush_s = monotonic() - began
-        began = monotonic()
+        flush_s = monotonic() - started
+        started = monotonic()
         assert not pipeline.shutdown(SHORT_S)
-        shutdown_s = monotonic() - began
+        shutdown_s = monotonic() - started
 
         assert max(flush_s, shutdown_s) < SHORT_S + SLACK_S
         at = ledger.snapshot().destinations["otlp"]
@@ -289,10 +289,10 @@ def test_shutdown_gives_up_early_on_unreachable_receiver() -> None:
     pipeline, ledger = pipeline_to(destination(target, retry=QUICK))
     put_all(pipeline, ledger, range(1000))
 
-    began = monotonic()
+    started = monotonic()
     assert not pipeline.shutdown(60)
 
-    assert monotonic() - began < 10
+    assert monotonic() - started < 10
     assert ledger.snapshot().destinations["otlp"].dropped == {"shutdown": 1000}
 
 

@@ -42,8 +42,8 @@ class Load:
 
     def run(self, seconds: float) -> None:
         pause = Event()
-        began, first = monotonic(), self.generated
-        while (passed_s := monotonic() - began) < seconds:
+        started, first = monotonic(), self.generated
+        while (passed_s := monotonic() - started) < seconds:
             due = first + int(passed_s * SPANS_PER_S)
             while self.generated < due:
                 self.ledger.started()
@@ -101,9 +101,9 @@ def test_every_span_is_accounted_for_during_outage(
             assert monotonic() < deadline
             pipeline.force_flush(0.1)
             Event().wait(TICK_S)
-        began = monotonic()
+        started = monotonic()
         assert pipeline.shutdown(5)
-        assert monotonic() - began < 5
+        assert monotonic() - started < 5
         in_memory = spans_at([receiver, back], "/memory")
         on_disk = spans_at([receiver, back], "/spool")
 

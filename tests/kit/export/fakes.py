@@ -46,7 +46,7 @@ class FakeTarget:
     url: str = ""
 
     @classmethod
-    def answering(cls, *outcomes: Outcome) -> "FakeTarget":
+    def returning(cls, *outcomes: Outcome) -> "FakeTarget":
         return cls(outcomes=deque(outcomes))
 
     def open(self) -> "FakeTransport":

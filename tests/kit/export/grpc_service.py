@@ -36,7 +36,7 @@ class Service(grpc.GenericRpcHandler):
             return response
         code, metadata = response
         context.set_trailing_metadata(metadata)
-        context.abort(code, "as told")
+        context.abort(code, "scripted")
         raise AssertionError
 
 

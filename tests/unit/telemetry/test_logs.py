@@ -45,11 +45,11 @@ def test_structlog_and_stdlib_write_identical_lines():
             structlog.get_logger("shop.a").warning("paid %s", "all", amount=7)
             logging.getLogger("shop.a").warning("paid %s", "all", extra={"amount": 7})
 
-    ours, theirs = lines(stream)
-    assert ours.pop("timestamp") <= theirs.pop("timestamp")
-    assert ours == theirs
+    actual, expected = lines(stream)
+    assert actual.pop("timestamp") <= expected.pop("timestamp")
+    assert actual == expected
     context = recorder.named("order").get_span_context()
-    assert ours == {
+    assert actual == {
         "level": "warning",
         "logger": "shop.a",
         "message": "paid all",

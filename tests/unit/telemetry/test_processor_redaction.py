@@ -113,17 +113,17 @@ def test_both_exporters_send_same_hashes_and_truncation_marks(telemetry, target)
     record(telemetry, {"user": "ada", "long": json.dumps(["x" * 200]), **ATTRIBUTES})
     assert telemetry.force_flush()
 
-    ours, theirs = (
+    actual, expected = (
         request.resource_spans[0].scope_spans[0].spans[0]
         for request in (
             ExportTraceServiceRequest.FromString(target.bodies[0]),
             encode_spans(exporter.get_finished_spans()),
         )
     )
-    assert TRUNCATED in [pair.key for pair in ours.attributes]
-    assert ours.attributes == theirs.attributes
-    assert ours.events[0].attributes == theirs.events[0].attributes
-    assert ours.links[0].attributes == theirs.links[0].attributes
+    assert TRUNCATED in [pair.key for pair in actual.attributes]
+    assert actual.attributes == expected.attributes
+    assert actual.events[0].attributes == expected.events[0].attributes
+    assert actual.links[0].attributes == expected.links[0].attributes
 
 
 @pytest.mark.parametrize("processor", [BatchSpanProcessor, SimpleSpanProcessor])

@@ -168,11 +168,11 @@ def test_remote_span_accepts_every_context_form(recorder, form):
 
 @pytest.mark.parametrize("form", ["", b"", {}, None, "garbage", b"\xff\xfe"])
 def test_remote_span_without_valid_context_starts_new_trace(recorder, form):
-    with TraceHelper("p2p", provider=recorder.provider).start_span("somebody else's"):
+    with TraceHelper("p2p", provider=recorder.provider).start_span("unrelated"):
         with with_remote_span("p2p", "handle", form, provider=recorder.provider):
             pass
 
-    assert_trace(recorder.spans, "somebody else's\nhandle SERVER")
+    assert_trace(recorder.spans, "unrelated\nhandle SERVER")
 
 
 def test_sender_baggage_is_current_only_inside_block():

@@ -58,15 +58,15 @@ def test_configured_detectors_are_run(monkeypatch):
 
 
 def test_instance_id_is_stable_and_changes_after_fork():
-    ours = resource_for()
-    assert resource_for() == ours
+    parent = resource_for()
+    assert resource_for() == parent
     chosen = resource_for(resource_attributes={"service.instance.id": "shop-1"})
 
     child = os.fork()
     if child == 0:
-        other = refresh_after_fork(ours)["service.instance.id"]
+        other = refresh_after_fork(parent)["service.instance.id"]
         is_right = (
-            other not in {ours["service.instance.id"], None}
+            other not in {parent["service.instance.id"], None}
             and other == resource_for()["service.instance.id"]
             and refresh_after_fork(chosen)["service.instance.id"] == "shop-1"
         )

@@ -49,7 +49,7 @@ _MIN_TIMEOUT_S: Final = 0.001
 class Delivery:
     """Worker that sends encoded batches to one destination in FIFO order.
 
-    `offer`, `hurry`, `drain`, `abandon` and `wait_for` are called from other threads. The
+    `offer`, `skip_backoff`, `drain`, `abandon` and `wait_for` are called from other threads. The
     worker thread calls `step` in a loop; tests may call it directly.
     """
 
@@ -97,7 +97,7 @@ class Delivery:
         self._failures = 0
         self._not_before_ns = 0
         self._is_throttled = False
-        self._skip_backoff = False
+        self._is_backoff_skipped = False
         self._is_spool_next = False
         self._drain_until_ns: int | None = None
         self._drain_failures = 0
@@ -182,7 +182,7 @@ class Delivery:
                 self.abandon()
                 return 0
             return wait_s
-        self._skip_backoff = False
+        self._is_backoff_skipped = False
         self._settle(batch, self._attempt(batch))
         return 0
 
@@ -243,7 +243,7 @@ class Delivery:
         return _DISK_RETRY_S if self._overflow.has_entries else None
 
     def _wait_s(self) -> float:
-        if self._skip_backoff and not self._is_throttled:
+        if self._is_backoff_skipped and not self._is_throttled:
             return 0
         return (self._not_before_ns - self._clock.monotonic_ns()) / NS_PER_S
 
@@ -362,10 +362,10 @@ class Delivery:
         with self.changed:
             return self._offered
 
-    def hurry(self) -> None:
+    def skip_backoff(self) -> None:
         """Skip the current backoff, unless the receiver requested it."""
         with self.changed:
-            self._skip_backoff = True
+            self._is_backoff_skipped = True
             self._wake()
 
     def wait_for(self, mark: int, timeout_s: float) -> bool:
@@ -393,7 +393,7 @@ class Delivery:
         with self.changed:
             self._drain_until_ns = until_ns
             self._drain_failures = 0
-            self._skip_backoff = True
+            self._is_backoff_skipped = True
             self._wake()
 
     def abandon(self) -> None:

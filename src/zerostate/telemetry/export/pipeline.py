@@ -370,7 +370,7 @@ class ExportPipeline(Generic[SpanT]):
             encoder, *deliverers = self._threads
             self._is_closing = True
             for delivery in self._deliveries:
-                delivery.hurry()
+                delivery.skip_backoff()
             self._open_gate()
             encoder.join(self._remaining_s(drain_ns))
             is_encoded = not encoder.is_alive()

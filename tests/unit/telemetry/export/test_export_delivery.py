@@ -42,7 +42,7 @@ def test_pending_batches_are_merged_up_to_limit(limit) -> None:
 
 
 def test_flush_waits_for_merged_batch() -> None:
-    bench = Bench(FakeTarget.answering(DOWN), max_batch_spans=10)
+    bench = Bench(FakeTarget.returning(DOWN), max_batch_spans=10)
     bench.offer(1)
     mark = bench.delivery.mark()
     bench.offer(2)
@@ -57,7 +57,7 @@ def test_flush_waits_for_merged_batch() -> None:
 
 def test_retried_batch_is_not_merged() -> None:
     """Receivers deduplicate retried requests by their bytes."""
-    target = FakeTarget.answering(DOWN)
+    target = FakeTarget.returning(DOWN)
     bench = Bench(target, max_batch_spans=10)
     bench.offer(1)
     wait_s = bench.work()
@@ -71,7 +71,7 @@ def test_retried_batch_is_not_merged() -> None:
 
 
 def test_retry_uses_exponential_backoff() -> None:
-    target = FakeTarget.answering(DOWN, DOWN, DOWN)
+    target = FakeTarget.returning(DOWN, DOWN, DOWN)
     bench = Bench(target, retry=RetryConfig(initial_s=1, max_s=30))
     bench.offer(1)
     waits = []
@@ -85,31 +85,31 @@ def test_retry_uses_exponential_backoff() -> None:
 
 
 def test_retry_after_is_honoured() -> None:
-    target = FakeTarget.answering(Retryable("429", retry_after_s=17))
+    target = FakeTarget.returning(Retryable("429", retry_after_s=17))
     bench = Bench(target)
     bench.offer(1)
 
     assert bench.work() == 17
-    bench.delivery.hurry()
+    bench.delivery.skip_backoff()
     assert bench.work() == 17
     bench.clock.advance(17)
     assert bench.work() is None
     assert target.received == [1]
 
 
-def test_hurry_skips_one_backoff() -> None:
-    bench = Bench(FakeTarget.answering(DOWN, DOWN))
+def test_skip_backoff_applies_once() -> None:
+    bench = Bench(FakeTarget.returning(DOWN, DOWN))
     bench.offer(1)
     bench.work()
 
-    bench.delivery.hurry()
+    bench.delivery.skip_backoff()
 
     assert bench.work() == 2
     assert bench.at.queued == 1
 
 
 def test_batch_is_dropped_after_max_elapsed_time() -> None:
-    target = FakeTarget.answering(DOWN, DOWN, DOWN)
+    target = FakeTarget.returning(DOWN, DOWN, DOWN)
     bench = Bench(target, retry=RetryConfig(initial_s=1, max_s=1, max_elapsed_s=2.5))
     bench.offer(1)
     bench.offer(2)
@@ -122,7 +122,7 @@ def test_batch_is_dropped_after_max_elapsed_time() -> None:
 
 
 def test_zero_max_elapsed_disables_retries() -> None:
-    bench = Bench(FakeTarget.answering(DOWN), retry=RetryConfig(max_elapsed_s=0))
+    bench = Bench(FakeTarget.returning(DOWN), retry=RetryConfig(max_elapsed_s=0))
     bench.offer(1)
 
     bench.work()
@@ -131,7 +131,7 @@ def test_zero_max_elapsed_disables_retries() -> None:
 
 
 def test_permanent_failure_is_not_retried() -> None:
-    target = FakeTarget.answering(Refused("400", "HTTP 400: no"))
+    target = FakeTarget.returning(Refused("400", "HTTP 400: no"))
     bench = Bench(target)
     bench.offer(1, 2)
     bench.offer(3)
@@ -143,7 +143,7 @@ def test_permanent_failure_is_not_retried() -> None:
 
 
 def test_partially_rejected_spans_are_counted(caplog) -> None:
-    bench = Bench(FakeTarget.answering(Delivered(2, "too old")))
+    bench = Bench(FakeTarget.returning(Delivered(2, "too old")))
     bench.offer(1, 2, 3)
 
     bench.work()
@@ -153,7 +153,7 @@ def test_partially_rejected_spans_are_counted(caplog) -> None:
 
 
 def test_batches_over_memory_limit_are_dropped() -> None:
-    target = FakeTarget.answering(DOWN)
+    target = FakeTarget.returning(DOWN)
     bench = Bench(target, max_pending_bytes=50, max_request_bytes=50)
     bench.offer(1, 2, 3)
     bench.work()
@@ -170,7 +170,7 @@ def test_batches_over_memory_limit_are_dropped() -> None:
 
 def test_failure_and_recovery_are_logged_once(caplog) -> None:
     caplog.set_level(logging.INFO)
-    bench = Bench(FakeTarget.answering(DOWN, DOWN, DOWN))
+    bench = Bench(FakeTarget.returning(DOWN, DOWN, DOWN))
     bench.offer(1)
 
     while (wait_s := bench.work()) is not None:
@@ -183,7 +183,7 @@ def test_failure_and_recovery_are_logged_once(caplog) -> None:
 
 
 def test_failure_log_includes_url_without_query(caplog) -> None:
-    target = FakeTarget.answering(Refused("404", "HTTP 404"))
+    target = FakeTarget.returning(Refused("404", "HTTP 404"))
     target.url = "http://127.0.0.1:4318/traces?api-key=secret"
     bench = Bench(target)
     bench.offer(1)
@@ -208,7 +208,7 @@ def test_drain_stops_after_sending_everything() -> None:
 
 
 def test_drain_gives_up_on_unavailable_receiver() -> None:
-    bench = Bench(FakeTarget.answering(*[DOWN] * 50))
+    bench = Bench(FakeTarget.returning(*[DOWN] * 50))
     bench.offer(1)
     bench.offer(2)
     bench.work()
@@ -223,21 +223,21 @@ def test_drain_gives_up_on_unavailable_receiver() -> None:
 
 
 def test_drain_caps_backoff_after_long_outage() -> None:
-    bench = Bench(FakeTarget.answering(*[DOWN] * 50))
+    bench = Bench(FakeTarget.returning(*[DOWN] * 50))
     bench.offer(1)
     for _ in range(6):
         bench.clock.advance(bench.work() or 0)
-    began_s = bench.now_s()
+    started_s = bench.now_s()
 
     bench.delivery.drain(bench.clock.monotonic_ns() + 30 * NS_PER_S)
     while not bench.delivery.is_stopped:
         bench.clock.advance(bench.work() or 0)
 
-    assert bench.now_s() - began_s <= DRAIN_ATTEMPTS * DRAIN_WAIT_S
+    assert bench.now_s() - started_s <= DRAIN_ATTEMPTS * DRAIN_WAIT_S
 
 
 def test_drain_gives_up_if_retry_is_past_deadline() -> None:
-    bench = Bench(FakeTarget.answering(Retryable("503", retry_after_s=60)))
+    bench = Bench(FakeTarget.returning(Retryable("503", retry_after_s=60)))
     bench.offer(1)
     bench.work()
 
@@ -279,7 +279,7 @@ def test_wait_for_ignores_later_batches() -> None:
 
 
 def test_repeated_warning_is_rate_limited(caplog) -> None:
-    bench = Bench(FakeTarget.answering(*[Refused("401", "HTTP 401")] * 12))
+    bench = Bench(FakeTarget.returning(*[Refused("401", "HTTP 401")] * 12))
 
     for span in range(10):
         bench.offer(span)
@@ -298,7 +298,7 @@ def test_repeated_warning_is_rate_limited(caplog) -> None:
 
 @pytest.mark.parametrize("endless", [math.inf, 1e10])
 def test_infinite_max_elapsed_retries_forever(endless: float) -> None:
-    target = FakeTarget.answering(*[DOWN] * 10)
+    target = FakeTarget.returning(*[DOWN] * 10)
     bench = Bench(target, retry=RetryConfig(max_s=endless, max_elapsed_s=endless))
     bench.offer(1)
 

@@ -20,7 +20,7 @@ def spooled(tmp_path: Path) -> dict[str, object]:
 
 
 def test_undeliverable_batches_are_spooled_and_sent_later(spooled) -> None:
-    target = FakeTarget.answering(*[DOWN] * 5)
+    target = FakeTarget.returning(*[DOWN] * 5)
     bench = Bench(target, **spooled, max_pending_bytes=20, max_request_bytes=20)
     bench.offer(1, 2)
     bench.offer(3)  # memory is full
@@ -35,7 +35,7 @@ def test_undeliverable_batches_are_spooled_and_sent_later(spooled) -> None:
 
 
 def test_delivery_alternates_between_memory_and_spool(spooled) -> None:
-    target = FakeTarget.answering(DOWN, DOWN)
+    target = FakeTarget.returning(DOWN, DOWN)
     bench = Bench(target, **spooled)
     bench.offer(1)
     bench.step()
@@ -53,7 +53,7 @@ def test_delivery_alternates_between_memory_and_spool(spooled) -> None:
 
 
 def test_restart_delivers_spooled_batches(spooled) -> None:
-    first = Bench(FakeTarget.answering(*[DOWN] * 5), **spooled)
+    first = Bench(FakeTarget.returning(*[DOWN] * 5), **spooled)
     first.offer(1, 2)
     first.offer(3)
     first.delivery.abandon()
@@ -74,7 +74,7 @@ def test_restart_delivers_spooled_batches(spooled) -> None:
 
 
 def test_corrupt_batch_is_counted_and_skipped(spooled, tmp_path: Path) -> None:
-    bench = Bench(FakeTarget.answering(DOWN, DOWN), **spooled)
+    bench = Bench(FakeTarget.returning(DOWN, DOWN), **spooled)
     bench.offer(1, 2)
     bench.step()
     bench.clock.advance(1)
@@ -92,7 +92,7 @@ def test_corrupt_batch_is_counted_and_skipped(spooled, tmp_path: Path) -> None:
 def test_full_spool_evicts_and_counts_oldest_batch(tmp_path: Path) -> None:
     spool = SpoolConfig(directory=str(tmp_path), max_bytes=80)
     bench = Bench(
-        FakeTarget.answering(*[DOWN] * 9),
+        FakeTarget.returning(*[DOWN] * 9),
         spool=spool,
         max_request_bytes=20,
         max_pending_bytes=20,
@@ -109,7 +109,7 @@ def test_full_spool_evicts_and_counts_oldest_batch(tmp_path: Path) -> None:
 def test_permanently_rejected_batch_is_deleted_from_spool(
     spooled, tmp_path: Path
 ) -> None:
-    bench = Bench(FakeTarget.answering(DOWN, Refused("400")), **spooled)
+    bench = Bench(FakeTarget.returning(DOWN, Refused("400")), **spooled)
     bench.offer(1)
     bench.step()
     bench.clock.advance(1)
@@ -122,7 +122,7 @@ def test_permanently_rejected_batch_is_deleted_from_spool(
 
 
 def test_abandon_returns_loaded_batch_to_spool(spooled) -> None:
-    bench = Bench(FakeTarget.answering(*[DOWN] * 9), **spooled)
+    bench = Bench(FakeTarget.returning(*[DOWN] * 9), **spooled)
     bench.offer(1)
     bench.work()
     bench.clock.advance(1)
@@ -135,7 +135,7 @@ def test_abandon_returns_loaded_batch_to_spool(spooled) -> None:
 
 
 def test_spool_write_error_counts_as_drop(spooled, tmp_path: Path, caplog) -> None:
-    bench = Bench(FakeTarget.answering(DOWN), **spooled)
+    bench = Bench(FakeTarget.returning(DOWN), **spooled)
     bench.delivery.close()
     for slot in tmp_path.glob("otlp/*"):
         for file in slot.iterdir():
@@ -150,7 +150,7 @@ def test_spool_write_error_counts_as_drop(spooled, tmp_path: Path, caplog) -> No
 
 
 def test_deleted_batch_is_counted_and_skipped(spooled, tmp_path: Path) -> None:
-    target = FakeTarget.answering(DOWN)
+    target = FakeTarget.returning(DOWN)
     bench = Bench(target, **spooled, max_pending_bytes=10, max_request_bytes=10)
     bench.offer(0)  # fills memory, so the others are spooled
     for span in (1, 2, 3):
@@ -183,7 +183,7 @@ def test_drain_counts_deleted_files_as_dropped(spooled, tmp_path: Path) -> None:
 
 
 def test_abandon_counts_loaded_batch_with_deleted_file(spooled, tmp_path: Path) -> None:
-    bench = Bench(FakeTarget.answering(*[DOWN] * 9), **spooled)
+    bench = Bench(FakeTarget.returning(*[DOWN] * 9), **spooled)
     bench.offer(1)
     bench.work()
     bench.clock.advance(1)

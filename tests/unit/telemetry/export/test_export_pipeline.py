@@ -135,7 +135,7 @@ def test_slow_destination_does_not_block_others() -> None:
 
 
 def test_destinations_are_counted_separately() -> None:
-    good, bad = FakeTarget(), FakeTarget.answering(Refused("401"))
+    good, bad = FakeTarget(), FakeTarget.returning(Refused("401"))
 
     with pipeline_to(good, bad) as (pipeline, ledger):
         put_all(pipeline, ledger, range(10))
@@ -379,7 +379,7 @@ def test_concurrent_puts_export_each_span_once() -> None:
 
 
 def test_drops_are_reported_at_shutdown(caplog) -> None:
-    with pipeline_to(FakeTarget.answering(Refused("400"))) as (pipeline, ledger):
+    with pipeline_to(FakeTarget.returning(Refused("400"))) as (pipeline, ledger):
         put_all(pipeline, ledger, range(3))
         pipeline.shutdown(LONG_S)
 

@@ -41,7 +41,7 @@ class Server:
 
     def __call__(self) -> bytes:
         if self.response is None:
-            raise ConnectionRefusedError("nobody listens")
+            raise ConnectionRefusedError("connection refused")
         return self.response
 
 
@@ -91,7 +91,7 @@ def test_previous_strategy_is_used_while_server_fails(caplog) -> None:
         sampler.poll()
     assert is_sampled(sampler, "a", LOW)
     assert [record.message.partition(";")[0] for record in caplog.records] == [
-        "telemetry: failed to fetch sampling strategy: nobody listens",
+        "telemetry: failed to fetch sampling strategy: connection refused",
         "telemetry: sampling server is available again",
     ]
 
