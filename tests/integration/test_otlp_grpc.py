@@ -1,4 +1,4 @@
-"""The gRPC receiver by itself: a real server and channel, a store that waits."""
+"""The OTLP/gRPC receiver with a real server and channel."""
 
 import asyncio
 from contextlib import asynccontextmanager
@@ -31,22 +31,22 @@ _TIMEOUT_S = 30
 
 
 class _SlowStore:
-    """Takes every batch, once it is let; tells of the first that came."""
+    """Store that blocks writes until `released` is set, and signals the first one."""
 
     def __init__(self):
-        self.let = asyncio.Event()
+        self.released = asyncio.Event()
         self.reached = asyncio.Event()
 
     async def write(self, batch):
         self.reached.set()
-        await self.let.wait()
+        await self.released.wait()
 
 
-def test_both_receivers_share_one_room_and_senders_are_asked_to_try_again():
+def test_memory_budget_is_shared_by_http_and_grpc_receivers():
     async def run():
         store, ledger = _SlowStore(), Ledger()
-        held = HeldBytes(2 * len(_BODY) - 1)
-        ingest = Ingest(store, ledger, held)
+        budget = HeldBytes(2 * len(_BODY) - 1)
+        ingest = Ingest(store, ledger, budget)
         receiver = GrpcReceiver(ingest)
         port = await receiver.start("127.0.0.1", 0)
         transport = httpx.ASGITransport(app=otlp_http_app(ingest))
@@ -65,20 +65,20 @@ def test_both_receivers_share_one_room_and_senders_are_asked_to_try_again():
             await store.reached.wait()
             with pytest.raises(grpc.aio.AioRpcError) as caught:
                 await export(_BODY, timeout=_TIMEOUT_S)
-            store.let.set()
+            store.released.set()
             assert (await over_http).status_code == 200
             assert await export(_BODY, timeout=_TIMEOUT_S) == b""
         await receiver.aclose(1.0)
 
         assert caught.value.code() == grpc.StatusCode.UNAVAILABLE
-        assert caught.value.details() == "too many spans at once; try again later"
+        assert caught.value.details() == "too many spans in flight; retry later"
         assert ledger.refused_requests == {"busy": 1}
-        assert held.total_bytes == 0
+        assert budget.total_bytes == 0
 
     asyncio.run(run())
 
 
-def test_bad_text_is_stored_and_a_body_without_spans_remarked_upon():
+def test_invalid_utf8_is_repaired_and_spanless_request_gets_warning():
     body = batch(of_service("caf#", span(1, 1))).payload.replace(b"#", b"\xe9")
     without_spans = batch(of_service("a")).payload
 
@@ -89,12 +89,12 @@ def test_bad_text_is_stored_and_a_body_without_spans_remarked_upon():
         async with grpc.aio.insecure_channel(f"127.0.0.1:{port}") as channel:
             export = channel.unary_unary(_EXPORT)
             assert await export(body, timeout=_TIMEOUT_S) == b""
-            remark = await export(without_spans, timeout=_TIMEOUT_S)
+            warning = await export(without_spans, timeout=_TIMEOUT_S)
         await receiver.aclose(1.0)
-        return await store.reader.services(), remark
+        return await store.reader.services(), warning
 
-    services, remark = asyncio.run(run())
-    partial = ExportTraceServiceResponse.FromString(remark).partial_success
+    services, warning = asyncio.run(run())
+    partial = ExportTraceServiceResponse.FromString(warning).partial_success
 
     assert services == ("caf\ufffd",)
     assert partial.rejected_spans == 0
@@ -103,7 +103,7 @@ def test_bad_text_is_stored_and_a_body_without_spans_remarked_upon():
 
 @asynccontextmanager
 async def _receiving(ingest, **options):
-    """Serve, and yield a channel to it."""
+    """Start a receiver and yield a channel to it."""
     receiver = GrpcReceiver(ingest, **options)
     port = await receiver.start("127.0.0.1", 0)
     try:
@@ -113,39 +113,41 @@ async def _receiving(ingest, **options):
         await receiver.aclose(1.0)
 
 
-async def _say_nothing():
+async def _idle_stream():
     await asyncio.Event().wait()
     yield b""
 
 
 def _retry_delay_s(error):
-    """Return what a sender is asked to wait, as two kinds of clients find it."""
+    """Return the retry delay, checking that both of its metadata encodings agree."""
     trailing = dict(error.trailing_metadata())
     status = RpcStatus.FromString(trailing["grpc-status-details-bin"])
     assert (status.code, status.message) == (14, error.details())
-    of_status = RetryInfo()
-    assert status.details[0].Unpack(of_status)
-    by_itself = RetryInfo.FromString(trailing["google.rpc.retryinfo-bin"])
-    assert by_itself == of_status
-    return by_itself.retry_delay.seconds
+    from_status = RetryInfo()
+    assert status.details[0].Unpack(from_status)
+    standalone = RetryInfo.FromString(trailing["google.rpc.retryinfo-bin"])
+    assert standalone == from_status
+    return standalone.retry_delay.seconds
 
 
-def test_calls_that_never_send_hold_nobody_up():
-    async def say_nothing(channel):
+def test_idle_calls_do_not_block_other_clients():
+    async def idle_call(channel):
         with pytest.raises(grpc.aio.AioRpcError) as caught:
-            await channel.stream_unary(_EXPORT)(_say_nothing())
+            await channel.stream_unary(_EXPORT)(_idle_stream())
         return caught.value
 
     async def run():
         ledger = Ledger()
         places = Places(2, haste_s=0.01)
         async with _receiving(Ingest(MemoryStore(), ledger), places=places) as channel:
-            silent = [asyncio.create_task(say_nothing(channel)) for _ in range(9)]
+            idle_calls = [asyncio.create_task(idle_call(channel)) for _ in range(9)]
             for number in (1, 2, 3):
                 body = batch(of_service("a", span(number, 1))).payload
-                answer = await channel.unary_unary(_EXPORT)(body, timeout=_TIMEOUT_S)
-                assert answer == b""
-            ended, _ = await asyncio.wait(silent, return_when=asyncio.FIRST_COMPLETED)
+                response = await channel.unary_unary(_EXPORT)(body, timeout=_TIMEOUT_S)
+                assert response == b""
+            ended, _ = await asyncio.wait(
+                idle_calls, return_when=asyncio.FIRST_COMPLETED
+            )
             error = ended.pop().result()
         assert ledger.stored_spans == 3
         assert ledger.refused_requests["too_slow"] > 0
@@ -155,7 +157,7 @@ def test_calls_that_never_send_hold_nobody_up():
     asyncio.run(run())
 
 
-def test_too_many_calls_at_once_are_asked_to_try_again_and_counted():
+def test_calls_above_limit_get_retryable_error_and_are_counted():
     async def run():
         store, ledger = _SlowStore(), Ledger()
         async with _receiving(Ingest(store, ledger), max_calls=1) as channel:
@@ -164,7 +166,7 @@ def test_too_many_calls_at_once_are_asked_to_try_again_and_counted():
             await store.reached.wait()
             with pytest.raises(grpc.aio.AioRpcError) as caught:
                 await export(_BODY, timeout=_TIMEOUT_S)
-            store.let.set()
+            store.released.set()
             assert await first == b""
             assert await export(_OTHER_BODY, timeout=_TIMEOUT_S) == b""
         assert caught.value.code() == grpc.StatusCode.UNAVAILABLE
@@ -175,8 +177,8 @@ def test_too_many_calls_at_once_are_asked_to_try_again_and_counted():
     asyncio.run(run())
 
 
-def test_a_call_that_ends_without_a_message_is_counted():
-    async def say_nothing_and_go():
+def test_call_without_message_is_counted_as_disconnected():
+    async def empty_stream():
         for _ in ():
             yield b""
 
@@ -184,14 +186,14 @@ def test_a_call_that_ends_without_a_message_is_counted():
         ledger = Ledger()
         async with _receiving(Ingest(MemoryStore(), ledger)) as channel:
             with pytest.raises(grpc.aio.AioRpcError) as caught:
-                await channel.stream_unary(_EXPORT)(say_nothing_and_go())
+                await channel.stream_unary(_EXPORT)(empty_stream())
         assert caught.value.code() == grpc.StatusCode.INVALID_ARGUMENT
         assert ledger.refused_requests == {"disconnected": 1}
 
     asyncio.run(run())
 
 
-def test_logs_are_taken_and_dropped():
+def test_logs_are_accepted_and_dropped_without_log_store():
     request = ExportLogsServiceRequest()
     request.resource_logs.add().scope_logs.add().log_records.add()
     body = request.SerializeToString()
@@ -201,8 +203,8 @@ def test_logs_are_taken_and_dropped():
         async with _receiving(Ingest(MemoryStore(), ledger)) as channel:
             export = channel.unary_unary(_EXPORT_LOGS)
             first, second = await export(body), await export(body)
-        told = ExportLogsServiceResponse.FromString(first).partial_success
-        assert told.rejected_log_records == 1
+        partial_success = ExportLogsServiceResponse.FromString(first).partial_success
+        assert partial_success.rejected_log_records == 1
         assert second == b""
         assert ledger.unstored_items == {"logs": 2}
 

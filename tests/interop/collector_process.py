@@ -1,4 +1,4 @@
-"""An OpenTelemetry Collector in a process of its own, and what stacks and it count."""
+"""An OpenTelemetry Collector subprocess, and a reader for ``otelcol_*`` metrics."""
 
 import re
 import subprocess
@@ -13,23 +13,23 @@ import yaml
 
 START_TIMEOUT_S: Final = 30
 END_TIMEOUT_S: Final = 30
-"""The Collector sends first what it has not put on disk."""
+"""Allows the Collector to flush its in-memory queues on shutdown."""
 
-ANSWER_TIMEOUT_S: Final = 60
-"""For a busy machine."""
+RESPONSE_TIMEOUT_S: Final = 60
+"""Generous, for loaded machines."""
 
 _METRIC: Final = re.compile(r"(otelcol_\w+?)(?:_total)?\{(.*)\} (\S+)")
 _LABEL: Final = re.compile(r'(\w+)="([^"]*)"')
 
 
 class CollectorProcess:
-    """Runs while its block is not left; may be killed and started again inside.
+    """Context manager that runs a Collector, which can be killed and restarted inside it.
 
     Args:
-        program: The Collector.
-        settings: Its configuration, without its own metrics, for which `port` is.
-        port: A port that nobody else uses.
-        directory: For its configuration and what it says.
+        program: The Collector binary.
+        settings: Its configuration, without the telemetry section.
+        port: A free port for its internal metrics.
+        directory: Directory for its configuration file and log.
     """
 
     def __init__(
@@ -38,8 +38,8 @@ class CollectorProcess:
         self._program = program
         self._metrics = f"http://127.0.0.1:{port}/metrics"
         exporter = {"prometheus": {"host": "127.0.0.1", "port": port}}
-        own = {"metrics": {"readers": [{"pull": {"exporter": exporter}}]}}
-        service = {**settings["service"], "telemetry": own}
+        telemetry = {"metrics": {"readers": [{"pull": {"exporter": exporter}}]}}
+        service = {**settings["service"], "telemetry": telemetry}
         self._file = directory / "collector.yaml"
         self._file.write_text(yaml.safe_dump({**settings, "service": service}))
         self.log = directory / "collector.log"
@@ -54,46 +54,44 @@ class CollectorProcess:
 
     @property
     def pid(self) -> int:
-        """Its process id."""
         assert self._process is not None
         return self._process.pid
 
     def start(self) -> None:
-        """Start it, and wait until it takes spans."""
+        """Start the Collector and wait until it is ready."""
         with self.log.open("ab") as log:
             self._process = subprocess.Popen(
                 [self._program, "--config", self._file], stdout=log, stderr=log
             )
         deadline = time.monotonic() + START_TIMEOUT_S
-        # It answers once its components run.
+        # The metrics endpoint responds once all components have started.
         while time.monotonic() < deadline and self._process.poll() is None:
             try:
                 httpx.get(self._metrics, trust_env=False)
             except httpx.TransportError:
-                time.sleep(0.05)  # real time of another process
+                time.sleep(0.05)  # polls another process
             else:
                 return
         pytest.fail(f"the Collector did not start:\n{self.log.read_text()[-2000:]}")
 
     def end(self) -> None:
-        """Let it finish, as systemd and Docker do."""
+        """Shut down gracefully with SIGTERM."""
         assert self._process is not None
         self._process.terminate()
         assert self._process.wait(END_TIMEOUT_S) == 0, self.log.read_text()[-2000:]
 
     def kill(self) -> None:
-        """End it at once."""
         assert self._process is not None
         self._process.kill()
         self._process.wait(END_TIMEOUT_S)
 
     def counts(self) -> "Counts":
-        """Return its own metrics."""
+        """Scrape the Collector's internal metrics."""
         return Counts(self._metrics)
 
 
 class Counts:
-    """What a Collector or a stack counts, under the names that both have."""
+    """A snapshot of the ``otelcol_*`` metrics of a Collector or a stack."""
 
     def __init__(self, address: str) -> None:
         self._rows = [
@@ -107,25 +105,26 @@ class Counts:
         return {name for name, _, _ in self._rows}
 
     def of(self, name: str, **labels: str) -> int:
-        """Return the sum of a metric's values, of those with these labels."""
+        """Return the sum of the series of a metric that have these labels."""
         return round(
             sum(
                 value
-                for one, has, value in self._rows
-                if one == f"otelcol_{name}" and labels.items() <= has.items()
+                for metric, series_labels, value in self._rows
+                if metric == f"otelcol_{name}"
+                and labels.items() <= series_labels.items()
             )
         )
 
 
 def _metrics_at(address: str) -> str:
-    """Return metrics, for which the Collector has only 5 s to read a request."""
-    deadline = time.monotonic() + ANSWER_TIMEOUT_S
+    """Scrape metrics, retrying when the Collector's 5 s read timeout closes the connection."""
+    deadline = time.monotonic() + RESPONSE_TIMEOUT_S
     while True:
         try:
-            answer = httpx.get(address, trust_env=False, timeout=ANSWER_TIMEOUT_S)
-        except httpx.RemoteProtocolError:  # it hung up, on a busy machine
+            response = httpx.get(address, trust_env=False, timeout=RESPONSE_TIMEOUT_S)
+        except httpx.RemoteProtocolError:  # the server timed out under load
             if time.monotonic() > deadline:
                 raise
         else:
-            answer.raise_for_status()
-            return answer.text
+            response.raise_for_status()
+            return response.text

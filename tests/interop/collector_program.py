@@ -1,7 +1,7 @@
-"""The OpenTelemetry Collector that some tests run: built once, and kept for this user.
+"""Build and per-user cache of the OpenTelemetry Collector binary for interop tests.
 
-``python -m interop.collector_program`` builds it, as `make test-collector` does. With
-``--lock``, it renews ``go.mod`` and ``go.sum`` after a change to ``builder.yaml``.
+``python -m interop.collector_program`` builds it, as does `make test-collector`. With
+``--lock``, it regenerates ``go.mod`` and ``go.sum`` after a change to ``builder.yaml``.
 """
 
 import argparse
@@ -30,17 +30,15 @@ VERSION: Final[str] = _DISTRIBUTION["version"]
 
 
 def collector_program() -> Path:
-    """Return the Collector's path, or end the test."""
-    program = _cached()
+    """Return the path of the Collector binary, or stop the test if it is not built."""
+    program = _cache_path()
     if not program.exists():
-        cannot_run(
-            "collector", "there is no Collector; `make test-collector` builds it"
-        )
+        cannot_run("collector", "the Collector is not built; run `make test-collector`")
     return program
 
 
-def _cached() -> Path:
-    """Return where it is, once it is built: one place for each version and list."""
+def _cache_path() -> Path:
+    """Return the binary's cache path, which is keyed by the version, manifest and lock files."""
     locked = [json.dumps(MANIFEST), *((FOLDER / name).read_text() for name in LOCKS)]
     name = sha256("".join(locked).encode()).hexdigest()[:12]
     caches = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
@@ -48,10 +46,10 @@ def _cached() -> Path:
 
 
 def _build(program: Path) -> None:
-    """Build it with the Collector's own builder, from the modules that are locked."""
+    """Build the binary from the locked modules with the Collector's builder."""
     program.parent.mkdir(parents=True, exist_ok=True)
-    with Path(f"{program}.lock").open("w") as held:
-        fcntl.flock(held, fcntl.LOCK_EX)
+    with Path(f"{program}.lock").open("w") as lock_file:
+        fcntl.flock(lock_file, fcntl.LOCK_EX)
         if program.exists():
             return
         with tempfile.TemporaryDirectory(dir=program.parent) as directory:
@@ -64,7 +62,7 @@ def _build(program: Path) -> None:
 
 
 def _lock() -> None:
-    """Have the builder choose the modules anew, and keep its choice."""
+    """Resolve the modules again and update the lock files."""
     with tempfile.TemporaryDirectory() as directory:
         _run_builder(directory, "--skip-compilation")
         for name in LOCKS:
@@ -73,24 +71,26 @@ def _lock() -> None:
 
 def _run_builder(directory: str, *options: str) -> None:
     builder = f"go.opentelemetry.io/collector/cmd/builder@v{VERSION}"
-    # It needs all cores for minutes, which others can use better.
+    # The build saturates all cores for minutes, so run it at low priority.
     command = ("nice", "go", "run", builder, "--config", str(_MANIFEST), *options)
     subprocess.run(command, cwd=directory, check=True, stdout=sys.stderr)
 
 
 def _main() -> None:
     parser = argparse.ArgumentParser(description="Build the Collector for tests.")
-    parser.add_argument("--lock", action="store_true", help="choose its modules anew")
-    parser.add_argument("--is-built", action="store_true", help="fail if it is not")
+    parser.add_argument("--lock", action="store_true", help="update the lock files")
+    parser.add_argument(
+        "--is-built", action="store_true", help="exit with 1 if not built"
+    )
     options = parser.parse_args()
-    program = _cached()
+    program = _cache_path()
     if options.lock:
         _lock()
     elif options.is_built:
         sys.exit(not program.exists())
     elif not program.exists():
         sys.stderr.write(
-            "Building the OpenTelemetry Collector, once. It takes minutes.\n"
+            "Building the OpenTelemetry Collector. This takes minutes and is cached.\n"
         )
         _build(program)
 

@@ -1,4 +1,4 @@
-"""The Collector takes the files that we give to its users."""
+"""The Collector validates the configurations in our docs and deployment files."""
 
 import os
 import subprocess
@@ -16,38 +16,38 @@ from interop.collector_program import collector_program
 pytestmark = pytest.mark.collector
 
 SECTIONS = {"receivers", "processors", "exporters", "connectors", "extensions"}
-"""What a file for a Collector, or a part of one, is made of."""
+"""Component sections of a Collector configuration."""
 
-OF_OTHERS = {"jaeger_storage", "remote_sampling"}
-"""Extensions that only Jaeger or the stack has."""
+UNSUPPORTED_EXTENSIONS = {"jaeger_storage", "remote_sampling"}
+"""Extensions that only Jaeger or the stack supports."""
 
 
 def files() -> Iterator[tuple[str, dict[str, Any]]]:
-    """Yield the files for a Collector, each with a name."""
-    found = [
+    """Yield the name and content of each Collector configuration."""
+    sources = [
         (path.name, path.read_text())
         for path in sorted((ROOT / "deployments").rglob("*.y*ml"))
     ]
-    found += [
+    sources += [
         (f"{path.name}:{block.line}", block.text)
         for path in documents()
         for block in blocks(path)
         if block.language == "yaml"
     ]
-    for name, text in found:
+    for name, text in sources:
         for file in yaml.safe_load_all(text):
             if (
                 isinstance(file, dict)
                 and file.keys() <= {*SECTIONS, "service"}
-                and OF_OTHERS.isdisjoint(file.get("extensions", {}))
+                and UNSUPPORTED_EXTENSIONS.isdisjoint(file.get("extensions", {}))
             ):
                 yield name, file
 
 
 def completed(file: dict[str, Any]) -> dict[str, Any]:
-    """Return what a Collector needs on top of a file, or of a part of one.
+    """Complete a configuration fragment so that a Collector can load it.
 
-    As docs/pipelines.md says, it has an exporter over OTLP in the place of the store.
+    As docs/pipelines.md describes, an OTLP exporter replaces the ``zerostate`` exporter.
     """
     file = {"exporters": {"debug": None}, "receivers": {"otlp": None}, **file}
     exporters = file["exporters"]
@@ -55,19 +55,19 @@ def completed(file: dict[str, Any]) -> dict[str, Any]:
         exporters["otlp_grpc/zerostate"] = exporters.pop("zerostate")
     if "otlp_grpc/zerostate" in exporters:
         exporters["otlp_grpc/zerostate"] = {"endpoint": "127.0.0.1:4317"}
-    # Unlike the stack, it asks where to listen, if only for a word.
+    # Unlike the stack, the Collector requires the protocols to be listed.
     if file["receivers"].get("otlp", ...) is None:
         file["receivers"]["otlp"] = {"protocols": {"grpc": None, "http": None}}
-    every = {
+    pipeline_of_all = {
         "receivers": list(file["receivers"]),
         "processors": list(file.get("processors", ())),
         "exporters": list(exporters),
     }
-    service = file.setdefault("service", {"pipelines": {"traces": every}})
-    for one in service["pipelines"].values():
-        one["exporters"] = [
+    service = file.setdefault("service", {"pipelines": {"traces": pipeline_of_all}})
+    for pipeline in service["pipelines"].values():
+        pipeline["exporters"] = [
             "otlp_grpc/zerostate" if name == "zerostate" else name
-            for name in one["exporters"]
+            for name in pipeline["exporters"]
         ]
     return file
 
@@ -75,7 +75,9 @@ def completed(file: dict[str, Any]) -> dict[str, Any]:
 @pytest.mark.parametrize(
     "file", [pytest.param(file, id=name) for name, file in files()]
 )
-def test_the_collector_takes_a_file(file: dict[str, Any], tmp_path: Path) -> None:
+def test_collector_validates_configuration(
+    file: dict[str, Any], tmp_path: Path
+) -> None:
     path = tmp_path / "config.yaml"
     path.write_text(yaml.safe_dump(completed(file)))
     result = subprocess.run(

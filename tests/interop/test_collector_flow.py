@@ -34,36 +34,36 @@ SPANS_EACH = 500
 
 
 @dataclass
-class Circle:
-    """A Collector that sends to a stack, which keeps spans and sends them back to it."""
+class RoundTrip:
+    """A Collector that exports to a stack, which stores the spans and exports them back."""
 
     collector: CollectorProcess
     stack: StackProcess
     entry: str
-    """Where the Collector takes spans and logs, over HTTP."""
+    """URL of the Collector's OTLP/HTTP receiver."""
 
-    came_back: Path
+    returned: Path
 
     def stack_counts(self) -> Counts:
         return Counts(self.stack.ready["ui"] + "/metrics")
 
     def wait_for(self, span_count: int) -> None:
-        """Wait until so many spans have come back, and the Collector knows that."""
+        """Wait until the Collector's metrics show that `span_count` spans have returned."""
 
-        def is_there() -> bool:
+        def has_returned() -> bool:
             counts = self.collector.counts()
             return all(
-                counts.of("exporter_sent_spans", exporter=one) >= span_count
-                for one in ("otlp_grpc", "file")
+                counts.of("exporter_sent_spans", exporter=exporter) >= span_count
+                for exporter in ("otlp_grpc", "file")
             )
 
-        wait_until(is_there, f"{span_count} spans have come back")
+        wait_until(has_returned, f"{span_count} spans have come back")
 
-    def ids_that_came_back(self) -> list[str]:
-        """Return the ids of the spans that the Collector got from the stack."""
+    def returned_ids(self) -> list[str]:
+        """Return the ids of the spans that the Collector received from the stack."""
         return [
             span["spanId"]
-            for line in self.came_back.read_text().splitlines()
+            for line in self.returned.read_text().splitlines()
             for block in json.loads(line)["resourceSpans"]
             for scope in block["scopeSpans"]
             for span in scope["spans"]
@@ -71,13 +71,13 @@ class Circle:
 
 
 @pytest.fixture(scope="module")
-def circle(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Circle]:
+def circle(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RoundTrip]:
     program = collector_program()
     directory = tmp_path_factory.mktemp("circle")
     with held_ports(6) as ports:
-        grpc, http, back, _, *of_stack = (f"127.0.0.1:{port}" for port in ports)
-        came_back = directory / "back.json"
-        to_stack = {"endpoint": of_stack[0], "tls": {"insecure": True}}
+        grpc, http, back, _, *stack_addresses = (f"127.0.0.1:{port}" for port in ports)
+        returned = directory / "back.json"
+        to_stack = {"endpoint": stack_addresses[0], "tls": {"insecure": True}}
         settings = {
             "receivers": {
                 "otlp": {
@@ -90,8 +90,8 @@ def circle(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Circle]:
             },
             "exporters": {
                 "otlp_grpc": to_stack,
-                "otlp_http": {"endpoint": f"http://{of_stack[1]}"},
-                "file": {"path": str(came_back), "flush_interval": "100ms"},
+                "otlp_http": {"endpoint": f"http://{stack_addresses[1]}"},
+                "file": {"path": str(returned), "flush_interval": "100ms"},
             },
             "service": {
                 "pipelines": {
@@ -102,7 +102,7 @@ def circle(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Circle]:
             },
         }
         pipelines = directory / "stack.yaml"
-        # Long enough for a busy machine: the Collector would count again what comes again.
+        # A generous timeout, because the Collector would count a retried request twice.
         to_collector = {
             "endpoint": back,
             "tls": {"insecure": True},
@@ -125,22 +125,24 @@ def circle(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Circle]:
                 }
             )
         )
-        places = ("--otlp-grpc", str(ports[4]), "--otlp-http", str(ports[5]))
+        port_options = ("--otlp-grpc", str(ports[4]), "--otlp-http", str(ports[5]))
         with (
-            StackProcess(directory / "d", *places, "--config", str(pipelines)) as stack,
+            StackProcess(
+                directory / "d", *port_options, "--config", str(pipelines)
+            ) as stack,
             CollectorProcess(program, settings, ports[3], directory) as collector,
         ):
-            yield Circle(collector, stack, f"http://{http}", came_back)
+            yield RoundTrip(collector, stack, f"http://{http}", returned)
 
 
-def wait_until(is_so: Callable[[], object], what: str) -> None:
+def wait_until(condition: Callable[[], object], what: str) -> None:
     deadline = time.monotonic() + WAIT_S
-    while not is_so():
+    while not condition():
         assert time.monotonic() < deadline, f"not within {WAIT_S:g} s: {what}"
-        time.sleep(0.1)  # real time of other processes
+        time.sleep(0.1)  # polls other processes
 
 
-def test_spans_of_both_sdks_reach_the_stack_and_come_back(circle: Circle) -> None:
+def test_spans_from_both_sdks_round_trip_through_collector(circle: RoundTrip) -> None:
     ours = TelemetryConfig(service_name="ours", otlp_endpoint=circle.entry)
     with init_tracer(ours) as telemetry:
         with telemetry.get_tracer("test").start_as_current_span("from ours"):
@@ -153,56 +155,62 @@ def test_spans_of_both_sdks_reach_the_stack_and_come_back(circle: Circle) -> Non
     provider.shutdown()
 
     def names(service: str) -> set[str]:
-        found = circle.stack.get("/api/traces", service=service)["data"]
-        return {span["operationName"] for one in found for span in one["spans"]}
+        traces = circle.stack.get("/api/traces", service=service)["data"]
+        return {span["operationName"] for trace in traces for span in trace["spans"]}
 
     for service in ("ours", "theirs"):
         wait_until(lambda service=service: names(service), f"a span of {service}")
         assert names(service) == {f"from {service}"}
     circle.wait_for(2)
-    assert len(circle.ids_that_came_back()) == 2
+    assert len(circle.returned_ids()) == 2
 
 
-def test_logs_pass_through_the_collector(circle: Circle) -> None:
+def test_logs_pass_through_the_collector(circle: RoundTrip) -> None:
     body = log_request(said("card declined", time.time_ns()))
     httpx.post(f"{circle.entry}/v1/logs", content=body, headers=PROTOBUF)
 
-    def found() -> list[dict]:
+    def find_logs() -> list[dict]:
         return circle.stack.get("/api/zs/logs", words="declined")["logs"]
 
-    wait_until(found, "the record")
-    assert [one["service"] for one in found()] == ["shop"]
+    wait_until(find_logs, "the record")
+    assert [record["service"] for record in find_logs()] == ["shop"]
     assert circle.stack_counts().of("exporter_sent_log_records") == 1
 
 
-def test_under_load_both_sides_count_the_same(circle: Circle) -> None:
+def test_span_counters_match_collector_under_load(circle: RoundTrip) -> None:
     before = circle.collector.counts().of("receiver_accepted_spans", receiver="otlp")
     ids = [os.urandom(8) for _ in range(REQUESTS * SPANS_EACH)]
     now_ns = time.time_ns()
     bodies = [
         request(
             *(
-                Span(os.urandom(16), one, name="op", start_ns=now_ns, end_ns=now_ns + 9)
-                for one in ids[first : first + SPANS_EACH]
+                Span(
+                    os.urandom(16),
+                    span_id,
+                    name="op",
+                    start_ns=now_ns,
+                    end_ns=now_ns + 9,
+                )
+                for span_id in ids[first : first + SPANS_EACH]
             )
         )
         for first in range(0, len(ids), SPANS_EACH)
     ]
     with httpx.Client(timeout=WAIT_S) as client, ThreadPoolExecutor(8) as senders:
-        for answer in senders.map(
+        for response in senders.map(
             lambda body: client.post(
                 f"{circle.entry}/v1/traces", content=body, headers=PROTOBUF
             ),
             bodies,
         ):
-            assert answer.status_code == 200, answer.text
+            assert response.status_code == 200, response.text
     sent = before + len(ids)
     circle.wait_for(sent)
 
     theirs, ours = circle.collector.counts(), circle.stack_counts()
-    came_back = circle.ids_that_came_back()
-    assert {one.hex() for one in ids} <= set(came_back)
-    assert len(came_back) == sent
+    returned = circle.returned_ids()
+    assert {span_id.hex() for span_id in ids} <= set(returned)
+    assert len(returned) == sent
     for counts, name, labels in (
         (theirs, "receiver_accepted_spans", {"receiver": "otlp"}),
         (theirs, "exporter_sent_spans", {"exporter": "otlp_grpc"}),
@@ -218,11 +226,11 @@ def test_under_load_both_sides_count_the_same(circle: Circle) -> None:
     assert ledger["storedSpans"] == sent
 
 
-def test_the_stack_counts_under_names_that_the_collector_has(circle: Circle) -> None:
+def test_metric_names_are_subset_of_collector_metric_names(circle: RoundTrip) -> None:
     ours, theirs = circle.stack_counts().names, circle.collector.counts().names
-    # The Collector tells of these once there is something to tell.
-    of_failures = {
+    # The Collector exposes these only after the first failure.
+    failure_metrics = {
         f"otelcol_exporter_{what}_failed_spans" for what in ("send", "enqueue")
     }
 
-    assert ours - of_failures <= theirs
+    assert ours - failure_metrics <= theirs

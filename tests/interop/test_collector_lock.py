@@ -1,13 +1,15 @@
-"""What the Collector is built from: pinned, hashed, and tied to no server."""
+"""The Collector's build inputs are pinned, hashed and free of registry URLs."""
 
 from architecture.repository import ROOT
 from interop.collector_program import FOLDER, LOCKS, MANIFEST, VERSION
 
 
-def test_every_module_of_the_collector_is_pinned_with_its_hash() -> None:
+def test_collector_modules_are_pinned_with_hashes() -> None:
     pinned, hashes = ((FOLDER / name).read_text() for name in LOCKS)
     components = [
-        one["gomod"] for name in MANIFEST.keys() - {"dist"} for one in MANIFEST[name]
+        component["gomod"]
+        for name in MANIFEST.keys() - {"dist"}
+        for component in MANIFEST[name]
     ]
 
     assert components
@@ -17,6 +19,6 @@ def test_every_module_of_the_collector_is_pinned_with_its_hash() -> None:
     assert "://" not in pinned + hashes
 
 
-def test_the_collector_that_is_tested_is_the_one_that_is_deployed() -> None:
+def test_tested_collector_version_matches_deployed_image() -> None:
     compose = (ROOT / "deployments" / "docker-compose.yml").read_text()
     assert f"image: otel/opentelemetry-collector-contrib:{VERSION}\n" in compose

@@ -1,4 +1,4 @@
-"""Spans that went through columns and the store's table, beside the library's."""
+"""The columnar span decoder and segment table agree with the protobuf library."""
 
 from dataclasses import replace
 from functools import cache
@@ -24,18 +24,19 @@ from zerostate.stack.store.segments.format.table import part_of
 from zerostate.stack.store.segments.read.stored_spans import stored_spans
 
 
-def _told(spans: list[StoredSpan]) -> list[str]:
-    """Return each span in words, which differ for 1, 1.0 and True."""
+def _reprs(spans: list[StoredSpan]) -> list[str]:
+    """Return each span's repr, which unlike equality distinguishes 1, 1.0 and True."""
     return [
         repr(
             replace(
-                one,
+                stored,
                 span=replace(
-                    one.span, attributes=tuple(sorted(one.span.attributes, key=repr))
+                    stored.span,
+                    attributes=tuple(sorted(stored.span.attributes, key=repr)),
                 ),
             )
         )
-        for one in spans
+        for stored in spans
     ]
 
 
@@ -49,22 +50,22 @@ def _library(body: bytes) -> DecodedRequest | str:
 def _spans(decoded: DecodedRequest) -> list[StoredSpan]:
     return [
         StoredSpan(
-            one,
+            span,
             SpanOrigin(
-                of_resource.resource,
-                of_scope.scope,
-                of_resource.schema_url,
-                of_scope.schema_url,
-                service_name(of_resource.resource),
+                resource_spans.resource,
+                scope_spans.scope,
+                resource_spans.schema_url,
+                scope_spans.schema_url,
+                service_name(resource_spans.resource),
             ),
         )
-        for of_resource in decoded.batch.resource_spans
-        for of_scope in of_resource.scope_spans
-        for one in of_scope.spans
+        for resource_spans in decoded.batch.resource_spans
+        for scope_spans in resource_spans.scope_spans
+        for span in scope_spans.spans
     ]
 
 
-def _held(decoded: list[Columns]) -> list[StoredSpan]:
+def _through_table(decoded: list[Columns]) -> list[StoredSpan]:
     if not decoded:
         return []
     table = part_of(Columns.join(decoded)).table
@@ -87,42 +88,42 @@ def _check(bodies: list[bytes]) -> None:
                 by_library.rejected_because,
             )
             expected += _spans(by_library)
-    assert _told(_held(decoded)) == _told(expected)
+    assert _reprs(_through_table(decoded)) == _reprs(expected)
 
 
 @given(usual)
-def test_what_exporters_write(body: bytes) -> None:
+def test_canonical_requests_match_library(body: bytes) -> None:
     _check([body])
 
 
 @given(unusual)
-def test_fields_that_are_unknown_out_of_place_or_there_twice(body: bytes) -> None:
+def test_unknown_reordered_and_duplicate_fields_match_library(body: bytes) -> None:
     _check([body])
 
 
 @given(st.lists(usual | unusual | damaged, min_size=1, max_size=4))
-def test_a_request_that_fails_leaves_no_trace(bodies: list[bytes]) -> None:
+def test_malformed_request_does_not_affect_others_in_batch(bodies: list[bytes]) -> None:
     _check(bodies)
 
 
 def _extents(kind: type[SpanExtents], body: bytes) -> object:
-    found = kind()
+    extents = kind()
     try:
-        found.add(body, 7)
+        extents.add(body, 7)
     except (ValueError, IndexError) as error:
         return type(error).__name__
     return (
-        found.begins,
-        found.ends,
-        found.resources,
-        found.resource_ends,
-        found.scopes,
-        found.scope_ends,
+        extents.begins,
+        extents.ends,
+        extents.resources,
+        extents.resource_ends,
+        extents.scopes,
+        extents.scope_ends,
     )
 
 
 @given(usual | unusual | damaged)
-def test_spans_are_found_in_the_same_places_compiled_or_not(body: bytes) -> None:
+def test_compiled_span_extents_match_interpreted(body: bytes) -> None:
     if reason := why_plain():
         cannot_run("compiled", f"not compiled, because {reason}")
 

@@ -1,4 +1,4 @@
-"""Log records that went through columns and a segment, beside the protobuf library's."""
+"""Log records round-trip through the columnar decoder and a segment."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -49,8 +49,8 @@ def _message(record: LogRecord) -> Message:
     return message
 
 
-def _told(record: LogRecord) -> str:
-    """Return a record in words, as it is to be kept."""
+def _normalised(record: LogRecord) -> str:
+    """Return the repr of a record after the normalisation that the store applies."""
     trace_id, span_id = (
         value if len(value) == size and any(value) else b""
         for value, size in ((record.trace_id, 16), (record.span_id, 8))
@@ -72,24 +72,24 @@ def _told(record: LogRecord) -> str:
     )
 
 
-def _kept(bodies: list[bytes]) -> list[LogRecord]:
+def _round_trip(bodies: list[bytes]) -> list[LogRecord]:
     decoded, outcomes = decode_logs(bodies)
-    assert not any(isinstance(one, OtlpDecodeError) for one in outcomes)
+    assert not any(isinstance(outcome, OtlpDecodeError) for outcome in outcomes)
     if not decoded:
         return []
     table = log_segment(LogColumns.join(decoded)).table
     columns = [column.to_pylist() for column in table.columns]
     rows = zip(*columns, strict=True)
-    return [one.record for one in stored_logs(table.column_names, rows)]
+    return [stored.record for stored in stored_logs(table.column_names, rows)]
 
 
 @given(st.lists(st.lists(_records, max_size=3), min_size=1, max_size=3))
-def test_everything_of_a_record_is_kept(groups: list[list[LogRecord]]) -> None:
+def test_all_log_record_fields_round_trip(groups: list[list[LogRecord]]) -> None:
     bodies = []
     for records in groups:
         request = ExportLogsServiceRequest()
         scope = request.resource_logs.add().scope_logs.add()
         scope.log_records.extend(map(_message, records))
         bodies.append(request.SerializeToString())
-    sent = [one for records in groups for one in records]
-    assert list(map(_told, _kept(bodies))) == list(map(_told, sent))
+    sent = [record for records in groups for record in records]
+    assert list(map(_normalised, _round_trip(bodies))) == list(map(_normalised, sent))

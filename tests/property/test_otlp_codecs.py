@@ -1,6 +1,6 @@
-"""The rules of `zerostate.stack.otlp.validation`, for every decoder.
+"""Every decoder applies the rules of `zerostate.stack.otlp.validation`.
 
-A further decoder joins `_DECODERS`.
+Add new decoders to `_DECODERS`.
 """
 
 import json
@@ -47,36 +47,36 @@ def _is_id(value, length_bytes):
     return len(value) == length_bytes and any(value)
 
 
-def _taken(one):
-    """Return the span as it should be taken, or None if it should be left out."""
-    parent = one.parent_span_id
-    if not _is_id(one.trace_id, 16) or not _is_id(one.span_id, 8):
+def _validated(sent):
+    """Return the span after validation, or None if it should be rejected."""
+    parent = sent.parent_span_id
+    if not _is_id(sent.trace_id, 16) or not _is_id(sent.span_id, 8):
         return None
     if len(parent) not in (0, 8):
         return None
     links = tuple(
         link
-        for link in one.links
+        for link in sent.links
         if _is_id(link.trace_id, 16) and _is_id(link.span_id, 8)
     )
-    lost = one.dropped_links_count + len(one.links) - len(links)
+    lost = sent.dropped_links_count + len(sent.links) - len(links)
     return replace(
-        one,
+        sent,
         parent_span_id=parent if any(parent) else b"",
-        start_ns=one.start_ns or one.end_ns,
-        end_ns=one.end_ns or one.start_ns,
+        start_ns=sent.start_ns or sent.end_ns,
+        end_ns=sent.end_ns or sent.start_ns,
         links=links,
         dropped_links_count=min(lost, 2**32 - 1),
     )
 
 
 def _accepted(model):
-    """Return what should be taken of a request."""
+    """Return the expected result of validating a request."""
     return tuple(
         replace(
             group,
             scope_spans=tuple(
-                replace(scope, spans=tuple(filter(None, map(_taken, scope.spans))))
+                replace(scope, spans=tuple(filter(None, map(_validated, scope.spans))))
                 for scope in group.scope_spans
             ),
         )
@@ -90,15 +90,18 @@ def _spans(model):
 
 @_each_decoder
 @given(sent=requests)
-def test_all_is_taken_but_what_the_rules_leave_out(encode, decode, sent):
+def test_decoder_applies_validation_rules(encode, decode, sent):
     expected = _accepted(sent)
     body = encode(sent)
     decoded = decode(body)
-    taken, rejected = len(_spans(expected)), len(_spans(sent)) - len(_spans(expected))
+    accepted, rejected = (
+        len(_spans(expected)),
+        len(_spans(sent)) - len(_spans(expected)),
+    )
 
     # Equal objects may differ in their types: 1 == 1.0 == True.
     assert repr(decoded.batch.resource_spans) == repr(expected)
-    assert (decoded.batch.span_count, decoded.rejected_spans) == (taken, rejected)
+    assert (decoded.batch.span_count, decoded.rejected_spans) == (accepted, rejected)
     without_spans = not _spans(sent) and body not in (b"", b"{}")
     assert bool(decoded.rejected_because) == (rejected > 0 or without_spans)
     again = decode_protobuf(decoded.batch.payload)
@@ -106,17 +109,17 @@ def test_all_is_taken_but_what_the_rules_leave_out(encode, decode, sent):
     assert again.rejected_spans == 0
 
 
-def _saying(text):
-    """Return a request that has `text` wherever it can have any."""
+def _request_with_text(text):
+    """Return a request with `text` in every string field."""
     attributes = ((text, text), ("in", (text, ValueMap(((text, text),)))))
-    one = replace(
+    model_span = replace(
         span(1, 1, text, attributes=attributes),
         trace_state=text,
         events=(Event(1, text, attributes),),
         links=(Link(trace_id(2), span_id(2), text, attributes),),
         status=Status(text),
     )
-    scope = ScopeSpans(Scope(text, text, attributes), (one,), text)
+    scope = ScopeSpans(Scope(text, text, attributes), (model_span,), text)
     return (ResourceSpans(Resource(attributes), (scope,), text),)
 
 
@@ -128,25 +131,25 @@ _not_ascii = st.lists(
 
 @_each_decoder
 @given(sent=_not_ascii)
-def test_bytes_that_are_not_utf_8_cost_nothing_but_themselves(encode, decode, sent):
-    body = encode(_saying(_MARK)).replace(_MARK.encode(), sent)
+def test_invalid_utf8_is_replaced_without_other_changes(encode, decode, sent):
+    body = encode(_request_with_text(_MARK)).replace(_MARK.encode(), sent)
     batch = decode(body).batch
 
-    assert batch.resource_spans == _saying(sent.decode(errors="replace"))
+    assert batch.resource_spans == _request_with_text(sent.decode(errors="replace"))
     assert decode_protobuf(batch.payload).batch.resource_spans == batch.resource_spans
 
 
 @given(st.text(st.characters(categories=["Cs", "L"]), max_size=4))
-def test_half_a_surrogate_pair_in_json_costs_nothing_but_itself(sent):
-    decoded = decode_json(_encode_json(_saying(sent)))
+def test_lone_surrogate_in_json_is_replaced_without_other_changes(sent):
+    decoded = decode_json(_encode_json(_request_with_text(sent)))
     valid = sent.encode("utf-16", "surrogatepass").decode("utf-16", "replace")
 
-    assert decoded.batch.resource_spans == _saying(valid)
+    assert decoded.batch.resource_spans == _request_with_text(valid)
 
 
 @_each_decoder
 @given(body=st.binary(max_size=200))
-def test_random_bytes_never_raise_anything_but_a_decode_error(encode, decode, body):
+def test_random_bytes_raise_only_decode_error(encode, decode, body):
     del encode
     try:
         decoded = decode(body)
@@ -188,7 +191,7 @@ _json_like = st.recursive(
 
 
 @given(_json_like)
-def test_json_of_the_wrong_shape_never_raises_anything_but_a_decode_error(raw):
+def test_misshapen_json_raises_only_decode_error(raw):
     body = json.dumps({"resourceSpans": [{"scopeSpans": [{"spans": [raw]}]}, raw]})
     try:
         decoded = decode_json(body.encode("utf-8", "surrogatepass"))

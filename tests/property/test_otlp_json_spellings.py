@@ -1,4 +1,4 @@
-"""However OTLP/JSON is written, it says the same."""
+"""All accepted spellings of OTLP/JSON decode to the same model."""
 
 import base64
 import json
@@ -24,16 +24,16 @@ def _snake_case(name):
     return re.sub("[A-Z]", lambda capital: f"_{capital[0].lower()}", name)
 
 
-def _respelled(raw, chance: Random, key=""):
-    """Return JSON that means the same as `raw`, the value of the field `key`."""
+def _respelled(raw, rng: Random, key=""):
+    """Return a random equivalent of `raw`, the value of the field `key`."""
     if raw in ([], {}):
-        return chance.choice([[], {}, None])
+        return rng.choice([[], {}, None])
     if isinstance(raw, list):
-        return [_respelled(one, chance) for one in raw]
+        return [_respelled(item, rng) for item in raw]
     if isinstance(raw, dict):
-        spell = chance.choice([str, _snake_case])
-        return {spell(name): _respelled(one, chance, name) for name, one in raw.items()}
-    return chance.choice(_spellings(raw, key))
+        spell = rng.choice([str, _snake_case])
+        return {spell(name): _respelled(item, rng, name) for name, item in raw.items()}
+    return rng.choice(_spellings(raw, key))
 
 
 def _spellings(raw, key):
@@ -54,26 +54,30 @@ def _spellings(raw, key):
 
 
 @given(requests, st.randoms(use_true_random=False))
-def test_names_ids_numbers_and_empty_values_may_be_spelled_in_many_ways(sent, chance):
-    usual = resource_spans_to_json(sent)
-    other = _respelled(usual, chance)
+def test_alternative_spellings_decode_identically(sent, rng):
+    canonical = resource_spans_to_json(sent)
+    other = _respelled(canonical, rng)
 
-    assert _decoded(json.dumps(other).encode()) == _decoded(json.dumps(usual).encode())
+    assert _decoded(json.dumps(other).encode()) == _decoded(
+        json.dumps(canonical).encode()
+    )
 
 
 _ENCODINGS = ("utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32")
 
 
 @given(requests, st.sampled_from(_ENCODINGS), st.sampled_from(["", "\n", "\r\n", " "]))
-def test_a_file_may_hold_several_requests_in_any_unicode_encoding(
-    sent, encoding, between
+def test_concatenated_requests_decode_in_any_unicode_encoding(
+    sent, encoding, separator
 ):
     lines = [resource_spans_to_json([group]) for group in sent] or [{}]
-    wrapped = [{"result": one} if at % 2 else one for at, one in enumerate(lines)]
-    text = between.join(json.dumps(one, ensure_ascii=False) for one in wrapped)
+    wrapped = [
+        {"result": item} if index % 2 else item for index, item in enumerate(lines)
+    ]
+    text = separator.join(json.dumps(item, ensure_ascii=False) for item in wrapped)
 
-    usual = json.dumps(resource_spans_to_json(sent))
-    assert _decoded((text + between).encode(encoding)) == _decoded(usual.encode())
+    canonical = json.dumps(resource_spans_to_json(sent))
+    assert _decoded((text + separator).encode(encoding)) == _decoded(canonical.encode())
 
 
 def _decoded(body):

@@ -1,4 +1,4 @@
-"""Columns that were packed are those that a new look at the request finds."""
+"""Cached columns round-trip and are reused instead of decoding the request again."""
 
 from dataclasses import fields
 
@@ -17,22 +17,22 @@ from zerostate.stack.otlp.decode_cache import (
 
 
 @given(st.lists(usual, min_size=1, max_size=3))
-def test_packed_columns_stay_the_same(bodies: list[bytes]) -> None:
+def test_packed_columns_round_trip(bodies: list[bytes]) -> None:
     columns, _ = decode_requests(bodies)
-    for one in columns:
-        body = one.data[: one.zeros].tobytes()
-        found = unpack_columns(pack_columns(one), body)
+    for part in columns:
+        body = part.data[: part.zeros].tobytes()
+        unpacked = unpack_columns(pack_columns(part), body)
         for field in fields(Columns):
-            before, after = getattr(one, field.name), getattr(found, field.name)
+            before, after = getattr(part, field.name), getattr(unpacked, field.name)
             assert np.array_equal(before, after), field.name
 
 
 @given(usual, usual)
-def test_a_request_that_was_read_is_not_read_again(first: bytes, second: bytes) -> None:
-    [*known], _ = decode_requests([first])
-    if known:
-        read = ReadRequest.of(b"its bytes do not matter", known[0])
+def test_predecoded_request_is_not_decoded_again(first: bytes, second: bytes) -> None:
+    [*cached], _ = decode_requests([first])
+    if cached:
+        read = ReadRequest.of(b"its bytes do not matter", cached[0])
         columns, outcomes = decode_requests([second, read, second])
-        assert any(one is known[0] for one in columns)
-        assert outcomes[1] == (len(known[0]), 0, "")
+        assert any(part is cached[0] for part in columns)
+        assert outcomes[1] == (len(cached[0]), 0, "")
         assert outcomes[0] == outcomes[2] == decode_requests([second])[1][0]

@@ -1,4 +1,4 @@
-"""Whatever is exported can be imported again."""
+"""Exported traces round-trip through the file importer."""
 
 import io
 import json
@@ -21,7 +21,7 @@ _sent = st.lists(requests.map(encode_protobuf), min_size=1, max_size=3)
 
 
 def _spans(payloads):
-    """Return the spans in requests, each with what it belongs to."""
+    """Return the spans of serialized requests, each with its resource and scope."""
     return [
         (resource.resource, scope.scope, span)
         for payload in payloads
@@ -32,34 +32,43 @@ def _spans(payloads):
 
 
 def _read(content):
-    return [one.batch for one in read_trace_file(io.BytesIO(content))]
+    return [portion.batch for portion in read_trace_file(io.BytesIO(content))]
 
 
 @given(_sent)
-def test_otlp_json_one_request_a_line(sent):
+def test_otlp_json_lines_round_trip(sent):
     lines = [
-        json.dumps(resource_spans_to_json(decode_protobuf(one).batch.resource_spans))
-        for one in sent
+        json.dumps(
+            resource_spans_to_json(decode_protobuf(payload).batch.resource_spans)
+        )
+        for payload in sent
     ]
-    found = _read("\r\n".join(lines).encode())
+    batches = _read("\r\n".join(lines).encode())
 
-    assert _spans(one.payload for one in found) == _spans(sent)
+    assert _spans(imported.payload for imported in batches) == _spans(sent)
 
 
 @given(_sent)
-def test_otlp_protobuf_in_a_row_and_with_lengths(sent):
-    taken = [decode_protobuf(one).batch.payload for one in sent]
-    with_lengths = b"".join(len(one).to_bytes(4, "big") + one for one in taken if one)
+def test_concatenated_and_length_prefixed_protobuf_round_trips(sent):
+    payloads = [decode_protobuf(payload).batch.payload for payload in sent]
+    with_lengths = b"".join(
+        len(payload).to_bytes(4, "big") + payload for payload in payloads if payload
+    )
 
-    for content in (b"".join(taken), with_lengths):
+    for content in (b"".join(payloads), with_lengths):
         if content:
-            assert _spans(one.payload for one in _read(content)) == _spans(sent)
+            assert _spans(imported.payload for imported in _read(content)) == _spans(
+                sent
+            )
 
 
 def _comparable(trace):
-    """Return a trace in Jaeger's JSON with each span's process in it, in one order."""
+    """Normalise a Jaeger trace by inlining the processes and sorting the spans."""
     processes = trace["processes"]
-    spans = [one | {"processID": processes[one["processID"]]} for one in trace["spans"]]
+    spans = [
+        jaeger_span | {"processID": processes[jaeger_span["processID"]]}
+        for jaeger_span in trace["spans"]
+    ]
     return trace["traceID"], sorted(spans, key=json.dumps)
 
 
@@ -70,9 +79,9 @@ def _root_with(*links):
 @given(requests)
 @example(_root_with((1, 2), (1, 2)))
 @example(_root_with((2, 2), (1, 3), (2, 2), (1, 4)))
-def test_jaegers_json_says_the_same_after_a_round_trip(sent):
+def test_jaeger_json_round_trips(sent):
     stored = traces_of(decode_protobuf(encode_protobuf(sent)).batch)
-    written = [trace_to_jaeger(one) for one in stored]
+    written = [trace_to_jaeger(trace) for trace in stored]
     again = [
         trace_to_jaeger(trace)
         for read in _read(json.dumps({"data": written}).encode())
@@ -83,10 +92,12 @@ def test_jaegers_json_says_the_same_after_a_round_trip(sent):
 
 
 @given(requests, st.integers(1, 400))
-def test_requests_of_any_size_have_the_same_spans(sent, max_bytes):
+def test_rebatching_preserves_spans_and_respects_size_limit(sent, max_bytes):
     batch = decode_protobuf(encode_protobuf(sent)).batch
-    cut = list(requests_of([batch, batch], max_bytes))
+    rebatched = list(requests_of([batch, batch], max_bytes))
 
-    assert _spans(payload for payload, _ in cut) == 2 * _spans([batch.payload])
-    assert [len(_spans([payload])) for payload, _ in cut] == [count for _, count in cut]
-    assert all(len(payload) <= max_bytes or count == 1 for payload, count in cut)
+    assert _spans(payload for payload, _ in rebatched) == 2 * _spans([batch.payload])
+    assert [len(_spans([payload])) for payload, _ in rebatched] == [
+        count for _, count in rebatched
+    ]
+    assert all(len(payload) <= max_bytes or count == 1 for payload, count in rebatched)

@@ -1,4 +1,4 @@
-"""A secret in any text position reaches no file, response or log once a rule matches it."""
+"""Redaction keeps a secret in any string field out of all files, responses and logs."""
 
 import base64
 import json
@@ -30,7 +30,7 @@ SERVICES = {"traces": "trace.v1.TraceService", "logs": "logs.v1.LogsService"}
 
 
 def fill(message, number: int):
-    """Put the marker into every text position that the schema has."""
+    """Put the marker into every string field of the schema."""
     message.MergeFromString(UNKNOWN_FIELD)
     for field in message.DESCRIPTOR.fields:
         value = getattr(message, field.name)
@@ -157,8 +157,8 @@ def test_marker_appears_only_without_redaction(tmp_path, is_redacted) -> None:
             routes += ["/api/services", "/metrics"]
             urls = [stack.ready["ui"] + route for route in routes]
             urls.append(f"http://127.0.0.1:{port}/sampling?service={MARKER}")
-            places = {url: client.get(url).raise_for_status().content for url in urls}
-            places |= {
+            outputs = {url: client.get(url).raise_for_status().content for url in urls}
+            outputs |= {
                 f"sent {n}": sent.payload for n, sent in enumerate(sink.requests)
             }
             files = {
@@ -167,12 +167,12 @@ def test_marker_appears_only_without_redaction(tmp_path, is_redacted) -> None:
                 if file.is_file()
             }
     assert [sent.path for sent in sink.requests].count("/v1/logs") == 3
-    leaks = {name for name, content in (places | files).items() if has_marker(content)}
+    leaks = {name for name, content in (outputs | files).items() if has_marker(content)}
     if is_redacted:
         assert leaks == set()
     else:
-        # The control shows that each place is really inspected.
-        assert leaks >= {name for name in places if not name.endswith("/metrics")}
+        # The control run proves that each location is inspected.
+        assert leaks >= {name for name in outputs if not name.endswith("/metrics")}
         for part in (
             "export.json",
             "tail_sampling",

@@ -1,4 +1,4 @@
-"""What exporters send, and what they make of the answers, over real sockets."""
+"""OTLP/HTTP and OTLP/gRPC senders against real servers: requests and error classification."""
 
 import asyncio
 import ssl
@@ -34,51 +34,51 @@ def files(tmp_path_factory: pytest.TempPathFactory) -> Certificates:
     return make_certificates(tmp_path_factory.mktemp("certificates"))
 
 
-def settings(kind, given: dict):
-    source = YamlText(yaml.safe_dump(given), Path("c.yaml"))
+def settings(kind, config: dict):
+    source = YamlText(yaml.safe_dump(config), Path("c.yaml"))
     return SettingsReader(source).read(kind, source.root, "exporter")
 
 
-def over_http(given: dict, times: int = 1) -> list[object]:
-    return asyncio.run(outcomes(HttpSender, settings(OtlpHttpSettings, given), times))
+def over_http(config: dict, times: int = 1) -> list[object]:
+    return asyncio.run(outcomes(HttpSender, settings(OtlpHttpSettings, config), times))
 
 
-def over_grpc(given: dict, times: int = 1) -> list[object]:
-    return asyncio.run(outcomes(GrpcSender, settings(OtlpGrpcSettings, given), times))
+def over_grpc(config: dict, times: int = 1) -> list[object]:
+    return asyncio.run(outcomes(GrpcSender, settings(OtlpGrpcSettings, config), times))
 
 
-async def outcomes(kind, given, times: int) -> list[object]:
-    """Return what each time comes back: a number of spans, or an error."""
-    sender = kind(given)
-    found: list[object] = []
+async def outcomes(kind, config, times: int) -> list[object]:
+    """Send `times` requests and return each one's rejected span count or error."""
+    sender = kind(config)
+    results: list[object] = []
     for _ in range(times):
         try:
-            found.append(await sender.send(BODY))
+            results.append(await sender.send(BODY))
         except (RejectedError, TryAgainError) as error:
-            found.append(error)
+            results.append(error)
     await sender.aclose()
-    return found
+    return results
 
 
 @pytest.mark.parametrize("encoding", ["proto", "json"])
-def test_a_request_arrives_over_http_with_its_headers(encoding) -> None:
+def test_http_sender_sends_body_and_headers(encoding) -> None:
     with Receiver() as receiver:
-        given = {
+        config = {
             "endpoint": f"http://127.0.0.1:{receiver.port}/",
             "headers": {"Api-Key": "k"},
             "encoding": encoding,
         }
-        assert over_http(given, times=2) == [0, 0]
-        [one, _] = receiver.requests
+        assert over_http(config, times=2) == [0, 0]
+        [first, _] = receiver.requests
         assert receiver.connections == 1
-    assert (one.path, one.headers["api-key"]) == ("/v1/traces", "k")
+    assert (first.path, first.headers["api-key"]) == ("/v1/traces", "k")
     if encoding == "proto":
-        assert one.payload == BODY
+        assert first.payload == BODY
     else:
-        assert decode_json(one.payload).batch.payload == BODY
+        assert decode_json(first.payload).batch.payload == BODY
 
 
-def test_answers_over_http_say_whether_to_try_again() -> None:
+def test_http_sender_classifies_responses_as_retryable_or_permanent() -> None:
     script = (
         Reply(429, {"Retry-After": "7"}),
         Reply(503, {"Retry-After": "Wed, 21 Oct 2015 07:28:00 GMT"}),
@@ -87,34 +87,34 @@ def test_answers_over_http_say_whether_to_try_again() -> None:
         Reset(),
     )
     with Receiver(*script) as receiver:
-        given = {"traces_endpoint": receiver.url, "compression": "none"}
-        busy, down, refused, partly, broken = over_http(given, times=5)
+        config = {"traces_endpoint": receiver.url, "compression": "none"}
+        busy, down, rejected, partial, broken = over_http(config, times=5)
         assert receiver.requests[0].body == BODY
     assert (type(busy), busy.after_s) == (TryAgainError, 7)
     assert (type(down), down.after_s) == (TryAgainError, 0)
-    assert isinstance(refused, RejectedError)
-    assert str(refused).endswith("answered 400: no such tenant")
-    assert partly == 1
+    assert isinstance(rejected, RejectedError)
+    assert str(rejected).endswith("responded with 400: no such tenant")
+    assert partial == 1
     assert isinstance(broken, TryAgainError)
 
 
-def test_a_destination_that_nobody_vouches_for_gets_nothing(files) -> None:
+def test_http_sender_rejects_untrusted_server_certificate(files) -> None:
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     context.load_cert_chain(files.server, files.server_key)
     context.load_verify_locations(files.ca)
     context.verify_mode = ssl.CERT_REQUIRED
-    own = {"cert_file": str(files.client), "key_file": str(files.client_key)}
+    client_cert = {"cert_file": str(files.client), "key_file": str(files.client_key)}
     with Receiver(context=context) as receiver:
-        [refused] = over_http({"traces_endpoint": receiver.url, "tls": own})
-        assert "certificate verify failed" in str(refused)
+        [rejected] = over_http({"traces_endpoint": receiver.url, "tls": client_cert})
+        assert "certificate verify failed" in str(rejected)
         for trust in ({"ca_file": str(files.ca)}, {"insecure_skip_verify": True}):
-            assert over_http({"traces_endpoint": receiver.url, "tls": own | trust}) == [
-                0
-            ]
+            assert over_http(
+                {"traces_endpoint": receiver.url, "tls": client_cert | trust}
+            ) == [0]
         assert len(receiver.requests) == 2
 
 
-def test_answers_over_grpc_say_whether_to_try_again() -> None:
+def test_grpc_sender_classifies_statuses_as_retryable_or_permanent() -> None:
     detail = Any()
     detail.Pack(RetryInfo(retry_delay=Duration(seconds=7)))
     status = Status(code=8, message="busy", details=[detail]).SerializeToString()
@@ -126,9 +126,9 @@ def test_answers_over_grpc_say_whether_to_try_again() -> None:
         (grpc.StatusCode.UNAUTHENTICATED, ()),
     )
     with serving(service) as url:
-        given = {"endpoint": url, "headers": {"Api-Key": "k"}}
-        taken, down, busy, full, unknown = over_grpc(given, times=5)
-    assert taken == 0
+        config = {"endpoint": url, "headers": {"Api-Key": "k"}}
+        succeeded, down, busy, full, unknown = over_grpc(config, times=5)
+    assert succeeded == 0
     assert (service.bodies[0], service.metadata[0]["api-key"]) == (BODY, "k")
     assert (type(down), down.after_s) == (TryAgainError, 0)
     assert (type(busy), busy.after_s) == (TryAgainError, 7)
@@ -136,7 +136,7 @@ def test_answers_over_grpc_say_whether_to_try_again() -> None:
     assert isinstance(unknown, RejectedError)
 
 
-def test_grpc_is_encrypted_unless_the_file_says_otherwise(files) -> None:
+def test_grpc_sender_uses_tls_by_default(files) -> None:
     server = grpc.ssl_server_credentials(
         [(files.server_key.read_bytes(), files.server.read_bytes())],
         files.ca.read_bytes(),
@@ -156,7 +156,7 @@ def test_grpc_is_encrypted_unless_the_file_says_otherwise(files) -> None:
 
 
 @pytest.mark.parametrize(
-    ("kind", "given", "problem"),
+    ("kind", "config", "problem"),
     [
         (OtlpHttpSettings, {}, "endpoint is missing"),
         (OtlpHttpSettings, {"endpoint": "shop:4318"}, "expected an address such as"),
@@ -164,12 +164,12 @@ def test_grpc_is_encrypted_unless_the_file_says_otherwise(files) -> None:
         (
             OtlpGrpcSettings,
             {"endpoint": "x:1", "tls": {"insecure_skip_verify": True}},
-            "cannot be had over gRPC",
+            "not supported over gRPC",
         ),
         (
             OtlpHttpSettings,
             {"endpoint": "http://x", "tls": {"cert_file": "x"}},
-            "need each other",
+            "must be set together",
         ),
         (
             OtlpHttpSettings,
@@ -178,12 +178,12 @@ def test_grpc_is_encrypted_unless_the_file_says_otherwise(files) -> None:
         ),
     ],
 )
-def test_settings_that_cannot_work_are_refused(kind, given, problem) -> None:
+def test_invalid_exporter_settings_are_rejected(kind, config, problem) -> None:
     with pytest.raises(ConfigError, match=problem):
-        settings(kind, given)
+        settings(kind, config)
 
 
-def test_a_certificate_that_cannot_be_read_is_named() -> None:
-    given = {"endpoint": "https://127.0.0.1", "tls": {"ca_file": "/no/such/file"}}
-    with pytest.raises(ConfigError, match="/no/such/file cannot be read"):
-        HttpSender(settings(OtlpHttpSettings, given))
+def test_unreadable_certificate_error_names_the_file() -> None:
+    config = {"endpoint": "https://127.0.0.1", "tls": {"ca_file": "/no/such/file"}}
+    with pytest.raises(ConfigError, match="cannot read /no/such/file"):
+        HttpSender(settings(OtlpHttpSettings, config))

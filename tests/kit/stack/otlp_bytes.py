@@ -1,4 +1,4 @@
-"""Hypothesis strategies for OTLP/protobuf as exporters do not write it."""
+"""Hypothesis strategies for canonical, non-canonical and corrupt OTLP/protobuf."""
 
 from collections.abc import Iterator
 
@@ -12,20 +12,20 @@ from kit.stack.otlp_strategies import requests
 from zerostate.stack.otlp import encode_protobuf
 
 _Message = list["bytes | tuple[int, _Message]"]
-"""Fields in their order: raw, or the tag and the fields of a message."""
+"""Fields in wire order: raw bytes, or the tag and fields of a nested message."""
 
 usual = requests.map(encode_protobuf)
-"""Requests as exporters write them."""
+"""Canonically encoded requests."""
 
 
-def _number(body: bytes, at: int) -> tuple[int, int]:
+def _read_varint(body: bytes, offset: int) -> tuple[int, int]:
     value = shift = 0
     while True:
-        value |= (body[at] & 127) << shift
+        value |= (body[offset] & 127) << shift
         shift += 7
-        at += 1
-        if body[at - 1] < 128:
-            return value, at
+        offset += 1
+        if body[offset - 1] < 128:
+            return value, offset
 
 
 def _varint(number: int) -> bytes:
@@ -41,33 +41,33 @@ def _field(tag: int, value: bytes) -> bytes:
 
 
 def _fields(body: bytes) -> Iterator[tuple[int, bytes, bytes]]:
-    """Yield the tag, the value if it has a length, and all bytes of each field."""
-    at = 0
-    while at < len(body):
-        first = at
-        tag, at = _number(body, at)
+    """Yield each field's tag, value and raw bytes."""
+    offset = 0
+    while offset < len(body):
+        first = offset
+        tag, offset = _read_varint(body, offset)
         size = {1: 8, 5: 4}.get(tag & 7, 0)
         if tag & 7 == 0:
-            _, at = _number(body, at)
+            _, offset = _read_varint(body, offset)
         elif tag & 7 == 2:
-            size, at = _number(body, at)
-        yield tag, body[at : at + size], body[first : at + size]
-        at += size
+            size, offset = _read_varint(body, offset)
+        yield tag, body[offset : offset + size], body[first : offset + size]
+        offset += size
 
 
-def _read(body: bytes, kind: Descriptor, found: list[_Message]) -> _Message:
+def _read(body: bytes, kind: Descriptor, messages: list[_Message]) -> _Message:
     message: _Message = []
-    found.append(message)
+    messages.append(message)
     for tag, value, raw in _fields(body):
         nested = kind.fields_by_number[tag >> 3].message_type
-        message.append((tag, _read(value, nested, found)) if nested else raw)
+        message.append((tag, _read(value, nested, messages)) if nested else raw)
     return message
 
 
-def _written(message: _Message) -> bytes:
+def _serialize(message: _Message) -> bytes:
     return b"".join(
-        one if isinstance(one, bytes) else _field(one[0], _written(one[1]))
-        for one in message
+        field if isinstance(field, bytes) else _field(field[0], _serialize(field[1]))
+        for field in message
     )
 
 
@@ -88,19 +88,19 @@ def _with_more_fields(
     body: bytes, edits: list[tuple[int, int, bytes | tuple[int, int]]]
 ) -> bytes:
     messages: list[_Message] = []
-    whole = _read(body, ExportTraceServiceRequest.DESCRIPTOR, messages)
-    for into, place, what in edits:
-        message = messages[into % len(messages)]
-        if isinstance(what, bytes):
-            field: bytes | tuple[int, _Message] = what
-        elif source := messages[what[0] % len(messages)]:
-            # Raw, for a message that holds itself would have no end.
-            copied = source[what[1] % len(source)]
-            field = copied if isinstance(copied, bytes) else _written([copied])
+    root = _read(body, ExportTraceServiceRequest.DESCRIPTOR, messages)
+    for target, position, edit in edits:
+        message = messages[target % len(messages)]
+        if isinstance(edit, bytes):
+            field: bytes | tuple[int, _Message] = edit
+        elif source := messages[edit[0] % len(messages)]:
+            # Copy as bytes, so that a message cannot contain itself.
+            copied = source[edit[1] % len(source)]
+            field = copied if isinstance(copied, bytes) else _serialize([copied])
         else:
             continue
-        message.insert(place % (len(message) + 1), field)
-    return _written(whole)
+        message.insert(position % (len(message) + 1), field)
+    return _serialize(root)
 
 
 unusual = st.builds(
@@ -112,24 +112,26 @@ unusual = st.builds(
         max_size=4,
     ),
 )
-"""Requests with fields that are unknown, out of place or there twice."""
+"""Requests with unknown, reordered or duplicate fields."""
 
 
-def _spoilt(body: bytes, edits: list[tuple[float, int, bytes]]) -> bytes:
-    for where, length, instead in edits:
-        at = int(where * len(body))
-        body = body[:at] + instead + body[at + length :]
+def _mutate(body: bytes, edits: list[tuple[float, int, bytes]]) -> bytes:
+    for fraction, length, replacement in edits:
+        offset = int(fraction * len(body))
+        body = body[:offset] + replacement + body[offset + length :]
     return body
 
 
-_share = st.floats(0, 1, exclude_max=True)
+_fraction = st.floats(0, 1, exclude_max=True)
 damaged = st.builds(
-    _spoilt,
+    _mutate,
     usual | unusual,
     st.lists(
-        st.tuples(_share, st.integers(0, 4), st.binary(max_size=4)),
+        st.tuples(_fraction, st.integers(0, 4), st.binary(max_size=4)),
         min_size=1,
         max_size=3,
     ),
-) | st.builds(lambda body, where: body[: int(where * len(body))], usual, _share)
-"""Requests with some bytes changed, and the beginnings of some."""
+) | st.builds(
+    lambda body, fraction: body[: int(fraction * len(body))], usual, _fraction
+)
+"""Requests with mutated bytes, and truncated requests."""

@@ -1,4 +1,4 @@
-"""Hypothesis strategies for what an OTLP request may hold."""
+"""Hypothesis strategies for the OTLP object model."""
 
 from hypothesis import strategies as st
 
@@ -39,7 +39,7 @@ attributes = st.lists(st.tuples(texts, values), max_size=2).map(tuple)
 
 
 def ids(length_bytes: int) -> st.SearchStrategy[bytes]:
-    """Mostly ids as they should be, now and then something else."""
+    """Return a strategy for mostly valid and occasionally malformed ids."""
     good = st.binary(min_size=length_bytes, max_size=length_bytes).filter(any)
     bad = st.just(bytes(length_bytes)) | st.binary(max_size=length_bytes + 1)
     return st.integers(0, 7).flatmap(lambda dice: good if dice else bad)
@@ -84,4 +84,4 @@ requests = _tuples(
         texts,
     )
 )
-"""Whole requests as senders make them, wrong ids included."""
+"""Complete requests, which may contain malformed ids."""

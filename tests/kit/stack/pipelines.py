@@ -1,4 +1,4 @@
-"""Spans for pipelines, and one that ends in a list."""
+"""Request and batch builders for pipeline tests."""
 
 from zerostate.stack.otlp import (
     Resource,
@@ -15,20 +15,20 @@ NO_RESOURCE = Resource()
 
 
 def request(*spans: Span, resource: Resource = NO_RESOURCE) -> bytes:
-    """Return an export request with some spans."""
+    """Return a serialized export request with `spans`."""
     scope = ScopeSpans(Scope("test"), spans)
     return encode_protobuf([ResourceSpans(resource, (scope,))])
 
 
 def batch(*spans: Span, resource: Resource = NO_RESOURCE) -> SpanBatch:
-    """Return spans as they come to a processor."""
-    found, _ = SpanBatch.decode(request(*spans, resource=resource))
-    assert found is not None
-    return found
+    """Return `spans` as a decoded batch."""
+    decoded, _ = SpanBatch.decode(request(*spans, resource=resource))
+    assert decoded is not None
+    return decoded
 
 
 def spans_of(body: bytes) -> list:
-    """Return each span with its resource and scope, whatever blocks they came in."""
+    """Return each span with its resource and scope, ignoring how they are grouped."""
     return [
         (block.resource, block.schema_url, scope.scope, scope.schema_url, span)
         for block in decode_protobuf(body).batch.resource_spans

@@ -1,4 +1,4 @@
-"""The processor ``tail_sampling`` with time of its own, between a test and a list."""
+"""Test harness for ``tail_sampling``, with a fake clock and a recording sink."""
 
 import asyncio
 import os
@@ -22,30 +22,28 @@ ERRORS = "{name: errors, type: status_code, status_code: {status_codes: [ERROR]}
 
 
 def trace_id(number: int) -> bytes:
-    """Return the id of a trace."""
     return number.to_bytes(16, "big")
 
 
-def span(trace: int, **more: object) -> Span:
-    """Return a span of a trace, of a second and without an error unless told otherwise."""
+def span(trace: int, **fields: object) -> Span:
+    """Return a span of `trace` that by default lasts one second and has no error."""
     times = {"start_ns": 10**18, "end_ns": 10**18 + 10**9}
-    return Span(trace_id(trace), os.urandom(8), **(times | more))
+    return Span(trace_id(trace), os.urandom(8), **(times | fields))
 
 
 def read_settings(text: str) -> TailSamplingSettings:
-    """Return settings from YAML."""
     source = YamlText(text, Path("c.yaml"))
     return SettingsReader(source).read(TailSamplingSettings, source.root, "tested")
 
 
 class Sink:
-    """What follows the processor."""
+    """Next consumer that records what it receives."""
 
     def __init__(self, account: PipelineAccount) -> None:
         self.requests: list[bytes] = []
         self.is_full = False
         self.then = bool
-        """What happens next after spans were taken."""
+        """Callback that runs after each accepted batch."""
         self._account = account
 
     async def consume(self, spans: SpanBatch) -> None:
@@ -56,22 +54,22 @@ class Sink:
         self.then()
 
     def spans(self) -> list[Span]:
-        """Return all spans that were handed on."""
+        """Return all forwarded spans."""
         return [
-            one
+            forwarded
             for body in self.requests
             for block in decode_protobuf(body).batch.resource_spans
             for scope in block.scope_spans
-            for one in scope.spans
+            for forwarded in scope.spans
         ]
 
     def traces(self) -> set[int]:
-        """Return the traces that they belong to."""
-        return {int.from_bytes(one.trace_id, "big") for one in self.spans()}
+        """Return the numbers of the forwarded traces."""
+        return {int.from_bytes(forwarded.trace_id, "big") for forwarded in self.spans()}
 
 
 class Sampling:
-    """The processor at work."""
+    """The processor with its clock, counters and sink."""
 
     def __init__(self, runner: asyncio.Runner, path: Path, settings: str) -> None:
         self._run = runner.run
@@ -92,13 +90,13 @@ class Sampling:
         self.send_request(request(*spans, resource=resource))
 
     def send_request(self, body: bytes) -> None:
-        """Send a request, as pipelines do."""
-        accepted, enter = self._run(self.processor.consume_request(body))
+        """Send a serialized request with the accounting that a pipeline applies."""
+        accepted, record = self._run(self.processor.consume_request(body))
         with self.account.request(accepted.span_count):
-            enter()
+            record()
 
     def decide(self, after_s: float = 31) -> set[int]:
-        """Let time pass; return the traces that were handed on by then."""
+        """Advance the clock, run a decision round, and return all traces forwarded so far."""
         self.clock.advance(after_s)
         self._run(self.processor.decide())
         assert self.account.is_balanced()

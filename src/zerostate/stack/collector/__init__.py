@@ -1,7 +1,7 @@
-"""Where spans come in.
+"""OTLP receivers for HTTP and gRPC.
 
-Receives OTLP over HTTP and gRPC, hands decoded batches to the store's writer, answers
-only when they are stored, and keeps the ledger of what became of every span.
+Requests are decoded, passed to the store's writer and acknowledged only after they are
+stored. A ledger counts the outcome of every span.
 """
 
 from zerostate.stack.collector.health import WatchedWriter as WatchedWriter

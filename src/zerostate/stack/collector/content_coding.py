@@ -1,4 +1,4 @@
-"""``Content-Encoding`` undone, within bounds."""
+"""Size-limited decompression of request bodies according to ``Content-Encoding``."""
 
 import zlib
 from typing import Final
@@ -6,80 +6,77 @@ from typing import Final
 from zstandard import ZstdDecompressor, ZstdError
 
 CODINGS: Final = ("identity", "gzip", "deflate", "zstd")
-"""Content codings understood (RFC 9110, section 8.4.1, and RFC 8878)."""
+"""Supported content codings (RFC 9110, section 8.4.1, and RFC 8878)."""
 
 MAX_GZIP_MEMBERS: Final = 16
-"""Members of a gzip body, or frames of a zstd one: senders write one; each costs a
-decompressor and a copy."""
+"""Maximum gzip members or zstd frames per body.
+
+Clients write one; each costs a decompressor and a copy.
+"""
 
 _MAX_EXPANSION: Final = {"identity": 1, "gzip": 1032, "deflate": 1032, "zstd": 32_768}
-"""Bytes that one byte can become: deflate writes 258 equal ones in two bits, zstd
-128 KiB of them in four bytes."""
+"""Maximum compression ratios: deflate encodes a run of 258 bytes in two bits, zstd a
+run of 128 KiB in four bytes.
+"""
 
 _MAX_WINDOW_BYTES: Final = 16 * 1024 * 1024
-"""Memory that a zstd frame may ask for, twice what every reader should grant (RFC 8878,
-section 3.1.1.1.2)."""
+"""Maximum zstd window size, twice the recommended minimum (RFC 8878, section 3.1.1.1.2)."""
 
 _WINDOW_BITS: Final = {"gzip": 31, "deflate": 15}
 
 
 class TooLargeError(Exception):
-    """The decoded body would be longer than allowed. Stays within the collector."""
+    """The decompressed body exceeds the size limit. Internal to the collector."""
 
 
 class MalformedBodyError(Exception):
-    """The body is not in the coding it claims. Stays within the collector."""
+    """The body does not match its content coding. Internal to the collector."""
 
 
 def longest_decoded_bytes(body: bytes, coding: str, max_bytes: int) -> int:
-    """Return how long `decode_body`'s result can be, without looking into `body`."""
+    """Return an upper bound on the decompressed size without inspecting `body`."""
     return min(max_bytes, len(body) * _MAX_EXPANSION[coding])
 
 
 def decode_body(body: bytes, coding: str, max_bytes: int) -> bytes:
-    """Return `body` without its coding, never holding more than `max_bytes` of it.
-
-    Args:
-        body: The bytes received.
-        coding: One of `CODINGS`.
-        max_bytes: The most that the result may have.
+    """Decompress `body`, buffering at most `max_bytes` of output.
 
     Raises:
-        TooLargeError: The result would be longer.
-        MalformedBodyError: `body` is not in `coding`, or cut off.
+        TooLargeError: The output exceeds `max_bytes`.
+        MalformedBodyError: `body` is truncated or is not encoded with `coding`.
     """
     if coding == "identity":
         if len(body) > max_bytes:
             raise TooLargeError
         return body
-    take_member = _zstd_frame if coding == "zstd" else _zlib_member
+    read_member = _zstd_frame if coding == "zstd" else _zlib_member
     parts: list[bytes] = []
-    left_bytes = max_bytes
+    remaining_bytes = max_bytes
     for _ in range(MAX_GZIP_MEMBERS):
         try:
-            part, is_whole, body = take_member(body, coding, left_bytes)
+            part, is_complete, body = read_member(body, coding, remaining_bytes)
         except zlib.error as error:
-            raise MalformedBodyError(f"body is not {coding}") from error
+            raise MalformedBodyError(f"body is not valid {coding}") from error
         except ZstdError as error:
             window = f"{_MAX_WINDOW_BYTES} bytes"
             raise MalformedBodyError(
-                f"body is not zstd, or has a window of more than {window}"
+                f"body is not valid zstd, or its window exceeds {window}"
             ) from error
-        left_bytes -= len(part)
-        if left_bytes < 0:
+        remaining_bytes -= len(part)
+        if remaining_bytes < 0:
             raise TooLargeError
         parts.append(part)
-        if not is_whole:
-            raise MalformedBodyError(f"{coding} body is cut off")
+        if not is_complete:
+            raise MalformedBodyError(f"{coding} body is truncated")
         if not body:
             return b"".join(parts)
     raise MalformedBodyError(f"{coding} body has more than {MAX_GZIP_MEMBERS} members")
 
 
 def _zlib_member(body: bytes, coding: str, max_bytes: int) -> tuple[bytes, bool, bytes]:
-    """Return a member's content, whether it is whole, and what follows it.
+    """Return a member's content, whether the member is complete, and the remaining input.
 
-    Of a longer content than `max_bytes`, one byte more than that is returned.
+    Content that exceeds `max_bytes` is truncated to ``max_bytes + 1`` bytes.
     """
     decompressor = zlib.decompressobj(_WINDOW_BITS[coding])
     part = decompressor.decompress(body, max_bytes + 1)
@@ -87,10 +84,11 @@ def _zlib_member(body: bytes, coding: str, max_bytes: int) -> tuple[bytes, bool,
 
 
 def _zstd_frame(body: bytes, _coding: str, max_bytes: int) -> tuple[bytes, bool, bytes]:
-    """Do the same for a zstd frame."""
+    """Decompress one zstd frame; the result has the same form as that of `_zlib_member`."""
     decompressor = ZstdDecompressor(max_window_size=_MAX_WINDOW_BYTES)
-    # Unpacked twice: the reader keeps to a length, but cannot tell that a frame is cut
-    # off; the object tells, but unpacks whatever there is.
+    # Decompress twice: the stream reader limits its output but cannot detect a
+    # truncated frame, while the decompression object detects truncation but has no
+    # output limit.
     with decompressor.stream_reader(body) as reader:
         part = reader.read(max_bytes + 1)
     if len(part) > max_bytes:

@@ -1,4 +1,4 @@
-"""The body of an export request over HTTP: read, undone of its coding, within bounds."""
+"""Reading and decompression of OTLP/HTTP request bodies, with size and time limits."""
 
 import asyncio
 from dataclasses import dataclass
@@ -16,12 +16,12 @@ from zerostate.stack.collector.ledger import RefusalReason
 from zerostate.stack.collector.memory_budget import BodyShare
 
 MAX_BODY_BYTES: Final = 8 * 1024 * 1024
-"""Longest body as received; a full batch of the SDK is below 1 MiB."""
+"""Maximum body size on the wire. A full SDK batch is below 1 MiB."""
 
 MAX_DECODED_BYTES: Final = 16 * 1024 * 1024
-"""Longest body without its content coding: about 50,000 spans."""
+"""Maximum body size after decompression: about 50,000 spans."""
 
-# Codes of google/rpc/code.proto.
+# Status codes from google/rpc/code.proto.
 INVALID_ARGUMENT: Final = 3
 RESOURCE_EXHAUSTED: Final = 8
 UNAVAILABLE: Final = 14
@@ -29,7 +29,7 @@ UNAVAILABLE: Final = 14
 
 @dataclass(frozen=True, slots=True)
 class BodyBounds:
-    """How long a body may be, in bytes."""
+    """Maximum body sizes in bytes, before and after decompression."""
 
     as_sent: int = MAX_BODY_BYTES
     decoded: int = MAX_DECODED_BYTES
@@ -39,19 +39,14 @@ USUAL_BOUNDS: Final = BodyBounds()
 
 
 class RefusedError(Exception):
-    """Ends a request with an answer. Stays within the collector."""
+    """A request rejection with its ledger reason and response status. Internal to the collector.
+
+    OTLP repeats the HTTP status in the response body as the gRPC code `rpc_code`.
+    """
 
     def __init__(
         self, reason: RefusalReason, http_status: int, rpc_code: int, message: str
     ) -> None:
-        """Refuse a request.
-
-        Args:
-            reason: For the ledger.
-            http_status: The answer's status.
-            rpc_code: The same in gRPC's codes, which OTLP has in the answer's body.
-            message: What the sender is told.
-        """
         super().__init__(message)
         self.reason: RefusalReason = reason
         self.http_status = http_status
@@ -65,18 +60,12 @@ async def read_body(
     timeout_s: float,
     bounds: BodyBounds = USUAL_BOUNDS,
 ) -> bytes:
-    """Return the whole body without its content coding, which `share` then holds.
-
-    Args:
-        request: The request; its body is unread.
-        ingest: Where content codings are undone.
-        share: The request's share of the room for bodies.
-        timeout_s: How long the body may take to arrive, in seconds.
-        bounds: How long it may be.
+    """Read and decompress the request body, charging its size to `share`.
 
     Raises:
-        BusyError: There is no room.
-        RefusedError: The body cannot be taken.
+        BusyError: The memory budget is exhausted.
+        RefusedError: The body is too large, malformed, in an unsupported coding, or not
+            received within `timeout_s`.
     """
     coding = request.headers.get("content-encoding", "identity").strip().lower()
     if coding not in CODINGS:
@@ -92,22 +81,22 @@ async def read_body(
     except TimeoutError as error:
         raise RefusedError(
             "too_slow",
-            # Not 408, after which senders do not try again.
+            # Clients do not retry after a 408.
             503,
             UNAVAILABLE,
-            f"the body did not arrive within {timeout_s:g} s",
+            f"timed out reading the request body after {timeout_s:g} s",
         ) from error
     try:
         return await ingest.inflate(raw, coding, bounds.decoded, share)
     except TooLargeError as error:
-        raise _too_large(bounds.decoded, "decoded") from error
+        raise _too_large(bounds.decoded, "after decompression") from error
     except MalformedBodyError as error:
         raise RefusedError("malformed", 400, INVALID_ARGUMENT, str(error)) from error
 
 
 async def _raw_body(request: Request, share: BodyShare, max_bytes: int) -> bytes:
-    announced = request.headers.get("content-length", "0")
-    if announced.isdecimal() and int(announced) > max_bytes:
+    content_length = request.headers.get("content-length", "0")
+    if content_length.isdecimal() and int(content_length) > max_bytes:
         raise _too_large(max_bytes, "as sent")
     parts: list[bytes] = []
     try:
@@ -118,15 +107,15 @@ async def _raw_body(request: Request, share: BodyShare, max_bytes: int) -> bytes
                 raise _too_large(max_bytes, "as sent")
     except ClientDisconnect as error:
         raise RefusedError(
-            "disconnected", 400, INVALID_ARGUMENT, "the body was cut off"
+            "disconnected", 400, INVALID_ARGUMENT, "request body is truncated"
         ) from error
     return b"".join(parts)
 
 
-def _too_large(limit_bytes: int, how: str) -> RefusedError:
+def _too_large(limit_bytes: int, stage: str) -> RefusedError:
     return RefusedError(
         "too_large",
         413,
         RESOURCE_EXHAUSTED,
-        f"the body is longer than {limit_bytes} bytes ({how}); send smaller batches",
+        f"request body exceeds {limit_bytes} bytes {stage}; send smaller batches",
     )

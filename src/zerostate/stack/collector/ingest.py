@@ -1,4 +1,4 @@
-"""The one path from a request's body into the store."""
+"""The ingest path from a request body to the store, shared by all receivers."""
 
 import asyncio
 from collections.abc import Callable
@@ -21,77 +21,69 @@ from zerostate.stack.store import Accepted, ProtobufWriter, Writer
 from zerostate.stack.store.request_dedup import KnownRequests
 
 _INLINE_DECODE_BYTES: Final = 64 * 1024
-"""Longest body decoded on the event loop: about 3 ms of work, 50 ms at worst (JSON
-with thousands of empty spans)."""
+"""Maximum body size to decode on the event loop.
+
+Decoding takes about 3 ms, or 50 ms in the worst case (JSON with thousands of empty spans).
+"""
 
 _Request = TypeVar("_Request")
 
 
 @final
 class Ingest:
-    """Decodes, stores, and enters both into the ledger. Shared by all receivers.
+    """Ingest path that decodes and stores requests and records the outcomes in the ledger.
 
-    Whatever is sent, two threads at most work on bodies, one that takes off content
-    codings and one that decodes, and the event loop stays free to answer.
+    At most two worker threads process bodies, one to decompress and one to decode, so
+    the event loop stays responsive under any load.
     """
 
     def __init__(
         self, writer: Writer, ledger: Ledger, held: HeldBytes | None = None
     ) -> None:
-        """Wire the path.
-
-        Args:
-            writer: Where spans go.
-            ledger: The books.
-            held: Room for bodies, in which receivers enter what they hold.
-        """
+        """Write spans to `writer`; `held` is the memory budget for request bodies."""
         self.ledger: Final = ledger
         self.held: Final = held or HeldBytes()
         self.inflating: Final = OneAtATime()
         self.decoding: Final = OneAtATime()
         self.refused_senders: Final = RefusedSenders()
-        self._short_decoding = ShortWork()
+        self._inline_decoding = ShortWork()
         self._writer = writer
         self._receiver = "otlp"
-        self._known = KnownRequests()
-        self._under_way: dict[int, asyncio.Task[Accepted]] = {}
-        """Requests that are being stored, by the hash of their bodies."""
+        self._recent_requests = KnownRequests()
+        self._in_flight: dict[int, asyncio.Task[Accepted]] = {}
+        """In-flight writes, keyed by the hash of the request body."""
 
     def leading_to(self, writer: Writer, receiver: str) -> "Ingest":
-        """Return the same path, with its bounds and books, to a receiver's own writer."""
+        """Return a view that writes to `writer` and shares this instance's limits and ledger."""
         other = copy(self)
-        other._receiver = receiver  # noqa: SLF001  # our own
-        other._writer = writer  # noqa: SLF001  # our own
-        # Who sends to two receivers wants two pipelines to have it.
-        other._known = KnownRequests()  # noqa: SLF001  # our own
-        other._under_way = {}  # noqa: SLF001  # our own
+        other._receiver = receiver  # noqa: SLF001  # same class
+        other._writer = writer  # noqa: SLF001  # same class
+        # Deduplicate per receiver: a request sent to two receivers must reach both.
+        other._recent_requests = KnownRequests()  # noqa: SLF001  # same class
+        other._in_flight = {}  # noqa: SLF001  # same class
         return other
 
     async def inflate(
         self, body: bytes, coding: str, max_bytes: int, share: BodyShare
     ) -> bytes:
-        """Return `body` without its coding, after which `share` holds the result.
+        """Decompress `body` and resize `share` to the size of the result.
 
-        Args:
-            body: The bytes received.
-            coding: One of `CODINGS`.
-            max_bytes: The most that the result may have.
-            share: The request's share; may hold more than there is after an error.
+        After an error, `share` may still hold the worst-case size.
 
         Raises:
-            BusyError: The result might not find room, or others went first for too
-                long; nothing was unpacked.
-            TooLargeError: The result would be longer.
-            MalformedBodyError: `body` is not in `coding`, or cut off.
+            BusyError: The worst-case size exceeds the memory budget, or the queue timed
+                out. Nothing was decompressed.
+            TooLargeError: The result exceeds `max_bytes`.
+            MalformedBodyError: `body` is truncated or is not encoded with `coding`.
         """
         if coding == "identity":
             return decode_body(body, coding, max_bytes)
-        # Charged only when its turn has come: few bytes may become many, and charging
-        # that for all that wait would turn ordinary senders away.
-        most_bytes = len(body) + longest_decoded_bytes(body, coding, max_bytes)
+        # Reserve the worst-case size only when decompression starts. Reserving it for
+        # every queued request would exhaust the budget under normal load.
+        worst_case_bytes = len(body) + longest_decoded_bytes(body, coding, max_bytes)
         decoded = await self.inflating.run(
             partial(decode_body, body, coding, max_bytes),
-            first=partial(share.hold, most_bytes),
+            first=partial(share.hold, worst_case_bytes),
         )
         share.hold(len(decoded))
         return decoded
@@ -102,25 +94,21 @@ class Ingest:
         decode: Callable[[bytes], DecodedRequest],
         transport: Transport = "http",
     ) -> Accepted:
-        """Return once every span of `body` that can be taken is stored durably.
+        """Decode an export request and return once its valid spans are stored durably.
 
-        Args:
-            body: An export request.
-            decode: Reads it.
-            transport: What brought it.
-
-        Cancellation: the spans may be stored all the same.
+        If the call is cancelled, the spans may still be stored.
 
         Raises:
-            BusyError: Others went first for too long; nothing was decoded.
-            OtlpDecodeError: `body` is no export request; nothing was stored.
-            StoreUnavailableError: The store cannot write now; nothing was
-                acknowledged, and the sender may try again.
+            BusyError: The decode queue is full or timed out. Nothing was decoded.
+            OtlpDecodeError: `body` is not a valid export request. Nothing was stored.
+            StoreUnavailableError: The store cannot write. Nothing was acknowledged, and
+                the client may retry.
         """
-        if known := self._known.find(body):
-            # Its sender saw no answer in time. It counts it once, and so do our books.
+        if previous := self._recent_requests.find(body):
+            # A retry after a client timeout: count the spans only once, as the client
+            # does.
             self.ledger.repeated_requests += 1
-            return known
+            return previous
         if decode is decode_protobuf and isinstance(self._writer, ProtobufWriter):
             return await self._store_once(self._writer, body, transport)
         request = await self.decode(body, decode)
@@ -129,21 +117,21 @@ class Ingest:
         accepted = Accepted(
             request.batch.span_count, request.rejected_spans, request.rejected_because
         )
-        self._known.add(body, accepted)
+        self._recent_requests.add(body, accepted)
         return accepted
 
     async def decode(
         self, body: bytes, decode: Callable[[bytes], _Request]
     ) -> _Request:
-        """Return what `decode` makes of `body`, when its turn has come.
+        """Queue ``decode(body)`` and return its result.
 
         Raises:
-            BusyError: Others went first for too long; nothing was decoded.
-            OtlpDecodeError: From `decode`; the ledger has it.
+            BusyError: The decode queue is full or timed out. Nothing was decoded.
+            OtlpDecodeError: `decode` failed. The failure is counted in the ledger.
         """
         try:
             if len(body) <= _INLINE_DECODE_BYTES:
-                return await self._short_decoding.run(partial(decode, body))
+                return await self._inline_decoding.run(partial(decode, body))
             return await self.decoding.run(partial(decode, body))
         except OtlpDecodeError:
             self.ledger.refuse("malformed")
@@ -152,16 +140,16 @@ class Ingest:
     async def _store_once(
         self, writer: ProtobufWriter, body: bytes, transport: Transport
     ) -> Accepted:
-        """Store a request, which may come again before it is."""
+        """Store a request, or join the in-flight write of an identical one."""
         key = hash(body)
-        if storing := self._under_way.get(key):
+        if task := self._in_flight.get(key):
             self.ledger.repeated_requests += 1
         else:
-            storing = asyncio.create_task(self._store_protobuf(writer, body, transport))
-            self._under_way[key] = storing
-            storing.add_done_callback(lambda _: self._under_way.pop(key))
-        # Whoever no longer waits for it changes nothing in the books.
-        return await asyncio.shield(storing)
+            task = asyncio.create_task(self._store_protobuf(writer, body, transport))
+            self._in_flight[key] = task
+            task.add_done_callback(lambda _: self._in_flight.pop(key))
+        # Shielded so that a cancelled caller does not affect the ledger.
+        return await asyncio.shield(task)
 
     async def _store_protobuf(
         self, writer: ProtobufWriter, body: bytes, transport: Transport
@@ -179,7 +167,7 @@ class Ingest:
         self.ledger.queue(accepted.span_count)
         self.ledger.store(accepted.span_count)
         self.ledger.drop("malformed_ids", accepted.rejected_spans)
-        self._known.add(body, accepted)
+        self._recent_requests.add(body, accepted)
         return accepted
 
     async def _store(self, request: DecodedRequest, transport: Transport) -> None:

@@ -1,4 +1,4 @@
-"""The collector's books: what became of every span that came in."""
+"""Counters for the outcome of every received span and request."""
 
 from collections import Counter
 from collections.abc import Sequence
@@ -9,14 +9,16 @@ from zerostate.stack.otlp import SignalName
 from zerostate.stack.pipelines.stats import PipelineAccount
 
 DropReason = Literal["malformed_ids", "store_unavailable", "cancelled", "internal"]
-"""Why spans of a request that could be read were not stored. Beside these there are the names
-of components that left spans out on purpose, and the reasons that pipelines have."""
+"""Reason why decoded spans were not stored.
+
+Pipelines add further reasons, including the names of components that drop spans
+deliberately.
+"""
 
 Transport = Literal["grpc", "http"]
-"""What brought a request."""
 
 Source = tuple[str, Transport]
-"""Where a request came in: a receiver's name, and the transport."""
+"""A receiver name and a transport."""
 
 RefusalReason = Literal[
     "malformed",
@@ -28,22 +30,23 @@ RefusalReason = Literal[
     "disconnected",
     "store_unavailable",
 ]
-"""Why a request was refused unread, so that nobody knows how many spans were in it."""
+"""Reason why a request was rejected before its spans could be counted."""
 
 
 @dataclass(slots=True)
 class Ledger:
-    """Spans and requests since the start of the process.
+    """Span and request counters since process start.
 
-    At any moment ``received = stored + queued + sum(dropped)``, in spans.
+    The span counts always satisfy ``received = stored + queued + sum(dropped)``.
 
     Attributes:
-        stored_spans: Those that the writer took. Behind pipelines, their accounts tell more.
-        accepted_spans: Those of requests that were answered with success, by source.
-        refused_spans: Those that their senders were asked to send again, likewise.
-        repeated_requests: Requests that came again after they were taken, because their
-            senders had seen no answer. Nothing else counts them.
-        pipelines: The accounts of the pipelines that the writer is; none if it is a store.
+        stored_spans: Spans that the writer accepted. See `pipelines` for their later
+            outcome.
+        accepted_spans: Spans in successful requests, by source.
+        refused_spans: Spans in requests that failed with a retryable error, by source.
+        repeated_requests: Retries of requests that were already accepted. They are
+            excluded from all other counters.
+        pipelines: Per-pipeline counters; empty if the writer is a store.
     """
 
     received_spans: int = 0
@@ -59,50 +62,50 @@ class Ledger:
     pipelines: Sequence[PipelineAccount] = ()
 
     def queue(self, span_count: int) -> None:
-        """Enter spans that came in and wait to be stored."""
+        """Count received spans as queued for storage."""
         self.received_spans += span_count
         self.queued_spans += span_count
 
     def store(self, span_count: int) -> None:
-        """Enter waiting spans as stored."""
+        """Count queued spans as stored."""
         self.queued_spans -= span_count
         self.stored_spans += span_count
 
     def drop_queued(self, reason: DropReason, span_count: int) -> None:
-        """Enter waiting spans as dropped."""
+        """Count queued spans as dropped."""
         self.queued_spans -= span_count
         self.dropped_spans[reason] += span_count
 
     def drop(self, reason: DropReason, span_count: int) -> None:
-        """Enter spans that came in and were dropped at once."""
+        """Count spans that were dropped on receipt."""
         self.received_spans += span_count
         if span_count:
             self.dropped_spans[reason] += span_count
 
     def refuse(self, reason: RefusalReason) -> None:
-        """Enter a request that was refused."""
+        """Count a rejected request."""
         self.refused_requests[reason] += 1
 
     def store_logs(self, record_count: int) -> None:
-        """Enter log records that came in and are stored."""
+        """Count stored log records."""
         self.stored_logs += record_count
 
     def leave_unstored(self, signal: SignalName, item_count: int) -> None:
-        """Enter data points or log records that came in and are not stored."""
+        """Count data points or log records that were received and discarded."""
         self.unstored_items[signal] += item_count
 
     def is_balanced(self) -> bool:
         """Return whether every span is accounted for."""
         accounted = self.stored_spans + self.queued_spans + self.dropped_spans.total()
         return self.received_spans == accounted and all(
-            one.is_balanced() for one in self.pipelines
+            pipeline.is_balanced() for pipeline in self.pipelines
         )
 
     def to_json(self) -> dict[str, object]:
-        """Return the books as the API shows them.
+        """Return the counters in the format of the HTTP API.
 
-        Pipelines count that lead to the store, or all if none does; with several, a span counts
-        once for each of them. Those that were sampled out count as dropped, too.
+        Only pipelines that export to the store are included, or all pipelines if none
+        does. A span counts once per pipeline. Sampled-out spans also count as dropped.
         """
         received, stored = self.received_spans, self.stored_spans
         queued, dropped = self.queued_spans, Counter(self.dropped_spans)
@@ -110,13 +113,13 @@ class Ledger:
         if self.pipelines:
             received -= stored
             stored = 0
-        storing = [one for one in self.pipelines if one.is_storing]
-        for one in storing or self.pipelines:
-            received += one.received
-            stored += one.passed
-            queued += one.queued
-            dropped += one.sampled_out + one.dropped
-            sampled_out += one.sampled_out
+        storing = [pipeline for pipeline in self.pipelines if pipeline.is_storing]
+        for pipeline in storing or self.pipelines:
+            received += pipeline.received
+            stored += pipeline.passed
+            queued += pipeline.queued
+            dropped += pipeline.sampled_out + pipeline.dropped
+            sampled_out += pipeline.sampled_out
         return {
             "receivedSpans": received,
             "storedSpans": stored,

@@ -1,4 +1,4 @@
-"""Short work on the event loop, which shares its time with everything else."""
+"""Fair scheduling of short CPU-bound jobs on the event loop."""
 
 import asyncio
 import time
@@ -10,23 +10,21 @@ from zerostate.stack.collector.memory_budget import BusyError
 from zerostate.stack.collector.serial_executor import BUSY, MAX_WAIT_S, MAX_WAITING
 
 MIN_SLICE_S: Final = 0.001
-"""Rounds of the event loop that take less than this do one piece, in seconds of CPU: what
-a round costs by itself does not count yet."""
+"""CPU time below which a loop iteration counts as idle overhead and runs only one job."""
 
 MAX_SLICE_S: Final = 0.1
-"""Longest that pieces are run one after the other, in seconds of CPU. The last may take
-longer."""
+"""Maximum CPU time for consecutive jobs. The last job may overrun it."""
 
 _Result = TypeVar("_Result")
 
 
 @final
 class ShortWork:
-    """Runs pieces of work on the event loop, first come first served.
+    """FIFO queue of short jobs that run on the event loop.
 
-    In each round of the loop, the pieces get as much time as everything else took since
-    the last: the loop answers meanwhile, and a flood of requests that are just coming in
-    does not starve those that have come.
+    In each loop iteration, jobs get as much CPU time as other callbacks used since the
+    previous one. The loop stays responsive, and a flood of new requests cannot starve
+    the queued ones.
     """
 
     def __init__(
@@ -35,13 +33,7 @@ class ShortWork:
         max_waiting: int = MAX_WAITING,
         cpu_s: Callable[[], float] = time.thread_time,
     ) -> None:
-        """Let a number of pieces wait for a time.
-
-        Args:
-            max_wait_s: How long one may wait, in seconds.
-            max_waiting: How many may wait.
-            cpu_s: Tells the CPU time of this thread, in seconds.
-        """
+        """Queue up to `max_waiting` jobs for `max_wait_s` each; `cpu_s` is the thread's CPU clock."""
         self._waiting: deque[tuple[Callable[[], Any], asyncio.Future[Any], float]] = (
             deque()
         )
@@ -51,12 +43,12 @@ class ShortWork:
         self._cpu_s = cpu_s
 
     async def run(self, work: Callable[[], _Result]) -> _Result:
-        """Return what `work` returns; its errors are raised here.
+        """Run `work` and return its result or propagate its exception.
 
-        Cancellation: work not begun never begins.
+        A job that is cancelled while queued never runs.
 
         Raises:
-            BusyError: Too many wait, or this one did for too long; the work was left out.
+            BusyError: The queue is full or the job timed out in it. The job did not run.
         """
         if len(self._waiting) >= self._max_waiting:
             raise BusyError(BUSY)
@@ -68,26 +60,26 @@ class ShortWork:
         return await done
 
     def _pause(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Let everything else that is ready go first."""
+        """Yield to the other ready callbacks."""
         self._paused_s = self._cpu_s()
-        loop.call_soon(self._go_on, loop)
+        loop.call_soon(self._resume, loop)
 
-    def _go_on(self, loop: asyncio.AbstractEventLoop) -> None:
-        began_s = self._cpu_s()
-        others_s = began_s - self._paused_s
+    def _resume(self, loop: asyncio.AbstractEventLoop) -> None:
+        started_s = self._cpu_s()
+        others_s = started_s - self._paused_s
         slice_s = 0 if others_s < MIN_SLICE_S else min(others_s, MAX_SLICE_S)
         while self._waiting:
-            work, done, due_s = self._waiting.popleft()
+            work, done, deadline_s = self._waiting.popleft()
             if done.cancelled():
                 continue
-            if loop.time() > due_s:
+            if loop.time() > deadline_s:
                 done.set_exception(BusyError(BUSY))
                 continue
             try:
                 done.set_result(work())
-            except Exception as error:  # noqa: BLE001 - raised where it is awaited
+            except Exception as error:  # noqa: BLE001 - propagated to the caller
                 done.set_exception(error)
-            if self._cpu_s() - began_s >= slice_s:
+            if self._cpu_s() - started_s >= slice_s:
                 break
         if self._waiting:
             self._pause(loop)

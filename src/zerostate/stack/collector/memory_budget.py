@@ -1,61 +1,60 @@
-"""How much of the bodies under way is held in memory, and who may still come in."""
+"""Memory budget for in-flight request bodies."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final, final
 
 MAX_HELD_BYTES: Final = 128 * 1024 * 1024
-"""Bytes of bodies that all requests of both receivers hold together, as sent or decoded:
-eight of the longest."""
+"""Total size of the bodies, compressed or not, that both receivers may buffer: eight of
+the maximum size.
+"""
 
 
 class BusyError(Exception):
-    """There is no room for more bytes just now. Stays within the collector."""
+    """The collector is temporarily overloaded. Internal to the collector."""
 
 
 @final
 class HeldBytes:
-    """The account of all bodies held; for one event loop."""
+    """Byte budget shared by all requests on one event loop."""
 
     def __init__(self, max_bytes: int = MAX_HELD_BYTES) -> None:
-        """Allow `max_bytes` at any moment."""
         self.total_bytes = 0
         self._max_bytes = max_bytes
 
     @contextmanager
     def share(self) -> Iterator["BodyShare"]:
-        """Yield one request's share, which is given back at the end."""
+        """Yield a reservation for one request and release it on exit."""
         share = BodyShare(self)
         try:
             yield share
         finally:
             share.hold(0)
 
-    def change(self, more_bytes: int) -> None:
-        """Enter that `more_bytes` are held, less when negative.
+    def change(self, delta_bytes: int) -> None:
+        """Add `delta_bytes`, which may be negative, to the total.
 
         Raises:
-            BusyError: That would be more than allowed; nothing was entered.
+            BusyError: The total would exceed the budget. It is left unchanged.
         """
-        if more_bytes > 0 and self.total_bytes + more_bytes > self._max_bytes:
-            raise BusyError("too many spans at once; try again later")
-        self.total_bytes += more_bytes
+        if delta_bytes > 0 and self.total_bytes + delta_bytes > self._max_bytes:
+            raise BusyError("too many spans in flight; retry later")
+        self.total_bytes += delta_bytes
 
 
 @final
 class BodyShare:
-    """What one request holds: its body as sent, decoded, or for a moment both."""
+    """One request's part of the budget: its compressed body, its decoded body, or briefly both."""
 
-    def __init__(self, held: HeldBytes) -> None:
-        """Hold nothing yet; use `HeldBytes.share`."""
+    def __init__(self, budget: HeldBytes) -> None:
         self.count_bytes = 0
-        self._held = held
+        self._budget = budget
 
     def hold(self, count_bytes: int) -> None:
-        """Hold `count_bytes` from now on, instead of what was held.
+        """Resize the reservation to `count_bytes`. Shrinking always succeeds.
 
         Raises:
-            BusyError: There is no room; the share is as it was. Never for less.
+            BusyError: The budget is exhausted. The reservation is unchanged.
         """
-        self._held.change(count_bytes - self.count_bytes)
+        self._budget.change(count_bytes - self.count_bytes)
         self.count_bytes = count_bytes

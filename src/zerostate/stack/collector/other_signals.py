@@ -1,10 +1,10 @@
-"""Logs, which are stored, and metrics, which many SDKs send by default and nothing stores.
+"""Handling of OTLP logs, which are stored, and metrics, which are discarded.
 
-To refuse metrics would make these SDKs log an error after each export, for as long as the
-service runs. So they are taken, counted and dropped, and each service is told so once: its
-first answer names everything as rejected, and the reason. Later answers are bare, for
-whoever reads more than the status (Go's and JavaScript's SDKs, the Collector) logs each
-one that says something. Logs are treated like that where there is no place for them.
+Many SDKs export metrics by default and would log an error for every rejected export.
+Metrics are therefore accepted, counted and dropped. The first response to each service
+is a partial success that rejects all items and gives the reason. Later responses are
+empty, because the Go and JavaScript SDKs and the Collector log every partial success.
+Logs are handled the same way when no log store is configured.
 """
 
 import logging
@@ -21,26 +21,26 @@ from zerostate.stack.otlp.log_decoder import NO_LOGS, with_arrival_time
 from zerostate.stack.store import LogWriter
 
 MAX_SERVICES: Final = 10_000
-"""Services remembered as told; from then on, new ones hear bare successes."""
+"""Maximum number of services to warn. Further services get empty success responses."""
 
-_KEEPING: Final = {
-    "logs": "; to keep them, add a pipeline logs with the exporter zerostate to the file "
-    "for --config (docs/logs.md says what to do with ClickHouse)"
+_REMEDIES: Final = {
+    "logs": "; to store them, add a logs pipeline with the zerostate exporter to the "
+    "--config file (see docs/logs.md for ClickHouse)"
 }
-"""What to do for signals that a stack can keep."""
+"""Remedies for the signals that the stack can store."""
 
 _log: Final = logging.getLogger(__name__)
 
 
 @final
 class OtherSignals:
-    """Takes what is no trace. Shared by all receivers."""
+    """Handler for log and metric exports, shared by all receivers."""
 
     def __init__(self, ingest: Ingest, logs: LogWriter | None = None) -> None:
-        """Decode and count where `ingest` does, and keep log records in `logs`."""
+        """Use the decode queue and ledger of `ingest`, and write log records to `logs`."""
         self._ingest = ingest
         self._logs = logs
-        self._told: set[tuple[SignalName, str]] = set()
+        self._warned: set[tuple[SignalName, str]] = set()
         self._counts_stored = True
         self._redact: Callable[[str], str] = str
 
@@ -57,12 +57,12 @@ class OtherSignals:
         return view
 
     async def accept(self, signal: Signal, body: bytes, *, is_json: bool) -> bytes:
-        """Store what is in `body`, or count it, and return the answer in its encoding.
+        """Store or count the items in `body` and return a response in the same encoding.
 
         Raises:
-            BusyError: Others went first for too long; nothing was stored or counted.
-            OtlpDecodeError: `body` is no export request of this signal.
-            StoreUnavailableError: It cannot be stored now; the sender may try again.
+            BusyError: The decode queue is full or timed out. Nothing was stored or counted.
+            OtlpDecodeError: `body` is not a valid export request for this signal.
+            StoreUnavailableError: The store cannot write. The client may retry.
         """
         if signal.name == "logs" and self._logs is not None:
             rejected, message = await self._store(self._logs, body, is_json=is_json)
@@ -70,23 +70,23 @@ class OtherSignals:
         counts = await self._ingest.decode(body, partial(signal.count, is_json=is_json))
         items, message = counts.total(), ""
         self._ingest.ledger.leave_unstored(signal.name, items)
-        if self._tell(signal.name, counts):
+        if self._warn_once(signal.name, counts):
             message = (
-                f"{signal.name} are not stored here; this is said once "
-                f"(OTEL_{signal.name.upper()}_EXPORTER=none stops sending them)"
+                f"{signal.name} are not stored by this server (reported once); "
+                f"set OTEL_{signal.name.upper()}_EXPORTER=none to stop sending them"
             )
         return signal.answer(items, message, is_json=is_json)
 
     async def _store(
         self, logs: LogWriter, body: bytes, *, is_json: bool
     ) -> tuple[int, str]:
-        """Store log records; return how many cannot be, and what their sender should know."""
+        """Store log records and return the rejected count and a message for the client."""
         ledger = self._ingest.ledger
         problem = ""
         if is_json:
             decode = partial(logs_from_json, observed_ns=time.time_ns())
-            given, body = body, await self._ingest.decode(body, decode)
-            problem = "" if body or given == b"{}" else NO_LOGS
+            original, body = body, await self._ingest.decode(body, decode)
+            problem = "" if body or original == b"{}" else NO_LOGS
         else:
             stamp = partial(with_arrival_time, arrival_ns=time.time_ns())
             body = await self._ingest.decode(body, stamp)
@@ -102,16 +102,16 @@ class OtherSignals:
             ledger.store_logs(accepted.span_count)
         return accepted.rejected_spans, accepted.rejected_because or problem
 
-    def _tell(self, signal: SignalName, services: Iterable[str]) -> bool:
-        """Return whether a service is new, after logging those that are."""
-        new = {(signal, service) for service in services} - self._told
-        if not new or len(self._told) >= MAX_SERVICES:
+    def _warn_once(self, signal: SignalName, services: Iterable[str]) -> bool:
+        """Log a warning for each service not seen before, and return whether there was one."""
+        new = {(signal, service) for service in services} - self._warned
+        if not new or len(self._warned) >= MAX_SERVICES:
             return False
-        self._told |= new
+        self._warned |= new
         for _, service in sorted(new):
-            advice = _KEEPING.get(signal, "")
+            advice = _REMEDIES.get(signal, "")
             _log.warning(
-                "%s sends %s, which are dropped%s",
+                "service %s exports %s, which are dropped%s",
                 self._redact(service),
                 signal,
                 advice,

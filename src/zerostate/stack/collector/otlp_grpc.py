@@ -1,6 +1,7 @@
 """The OTLP/gRPC receiver (OTLP specification 1.x, "OTLP/gRPC").
 
-grpcio carries bytes only, so that both receivers share one decoder and one path.
+grpcio passes raw bytes, so the HTTP and gRPC receivers share one decoder and ingest
+path.
 """
 
 import asyncio
@@ -33,37 +34,40 @@ from zerostate.stack.otlp import (
 )
 
 MAX_MESSAGE_BYTES: Final = 8 * 1024 * 1024
-"""Longest message, decompressed; grpcio answers RESOURCE_EXHAUSTED above it. A full
-batch of the SDK is below 1 MiB, one of the Collector (8192 spans) about 4 MiB."""
+"""Maximum decompressed message size; grpcio rejects larger ones with RESOURCE_EXHAUSTED.
+
+A full SDK batch is below 1 MiB, and a Collector batch of 8192 spans is about 4 MiB.
+"""
 
 MAX_CONCURRENT_READS: Final = 32
-"""Messages received at once; other calls wait, with their messages at the sender. grpcio
-receives and decompresses by itself, before we can enter what a call holds, so that this
-many longest messages, 256 MiB, come on top of `MAX_HELD_BYTES` for a moment."""
+"""Maximum number of messages read concurrently. Other calls wait under flow control.
+
+grpcio buffers and decompresses a message before it can be charged to the memory budget,
+so usage can briefly exceed `MAX_HELD_BYTES` by this many messages (256 MiB).
+"""
 
 MAX_CALLS: Final = 4096
-"""Calls under way, most of which wait: each takes some 20 KiB."""
+"""Maximum number of in-flight calls, including queued ones. Each uses about 20 KiB."""
 
 KEEPALIVE_S: Final = 60
-"""How often clients that say nothing are asked whether they are there, in seconds."""
+"""Interval between keepalive pings to idle clients."""
 
 CONNECTION_IDLE_S: Final = 600
-"""How long a connection without calls is kept, in seconds. Clients open another one by
-themselves."""
+"""Idle timeout for connections without calls. Clients reconnect automatically."""
 
 MIN_PING_INTERVAL_S: Final = 10
-"""How often a client without calls may ask whether we are there, in seconds."""
+"""Minimum interval between keepalive pings from a client without calls."""
 
 _SERVICE: Final = "opentelemetry.proto.collector.trace.v1.TraceService"
 
-_STATUSES: Final = {one.value[0]: one for one in grpc.StatusCode}
+_STATUSES: Final = {code.value[0]: code for code in grpc.StatusCode}
 
 _Accept = Callable[[bytes], Awaitable[bytes]]
 
 
 @final
 class GrpcReceiver:
-    """Serves ``TraceService/Export`` and the other signals' services on one port."""
+    """gRPC server for the OTLP trace, log and metric ``Export`` services."""
 
     def __init__(
         self,
@@ -76,20 +80,20 @@ class GrpcReceiver:
         max_message_bytes: int = MAX_MESSAGE_BYTES,
         gate: Gate | None = None,
     ) -> None:
-        """Prepare the server; needs a running event loop.
+        """Create the server. Requires a running event loop.
 
         Args:
-            ingest: The path into the store.
-            others: Where logs and metrics go; None for nobody else's, without a store.
-            places: For messages on their way; None for the usual number.
-            max_calls: Calls under way; more are asked to try again.
-            max_connections: Connections; more are refused. None for no limit.
-            max_message_bytes: Longest message, decompressed.
-            gate: Decides who may send; None for everybody.
+            ingest: The ingest path for spans.
+            others: Handler for logs and metrics. By default they are counted and dropped.
+            places: Limiter for concurrent reads; `MAX_CONCURRENT_READS` slots by default.
+            max_calls: Maximum in-flight calls. Further calls get a retryable error.
+            max_connections: Maximum connections, or None for no limit.
+            max_message_bytes: Maximum decompressed message size.
+            gate: Authenticates clients. None disables authentication.
         """
         self._ingest = ingest
         self._others = others or OtherSignals(ingest)
-        self._places = places or Places(MAX_CONCURRENT_READS)
+        self._slots = places or Places(MAX_CONCURRENT_READS)
         self._calls = 0
         self._max_calls = max_calls
         self._gate = gate
@@ -98,7 +102,7 @@ class GrpcReceiver:
         )
         handlers = {_SERVICE: self._handler(self._store)}
         for signal in OTHER_SIGNALS:
-            handlers[signal.grpc_service] = self._handler(self._take(signal))
+            handlers[signal.grpc_service] = self._handler(self._signal_acceptor(signal))
         self._server.add_generic_rpc_handlers(
             tuple(
                 grpc.method_handlers_generic_handler(service, {"Export": handler})
@@ -109,15 +113,15 @@ class GrpcReceiver:
     async def start(
         self, host: str, port: int, certificates: Certificates | None = None
     ) -> int:
-        """Listen, and return the port that it became.
+        """Start listening and return the bound port.
 
         Args:
             host: An IP address or ``localhost``.
-            port: The port, 0 for any that is free.
-            certificates: Those to encrypt with; None for no encryption.
+            port: The port, or 0 for an ephemeral port.
+            certificates: TLS certificates, or None for plaintext.
 
         Raises:
-            PortInUseError: The port cannot be listened on.
+            PortInUseError: The port cannot be bound.
         """
         address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
         try:
@@ -134,7 +138,7 @@ class GrpcReceiver:
         return int(bound)
 
     async def aclose(self, grace_s: float) -> None:
-        """Take no more calls and give those under way `grace_s` to end."""
+        """Stop accepting calls and give in-flight calls `grace_s` to finish."""
         await self._server.stop(grace_s)
 
     async def _store(self, body: bytes) -> bytes:
@@ -143,22 +147,22 @@ class GrpcReceiver:
             decoded.rejected_spans, decoded.rejected_because
         )
 
-    def _take(self, signal: Signal) -> _Accept:
-        async def take(body: bytes) -> bytes:
+    def _signal_acceptor(self, signal: Signal) -> _Accept:
+        async def accept(body: bytes) -> bytes:
             return await self._others.accept(signal, body, is_json=False)
 
-        return take
+        return accept
 
     def _handler(self, accept: _Accept) -> Any:  # noqa: ANN401 - grpcio is untyped
-        async def export(_messages: object, context: Any) -> bytes:  # noqa: ANN401 - likewise
+        async def export(_messages: object, context: Any) -> bytes:  # noqa: ANN401 - grpcio is untyped
             self._calls += 1
             try:
                 return await self._export(context, accept)
             finally:
                 self._calls -= 1
 
-        # As a stream of one message: grpcio reads a single one before it calls us, and
-        # waits for it without end.
+        # Register as client-streaming. For a unary method, grpcio reads the message
+        # before calling the handler, without a timeout.
         return grpc.stream_unary_rpc_method_handler(export)
 
     async def _export(self, context: Any, accept: _Accept) -> bytes:  # noqa: ANN401 - grpcio is untyped
@@ -166,7 +170,7 @@ class GrpcReceiver:
         if denial := self._gate and self._gate.deny(_headers(context)):
             ledger.refuse("unauthorized")
             self._ingest.refused_senders.tell(context.peer(), denial.message)
-            await _refuse(context, _STATUSES[denial.rpc_code], denial.message)
+            await _abort(context, _STATUSES[denial.rpc_code], denial.message)
         try:
             with self._ingest.held.share() as share:
                 body = await self._read(context)
@@ -174,38 +178,38 @@ class GrpcReceiver:
                 return await accept(body)
         except BusyError as error:
             ledger.refuse("busy")
-            await _ask_to_retry(context, str(error))
+            await _abort_retryable(context, str(error))
             raise
         except TimeoutError:
             ledger.refuse("too_slow")
-            await _ask_to_retry(context, "the message did not arrive in time")
+            await _abort_retryable(context, "timed out reading the request message")
             raise
         except StoreUnavailableError as error:
-            await _ask_to_retry(context, str(error))
+            await _abort_retryable(context, str(error))
             raise
         except OtlpDecodeError as error:
-            await _refuse(context, grpc.StatusCode.INVALID_ARGUMENT, str(error))
+            await _abort(context, grpc.StatusCode.INVALID_ARGUMENT, str(error))
             raise
 
     async def _read(self, context: Any) -> bytes:  # noqa: ANN401 - grpcio is untyped
         if self._calls > self._max_calls:
-            raise BusyError("too many calls at once; try again later")
-        async with self._places.take():
+            raise BusyError("too many concurrent calls; retry later")
+        async with self._slots.take():
             body = await context.read()
         if body is grpc.aio.EOF:
             self._ingest.ledger.refuse("disconnected")
-            raise OtlpDecodeError("the call ended before its message")
+            raise OtlpDecodeError("call ended without a request message")
         return bytes(body)
 
 
 def _headers(context: Any) -> dict[str, str]:  # noqa: ANN401 - grpcio is untyped
-    """Return a call's metadata, of which names that end in ``-bin`` have bytes."""
-    found = context.invocation_metadata() or ()
-    return {name: value for name, value in found if isinstance(value, str)}
+    """Return a call's metadata, excluding binary (``-bin``) entries."""
+    metadata = context.invocation_metadata() or ()
+    return {name: value for name, value in metadata if isinstance(value, str)}
 
 
 def _credentials(certificates: Certificates) -> Any:  # noqa: ANN401 - grpcio is untyped
-    def renewed() -> Any:  # noqa: ANN401 - likewise
+    def renewed() -> Any:  # noqa: ANN401 - grpcio is untyped
         return _configuration(certificates) if certificates.renew() else None
 
     return grpc.dynamic_ssl_server_credentials(
@@ -228,12 +232,12 @@ def _options(
 ) -> tuple[tuple[str, int], ...]:
     options = (
         ("grpc.max_receive_message_length", max_message_bytes),
-        # Two stacks that share a port would each get half of the spans.
+        # Two stacks that shared a port would each receive half of the spans.
         ("grpc.so_reuseport", 0),
         ("grpc.server_handshake_timeout_ms", int(PATIENCE_S * 1000)),
         ("grpc.max_connection_idle_ms", CONNECTION_IDLE_S * 1000),
         ("grpc.keepalive_time_ms", KEEPALIVE_S * 1000),
-        # Clients that ask us in turn: by default they are cut off for it.
+        # By default, gRPC disconnects clients that send keepalive pings while idle.
         ("grpc.keepalive_permit_without_calls", 1),
         ("grpc.http2.min_ping_interval_without_data_ms", MIN_PING_INTERVAL_S * 1000),
     )
@@ -242,27 +246,27 @@ def _options(
     return (*options, ("grpc.max_allowed_incoming_connections", max_connections))
 
 
-async def _ask_to_retry(context: Any, message: str) -> None:  # noqa: ANN401 - grpcio is untyped
-    """End a call with UNAVAILABLE and a ``RetryInfo``.
+async def _abort_retryable(context: Any, message: str) -> None:  # noqa: ANN401 - grpcio is untyped
+    """Abort a call with UNAVAILABLE and a ``RetryInfo``.
 
-    Senders try again after UNAVAILABLE, not always after RESOURCE_EXHAUSTED.
+    Clients always retry after UNAVAILABLE, but not always after RESOURCE_EXHAUSTED.
     """
     retry = RetryInfo(retry_delay=Duration(seconds=RETRY_AFTER_S))
     detail = AnyMessage()
     detail.Pack(retry)
     code = grpc.StatusCode.UNAVAILABLE
     status = RpcStatus(code=code.value[0], message=message, details=[detail])
-    await _refuse(
+    await _abort(
         context,
         code,
         message,
         ("grpc-status-details-bin", status.SerializeToString()),
-        # Where Python's SDK looks for it.
+        # The Python SDK reads this key.
         ("google.rpc.retryinfo-bin", retry.SerializeToString()),
     )
 
 
-async def _refuse(
+async def _abort(
     context: Any,  # noqa: ANN401 - grpcio is untyped
     code: grpc.StatusCode,
     message: str,
@@ -271,5 +275,5 @@ async def _refuse(
     try:
         await context.abort(code, message, trailing)
     except grpc.aio.InternalError as error:
-        # The client is gone. grpcio would report a bug.
+        # The client disconnected, which grpcio would report as an internal error.
         raise asyncio.CancelledError from error

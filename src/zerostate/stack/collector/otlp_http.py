@@ -43,26 +43,25 @@ from zerostate.stack.server.cors import origins_pattern
 __all__ = ["MAX_BODY_BYTES", "MAX_DECODED_BYTES", "RETRY_AFTER_S", "otlp_http_app"]
 
 READ_TIMEOUT_S: Final = 30.0
-"""Longest wait for a whole body, in seconds: 8 MiB over a slow link."""
+"""Timeout for reading a request body, long enough for 8 MiB over a slow link."""
 
 PREFLIGHT_MAX_AGE_S: Final = 7200
-"""How long a browser may remember that a page may send, in seconds; the longest that
-Chromium takes."""
+"""Lifetime of a cached CORS preflight response. This is Chromium's maximum."""
 
 RETRY_AFTER_S: Final = 1
-"""What we ask senders to wait when we cannot take their spans now, in seconds."""
+"""Retry delay suggested to clients when the collector is overloaded or cannot store spans."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Encoding:
-    """One of OTLP's two encodings, in both directions."""
+    """Request decoder and response encoders for one OTLP encoding."""
 
     media_type: str
     decode: Callable[[bytes], DecodedRequest]
     response: Callable[[int, str], bytes]
     status: Callable[[int, str], bytes]
 
-    def refuse(self, http_status: int, rpc_code: int, message: str) -> Response:
+    def error_response(self, http_status: int, rpc_code: int, message: str) -> Response:
         headers = {
             UNAVAILABLE: {"Retry-After": str(RETRY_AFTER_S)},
             UNAUTHENTICATED[1]: {"WWW-Authenticate": "Bearer"},
@@ -78,7 +77,7 @@ _PROTOBUF: Final = _Encoding(
 _JSON: Final = _Encoding(
     "application/json", decode_json, export_response_json, status_json
 )
-_ENCODINGS: Final = {one.media_type: one for one in (_PROTOBUF, _JSON)}
+_ENCODINGS: Final = {encoding.media_type: encoding for encoding in (_PROTOBUF, _JSON)}
 
 
 def otlp_http_app(
@@ -95,30 +94,34 @@ def otlp_http_app(
 ) -> Starlette:
     """Return the receiver's ASGI application.
 
-    ``POST /v1/traces`` answers 200 only when the spans are stored; ``/v1/logs`` and
-    ``/v1/metrics`` as `zerostate.stack.collector.other_signals` says.
+    ``POST /v1/traces`` responds with 200 only after the spans are stored. For
+    ``/v1/logs`` and ``/v1/metrics``, see `zerostate.stack.collector.other_signals`.
 
     Args:
-        ingest: The path into the store.
-        read_timeout_s: How long a body may take to arrive, in seconds.
-        cors_origins: Origins of web pages that may send, see `StackConfig`.
-        cors_headers: Headers that they may send; ``*`` for any.
-        cors_max_age_s: How long a browser may remember that, in seconds.
-        others: Where logs and metrics go; None for nobody else's, without a store.
-        problem: Tells ``GET /healthz`` and ``/readyz`` why spans cannot be stored; nothing if they can.
-            With a `gate`, the answer has no reason in it.
-        gate: Decides who may send; None for everybody.
-        bounds: How long a body may be.
+        ingest: The ingest path for spans.
+        read_timeout_s: Timeout for reading a request body.
+        cors_origins: Allowed CORS origins; see `StackConfig`.
+        cors_headers: Allowed CORS request headers; ``*`` allows any.
+        cors_max_age_s: Lifetime of a cached preflight response.
+        others: Handler for logs and metrics. By default they are counted and dropped.
+        problem: Health check for ``/healthz`` and ``/readyz``. Returns the reason why
+            spans cannot be stored, or an empty string. With a `gate`, responses omit
+            the reason.
+        gate: Authenticates clients. None disables authentication.
+        bounds: Body size limits.
     """
     receiver = _Receiver(
         ingest, others or OtherSignals(ingest), read_timeout_s, gate, bounds
     )
 
     def health() -> str:
-        found = problem()
-        return "see the stack's page or its log" if found and gate else found
+        reason = problem()
+        return "see the web UI or the server log" if reason and gate else reason
 
-    exports = {f"/v1/{one.name}": receiver.take(one) for one in OTHER_SIGNALS}
+    exports = {
+        f"/v1/{signal.name}": receiver.signal_handler(signal)
+        for signal in OTHER_SIGNALS
+    }
     exports["/v1/traces"] = receiver.store
     return Starlette(
         routes=[
@@ -132,15 +135,15 @@ def otlp_http_app(
         middleware=[_cors(cors_origins, cors_headers, cors_max_age_s)]
         if cors_origins
         else [],
-        exception_handlers={404: _say_where},
+        exception_handlers={404: _not_found},
     )
 
 
-async def _say_where(request: Request, _error: Exception) -> Response:
+async def _not_found(request: Request, _error: Exception) -> Response:
     return PlainTextResponse(
-        f"Nothing is at {request.url.path}; spans go to /v1/traces. The variable "
-        "OTEL_EXPORTER_OTLP_ENDPOINT takes the address without this path, "
-        "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT with it.\n",
+        f"Not found: {request.url.path}. Send spans to /v1/traces. Set "
+        "OTEL_EXPORTER_OTLP_ENDPOINT to the URL without this path, or "
+        "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT to the URL with it.\n",
         404,
     )
 
@@ -148,13 +151,13 @@ async def _say_where(request: Request, _error: Exception) -> Response:
 def _cors(origins: Sequence[str], headers: Sequence[str], max_age_s: int) -> Middleware:
     return Middleware(
         CORSMiddleware,
-        # As a pattern, so that the page's own origin is answered, never "*", which
-        # browsers refuse for what they send with credentials: all of `sendBeacon`.
+        # A pattern makes the response echo the request's origin. Browsers reject "*"
+        # for requests with credentials, which include all `sendBeacon` requests.
         allow_origin_regex=origins_pattern(origins),
         allow_credentials=True,
         allow_methods=("POST",),
         allow_headers=headers,
-        # A page from the internet may send to a stack on the user's own machine.
+        # Allow public websites to export to a stack on localhost.
         allow_private_network=True,
         max_age=max_age_s,
     )
@@ -177,7 +180,7 @@ class _Receiver:
         self._bounds = bounds
 
     async def store(self, request: Request) -> Response:
-        """Answer an export of spans."""
+        """Handle a trace export request."""
 
         async def accept(body: bytes, encoding: _Encoding) -> bytes:
             decoded = await self._ingest.accept(body, encoding.decode)
@@ -185,17 +188,18 @@ class _Receiver:
 
         return await self._export(request, accept)
 
-    def take(self, signal: Signal) -> Callable[[Request], Awaitable[Response]]:
-        """Return what answers exports of `signal`."""
+    def signal_handler(
+        self, signal: Signal
+    ) -> Callable[[Request], Awaitable[Response]]:
 
         async def accept(body: bytes, encoding: _Encoding) -> bytes:
             is_json = encoding is _JSON
             return await self._others.accept(signal, body, is_json=is_json)
 
-        async def take(request: Request) -> Response:
+        async def handle(request: Request) -> Response:
             return await self._export(request, accept)
 
-        return take
+        return handle
 
     async def _export(
         self, request: Request, accept: Callable[[bytes, _Encoding], Awaitable[bytes]]
@@ -204,29 +208,31 @@ class _Receiver:
         encoding = _ENCODINGS.get(media_type.strip().lower())
         if encoding is None:
             self._ingest.ledger.refuse("unsupported_media_type")
-            known = ", ".join(_ENCODINGS)
-            message = f"Content-Type must be one of {known}"
-            return _JSON.refuse(415, INVALID_ARGUMENT, message)
+            supported = ", ".join(_ENCODINGS)
+            message = f"Content-Type must be one of {supported}"
+            return _JSON.error_response(415, INVALID_ARGUMENT, message)
         try:
-            self._check(request)
+            self._authenticate(request)
             with self._ingest.held.share() as share:
                 body = await read_body(
                     request, self._ingest, share, self._read_timeout_s, self._bounds
                 )
-                reply = await accept(body, encoding)
+                response_body = await accept(body, encoding)
         except BusyError as error:
             self._ingest.ledger.refuse("busy")
-            return encoding.refuse(503, UNAVAILABLE, str(error))
-        except RefusedError as refusal:
-            self._ingest.ledger.refuse(refusal.reason)
-            return encoding.refuse(refusal.http_status, refusal.rpc_code, str(refusal))
+            return encoding.error_response(503, UNAVAILABLE, str(error))
+        except RefusedError as rejection:
+            self._ingest.ledger.refuse(rejection.reason)
+            return encoding.error_response(
+                rejection.http_status, rejection.rpc_code, str(rejection)
+            )
         except OtlpDecodeError as error:
-            return encoding.refuse(400, INVALID_ARGUMENT, str(error))
+            return encoding.error_response(400, INVALID_ARGUMENT, str(error))
         except StoreUnavailableError as error:
-            return encoding.refuse(503, UNAVAILABLE, str(error))
-        return Response(reply, media_type=encoding.media_type)
+            return encoding.error_response(503, UNAVAILABLE, str(error))
+        return Response(response_body, media_type=encoding.media_type)
 
-    def _check(self, request: Request) -> None:
+    def _authenticate(self, request: Request) -> None:
         if denial := self._gate and self._gate.deny(request.headers):
             address = request.client.host if request.client else ""
             self._ingest.refused_senders.tell(address, denial.message)

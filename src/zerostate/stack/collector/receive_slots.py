@@ -1,4 +1,4 @@
-"""Places for messages on their way, which the silent give up for others."""
+"""Concurrency limiter for gRPC reads that evicts idle clients when others are waiting."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -9,53 +9,54 @@ from zerostate.stack.collector.memory_budget import BusyError
 from zerostate.stack.collector.serial_executor import MAX_WAIT_S
 
 PATIENCE_S: Final = 30.0
-"""Longest wait for a message while nobody else waits, in seconds."""
+"""Timeout for reading a message while no other call is waiting."""
 
 HASTE_S: Final = 1.0
-"""Longest wait for a message while others wait for its place, in seconds: most come with
-their call."""
+"""Timeout for reading a message while other calls are waiting.
+
+Most messages arrive together with the call headers.
+"""
 
 
 @final
 class Places:
-    """A bounded number of places; for one event loop.
+    """Fixed number of read slots, for use on one event loop.
 
-    Whoever finds all taken waits, and hurries the one who has had a place for longest;
-    who gets a place while others wait has to hurry as well. The last to come is the first
-    to get one: among silent clients, however many, it is the likeliest to say something.
-    So they hold others up for moments, and the slow may take their time while there is
-    room.
+    A call that finds no free slot waits and shortens the timeout of the oldest holder.
+    A call that acquires a slot while others are waiting also gets the short timeout.
+    Waiters are served LIFO, because among many idle clients the newest is the most
+    likely to send data. Idle clients thus delay others only briefly, and slow clients
+    get the full timeout while slots are free.
     """
 
     def __init__(
         self, count: int, *, haste_s: float = HASTE_S, max_wait_s: float = MAX_WAIT_S
     ) -> None:
-        """Have `count` places.
+        """Create `count` slots.
 
         Args:
-            count: How many there are.
-            haste_s: How long one may be held while others wait, in seconds.
-            max_wait_s: How long others wait, in seconds.
+            count: Number of slots.
+            contended_timeout_s: Maximum time to hold a slot while other calls are waiting.
+            max_wait_s: Maximum time to wait for a slot.
         """
         self._free = count
         self._waiting: list[asyncio.Future[None]] = []
         self._held_since_s: dict[asyncio.Timeout, float] = {}
-        self._haste_s = haste_s
+        self._contended_timeout_s = haste_s
         self._max_wait_s = max_wait_s
 
     @asynccontextmanager
     async def take(self) -> AsyncIterator[None]:
-        """Hold a place for as long as the context lasts.
+        """Hold a slot for the duration of the context.
 
         Raises:
-            BusyError: None came free in time.
-            TimeoutError: The place was held for too long; what was awaited in it is
-                cancelled.
+            BusyError: No slot became free in time.
+            TimeoutError: The slot was held for too long, and the block was cancelled.
         """
         await self._wait()
         try:
-            patience_s = self._haste_s if self._waiting else PATIENCE_S
-            async with asyncio.timeout(patience_s) as deadline:
+            timeout_s = self._contended_timeout_s if self._waiting else PATIENCE_S
+            async with asyncio.timeout(timeout_s) as deadline:
                 self._held_since_s[deadline] = asyncio.get_running_loop().time()
                 try:
                     yield
@@ -68,34 +69,34 @@ class Places:
         if self._free:
             self._free -= 1
             return
-        self._hurry_first()
-        turn = asyncio.get_running_loop().create_future()
-        self._waiting.append(turn)
+        self._shorten_oldest_timeout()
+        waiter = asyncio.get_running_loop().create_future()
+        self._waiting.append(waiter)
         try:
             async with asyncio.timeout(self._max_wait_s):
-                await turn
+                await waiter
         except BaseException as error:
-            if turn.cancelled():
-                self._waiting.remove(turn)
+            if waiter.cancelled():
+                self._waiting.remove(waiter)
             else:
-                # Cancelled between being given the place and taking it.
+                # Cancelled after the slot was granted but before this task resumed.
                 self._release()
             if isinstance(error, TimeoutError):
-                raise BusyError("too many calls at once; try again later") from error
+                raise BusyError("too many concurrent calls; retry later") from error
             raise
 
     def _release(self) -> None:
-        for turn in reversed(self._waiting):
-            if not turn.cancelled():
-                self._waiting.remove(turn)
-                turn.set_result(None)
+        for waiter in reversed(self._waiting):
+            if not waiter.cancelled():
+                self._waiting.remove(waiter)
+                waiter.set_result(None)
                 return
         self._free += 1
 
-    def _hurry_first(self) -> None:
+    def _shorten_oldest_timeout(self) -> None:
         if not self._held_since_s:
             return
         deadline = next(iter(self._held_since_s))
-        due_s = self._held_since_s.pop(deadline) + self._haste_s
+        due_s = self._held_since_s.pop(deadline) + self._contended_timeout_s
         if not deadline.expired():
             deadline.reschedule(max(due_s, asyncio.get_running_loop().time()))

@@ -1,4 +1,4 @@
-"""Work that never piles up: one piece at a time, after a wait that is bounded."""
+"""Executor that runs one job at a time in a worker thread, with a bounded queue."""
 
 import asyncio
 from collections.abc import Callable
@@ -7,75 +7,74 @@ from typing import Final, TypeVar, final
 from zerostate.stack.collector.memory_budget import BusyError
 
 MAX_WAIT_S: Final = 5.0
-"""Longest wait for a turn, in seconds: half of what exporters give a request by
-default, so that they are told to come back rather than left to give up."""
+"""Maximum time in the queue: half the default exporter timeout, so that clients get a
+retryable error before they time out.
+"""
 
 MAX_WAITING: Final = 4096
-"""Requests that may wait for a turn: what they take beside their bodies, some 20 KiB
-each, is counted nowhere else."""
+"""Maximum queue length. Each queued request uses about 20 KiB that the memory budget does not cover.
+"""
 
-BUSY: Final = "too many spans at once; try again later"
-"""What those are told whose turn does not come."""
+BUSY: Final = "too many spans in flight; retry later"
 
 _Result = TypeVar("_Result")
 
 
-def _nothing() -> None:
+def _noop() -> None:
     return None
 
 
 @final
 class OneAtATime:
-    """Runs work one piece at a time, first come first served.
+    """FIFO executor with a concurrency of one.
 
-    More at once would gain nothing, for one interpreter decodes no faster with more
-    threads, and would multiply the memory that decoding takes.
+    Because of the GIL, more threads would not decode faster, and they would multiply
+    peak memory usage.
     """
 
     def __init__(
         self, max_wait_s: float = MAX_WAIT_S, max_waiting: int = MAX_WAITING
     ) -> None:
-        """Let `max_waiting` wait for their turn, and nobody longer than `max_wait_s`."""
-        self._turn = asyncio.Semaphore(1)
+        self._semaphore = asyncio.Semaphore(1)
         self._waiting = 0
         self._max_wait_s = max_wait_s
         self._max_waiting = max_waiting
 
     async def run(
-        self, work: Callable[[], _Result], *, first: Callable[[], None] = _nothing
+        self, work: Callable[[], _Result], *, first: Callable[[], None] = _noop
     ) -> _Result:
-        """Return what `work` returns in a thread; its errors are raised here.
+        """Run `work` in a thread and return its result or propagate its exception.
 
-        Cancellation: work not begun never begins. Work under way goes on to its end,
-        and the next waits for it.
+        A job that is cancelled while queued never runs. A running job completes before
+        the next one starts.
 
         Args:
-            work: What to do in the thread.
-            first: Called on the event loop when the turn has come. If it raises, the
-                work is left out.
+            work: The job.
+            first: Called on the event loop just before the job starts. If it raises,
+                the job is skipped.
 
         Raises:
-            BusyError: The turn did not come in time, or too many wait for theirs; the
-                work was left out.
+            BusyError: The queue is full or the job timed out in it. The job did not run.
         """
-        await self._take_turn()
+        await self._acquire()
         try:
             first()
             running = asyncio.get_running_loop().run_in_executor(None, work)
         except BaseException:
-            self._turn.release()
+            self._semaphore.release()
             raise
-        running.add_done_callback(lambda _: self._turn.release())
-        # Unshielded, a cancelled caller would end the turn while the thread works on.
+        running.add_done_callback(lambda _: self._semaphore.release())
+        # Without the shield, cancellation would release the semaphore while the job
+        # still runs.
         return await asyncio.shield(running)
 
-    async def _take_turn(self) -> None:
-        if self._turn.locked() and self._waiting >= self._max_waiting:
+    async def _acquire(self) -> None:
+        if self._semaphore.locked() and self._waiting >= self._max_waiting:
             raise BusyError(BUSY)
         self._waiting += 1
         try:
             async with asyncio.timeout(self._max_wait_s):
-                await self._turn.acquire()
+                await self._semaphore.acquire()
         except TimeoutError as error:
             raise BusyError(BUSY) from error
         finally:

@@ -1,7 +1,7 @@
-"""OTLP traces and logs as bytes and as objects.
+"""Data model and codecs for OTLP traces and logs.
 
-Receives what an exporter sent (protobuf or OTLP/JSON), hands on one model that the
-store keeps and the query API gives out again. Nothing here does I/O.
+Decodes protobuf and OTLP/JSON export requests into the model that the store and the
+query API share. This package performs no I/O.
 """
 
 from zerostate.stack.otlp.json_decode import decode_json as decode_json

@@ -1,4 +1,4 @@
-"""Rewrites the attributes and text fields of serialized trace and log requests."""
+"""Rewriting of attributes and string fields in serialized trace and log requests."""
 
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final, Literal, Protocol, TypeAlias, final
@@ -23,7 +23,7 @@ PipelineSignal: TypeAlias = Literal["traces", "logs"]
 AttributeEdit: TypeAlias = Callable[[Attributes], Attributes]
 
 Marks: TypeAlias = Sequence[tuple[str, str]]
-"""Pairs of what was done and the key that it was done to."""
+"""Pairs of an action and the attribute key that it was applied to."""
 
 _MAX_CACHED: Final = 50_000
 _MAX_CACHED_BYTES: Final = 200
@@ -32,7 +32,7 @@ _UNCHANGED: Final = common_pb2.KeyValue()
 
 
 class RewriteRules(Protocol):
-    """Decides what replaces each part of a request. Results must be deterministic."""
+    """Replacement rules for the parts of a request. Results must be deterministic."""
 
     def attribute(self, attribute: KeyValue) -> tuple[str, KeyValue | None]:
         """Return a mark (empty for none) and the replacement; None removes it."""
@@ -49,10 +49,9 @@ class RewriteRules(Protocol):
 
 @final
 class RequestRewriter:
-    """Applies rules to every attribute, body and text field, caching short results."""
+    """Rewriter that applies rules to every attribute, body and string, caching short results."""
 
     def __init__(self, rules: RewriteRules) -> None:
-        """Rewrite according to `rules`."""
         self._rules = rules
         self._attributes: dict[bytes, tuple[str, common_pb2.KeyValue | None]] = {}
         self._texts: dict[str, str] = {}

@@ -1,4 +1,4 @@
-"""Attributes as they stand in a request: where their keys and values are."""
+"""Vectorised lookup of attribute keys and values in serialized requests."""
 
 from typing import Final
 
@@ -13,32 +13,32 @@ from zerostate.stack.otlp.protobuf_decode import attribute_of
 
 _KEY: Final = 0x0A
 _VALUE: Final = 0x12
-_MORE: Final = 0x80
+_CONTINUATION_BIT: Final = 0x80
 
 TEXT: Final = 0x0A
 BOOL: Final = 0x10
 INT: Final = 0x18
 DOUBLE: Final = 0x21
-"""The field of ``AnyValue`` that is set."""
+"""Protobuf tags of the scalar ``AnyValue`` fields."""
 
 
 class Pairs:
-    """Some ``KeyValue``, looked into all at once.
+    """Key and value offsets for an array of serialized ``KeyValue`` messages.
 
     Attributes:
-        kinds: `TEXT`, `BOOL`, `INT` or `DOUBLE`; 0 for what must be decoded one by one:
-            lists, maps, bytes, nothing, and whatever is written in another way.
-        key_begins: Where each key begins.
-        key_ends: Where it ends.
-        value_begins: Where a text begins, and each other value.
-        numbers: The integers.
+        kinds: `TEXT`, `BOOL`, `INT` or `DOUBLE`, or 0 for attributes that need the slow
+            path: arrays, maps, bytes, empty values and non-canonical encodings.
+        key_begins: Start offset of each key.
+        key_ends: End offset of each key.
+        value_begins: Start offset of each value; for a string, of its content.
+        numbers: The values of integer attributes.
     """
 
     def __init__(self, data: Numbers, begins: Numbers, ends: Numbers) -> None:
-        """Look at those from `begins` to `ends` in `data`, which ends with `MARGIN`.
+        """Parse the messages at ``data[begins:ends]``. `data` must end with `MARGIN`.
 
         Raises:
-            UnusualError: One is malformed.
+            UnusualError: A message is malformed.
         """
         self.data = data
         self.begins = begins
@@ -47,75 +47,81 @@ class Pairs:
         key_sizes = data.take(begins + 1)
         self.key_begins = begins + 2
         self.key_ends = self.key_begins + key_sizes
-        usual = (
+        canonical = (
             (data.take(begins) == _KEY)
-            & (key_sizes < _MORE)
+            & (key_sizes < _CONTINUATION_BIT)
             & (self.key_ends < ends)
             & (data.take(self.key_ends) == _VALUE)
         )
-        sizes, at = read_numbers(data, np.where(usual, self.key_ends + 1, zeros))
-        usual &= (sizes > 0) & (at + sizes == ends)
-        at = np.where(usual, at, zeros)
-        kinds = data.take(at)
+        sizes, offsets = read_numbers(
+            data, np.where(canonical, self.key_ends + 1, zeros)
+        )
+        canonical &= (sizes > 0) & (offsets + sizes == ends)
+        offsets = np.where(canonical, offsets, zeros)
+        kinds = data.take(offsets)
         is_text = kinds == TEXT
         self.numbers, after = read_numbers(
-            data, np.where(is_text | (kinds == INT), at + 1, zeros)
+            data, np.where(is_text | (kinds == INT), offsets + 1, zeros)
         )
-        self.value_begins = np.where(is_text, after, at + 1)
+        self.value_begins = np.where(is_text, after, offsets + 1)
         after += np.where(is_text, self.numbers, 0)
         for kind, size in ((DOUBLE, 8), (BOOL, 1)):
-            after = np.where(kinds == kind, at + 1 + size, after)
-        usual &= after == ends
-        usual &= (kinds != BOOL) | (data.take(at + 1) < _MORE)
-        self.kinds = np.where(usual, kinds, 0)
+            after = np.where(kinds == kind, offsets + 1 + size, after)
+        canonical &= after == ends
+        canonical &= (kinds != BOOL) | (data.take(offsets + 1) < _CONTINUATION_BIT)
+        self.kinds = np.where(canonical, kinds, 0)
 
     @classmethod
     def distinct(
         cls, data: Numbers, begins: Numbers, ends: Numbers
     ) -> tuple[Numbers, "Pairs"]:
-        """Return the number of each ``KeyValue``, and those that are different."""
+        """Dictionary-encode the messages and return their indices and the distinct attributes."""
         encoded = byte_strings(data, begins, ends).dictionary_encode()
         _, offsets, strings = encoded.dictionary.buffers()
         count = len(encoded.dictionary)
-        places = np.zeros(1, np.int64)
+        boundaries = np.zeros(1, np.int64)
         if count:
-            places = np.frombuffer(offsets, np.int32, count + 1).astype(np.int64)
-        own = np.frombuffer(
+            boundaries = np.frombuffer(offsets, np.int32, count + 1).astype(np.int64)
+        distinct_data = np.frombuffer(
             (strings or pa.py_buffer(b"")).to_pybytes() + MARGIN, np.uint8
         )
-        return encoded.indices.to_numpy(), cls(own, places[:-1], places[1:])
+        return encoded.indices.to_numpy(), cls(
+            distinct_data, boundaries[:-1], boundaries[1:]
+        )
 
     def __len__(self) -> int:
         return len(self.begins)
 
     def keys(self) -> tuple[Numbers, list[str]]:
-        """Return the number of each one's key, and the keys."""
-        numbers: dict[str, int] = {}
-        found = np.empty(len(self), np.int64)
-        usual = self.kinds.nonzero()[0]
+        """Return each attribute's key index and the distinct keys."""
+        key_index: dict[str, int] = {}
+        indices = np.empty(len(self), np.int64)
+        fast_rows = self.kinds.nonzero()[0]
         encoded = byte_strings(
-            self.data, self.key_begins[usual], self.key_ends[usual]
+            self.data, self.key_begins[fast_rows], self.key_ends[fast_rows]
         ).dictionary_encode()
-        known = [
-            numbers.setdefault(key, len(numbers))
+        fast_indices = [
+            key_index.setdefault(key, len(key_index))
             for key in valid_texts(encoded.dictionary).to_pylist()
         ]
-        found[usual] = np.array(known, np.int64)[encoded.indices.to_numpy()]
+        indices[fast_rows] = np.array(fast_indices, np.int64)[
+            encoded.indices.to_numpy()
+        ]
         for row in self.unusual():
-            found[row] = numbers.setdefault(self.pair(row)[0], len(numbers))
-        return found, list(numbers)
+            indices[row] = key_index.setdefault(self.pair(row)[0], len(key_index))
+        return indices, list(key_index)
 
     def unusual(self) -> list[int]:
-        """Return which must be decoded one by one."""
+        """Return the rows that need the slow path."""
         rows: list[int] = (self.kinds == 0).nonzero()[0].tolist()
         return rows
 
     def pair(self, row: int) -> KeyValue:
-        """Return one attribute.
+        """Decode the attribute in `row`.
 
         Raises:
-            DecodeError: It is malformed.
-            OtlpDecodeError: It cannot be taken.
+            DecodeError: The attribute is malformed.
+            OtlpDecodeError: Its value is nested too deeply.
         """
         kind = self.kinds[row]
         if not kind:
@@ -132,15 +138,15 @@ class Pairs:
         return key, float(self.doubles(np.array([row]))[0])
 
     def doubles(self, rows: Numbers) -> Numbers:
-        """Return the values of some that are `DOUBLE`."""
+        """Return the values of `rows`, which must be of kind `DOUBLE`."""
         return values_at(self.data, self.value_begins[rows], "<f8")
 
     def check(self) -> None:
-        """Decode what was not looked into.
+        """Validate the attributes that the fast path skipped.
 
         Raises:
-            DecodeError: It is malformed.
-            OtlpDecodeError: It cannot be taken.
+            DecodeError: An attribute is malformed.
+            OtlpDecodeError: A value is nested too deeply.
         """
         for row in self.unusual():
             self.pair(row)

@@ -1,7 +1,7 @@
-"""OTLP/protobuf to columns.
+"""Columnar decoder for OTLP/protobuf trace requests.
 
-Many spans are read at once. Anything out of the ordinary is left to the protobuf library,
-which writes the request anew in the form that is read here.
+The fast path decodes many spans at a time. A request with a non-canonical encoding is
+first parsed and re-serialized by the protobuf library.
 """
 
 from collections.abc import Sequence
@@ -27,7 +27,7 @@ from zerostate.stack.otlp.protobuf_decode import decode_protobuf
 from zerostate.stack.otlp.protobuf_encode import encode_protobuf
 from zerostate.stack.otlp.span_extents import SpanExtents, UnusualError
 
-# A field's number and wire type, as they stand in the bytes.
+# Protobuf tags (field number and wire type).
 _TRACE_ID: Final = 0x0A
 _SPAN_ID: Final = 0x12
 _TRACE_STATE: Final = 0x1A
@@ -64,59 +64,60 @@ _NO_EXTENTS: Final = np.empty((len(Extents._fields), 0), np.int64)
 def decode_requests(
     bodies: Sequence[bytes],
 ) -> tuple[list[Columns], list[Counts | OtlpDecodeError]]:
-    """Return the spans of each ``ExportTraceServiceRequest``, and what became of it.
+    """Decode ``ExportTraceServiceRequest`` bodies into columns and an outcome per request.
 
-    Of one that is malformed no span is taken.
+    A malformed request contributes no spans.
     """
     columns: list[Columns] = []
     outcomes: list[Counts | OtlpDecodeError] = []
-    # One after the other: each may be a `ReadRequest`, of which nothing is left to do.
-    for is_read, group in groupby(bodies, lambda one: isinstance(one, ReadRequest)):
-        if is_read:
-            found = [one.columns for one in group if isinstance(one, ReadRequest)]
-            columns += found
-            outcomes += [(len(one), 0, "") for one in found]
+    # A `ReadRequest` already has its columns. Grouping by runs preserves the order.
+    for is_cached, group in groupby(bodies, lambda body: isinstance(body, ReadRequest)):
+        if is_cached:
+            cached = [body.columns for body in group if isinstance(body, ReadRequest)]
+            columns += cached
+            outcomes += [(len(part), 0, "") for part in cached]
         else:
-            decoded = decode_in_groups(list(group), _read, _read_by_library)
+            decoded = decode_in_groups(list(group), _decode_fast, _decode_slow)
             columns += decoded[0]
             outcomes += decoded[1]
     return columns, outcomes
 
 
-def _read_by_library(body: bytes) -> tuple[Columns | None, Counts]:
+def _decode_slow(body: bytes) -> tuple[Columns | None, Counts]:
     request = decode_protobuf(body)
     batch = request.batch
     columns = None
     if batch.span_count:
-        # What the library wrote holds nothing unusual.
-        columns, _ = _read([encode_protobuf(batch.resource_spans)])
+        # The library's output is canonical, so the fast path accepts it.
+        columns, _ = _decode_fast([encode_protobuf(batch.resource_spans)])
     return columns, (batch.span_count, request.rejected_spans, request.rejected_because)
 
 
-def _read(bodies: Sequence[bytes]) -> tuple[Columns, list[int]]:
-    """Return the spans of some requests, and how many each has.
+def _decode_fast(bodies: Sequence[bytes]) -> tuple[Columns, list[int]]:
+    """Decode requests on the fast path and return the columns and each request's span count.
 
     Raises:
-        UnusualError: Something is malformed, or not as exporters write it; some of these
-            are an `IndexError`, `DecodeError` or `OtlpDecodeError`.
+        UnusualError: The input is malformed or not canonical. Such input may also raise
+            `IndexError`, `DecodeError` or `OtlpDecodeError`.
     """
-    found, data, counts = find_items(bodies)
-    columns = _columns(data, found)
-    _check(columns)
+    extents, data, counts = find_items(bodies)
+    columns = _columns(data, extents)
+    _validate(columns)
     return columns, counts
 
 
-def _columns(data: Numbers, found: SpanExtents) -> Columns:
+def _columns(data: Numbers, extents: SpanExtents) -> Columns:
     # `fromiter` is twice as fast as `array`.
     begins, ends = (
-        np.fromiter(one, np.int64, len(one)) for one in (found.begins, found.ends)
+        np.fromiter(offsets, np.int64, len(offsets))
+        for offsets in (extents.begins, extents.ends)
     )
     fields = Fields(data, begins, ends)
     trace_id = fields.fixed(_TRACE_ID, TRACE_ID_BYTES, TRACE_ID_BYTES)
     span_id = fields.fixed(_SPAN_ID, SPAN_ID_BYTES, SPAN_ID_BYTES)
     trace_state = fields.extent(_TRACE_STATE)
     parent_id = fields.fixed(_PARENT_ID, SPAN_ID_BYTES, SPAN_ID_BYTES)
-    # .NET's exporter writes them here.
+    # The .NET exporter writes the flags before the name.
     early_flags = fields.fixed(_FLAGS, 4, _FLAGS_SECOND_BYTE)
     name = fields.extent(_NAME)
     kind = fields.number(_KIND) & _UINT32
@@ -158,8 +159,8 @@ def _columns(data: Numbers, found: SpanExtents) -> Columns:
                 attributes=attributes,
                 events=events,
                 links=links,
-                resource=numbered(found.resource_ends),
-                scope=numbered(found.scope_ends),
+                resource=numbered(extents.resource_ends),
+                scope=numbered(extents.scope_ends),
             )
         ),
         events=event_columns,
@@ -167,8 +168,8 @@ def _columns(data: Numbers, found: SpanExtents) -> Columns:
         attributes=np.stack(attribute_extents),
         event_attributes=event_attributes,
         link_attributes=link_attributes,
-        resources=tuple(found.resources),
-        scopes=tuple(found.scopes),
+        resources=tuple(extents.resources),
+        scopes=tuple(extents.scopes),
     )
 
 
@@ -178,7 +179,7 @@ def _events(data: Numbers, extents: list[Numbers]) -> tuple[Numbers, Numbers]:
     fields = Fields(data, *extents)
     time = fields.fixed(_EVENT_TIME, 8)
     name = fields.extent(_EVENT_NAME)
-    # .NET's exporter writes it here.
+    # The .NET exporter writes the time after the name.
     late_time = fields.fixed(_EVENT_TIME, 8)
     attributes, *attribute_extents = fields.repeated(_EVENT_ATTRIBUTE)
     dropped = fields.number(_EVENT_DROPPED_ATTRIBUTES) & _UINT32
@@ -208,8 +209,8 @@ def _links(data: Numbers, extents: list[Numbers]) -> tuple[Numbers, Numbers]:
     )
 
 
-def _check(columns: Columns) -> None:
-    """Find what cannot be taken, and what is malformed and has not been looked into."""
+def _validate(columns: Columns) -> None:
+    """Raise if an id is all zeros, or if an attribute or status is malformed."""
     spans, links = Spans(*columns.spans), Links(*columns.links)
     for ids in (spans, links):
         if len(ids.trace_id) and not (

@@ -1,7 +1,7 @@
-"""Spans by column: what a store that keeps columns reads fastest.
+"""Zero-copy columnar representation of spans.
 
-Nothing is copied out of the requests at first. A column says where each value stands in
-their bytes; `zeros` stand for what was not sent.
+Most columns hold offsets into the serialized requests. An absent fixed-width field has
+the offset `zeros`, which points at zero padding.
 """
 
 from collections.abc import Sequence
@@ -18,10 +18,10 @@ from zerostate.stack.otlp.protobuf_decode import resource_of, scope_of
 
 
 class Spans(NamedTuple):
-    """Columns of spans. Those up to `status_end` are places in `Columns.data`."""
+    """Span columns. Those up to `status_end` are offsets into `Columns.data`."""
 
     begin: Numbers
-    """Of its message."""
+    """Start of the ``Span`` message."""
     stop: Numbers
     trace_id: Numbers
     span_id: Numbers
@@ -40,16 +40,16 @@ class Spans(NamedTuple):
     dropped_events: Numbers
     dropped_links: Numbers
     attributes: Numbers
-    """How many it has."""
+    """Number of attributes."""
     events: Numbers
     links: Numbers
     resource: Numbers
-    """The number of one of `Columns.resources`."""
+    """Index into `Columns.resources`."""
     scope: Numbers
 
 
 class Events(NamedTuple):
-    """Columns of events. Those up to `name_end` are places."""
+    """Event columns. Those up to `name_end` are offsets."""
 
     time: Numbers
     name: Numbers
@@ -59,7 +59,7 @@ class Events(NamedTuple):
 
 
 class Links(NamedTuple):
-    """Columns of links. Those up to `flags` are places."""
+    """Link columns. Those up to `flags` are offsets."""
 
     trace_id: Numbers
     span_id: Numbers
@@ -71,23 +71,23 @@ class Links(NamedTuple):
 
 
 class Extents(NamedTuple):
-    """Where messages begin and end. Both are places."""
+    """Start and end offsets of messages."""
 
     begin: Numbers
     end: Numbers
 
 
-_PLACES: Final = {Spans: 14, Events: 3, Links: 5}
+_OFFSET_COLUMNS: Final = {Spans: 14, Events: 3, Links: 5}
 
 
 @dataclass(frozen=True, slots=True, eq=False, kw_only=True)
 class Requests:
-    """The bytes of some export requests, and what their spans or log records share.
+    """Serialized export requests, with their resources and scopes.
 
     Attributes:
-        data: The requests, one after the other, and `MARGIN`.
-        resources: Each ``ResourceSpans`` without its spans; ``ResourceLogs`` are alike.
-        scopes: Each ``ScopeSpans`` without its spans, likewise.
+        data: The concatenated requests, followed by `MARGIN`.
+        resources: Each ``ResourceSpans`` or ``ResourceLogs`` message without its items.
+        scopes: Each ``ScopeSpans`` or ``ScopeLogs`` message without its items.
     """
 
     data: Numbers
@@ -96,55 +96,55 @@ class Requests:
 
     @property
     def zeros(self) -> int:
-        """A place with zeros, as many as any value of fixed length has."""
+        """Offset of the zero padding, which is longer than any fixed-width value."""
         return len(self.data) - len(MARGIN)
 
-    def values(self, places: Numbers, kind: str) -> Numbers:
-        """Return the values of fixed length at some places, of a type of NumPy's."""
-        return values_at(self.data, places, kind)
+    def values(self, offsets: Numbers, kind: str) -> Numbers:
+        """Return the fixed-width values of NumPy dtype `kind` at `offsets`."""
+        return values_at(self.data, offsets, kind)
 
     def texts(self, begins: Numbers, ends: Numbers) -> pa.DictionaryArray:
-        """Return the texts between some places, which never go back."""
+        """Return the strings at the given ranges, which must be in ascending order."""
         encoded = byte_strings(self.data, begins, ends).dictionary_encode()
         return pa.DictionaryArray.from_arrays(
             encoded.indices, valid_texts(encoded.dictionary)
         )
 
-    def times(self, places: Numbers, instead: Numbers) -> Numbers:
-        """Return the times at some places; where none was sent, those of `instead`."""
-        times = self.values(places, "<u8")
+    def times(self, offsets: Numbers, fallback: Numbers) -> Numbers:
+        """Return the timestamps at `offsets`, using those at `fallback` for unset ones."""
+        times = self.values(offsets, "<u8")
         if times.all():
             return times
-        return np.where(times == 0, self.values(instead, "<u8"), times)
+        return np.where(times == 0, self.values(fallback, "<u8"), times)
 
     def resource_spans(self) -> list[ResourceSpans]:
-        """Return `resources`, decoded."""
-        known = {
-            one: resource_of(trace_pb2.ResourceSpans.FromString(one))
-            for one in set(self.resources)
+        """Decode `resources`."""
+        decoded = {
+            raw: resource_of(trace_pb2.ResourceSpans.FromString(raw))
+            for raw in set(self.resources)
         }
-        return [known[one] for one in self.resources]
+        return [decoded[raw] for raw in self.resources]
 
     def scope_spans(self) -> list[ScopeSpans]:
-        """Return `scopes`, decoded."""
-        known = {
-            one: scope_of(trace_pb2.ScopeSpans.FromString(one))
-            for one in set(self.scopes)
+        """Decode `scopes`."""
+        decoded = {
+            raw: scope_of(trace_pb2.ScopeSpans.FromString(raw))
+            for raw in set(self.scopes)
         }
-        return [known[one] for one in self.scopes]
+        return [decoded[raw] for raw in self.scopes]
 
 
 @dataclass(frozen=True, slots=True, eq=False, kw_only=True)
 class Columns(Requests):
-    """The spans of some requests.
+    """The spans of one or more requests, in columnar form.
 
     Attributes:
-        spans: `Spans`, with a row each.
-        events: `Events`, likewise, of all spans.
-        links: `Links`, likewise.
-        attributes: `Extents` of the ``KeyValue`` of all spans.
-        event_attributes: Likewise, of all events.
-        link_attributes: Likewise, of all links.
+        spans: One array row per `Spans` field.
+        events: One array row per `Events` field, covering all spans.
+        links: One array row per `Links` field, covering all spans.
+        attributes: `Extents` of all span attributes.
+        event_attributes: `Extents` of all event attributes.
+        link_attributes: `Extents` of all link attributes.
     """
 
     spans: Numbers
@@ -158,54 +158,58 @@ class Columns(Requests):
         return len(self.spans[0])
 
     def statuses(self) -> tuple[Numbers, list[Status]]:
-        """Return the number of each span's status, and the statuses."""
+        """Return each span's status index and the distinct statuses."""
         spans = Spans(*self.spans)
-        given = (spans.status_end > spans.status).nonzero()[0]
+        present = (spans.status_end > spans.status).nonzero()[0]
         encoded = byte_strings(
-            self.data, spans.status[given], spans.status_end[given]
+            self.data, spans.status[present], spans.status_end[present]
         ).dictionary_encode()
-        # Most spans have none, which is the first.
-        numbers = np.zeros(len(self), np.int64)
-        numbers[given] = encoded.indices.to_numpy() + 1
+        # Index 0 is the unset status, which most spans have.
+        indices = np.zeros(len(self), np.int64)
+        indices[present] = encoded.indices.to_numpy() + 1
         statuses = map(
             trace_pb2.Status.FromString, [b"", *encoded.dictionary.to_pylist()]
         )
-        return numbers, [Status(one.message, int(one.code)) for one in statuses]
+        return indices, [
+            Status(status.message, int(status.code)) for status in statuses
+        ]
 
     def raw(self, begins: Numbers, ends: Numbers) -> list[bytes]:
-        """Return the bytes between some places, without those that are empty."""
-        given = (ends > begins).nonzero()[0]
+        """Return the bytes of each non-empty range."""
+        present = (ends > begins).nonzero()[0]
         return [
             self.data[begin:end].tobytes()
             for begin, end in zip(
-                begins[given].tolist(), ends[given].tolist(), strict=True
+                begins[present].tolist(), ends[present].tolist(), strict=True
             )
         ]
 
     def starts(self) -> Numbers:
-        """Return when each span starts, in nanoseconds; one that was not sent is its end."""
+        """Return start times in nanoseconds. An unset start time defaults to the end time."""
         spans = Spans(*self.spans)
         return self.times(spans.start, spans.end)
 
     def ends(self) -> Numbers:
-        """Return when each span ends, likewise."""
+        """Return end times in nanoseconds. An unset end time defaults to the start time."""
         spans = Spans(*self.spans)
         return self.times(spans.end, spans.start)
 
     @classmethod
     def join(cls, parts: Sequence["Columns"]) -> "Columns":
-        """Return the spans of all `parts`."""
+        """Concatenate `parts`."""
         if len(parts) == 1:
             return parts[0]
         joined = Joined(parts)
         return cls(
             data=joined.data,
-            spans=joined.items([one.spans for one in parts], _PLACES[Spans]),
-            events=joined.rows([one.events for one in parts], _PLACES[Events]),
-            links=joined.rows([one.links for one in parts], _PLACES[Links]),
-            attributes=joined.rows([one.attributes for one in parts]),
-            event_attributes=joined.rows([one.event_attributes for one in parts]),
-            link_attributes=joined.rows([one.link_attributes for one in parts]),
+            spans=joined.items([part.spans for part in parts], _OFFSET_COLUMNS[Spans]),
+            events=joined.rows(
+                [part.events for part in parts], _OFFSET_COLUMNS[Events]
+            ),
+            links=joined.rows([part.links for part in parts], _OFFSET_COLUMNS[Links]),
+            attributes=joined.rows([part.attributes for part in parts]),
+            event_attributes=joined.rows([part.event_attributes for part in parts]),
+            link_attributes=joined.rows([part.link_attributes for part in parts]),
             resources=joined.resources,
             scopes=joined.scopes,
         )
@@ -213,60 +217,60 @@ class Columns(Requests):
 
 @final
 class Joined:
-    """The requests of several parts as one, and their rows made to fit."""
+    """Concatenation of several `Requests` that rebases their offsets and indices."""
 
     def __init__(self, parts: Sequence[Requests]) -> None:
-        self.data: Final[Numbers] = np.concatenate([one.data for one in parts])
-        self.resources: Final = tuple(one for part in parts for one in part.resources)
-        self.scopes: Final = tuple(one for part in parts for one in part.scopes)
-        self._bases = _bases([len(one.data) for one in parts])
-        self._resource_bases = _bases([len(one.resources) for one in parts])
-        self._scope_bases = _bases([len(one.scopes) for one in parts])
+        self.data: Final[Numbers] = np.concatenate([part.data for part in parts])
+        self.resources: Final = tuple(raw for part in parts for raw in part.resources)
+        self.scopes: Final = tuple(raw for part in parts for raw in part.scopes)
+        self._bases = _bases([len(part.data) for part in parts])
+        self._resource_bases = _bases([len(part.resources) for part in parts])
+        self._scope_bases = _bases([len(part.scopes) for part in parts])
 
     def rows(
-        self, parts: Sequence[Numbers], places: int = len(Extents._fields)
+        self, parts: Sequence[Numbers], offset_columns: int = len(Extents._fields)
     ) -> Numbers:
-        """Return columns of each part one after the other; the first are places."""
+        """Concatenate columns, rebasing the first `offset_columns` of them."""
         joined = np.concatenate(parts, axis=1)
-        joined[:places] += np.repeat(self._bases, [one.shape[1] for one in parts])
+        joined[:offset_columns] += np.repeat(
+            self._bases, [part.shape[1] for part in parts]
+        )
         return joined
 
-    def items(self, parts: Sequence[Numbers], places: int) -> Numbers:
-        """Return the same where the last columns are a resource's and a scope's number."""
-        joined = self.rows(parts, places)
-        counts = [one.shape[1] for one in parts]
+    def items(self, parts: Sequence[Numbers], offset_columns: int) -> Numbers:
+        """Concatenate like `rows`, and rebase the trailing resource and scope indices."""
+        joined = self.rows(parts, offset_columns)
+        counts = [part.shape[1] for part in parts]
         joined[-2] += np.repeat(self._resource_bases, counts)
         joined[-1] += np.repeat(self._scope_bases, counts)
         return joined
 
 
-def values_at(data: Numbers, places: Numbers, kind: str) -> Numbers:
-    """Return values of fixed length, of a type of NumPy's, at some places of `data`."""
-    # One for each place there is, overlapping: nothing is copied yet.
-    every: Numbers = np.ndarray(
-        (len(data) - len(MARGIN) + 1,), kind, data, strides=(1,)
-    )
-    return every[places]
+def values_at(data: Numbers, offsets: Numbers, kind: str) -> Numbers:
+    """Return the fixed-width values of NumPy dtype `kind` at `offsets` in `data`."""
+    # A zero-copy view with one overlapping element per byte offset.
+    view: Numbers = np.ndarray((len(data) - len(MARGIN) + 1,), kind, data, strides=(1,))
+    return view[offsets]
 
 
 def byte_strings(data: Numbers, begins: Numbers, ends: Numbers) -> pa.Array:
-    """Return the bytes between some places of `data`, which never go back."""
-    # Arrow has one list of places, where each string begins and the one before it ends.
-    # So what is between ours becomes strings too, which are left out.
+    """Return the byte strings at the given ranges, which must be in ascending order."""
+    # Arrow strings are contiguous, so the gaps between the ranges become strings too.
+    # Taking every second element drops them.
     offsets = np.empty(2 * len(begins), np.int32)
     offsets[0::2] = begins
     offsets[1::2] = ends
     buffers = [None, pa.py_buffer(offsets), pa.py_buffer(data)]
-    every = pa.Array.from_buffers(pa.binary(), max(len(offsets) - 1, 0), buffers)
-    return every.take(pa.array(np.arange(0, len(offsets), 2)))
+    with_gaps = pa.Array.from_buffers(pa.binary(), max(len(offsets) - 1, 0), buffers)
+    return with_gaps.take(pa.array(np.arange(0, len(offsets), 2)))
 
 
 def valid_texts(strings: pa.Array) -> pa.Array:
-    """Return byte strings as texts, with U+FFFD for what is not UTF-8."""
+    """Decode byte strings as UTF-8, replacing invalid sequences with U+FFFD."""
     try:
         return strings.cast(pa.string())
     except pa.ArrowInvalid:
-        texts = [one.decode(errors="replace") for one in strings.to_pylist()]
+        texts = [raw.decode(errors="replace") for raw in strings.to_pylist()]
         return pa.array(texts, pa.string())
 
 

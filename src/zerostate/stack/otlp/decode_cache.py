@@ -1,4 +1,4 @@
-"""Requests with the columns that were found in them, so that none is read twice."""
+"""Requests that carry their decoded columns, so that each is decoded only once."""
 
 from itertools import pairwise
 from typing import Final, final
@@ -8,11 +8,11 @@ import numpy as np
 from zerostate.stack.otlp.columns import Columns, Events, Extents, Links, Spans
 from zerostate.stack.otlp.fields import MARGIN, Numbers
 
-_LAYOUT: Final = 1
-"""Changes with the columns, so that others than these are never taken for them."""
+_FORMAT_VERSION: Final = 1
+"""Version of the packed format. Increment it when the columns change."""
 
-_NUMBER: Final = np.dtype("<u4")
-"""Of places, for no receiver takes requests of gigabytes, and of counts, which OTLP limits."""
+_DTYPE: Final = np.dtype("<u4")
+"""32 bits suffice: receivers limit requests to far less than 4 GiB, and OTLP counts are uint32."""
 
 _ROWS: Final = {
     "spans": len(Spans._fields),
@@ -22,32 +22,31 @@ _ROWS: Final = {
     "event_attributes": len(Extents._fields),
     "link_attributes": len(Extents._fields),
 }
-"""How many rows each of the arrays has."""
+"""Number of rows in each array."""
 
 
 @final
 class ReadRequest(bytes):
-    """An ``ExportTraceServiceRequest`` whose spans are known.
+    """A serialized ``ExportTraceServiceRequest`` with its decoded columns.
 
     Attributes:
-        columns: All of its spans, whatever bytes they stand in.
+        columns: All spans of the request. The offsets may refer to a different buffer.
     """
 
     columns: Columns
 
     @classmethod
     def of(cls, body: bytes, columns: Columns) -> "ReadRequest":
-        """Return the request `body` with its spans."""
         request = cls(body)
         request.columns = columns
         return request
 
 
 def pack_columns(columns: Columns) -> bytes:
-    """Return all but the request's bytes, in half of their length."""
+    """Serialize the columns without the request bytes, in about half the request's size."""
     parts = (*columns.resources, *columns.scopes)
     rows = [
-        np.array([_LAYOUT, len(columns.resources)]),
+        np.array([_FORMAT_VERSION, len(columns.resources)]),
         np.fromiter(map(len, parts), np.int64, len(parts)),
         *(row for name in _ROWS for row in getattr(columns, name)),
     ]
@@ -55,14 +54,14 @@ def pack_columns(columns: Columns) -> bytes:
 
 
 def unpack_columns(packed: bytes, body: bytes) -> Columns | None:
-    """Return the columns of the request `body`; None if another version packed them."""
+    """Restore the columns of the request `body`, or return None for another format version."""
     rows = _Rows(packed)
     [[layout, resource_count]] = rows.next(1).tolist()
-    if layout != _LAYOUT:
+    if layout != _FORMAT_VERSION:
         return None
     [sizes] = rows.next(1)
     arrays = {name: rows.next(count) for name, count in _ROWS.items()}
-    ends = [rows.at, *(rows.at + sizes.cumsum()).tolist()]
+    ends = [rows.offset, *(rows.offset + sizes.cumsum()).tolist()]
     parts = tuple(packed[begin:end] for begin, end in pairwise(ends))
     return Columns(
         data=np.frombuffer(body + MARGIN, np.uint8),
@@ -74,33 +73,33 @@ def unpack_columns(packed: bytes, body: bytes) -> Columns | None:
 
 @final
 class _Rows:
-    """Reads what `_pack` wrote."""
+    """Reader for rows written by `_pack`."""
 
     def __init__(self, packed: bytes) -> None:
         self._packed = packed
-        self.at = 0
+        self.offset = 0
 
     def next(self, count: int) -> Numbers:
-        """Return the next rows, which are of one length."""
+        """Read the next `count` rows, which must have equal lengths."""
         rows = [self._row() for _ in range(count)]
-        found = np.empty((count, rows[0][0]), np.int64)
-        for number, (_, given) in enumerate(rows):
-            found[number] = given
-        return found
+        array = np.empty((count, rows[0][0]), np.int64)
+        for index, (_, values) in enumerate(rows):
+            array[index] = values
+        return array
 
     def _row(self) -> tuple[int, Numbers]:
-        length, given = self._take(2).tolist()
-        return length, self._take(given)
+        length, stored_count = self._read(2).tolist()
+        return length, self._read(stored_count)
 
-    def _take(self, count: int) -> Numbers:
-        found = np.frombuffer(self._packed, _NUMBER, count, self.at)
-        self.at += found.nbytes
-        return found
+    def _read(self, count: int) -> Numbers:
+        values = np.frombuffer(self._packed, _DTYPE, count, self.offset)
+        self.offset += values.nbytes
+        return values
 
 
 def _pack(row: Numbers) -> bytes:
-    """Return the length of a row, how many numbers follow, and these: one if all are alike."""
-    is_same = len(row) > 0 and row[0] == row[-1] and bool((row == row[0]).all())
-    given = row[:1] if is_same else row
-    head = np.array((len(row), len(given)), _NUMBER)
-    return head.tobytes() + given.astype(_NUMBER).tobytes()
+    """Serialize a row as length, stored count and values. A constant row stores one value."""
+    is_constant = len(row) > 0 and row[0] == row[-1] and bool((row == row[0]).all())
+    values = row[:1] if is_constant else row
+    head = np.array((len(row), len(values)), _DTYPE)
+    return head.tobytes() + values.astype(_DTYPE).tobytes()

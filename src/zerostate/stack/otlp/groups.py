@@ -1,12 +1,11 @@
-"""Export requests decoded in groups, whatever signal they are of.
+"""Batch decoding of export requests, shared by traces and logs.
 
-Requests for spans and for log records are built alike: resources, in these scopes, in these
-the items.
+Both signals have the same nesting: resources contain scopes, which contain the items.
 """
 
 from collections.abc import Callable, Sequence
 from itertools import chain, pairwise
-from typing import Final, TypeAlias, TypeVar
+from typing import TypeAlias, TypeVar
 
 import numpy as np
 from google.protobuf.message import DecodeError
@@ -18,85 +17,87 @@ from zerostate.stack.otlp.protobuf_decode import resource_of, scope_of
 from zerostate.stack.otlp.span_extents import SpanExtents, UnusualError
 
 Counts: TypeAlias = tuple[int, int, str]
-"""Items taken from a request, items left out for malformed ids, and what the sender should
-know: why the first was left out, or that there were none."""
+"""Accepted items, items rejected for malformed ids, and a message for the client (the
+reason for the first rejection, or that the request had no items).
+"""
 
 _Decoded = TypeVar("_Decoded")
-
-_HALVED: Final = 2
 
 
 def decode_in_groups(
     bodies: Sequence[bytes],
-    read: Callable[[Sequence[bytes]], tuple[_Decoded, list[int]]],
-    read_by_library: Callable[[bytes], tuple[_Decoded | None, Counts]],
+    decode_fast: Callable[[Sequence[bytes]], tuple[_Decoded, list[int]]],
+    decode_slow: Callable[[bytes], tuple[_Decoded | None, Counts]],
 ) -> tuple[list[_Decoded], list[Counts | OtlpDecodeError]]:
-    """Return what is in some requests, and what became of each.
+    """Decode requests in bulk and return the decoded parts and an outcome per request.
+
+    If the fast path fails, the batch is bisected to isolate the requests that need the
+    slow path.
 
     Args:
-        bodies: The requests.
-        read: Reads many at once, and tells how many items each has. Raises an error if
-            anything is out of the ordinary.
-        read_by_library: Reads one of these.
+        bodies: The serialized requests.
+        decode_fast: Decodes many requests and returns each one's item count. Raises on
+            malformed or non-canonical input.
+        decode_slow: Decodes a single request with the protobuf library.
     """
     try:
-        decoded, counts = read(bodies)
+        decoded, counts = decode_fast(bodies)
         if counts and all(counts):
             return [decoded], [(count, 0, "") for count in counts]
     except (UnusualError, IndexError, DecodeError, OtlpDecodeError):
         pass
-    if len(bodies) < _HALVED:
-        return _read_alone(bodies, read_by_library)
-    middle = len(bodies) // _HALVED
-    first = decode_in_groups(bodies[:middle], read, read_by_library)
-    second = decode_in_groups(bodies[middle:], read, read_by_library)
+    if len(bodies) <= 1:
+        return _decode_individually(bodies, decode_slow)
+    middle = len(bodies) // 2
+    first = decode_in_groups(bodies[:middle], decode_fast, decode_slow)
+    second = decode_in_groups(bodies[middle:], decode_fast, decode_slow)
     return first[0] + second[0], first[1] + second[1]
 
 
-def _read_alone(
+def _decode_individually(
     bodies: Sequence[bytes],
-    read_by_library: Callable[[bytes], tuple[_Decoded | None, Counts]],
+    decode_slow: Callable[[bytes], tuple[_Decoded | None, Counts]],
 ) -> tuple[list[_Decoded], list[Counts | OtlpDecodeError]]:
     decoded: list[_Decoded] = []
     outcomes: list[Counts | OtlpDecodeError] = []
     for body in bodies:
         try:
-            found, counts = read_by_library(body)
+            part, counts = decode_slow(body)
         except OtlpDecodeError as error:
             outcomes.append(error)
             continue
-        if found is not None:
-            decoded.append(found)
+        if part is not None:
+            decoded.append(part)
         outcomes.append(counts)
     return decoded, outcomes
 
 
 def find_items(bodies: Sequence[bytes]) -> tuple[SpanExtents, Numbers, list[int]]:
-    """Return where the items of some requests are, in which bytes, and how many each has.
+    """Return the item extents, the concatenated bytes, and each request's item count.
 
     Raises:
-        UnusualError: There are none, or something is malformed or not as exporters write
-            it; some of these are an `IndexError`, `DecodeError` or `OtlpDecodeError`.
+        UnusualError: There are no items, or the input is malformed or not canonical.
+            Such input may also raise `IndexError`, `DecodeError` or `OtlpDecodeError`.
     """
-    found = SpanExtents()
+    extents = SpanExtents()
     base = 0
     ends = []
     for body in bodies:
-        found.add(body, base)
+        extents.add(body, base)
         base += len(body)
-        ends.append(len(found.begins))
-    if not found.begins:
+        ends.append(len(extents.begins))
+    if not extents.begins:
         raise UnusualError
-    for resource in set(found.resources):
+    for resource in set(extents.resources):
         resource_of(trace_pb2.ResourceSpans.FromString(resource))
-    for scope in set(found.scopes):
+    for scope in set(extents.scopes):
         scope_of(trace_pb2.ScopeSpans.FromString(scope))
     data = np.frombuffer(b"".join(chain(bodies, [MARGIN])), np.uint8)
-    return found, data, _counts(ends)
+    return extents, data, _counts(ends)
 
 
 def numbered(ends: list[int]) -> Numbers:
-    """Return for each item the number of its resource, or scope, given where these end."""
+    """Return each item's resource or scope index, given the cumulative item counts."""
     return np.repeat(np.arange(len(ends)), _counts(ends))
 
 

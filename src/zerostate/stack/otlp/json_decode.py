@@ -1,4 +1,4 @@
-"""OTLP/JSON to the model."""
+"""OTLP/JSON decoder for traces."""
 
 import sys
 from collections.abc import Iterable
@@ -97,7 +97,9 @@ class _Decoder:
         )
         status = as_object(field(owner, "status"), "status")
         raw_links = as_list(owner, "links")
-        links = tuple(link for one in raw_links if (link := _link(one)) is not None)
+        links = tuple(
+            link for raw_link in raw_links if (link := _link(raw_link)) is not None
+        )
         return Span(
             trace_id=trace_id,
             span_id=span_id,
@@ -123,34 +125,30 @@ class _Decoder:
 def decode_json(body: bytes) -> DecodedRequest:
     """Decode an ``ExportTraceServiceRequest`` in OTLP/JSON.
 
-    Several in a row count as one: the Collector's file exporter writes one a line. A
-    trace as Jaeger's v3 API and ours hand it out, ``{"result": ...}``, is taken as well.
-    What else may be written differently is listed in `json_text` and `json_fields`, what
-    is repaired or left out in `acceptance`.
+    Concatenated requests are merged, because the Collector's file exporter writes one
+    per line. The ``{"result": ...}`` envelope of Jaeger's v3 API is also accepted. See
+    `json_text` and `json_fields` for other accepted variants, and `validation` for what
+    is repaired or dropped.
 
     Raises:
-        OtlpDecodeError: `body` is not such a message; the text names the field.
+        OtlpDecodeError: `body` is not a valid request. The message names the field.
     """
     return decode_json_objects(json_objects(body))
 
 
 def decode_json_objects(objects: Iterable[JsonObject]) -> DecodedRequest:
-    """Do what `decode_json` does with objects that were read already.
-
-    Raises:
-        OtlpDecodeError: See `decode_json`.
-    """
+    """Decode already parsed JSON objects; see `decode_json`."""
     decoder = _Decoder()
     resource_spans: list[ResourceSpans] = []
     sent_anything = False
-    for found in objects:
-        sent_anything = sent_anything or bool(found)
-        result = found.get("result")
-        request = found if result is None else as_object(result, "result")
+    for document in objects:
+        sent_anything = sent_anything or bool(document)
+        result = document.get("result")
+        request = document if result is None else as_object(result, "result")
         resource_spans += map(decoder.resource_spans, as_list(request, "resourceSpans"))
-    every = tuple(resource_spans)
+    groups = tuple(resource_spans)
     return decoder.tally.request(
-        every, encode_protobuf(every), sent_anything=sent_anything
+        groups, encode_protobuf(groups), sent_anything=sent_anything
     )
 
 
@@ -201,19 +199,18 @@ def _link(raw: object) -> Link | None:
 
 
 def attributes_from(owner: JsonObject) -> Attributes:
-    """Return the attributes of an object that has some."""
     return _pairs(as_list(owner, "attributes"), 0)
 
 
 def value_from(raw: object) -> AnyValue:
-    """Return a value that is no attribute's."""
+    """Decode a standalone ``AnyValue``, such as a log body."""
     return _value(raw, 0)
 
 
 def _pairs(raw: list[object], depth: int) -> Attributes:
     pairs = []
-    for one in raw:
-        owner = as_object(one, "attributes")
+    for item in raw:
+        owner = as_object(item, "attributes")
         key = sys.intern(as_text(owner, "key"))
         pairs.append((key, _value(field(owner, "value"), depth)))
     return tuple(pairs)
@@ -221,12 +218,16 @@ def _pairs(raw: list[object], depth: int) -> Attributes:
 
 def _value(raw: object, depth: int) -> AnyValue:
     owner = as_object(raw, "value")
-    known = [key for key, one in owner.items() if one is not None and key in _READERS]
-    if not known:
+    fields_set = [
+        key for key, value in owner.items() if value is not None and key in _READERS
+    ]
+    if not fields_set:
         return None
-    if len(known) > 1:
-        raise OtlpDecodeError(f"value: both {known[0]} and {known[1]} are set")
-    return _READERS[known[0]](owner[known[0]], depth)
+    if len(fields_set) > 1:
+        raise OtlpDecodeError(
+            f"value: both {fields_set[0]} and {fields_set[1]} are set"
+        )
+    return _READERS[fields_set[0]](owner[fields_set[0]], depth)
 
 
 def _string(raw: object, _depth: int) -> AnyValue:
@@ -235,7 +236,7 @@ def _string(raw: object, _depth: int) -> AnyValue:
 
 def _bool(raw: object, _depth: int) -> AnyValue:
     if not isinstance(raw, bool):
-        raise OtlpDecodeError("boolValue: not true or false")
+        raise OtlpDecodeError("boolValue: expected a boolean")
     return raw
 
 
@@ -253,7 +254,7 @@ def _bytes(raw: object, _depth: int) -> AnyValue:
 
 def _array(raw: object, depth: int) -> AnyValue:
     values = as_values(as_object(raw, "arrayValue"), "values")
-    return tuple([_value(one, _deeper(depth)) for one in values])
+    return tuple([_value(item, _deeper(depth)) for item in values])
 
 
 def _map(raw: object, depth: int) -> AnyValue:

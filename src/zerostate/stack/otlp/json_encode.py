@@ -1,8 +1,8 @@
-"""The model to OTLP/JSON, as Jaeger's v3 API gives it out.
+"""OTLP/JSON encoder, compatible with Jaeger's v3 API.
 
-Hex ids, lowerCamelCase, 64-bit integers as strings, enums as numbers. Fields that
-readers look at without asking are always there (ids, name, kind, times, attributes,
-status); counters and flags only when they are not zero.
+Ids are hex, keys are lowerCamelCase, 64-bit integers are strings and enums are numbers.
+Ids, name, kind, times, attributes and status are always present, because clients access
+them unconditionally. Counters and flags are omitted when zero.
 """
 
 import base64
@@ -25,18 +25,18 @@ from zerostate.stack.otlp.model import (
 )
 
 JsonDict = dict[str, object]
-"""A JSON object that ``json.dumps(..., allow_nan=False)`` takes."""
+"""A JSON object that ``json.dumps(..., allow_nan=False)`` can serialize."""
 
 
 def resource_spans_to_json(resource_spans: Iterable[ResourceSpans]) -> JsonDict:
-    """Return ``{"resourceSpans": [...]}``; `decode_json` of its text gives it back."""
-    return {"resourceSpans": [_resource_spans(one) for one in resource_spans]}
+    """Return ``{"resourceSpans": [...]}``, which round-trips through `decode_json`."""
+    return {"resourceSpans": [_resource_spans(group) for group in resource_spans]}
 
 
 def _resource_spans(model: ResourceSpans) -> JsonDict:
     return {
         "resource": _resource(model.resource),
-        "scopeSpans": [_scope_spans(one) for one in model.scope_spans],
+        "scopeSpans": [_scope_spans(group) for group in model.scope_spans],
         **_if_set(schemaUrl=model.schema_url),
     }
 
@@ -51,7 +51,7 @@ def _resource(model: Resource) -> JsonDict:
 def _scope_spans(model: ScopeSpans) -> JsonDict:
     return {
         "scope": _scope(model.scope),
-        "spans": [_span(one) for one in model.spans],
+        "spans": [_span(span) for span in model.spans],
         **_if_set(schemaUrl=model.schema_url),
     }
 
@@ -75,8 +75,8 @@ def _span(model: Span) -> JsonDict:
         "startTimeUnixNano": str(model.start_ns),
         "endTimeUnixNano": str(model.end_ns),
         "attributes": attributes_to_json(model.attributes),
-        "events": [_event(one) for one in model.events],
-        "links": [_link(one) for one in model.links],
+        "events": [_event(event) for event in model.events],
+        "links": [_link(link) for link in model.links],
         "status": _status(model.status),
         **_if_set(
             traceState=model.trace_state,
@@ -89,7 +89,7 @@ def _span(model: Span) -> JsonDict:
 
 
 def log_record_to_json(model: LogRecord) -> JsonDict:
-    """Return a ``LogRecord``."""
+    """Encode a ``LogRecord`` as OTLP/JSON."""
     return {
         "timeUnixNano": str(model.time_ns),
         "observedTimeUnixNano": str(model.observed_ns),
@@ -134,12 +134,12 @@ def _link(model: Link) -> JsonDict:
 
 
 def attributes_to_json(attributes: Attributes) -> list[JsonDict]:
-    """Return a list of ``KeyValue``."""
+    """Encode attributes as a list of OTLP/JSON ``KeyValue`` objects."""
     return [{"key": key, "value": _value(value)} for key, value in attributes]
 
 
-def _value(value: AnyValue) -> JsonDict:  # noqa: PLR0911 - one return a type
-    # bool first: in Python it is an int.
+def _value(value: AnyValue) -> JsonDict:  # noqa: PLR0911 - one return per type
+    # bool must come first because it is a subclass of int.
     match value:
         case bool():
             return {"boolValue": value}
@@ -152,7 +152,7 @@ def _value(value: AnyValue) -> JsonDict:  # noqa: PLR0911 - one return a type
         case bytes():
             return {"bytesValue": base64.b64encode(value).decode()}
         case tuple():
-            return {"arrayValue": {"values": [_value(one) for one in value]}}
+            return {"arrayValue": {"values": [_value(item) for item in value]}}
         case ValueMap(entries):
             return {"kvlistValue": {"values": attributes_to_json(entries)}}
         case None:
@@ -160,7 +160,7 @@ def _value(value: AnyValue) -> JsonDict:  # noqa: PLR0911 - one return a type
 
 
 def json_double(value: float) -> float | str:
-    """Return `value`, or its proto3 JSON name where JSON has no number for it."""
+    """Return `value`, or its proto3 JSON string if it is not finite."""
     if math.isfinite(value):
         return value
     if math.isnan(value):

@@ -1,18 +1,18 @@
-"""Single fields of OTLP/JSON, read as people and libraries write them.
+"""Lenient parsers for individual OTLP/JSON fields.
 
-The rules are those of proto3's JSON mapping with OTLP's exceptions (OTLP
-specification, "JSON Protobuf Encoding"): ids as hex, 64-bit integers as a number or a
-decimal string, unknown fields ignored, ``null`` the same as absent. Taken as well,
-because it is sent and has one meaning only:
+They follow the proto3 JSON mapping with OTLP's exceptions (OTLP specification, "JSON
+Protobuf Encoding"): ids are hex, 64-bit integers are numbers or decimal strings,
+unknown fields are ignored, and ``null`` means absent. These unambiguous variants occur
+in practice and are also accepted:
 
-- field names in snake_case, as in the .proto files (`field`);
-- ids in base64, as protobuf's own JSON libraries write them (`as_id`);
-- integers written with a point or an exponent (`to_int`);
-- enums by name, with or without prefix, in any case; a name that we do not know is
-  that of a newer sender and counts as unspecified (`as_enum`);
-- ``[]`` for an empty object and ``{}`` for an empty array, as languages write them that
-  do not tell the two apart (`as_object`, `as_list`);
-- half a surrogate pair in a text (`acceptance.valid_text`).
+- snake_case field names, as in the .proto files (`field`);
+- base64 ids, as protobuf's JSON libraries write them (`as_id`);
+- integers with a decimal point or an exponent (`to_int`);
+- case-insensitive enum names, with or without their prefix; an unknown name is assumed
+  to come from a newer client and means unspecified (`as_enum`);
+- ``[]`` for an empty object and ``{}`` for an empty array, from languages that do not
+  distinguish them (`as_object`, `as_list`);
+- lone surrogates in strings (`validation.valid_text`).
 """
 
 import base64
@@ -26,7 +26,7 @@ from zerostate.errors import OtlpDecodeError
 from zerostate.stack.otlp.validation import valid_text
 
 JsonObject = Mapping[str, object]
-"""A JSON object as ``json.loads`` gives it."""
+"""A JSON object as returned by ``json.loads``."""
 
 INT64_MIN: Final = -(2**63)
 INT64_MAX: Final = 2**63 - 1
@@ -43,62 +43,60 @@ _NOT_FINITE: Final = {"NaN": "nan", "Infinity": "inf", "-Infinity": "-inf"}
 
 
 def field(owner: JsonObject, key: str) -> object:
-    """Return a field by its name in lowerCamelCase, however it is spelled."""
+    """Return the field with the lowerCamelCase name `key`, or with its snake_case equivalent."""
     raw = owner.get(key)
     return owner.get(snake_case(key)) if raw is None else raw
 
 
 @cache
 def snake_case(key: str) -> str:
-    """Return a field's name in lowerCamelCase as the .proto files spell it."""
     return _CAPITAL.sub(lambda capital: f"_{capital[0].lower()}", key)
 
 
-def as_object(raw: object, what: str) -> JsonObject:
-    """Return `raw` as an object; absent is an empty one."""
+def as_object(raw: object, field_name: str) -> JsonObject:
+    """Return `raw` as an object, treating an absent value as empty."""
     if raw is None or raw == []:
         return {}
     if not isinstance(raw, dict):
-        raise OtlpDecodeError(f"{what}: not a JSON object")
+        raise OtlpDecodeError(f"{field_name}: expected a JSON object")
     return raw
 
 
 def as_list(owner: JsonObject, key: str) -> list[object]:
-    """Return a repeated field without the nulls in it."""
-    return [one for one in as_values(owner, key) if one is not None]
+    """Return a repeated field, skipping nulls."""
+    return [item for item in as_values(owner, key) if item is not None]
 
 
 def as_values(owner: JsonObject, key: str) -> list[object]:
-    """Return a repeated field in which nulls mean something."""
+    """Return a repeated field, preserving nulls."""
     raw = field(owner, key)
     if raw is None or raw == {}:
         return []
     if not isinstance(raw, list):
-        raise OtlpDecodeError(f"{key}: not a JSON array")
+        raise OtlpDecodeError(f"{key}: expected a JSON array")
     return raw
 
 
 def as_text(owner: JsonObject, key: str) -> str:
-    """Return a string field."""
     raw = field(owner, key)
     return "" if raw is None else to_text(raw, key)
 
 
-def to_text(raw: object, what: str) -> str:
-    """Return `raw` as text that protobuf can carry."""
+def to_text(raw: object, field_name: str) -> str:
+    """Return `raw` as a string that can be encoded as UTF-8."""
     if not isinstance(raw, str):
-        raise OtlpDecodeError(f"{what}: not a string")
+        raise OtlpDecodeError(f"{field_name}: expected a string")
     return valid_text(raw)
 
 
-def as_int(owner: JsonObject, key: str, lowest: int, highest: int) -> int:
-    """Return an integer field within bounds."""
+def as_int(owner: JsonObject, key: str, minimum: int, maximum: int) -> int:
+    """Return a range-checked integer field, or 0 if it is absent."""
     raw = field(owner, key)
-    return 0 if raw is None else to_int(raw, key, lowest, highest)
+    return 0 if raw is None else to_int(raw, key, minimum, maximum)
 
 
-def to_int(raw: object, what: str, lowest: int, highest: int) -> int:
-    """Return `raw`, a number or its text, as an integer within bounds."""
+def to_int(raw: object, field_name: str, minimum: int, maximum: int) -> int:
+    """Convert a number or numeric string to a range-checked integer."""
     if isinstance(raw, str) and _DECIMAL.fullmatch(raw):
         raw = int(raw)
     elif isinstance(raw, str) and _NUMBER.fullmatch(raw):
@@ -106,20 +104,14 @@ def to_int(raw: object, what: str, lowest: int, highest: int) -> int:
     if isinstance(raw, float) and raw.is_integer():
         raw = int(raw)
     if not isinstance(raw, int) or isinstance(raw, bool):
-        raise OtlpDecodeError(f"{what}: not an integer")
-    if not lowest <= raw <= highest:
-        raise OtlpDecodeError(f"{what}: not within {lowest} to {highest}")
+        raise OtlpDecodeError(f"{field_name}: expected an integer")
+    if not minimum <= raw <= maximum:
+        raise OtlpDecodeError(f"{field_name}: must be between {minimum} and {maximum}")
     return raw
 
 
 def as_enum(owner: JsonObject, key: str, names: Mapping[str, int]) -> int:
-    """Return an enum field, given by number or by name.
-
-    Args:
-        owner: The object that has the field.
-        key: The field's name.
-        names: The numbers of all known names, in capitals.
-    """
+    """Return an enum field written as a number or a name. `names` has upper-case keys."""
     raw = field(owner, key)
     if isinstance(raw, str) and not _NUMBER.fullmatch(raw):
         return names.get(raw.upper(), 0)
@@ -127,10 +119,10 @@ def as_enum(owner: JsonObject, key: str, names: Mapping[str, int]) -> int:
 
 
 def as_id(owner: JsonObject, key: str) -> bytes:
-    """Return an id's bytes; text that is neither hex nor base64 gives one zero byte.
+    """Decode a hex or base64 id, or return a single zero byte if it is neither.
 
-    One zero byte has no id's length: whoever checks the id then rejects the span
-    rather than the whole request. Ids in base64 end in padding, which hex never has.
+    No id is one byte long, so validation then rejects the span instead of the whole
+    request. Base64 ids are recognised by their padding.
     """
     text = as_text(owner, key)
     if _HEX.fullmatch(text):
@@ -141,22 +133,24 @@ def as_id(owner: JsonObject, key: str) -> bytes:
         return b"\0"
 
 
-def to_double(raw: object, what: str) -> float:
-    """Return `raw`, a number or its text, as a double."""
+def to_double(raw: object, field_name: str) -> float:
+    """Convert a number or numeric string to a float."""
     if isinstance(raw, (int, float)) and not isinstance(raw, bool):
         try:
             return float(raw)
         except OverflowError as error:
-            raise OtlpDecodeError(f"{what}: not a double") from error
+            raise OtlpDecodeError(f"{field_name}: out of range for a double") from error
     if isinstance(raw, str) and (raw in _NOT_FINITE or _NUMBER.fullmatch(raw)):
         return float(_NOT_FINITE.get(raw, raw))
-    raise OtlpDecodeError(f"{what}: not a number")
+    raise OtlpDecodeError(f"{field_name}: expected a number")
 
 
-def to_bytes(raw: object, what: str) -> bytes:
-    """Return base64 text's bytes; both alphabets, padded or not."""
-    text = to_text(raw, what).translate({ord("-"): "+", ord("_"): "/"}).rstrip("=")
+def to_bytes(raw: object, field_name: str) -> bytes:
+    """Decode standard or URL-safe base64, with or without padding."""
+    text = (
+        to_text(raw, field_name).translate({ord("-"): "+", ord("_"): "/"}).rstrip("=")
+    )
     try:
         return base64.b64decode(text + "=" * (-len(text) % 4), validate=True)
     except (binascii.Error, ValueError) as error:
-        raise OtlpDecodeError(f"{what}: not base64") from error
+        raise OtlpDecodeError(f"{field_name}: invalid base64") from error

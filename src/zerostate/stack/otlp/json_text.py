@@ -1,4 +1,4 @@
-"""The JSON objects in a body, however it was saved."""
+"""Parser for concatenated JSON objects in any Unicode encoding."""
 
 import json
 import re
@@ -7,36 +7,37 @@ from typing import Final
 
 from zerostate.errors import OtlpDecodeError
 
-_BLANKS: Final = re.compile(r"[ \t\r\n]*")
-# Line breaks in texts are no valid JSON, but scripts write them and nothing else is meant.
+_WHITESPACE: Final = re.compile(r"[ \t\r\n]*")
+# Raw newlines in strings are invalid JSON, but scripts emit them and they are
+# unambiguous.
 _DECODER: Final = json.JSONDecoder(strict=False)
 
 
 def json_objects(body: bytes) -> Iterator[dict[str, object]]:
-    """Yield the objects in `body`, which are one or, as in a log, several in a row.
+    """Yield each of the concatenated JSON objects in `body`.
 
-    The text is UTF-8, or UTF-16 or 32 as some Windows programs save it, with or
-    without a byte-order mark; bytes that are neither become U+FFFD.
+    Accepts UTF-8, UTF-16 and UTF-32, with or without a byte-order mark. Invalid bytes
+    become U+FFFD.
 
     Raises:
-        OtlpDecodeError: `body` is something else.
+        OtlpDecodeError: `body` is not a sequence of JSON objects.
     """
     text = body.decode(json.detect_encoding(body), errors="replace")
-    position = _after_blanks(text, 0)
+    position = _skip_whitespace(text, 0)
     while True:
         try:
-            found, position = _DECODER.raw_decode(text, position)
-        # ValueError: not JSON, or an integer of thousands of digits.
+            document, position = _DECODER.raw_decode(text, position)
+        # ValueError also covers integers with thousands of digits.
         except (ValueError, RecursionError) as error:
-            raise OtlpDecodeError(f"not JSON: {error}") from error
-        if not isinstance(found, dict):
-            raise OtlpDecodeError("request: not a JSON object")
-        yield found
-        position = _after_blanks(text, position)
+            raise OtlpDecodeError(f"invalid JSON: {error}") from error
+        if not isinstance(document, dict):
+            raise OtlpDecodeError("request: expected a JSON object")
+        yield document
+        position = _skip_whitespace(text, position)
         if position == len(text):
             return
 
 
-def _after_blanks(text: str, position: int) -> int:
-    blanks = _BLANKS.match(text, position)
-    return position if blanks is None else blanks.end()
+def _skip_whitespace(text: str, position: int) -> int:
+    match = _WHITESPACE.match(text, position)
+    return position if match is None else match.end()

@@ -1,4 +1,4 @@
-"""Log records by column: see `columns`."""
+"""Columnar representation of log records; see `columns`."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -15,7 +15,7 @@ from zerostate.stack.otlp.protobuf_decode import value_of
 
 
 class Records(NamedTuple):
-    """Columns of log records. Those up to `event_name_end` are places."""
+    """Log record columns. Those up to `event_name_end` are offsets."""
 
     time: Numbers
     observed: Numbers
@@ -25,29 +25,29 @@ class Records(NamedTuple):
     severity_text: Numbers
     severity_text_end: Numbers
     body: Numbers
-    """Of its ``AnyValue``."""
+    """Start of the ``AnyValue`` message."""
     body_end: Numbers
     event_name: Numbers
     event_name_end: Numbers
     severity: Numbers
     dropped_attributes: Numbers
     attributes: Numbers
-    """How many it has."""
+    """Number of attributes."""
     resource: Numbers
-    """The number of one of `Requests.resources`."""
+    """Index into `Requests.resources`."""
     scope: Numbers
 
 
-_PLACES: Final = Records._fields.index("severity")
+_OFFSET_COLUMNS: Final = Records._fields.index("severity")
 
 
 @dataclass(frozen=True, slots=True, eq=False, kw_only=True)
 class LogColumns(Requests):
-    """The log records of some requests.
+    """The log records of one or more requests, in columnar form.
 
     Attributes:
-        records: `Records`, with a row each.
-        attributes: `Extents` of the ``KeyValue`` of all records.
+        records: One array row per `Records` field.
+        attributes: `Extents` of all record attributes.
     """
 
     records: Numbers
@@ -57,18 +57,18 @@ class LogColumns(Requests):
         return len(self.records[0])
 
     def starts(self) -> Numbers:
-        """Return the time of each record; where none was sent, when it was observed."""
+        """Return each record's timestamp, falling back to its observed timestamp."""
         records = Records(*self.records)
         return self.times(records.time, records.observed)
 
     def text_bodies(self) -> tuple[Numbers, Numbers, list[int]]:
-        """Return where each body's text begins and ends, and the rows of other bodies.
+        """Return the start and end offsets of string bodies, and the rows with other bodies.
 
-        The text of these, and of records without a body, is empty.
+        Records with a non-string body or no body get an empty range.
         """
         records = Records(*self.records)
-        given = records.body_end > records.body
-        is_text = given & (self.data.take(records.body) == TEXT)
+        present = records.body_end > records.body
+        is_text = present & (self.data.take(records.body) == TEXT)
         sizes, begins = read_numbers(
             self.data, np.where(is_text, records.body + 1, self.zeros)
         )
@@ -76,15 +76,15 @@ class LogColumns(Requests):
         return (
             np.where(is_text, begins, records.body_end),
             records.body_end,
-            (given & ~is_text).nonzero()[0].tolist(),
+            (present & ~is_text).nonzero()[0].tolist(),
         )
 
     def body(self, row: int) -> AnyValue:
-        """Return one body.
+        """Decode the body of the record in `row`.
 
         Raises:
-            DecodeError: It is malformed.
-            OtlpDecodeError: It cannot be taken.
+            DecodeError: The body is malformed.
+            OtlpDecodeError: The body is nested too deeply.
         """
         records = Records(*self.records)
         raw = self.data[records.body[row] : records.body_end[row]].tobytes()
@@ -92,14 +92,14 @@ class LogColumns(Requests):
 
     @classmethod
     def join(cls, parts: Sequence["LogColumns"]) -> "LogColumns":
-        """Return the records of all `parts`."""
+        """Concatenate `parts`."""
         if len(parts) == 1:
             return parts[0]
         joined = Joined(parts)
         return cls(
             data=joined.data,
-            records=joined.items([one.records for one in parts], _PLACES),
-            attributes=joined.rows([one.attributes for one in parts]),
+            records=joined.items([part.records for part in parts], _OFFSET_COLUMNS),
+            attributes=joined.rows([part.attributes for part in parts]),
             resources=joined.resources,
             scopes=joined.scopes,
         )

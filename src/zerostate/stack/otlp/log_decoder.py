@@ -1,4 +1,4 @@
-"""Logs in OTLP/protobuf to columns: see `column_decoder`."""
+"""Columnar decoder for OTLP/protobuf log requests; see `column_decoder`."""
 
 from collections.abc import Sequence
 from contextlib import suppress
@@ -25,10 +25,10 @@ from zerostate.stack.otlp.model import SPAN_ID_BYTES, TRACE_ID_BYTES
 from zerostate.stack.otlp.protobuf_text import with_valid_text
 from zerostate.stack.otlp.span_extents import SpanExtents, UnusualError
 
-NO_LOGS: Final = "the body has no log records; they belong into resourceLogs[].scopeLogs[].logRecords[]"
-"""What the sender of a body with something else in it is told."""
+NO_LOGS: Final = "request has no log records; expected them in resourceLogs[].scopeLogs[].logRecords[]"
+"""Warning for a non-empty request without log records."""
 
-# A field's number and wire type, as they stand in the bytes.
+# Protobuf tags (field number and wire type).
 _TIME: Final = 0x09
 _SEVERITY: Final = 0x10
 _SEVERITY_TEXT: Final = 0x1A
@@ -48,12 +48,12 @@ _NO_TIME: Final = bytes(8)
 def decode_logs(
     bodies: Sequence[bytes],
 ) -> tuple[list[LogColumns], list[Counts | OtlpDecodeError]]:
-    """Return the records of each ``ExportLogsServiceRequest``, and what became of it.
+    """Decode ``ExportLogsServiceRequest`` bodies into columns and an outcome per request.
 
-    Of one that is malformed no record is taken. Malformed ids are left out of their
-    records: what was said matters more than where.
+    A malformed request contributes no records. A record with a malformed id is accepted
+    without that id, because its message is still useful.
     """
-    return decode_in_groups(bodies, _read, _read_by_library)
+    return decode_in_groups(bodies, _decode_fast, _decode_slow)
 
 
 def with_arrival_time(body: bytes, arrival_ns: int) -> bytes:
@@ -74,7 +74,7 @@ def with_arrival_time(body: bytes, arrival_ns: int) -> bytes:
         ):
             return body
     try:
-        request = _request(body)
+        request = _parse_request(body)
     except OtlpDecodeError:
         return body
     untimed = [
@@ -89,10 +89,10 @@ def with_arrival_time(body: bytes, arrival_ns: int) -> bytes:
     return request.SerializeToString() if untimed else body
 
 
-def _read(bodies: Sequence[bytes]) -> tuple[LogColumns, list[int]]:
-    found, data, counts = find_items(bodies)
-    columns = _columns(data, found)
-    # What has not been looked into may be malformed.
+def _decode_fast(bodies: Sequence[bytes]) -> tuple[LogColumns, list[int]]:
+    extents, data, counts = find_items(bodies)
+    columns = _columns(data, extents)
+    # Validate the values that the fast path skipped.
     if columns.attributes.size:
         Pairs(data, *columns.attributes).check()
     for row in columns.text_bodies()[2]:
@@ -100,23 +100,23 @@ def _read(bodies: Sequence[bytes]) -> tuple[LogColumns, list[int]]:
     return columns, counts
 
 
-def _read_by_library(body: bytes) -> tuple[LogColumns | None, Counts]:
-    request = _request(body)
+def _decode_slow(body: bytes) -> tuple[LogColumns | None, Counts]:
+    request = _parse_request(body)
     count = 0
     for group in request.resource_logs:
         for scope in group.scope_logs:
             count += len(scope.log_records)
             for record in scope.log_records:
-                _leave_out_malformed_ids(record)
+                _clear_malformed_ids(record)
     if not count:
         return None, (0, 0, NO_LOGS if body else "")
-    # Now it holds nothing unusual.
+    # Without unknown fields, the library's output is canonical.
     request.DiscardUnknownFields()
-    columns, _ = _read([request.SerializeToString()])
+    columns, _ = _decode_fast([request.SerializeToString()])
     return columns, (count, 0, "")
 
 
-def _request(body: bytes) -> ExportLogsServiceRequest:
+def _parse_request(body: bytes) -> ExportLogsServiceRequest:
     try:
         return ExportLogsServiceRequest.FromString(body)
     except DecodeError:
@@ -126,23 +126,24 @@ def _request(body: bytes) -> ExportLogsServiceRequest:
             with_valid_text(body, ExportLogsServiceRequest.DESCRIPTOR.full_name)
         )
     except DecodeError as error:
-        raise OtlpDecodeError("not an ExportLogsServiceRequest in protobuf") from error
+        raise OtlpDecodeError("invalid protobuf ExportLogsServiceRequest") from error
 
 
-def _leave_out_malformed_ids(record: logs_pb2.LogRecord) -> None:
+def _clear_malformed_ids(record: logs_pb2.LogRecord) -> None:
     if len(record.trace_id) != TRACE_ID_BYTES:
         record.trace_id = b""
     if len(record.span_id) != SPAN_ID_BYTES:
         record.span_id = b""
 
 
-def _columns(data: Numbers, found: SpanExtents) -> LogColumns:
+def _columns(data: Numbers, extents: SpanExtents) -> LogColumns:
     begins, ends = (
-        np.fromiter(one, np.int64, len(one)) for one in (found.begins, found.ends)
+        np.fromiter(offsets, np.int64, len(offsets))
+        for offsets in (extents.begins, extents.ends)
     )
     fields = Fields(data, begins, ends)
     time = fields.fixed(_TIME, 8)
-    # Java's exporter writes it here.
+    # The Java exporter writes the observed time before the severity.
     early_observed = fields.fixed(_OBSERVED, 8)
     severity = fields.number(_SEVERITY)
     severity_text = fields.extent(_SEVERITY_TEXT)
@@ -175,11 +176,11 @@ def _columns(data: Numbers, found: SpanExtents) -> LogColumns:
                 severity=severity,
                 dropped_attributes=dropped_attributes,
                 attributes=attributes,
-                resource=numbered(found.resource_ends),
-                scope=numbered(found.scope_ends),
+                resource=numbered(extents.resource_ends),
+                scope=numbered(extents.scope_ends),
             )
         ),
         attributes=np.stack(attribute_extents),
-        resources=tuple(found.resources),
-        scopes=tuple(found.scopes),
+        resources=tuple(extents.resources),
+        scopes=tuple(extents.scopes),
     )

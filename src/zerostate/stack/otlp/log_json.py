@@ -1,4 +1,4 @@
-"""Logs in OTLP/JSON to OTLP/protobuf."""
+"""Conversion of OTLP/JSON log requests to protobuf."""
 
 from collections.abc import Iterable
 from typing import Final
@@ -42,22 +42,23 @@ _SEVERITIES: Final = {
 
 
 def logs_from_json(body: bytes, observed_ns: int) -> bytes:
-    """Return an ``ExportLogsServiceRequest`` in OTLP/JSON as one in protobuf.
+    """Convert an ``ExportLogsServiceRequest`` from OTLP/JSON to protobuf.
 
-    Several in a row count as one; see `decode_json` for what else is understood. Records
-    without any time, which scripts leave out, were observed at `observed_ns`.
+    Concatenated requests are merged; see `decode_json` for other accepted variants.
+    Records without any timestamp get `observed_ns` as their observed time.
 
     Raises:
-        OtlpDecodeError: `body` is no such message; the text names the field.
+        OtlpDecodeError: `body` is not a valid request. The message names the field.
     """
     request = ExportLogsServiceRequest()
-    for found in json_objects(body):
-        for raw in as_list(found, "resourceLogs"):
+    for document in json_objects(body):
+        for raw in as_list(document, "resourceLogs"):
             owner = as_object(raw, "resourceLogs")
             request.resource_logs.add(
                 resource=encode_resource(resource_from(owner)),
                 scope_logs=[
-                    _scope_logs(one, observed_ns) for one in as_list(owner, "scopeLogs")
+                    _scope_logs(scope, observed_ns)
+                    for scope in as_list(owner, "scopeLogs")
                 ],
                 schema_url=as_text(owner, "schemaUrl"),
             )
@@ -73,8 +74,10 @@ def _scope_logs(raw: object, observed_ns: int) -> logs_pb2.ScopeLogs:
     )
 
 
-def _records(given: Iterable[object], observed_ns: int) -> Iterable[logs_pb2.LogRecord]:
-    for raw in given:
+def _records(
+    raw_records: Iterable[object], observed_ns: int
+) -> Iterable[logs_pb2.LogRecord]:
+    for raw in raw_records:
         owner = as_object(raw, "logRecords")
         record = logs_pb2.LogRecord(
             time_unix_nano=as_int(owner, "timeUnixNano", 0, UINT64_MAX),
@@ -92,8 +95,8 @@ def _records(given: Iterable[object], observed_ns: int) -> Iterable[logs_pb2.Log
             span_id=as_id(owner, "spanId"),
             event_name=as_text(owner, "eventName"),
         )
-        # proto3 enums are open: a number from a newer sender must survive.
-        record.severity_number = as_enum(owner, "severityNumber", _SEVERITIES)  # type: ignore[assignment]  # stub knows named numbers only
+        # proto3 enums are open, so preserve values from newer clients.
+        record.severity_number = as_enum(owner, "severityNumber", _SEVERITIES)  # type: ignore[assignment]  # the stub allows only named values
         if not record.time_unix_nano and not record.observed_time_unix_nano:
             record.observed_time_unix_nano = observed_ns
         yield record

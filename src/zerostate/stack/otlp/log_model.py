@@ -1,7 +1,4 @@
-"""The model of OTLP logs, for what is read one by one.
-
-Follows ``opentelemetry/proto/logs/v1/logs.proto``.
-"""
+"""Object model of OTLP logs."""
 
 from dataclasses import dataclass
 from typing import Final
@@ -9,23 +6,23 @@ from typing import Final
 from zerostate.stack.otlp.model import AnyValue, Attributes
 
 SEVERITIES: Final = ("TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL")
-"""The names of severities, each of which stands for four numbers, from 1 on."""
+"""Severity names. Each covers four consecutive severity numbers, starting at 1."""
 
-_NUMBERS_A_NAME: Final = 4
+_NUMBERS_PER_NAME: Final = 4
 
 
 @dataclass(frozen=True, slots=True)
 class LogRecord:
-    """Something that a program said.
+    """An OTLP log record.
 
-    The decoders guarantee: ids have their lengths or are empty, and `time_ns` is
-    `observed_ns` if no time was sent.
+    Decoders guarantee that ids are empty or have the correct length, and that `time_ns`
+    equals `observed_ns` if no timestamp was sent.
     """
 
     time_ns: int = 0
     observed_ns: int = 0
     severity: int = 0
-    """``SeverityNumber``, 0 for none; may be a number that no name stands for."""
+    """The ``SeverityNumber``, or 0 if unset. May be outside the named range."""
     severity_text: str = ""
     body: AnyValue = None
     attributes: Attributes = ()
@@ -38,13 +35,14 @@ class LogRecord:
 
 def severity_name(number: int) -> str:
     """Return the name of a severity, such as ``WARN`` for 13 and ``WARN2`` for 14."""
-    if not 0 < number <= len(SEVERITIES) * _NUMBERS_A_NAME:
+    if not 0 < number <= len(SEVERITIES) * _NUMBERS_PER_NAME:
         return ""
-    group, place = divmod(number - 1, _NUMBERS_A_NAME)
-    return SEVERITIES[group] + (str(place + 1) if place else "")
+    group, step = divmod(number - 1, _NUMBERS_PER_NAME)
+    return SEVERITIES[group] + (str(step + 1) if step else "")
 
 
 SEVERITY_NUMBERS: Final = {
-    severity_name(one): one for one in range(1, len(SEVERITIES) * _NUMBERS_A_NAME + 1)
+    severity_name(number): number
+    for number in range(1, len(SEVERITIES) * _NUMBERS_PER_NAME + 1)
 }
-"""The numbers of all severities that have a name."""
+"""Severity numbers by name."""

@@ -1,8 +1,8 @@
-"""The one model of OTLP traces in the stack.
+"""Object model of OTLP traces.
 
-Follows ``opentelemetry/proto/trace/v1/trace.proto`` field by field, so that decoding
-and encoding lose nothing of it (`Resource.entity_refs`, still in development there,
-excepted). Attributes stay pairs in the order sent: a key that came twice is kept twice.
+Mirrors ``opentelemetry/proto/trace/v1/trace.proto``, so decoding and encoding are
+lossless except for the experimental ``Resource.entity_refs``. Attributes are pairs in
+wire order, and duplicate keys are preserved.
 """
 
 from dataclasses import dataclass
@@ -16,7 +16,7 @@ SPAN_ID_BYTES: Final = 8
 """Length of a span id (W3C Trace Context, section 3.2)."""
 
 MAX_VALUE_DEPTH: Final = 32
-"""Levels of nesting in an attribute value, so that no input can exhaust the stack."""
+"""Maximum nesting depth of an attribute value, which prevents stack overflows."""
 
 AnyValue: TypeAlias = (
     "str | bool | int | float | bytes | tuple[AnyValue, ...] | ValueMap | None"
@@ -24,21 +24,20 @@ AnyValue: TypeAlias = (
 """An attribute value. A tuple is OTLP's array; None is the empty value."""
 
 KeyValue: TypeAlias = tuple[str, AnyValue]
-"""One attribute."""
 
 Attributes: TypeAlias = tuple[KeyValue, ...]
-"""Attributes in the order sent."""
+"""Attributes in wire order."""
 
 
 @dataclass(frozen=True, slots=True)
 class ValueMap:
-    """OTLP's ``kvlist_value``: a map as an attribute's value."""
+    """A map-valued attribute (OTLP's ``kvlist_value``)."""
 
     entries: tuple[KeyValue, ...] = ()
 
 
 class SpanKind(IntEnum):
-    """``Span.SpanKind``; a `Span` may hold numbers that are not in here."""
+    """OTLP's ``Span.SpanKind``. `Span.kind` may also hold values that are not listed here."""
 
     UNSPECIFIED = 0
     INTERNAL = 1
@@ -49,7 +48,7 @@ class SpanKind(IntEnum):
 
 
 class StatusCode(IntEnum):
-    """``Status.StatusCode``."""
+    """OTLP's ``Status.StatusCode``."""
 
     UNSET = 0
     OK = 1
@@ -58,7 +57,7 @@ class StatusCode(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Resource:
-    """What produced the spans."""
+    """The entity that produced the telemetry."""
 
     attributes: Attributes = ()
     dropped_attributes_count: int = 0
@@ -66,7 +65,7 @@ class Resource:
 
 @dataclass(frozen=True, slots=True)
 class Scope:
-    """The instrumentation that produced the spans."""
+    """The instrumentation scope that produced the telemetry."""
 
     name: str = ""
     version: str = ""
@@ -76,7 +75,7 @@ class Scope:
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """Something that happened at a moment of a span."""
+    """A timestamped event within a span."""
 
     time_ns: int = 0
     name: str = ""
@@ -86,7 +85,7 @@ class Event:
 
 @dataclass(frozen=True, slots=True)
 class Link:
-    """A span's reference to a span of any trace."""
+    """A reference to a span in the same or another trace."""
 
     trace_id: bytes
     span_id: bytes
@@ -98,7 +97,7 @@ class Link:
 
 @dataclass(frozen=True, slots=True)
 class Status:
-    """How a span ended."""
+    """The outcome of a span."""
 
     message: str = ""
     code: int = 0
@@ -106,11 +105,11 @@ class Status:
 
 @dataclass(frozen=True, slots=True)
 class Span:
-    """One operation.
+    """A single operation within a trace.
 
-    The decoders guarantee: ids have their lengths and are not all zero;
-    `parent_span_id` is empty for a root. Nothing is promised about the order of
-    `start_ns` and `end_ns`: clocks of strangers are strange.
+    Decoders guarantee that ids have the correct length and are not all zeros, and that
+    `parent_span_id` is empty for a root span. `end_ns` may precede `start_ns`, because
+    client clocks are untrusted.
     """
 
     trace_id: bytes
@@ -132,7 +131,7 @@ class Span:
 
     @property
     def duration_ns(self) -> int:
-        """Nanoseconds from start to end, 0 when the end lies before the start."""
+        """Duration in nanoseconds, or 0 if the end precedes the start."""
         return max(0, self.end_ns - self.start_ns)
 
 
@@ -156,10 +155,10 @@ class ResourceSpans:
 
 @dataclass(frozen=True, slots=True)
 class TraceBatch:
-    """Spans of one export request, as objects and as the same spans' bytes.
+    """The spans of one export request, both decoded and serialized.
 
-    `payload` is an ``ExportTraceServiceRequest`` in protobuf which decodes to
-    `resource_spans` without a rejection: what a log on disk keeps.
+    `payload` is the protobuf ``ExportTraceServiceRequest`` for the write-ahead log. It
+    decodes to `resource_spans` without rejections.
     """
 
     resource_spans: tuple[ResourceSpans, ...]
@@ -169,24 +168,26 @@ class TraceBatch:
 
 @dataclass(frozen=True, slots=True)
 class DecodedRequest:
-    """What a request held: the spans we take, and how many we cannot take and why."""
+    """The accepted spans of a request, with the number of rejected spans and the reason."""
 
     batch: TraceBatch
     rejected_spans: int = 0
     rejected_because: str = ""
-    """What the sender should know, in words: the first rejection, or that there were no
-    spans at all; empty when all is well."""
+    """Message for the client: the reason for the first rejection, or that the request had no spans.
+
+    Empty on full success.
+    """
 
 
 def is_valid_id(value: bytes, length_bytes: int) -> bool:
-    """Return whether `value` is an id of that length that is not all zero."""
+    """Return whether `value` has the given length and is not all zeros."""
     return len(value) == length_bytes and any(value)
 
 
 def id_problem(trace_id: bytes, span_id: bytes, parent_span_id: bytes) -> str:
-    """Return what is wrong with a span's ids, or an empty text.
+    """Return why a span's ids are invalid, or an empty string.
 
-    An all-zero parent id is not a problem: some senders write it for "no parent".
+    An all-zero parent id is valid, because some clients use it for root spans.
     """
     if not is_valid_id(trace_id, TRACE_ID_BYTES):
         return f"trace id must be {TRACE_ID_BYTES} bytes, not all zero"
@@ -206,4 +207,4 @@ def service_name(resource: Resource) -> str:
 
 
 UNKNOWN_SERVICE: Final = "unknown_service"
-"""OpenTelemetry's service name for those who gave none."""
+"""OpenTelemetry's default service name."""

@@ -1,4 +1,4 @@
-"""OTLP's signals beside traces: how much is in a request, and what may be answered."""
+"""Item counting and export responses for OTLP metrics and logs."""
 
 from collections import Counter
 from collections.abc import Callable
@@ -21,7 +21,7 @@ from zerostate.errors import OtlpDecodeError
 from zerostate.stack.otlp.model import UNKNOWN_SERVICE
 
 SignalName = Literal["metrics", "logs"]
-"""A signal as in the path of OTLP/HTTP."""
+"""A signal name as used in OTLP/HTTP paths."""
 
 Counts = Counter[str]
 """Items (data points or log records) by service."""
@@ -29,12 +29,7 @@ Counts = Counter[str]
 
 @dataclass(frozen=True, slots=True)
 class Signal:
-    """One of OTLP's signals.
-
-    Attributes:
-        name: Its name.
-        grpc_service: Its service in OTLP/gRPC.
-    """
+    """An OTLP signal with its gRPC service name and message types."""
 
     name: SignalName
     grpc_service: str
@@ -44,10 +39,10 @@ class Signal:
     _count: Callable[[Any], Counts]
 
     def count(self, body: bytes, *, is_json: bool) -> Counts:
-        """Return how many items are in an export request, in protobuf or JSON.
+        """Count the items per service in a protobuf or JSON export request.
 
         Raises:
-            OtlpDecodeError: `body` is no export request of this signal.
+            OtlpDecodeError: `body` is not a valid export request for this signal.
         """
         request = self._request()
         try:
@@ -62,18 +57,20 @@ class Signal:
             RecursionError,
         ) as error:
             name = request.DESCRIPTOR.name
-            raise OtlpDecodeError(f"not an {name} in the encoding it claims") from error
+            raise OtlpDecodeError(
+                f"invalid {name} for the declared encoding"
+            ) from error
         return self._count(request)
 
     def answer(self, rejected_items: int, message: str, *, is_json: bool) -> bytes:
-        """Return an export response, in protobuf or JSON; bare without a message."""
-        answer = self._answer()
+        """Encode an export response, which is a partial success if `message` is not empty."""
+        response = self._answer()
         if message:
             partial = {self._rejected: rejected_items, "error_message": message}
-            answer = self._answer(partial_success=partial)
+            response = self._answer(partial_success=partial)
         if is_json:
-            return json_format.MessageToJson(answer, indent=None).encode()
-        return answer.SerializeToString()
+            return json_format.MessageToJson(response, indent=None).encode()
+        return response.SerializeToString()
 
 
 def _count_metrics(request: ExportMetricsServiceRequest) -> Counts:
@@ -122,4 +119,4 @@ OTHER_SIGNALS: Final = (
         _count_logs,
     ),
 )
-"""All signals but traces."""
+"""All signals except traces."""

@@ -1,4 +1,4 @@
-"""OTLP/protobuf to the model."""
+"""OTLP/protobuf decoder for the object model."""
 
 import sys
 from collections.abc import Iterable
@@ -51,7 +51,7 @@ class _Decoder:
                 _attributes(message.resource.attributes),
                 message.resource.dropped_attributes_count,
             ),
-            scope_spans=tuple(self.scope_spans(one) for one in message.scope_spans),
+            scope_spans=tuple(self.scope_spans(scope) for scope in message.scope_spans),
             schema_url=message.schema_url,
         )
 
@@ -65,7 +65,7 @@ class _Decoder:
                 scope.dropped_attributes_count,
             ),
             spans=tuple(
-                span for one in message.spans if (span := self.span(one)) is not None
+                span for raw in message.spans if (span := self.span(raw)) is not None
             ),
             schema_url=message.schema_url,
         )
@@ -105,11 +105,11 @@ class _Decoder:
 def decode_protobuf(body: bytes) -> DecodedRequest:
     """Decode an ``ExportTraceServiceRequest``.
 
-    What is repaired or left out is told in `acceptance`. The batch's payload is `body`
-    itself when every span was taken and every text was valid.
+    See `validation` for what is repaired or dropped. If all spans and strings are
+    valid, the batch's payload is `body` itself.
 
     Raises:
-        OtlpDecodeError: `body` is not such a message, or an attribute value is nested
+        OtlpDecodeError: `body` is not a valid request, or an attribute value is nested
             deeper than `MAX_VALUE_DEPTH`.
     """
     try:
@@ -123,7 +123,7 @@ def decode_protobuf(body: bytes) -> DecodedRequest:
 
 
 def count_spans(body: bytes) -> int:
-    """Return how many spans an ``ExportTraceServiceRequest`` has, 0 if `body` is none."""
+    """Return the number of spans in an ``ExportTraceServiceRequest``, or 0 if it is malformed."""
     try:
         request = ExportTraceServiceRequest.FromString(body)
     except DecodeError:
@@ -140,26 +140,25 @@ def _with_valid_text(body: bytes) -> tuple[bytes, ExportTraceServiceRequest]:
         valid = with_valid_text(body, ExportTraceServiceRequest.DESCRIPTOR.full_name)
         return valid, ExportTraceServiceRequest.FromString(valid)
     except DecodeError as error:
-        raise OtlpDecodeError("not an ExportTraceServiceRequest in protobuf") from error
+        raise OtlpDecodeError("invalid protobuf ExportTraceServiceRequest") from error
 
 
 def resource_of(message: trace_pb2.ResourceSpans) -> ResourceSpans:
-    """Return the resource of `message` and its schema, without spans."""
+    """Decode the resource and schema URL of a message whose spans were removed."""
     return _Decoder().resource_spans(message)
 
 
 def scope_of(message: trace_pb2.ScopeSpans) -> ScopeSpans:
-    """Return the scope of `message` and its schema, without spans."""
+    """Decode the scope and schema URL of a message whose spans were removed."""
     return _Decoder().scope_spans(message)
 
 
 def attribute_of(message: common_pb2.KeyValue) -> KeyValue:
-    """Return one attribute."""
     return _attributes((message,))[0]
 
 
 def value_of(message: common_pb2.AnyValue) -> AnyValue:
-    """Return a value that is no attribute's."""
+    """Decode a standalone ``AnyValue``, such as a log body."""
     return _value(message, 0)
 
 
@@ -169,7 +168,6 @@ def link_of(message: trace_pb2.Span.Link) -> Link | None:
 
 
 def event_of(message: trace_pb2.Span.Event) -> Event:
-    """Return an event."""
     return Event(
         message.time_unix_nano,
         sys.intern(message.name),
@@ -225,8 +223,8 @@ def _rare_value(
     if which == "bytes_value":
         return message.bytes_value
     if which == "array_value":
-        return tuple([_value(one, depth + 1) for one in message.array_value.values])
+        return tuple([_value(item, depth + 1) for item in message.array_value.values])
     if which == "kvlist_value":
         return ValueMap(_attributes(message.kvlist_value.values, depth + 1))
-    # Nothing set, or a value that only the profiles signal may use.
+    # Unset, or a value type reserved for the profiles signal.
     return None

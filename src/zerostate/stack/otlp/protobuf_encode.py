@@ -1,4 +1,4 @@
-"""The model to OTLP/protobuf."""
+"""OTLP/protobuf encoder for the object model."""
 
 from collections.abc import Iterable
 
@@ -24,16 +24,16 @@ from zerostate.stack.otlp.model import (
 
 
 def encode_protobuf(resource_spans: Iterable[ResourceSpans]) -> bytes:
-    """Encode as an ``ExportTraceServiceRequest``; `decode_protobuf` gives it back."""
+    """Encode an ``ExportTraceServiceRequest`` that round-trips through `decode_protobuf`."""
     return ExportTraceServiceRequest(
-        resource_spans=[_resource_spans(one) for one in resource_spans]
+        resource_spans=[_resource_spans(group) for group in resource_spans]
     ).SerializeToString()
 
 
 def _resource_spans(model: ResourceSpans) -> trace_pb2.ResourceSpans:
     return trace_pb2.ResourceSpans(
         resource=encode_resource(model.resource),
-        scope_spans=[_scope_spans(one) for one in model.scope_spans],
+        scope_spans=[_scope_spans(group) for group in model.scope_spans],
         schema_url=model.schema_url,
     )
 
@@ -41,13 +41,12 @@ def _resource_spans(model: ResourceSpans) -> trace_pb2.ResourceSpans:
 def _scope_spans(model: ScopeSpans) -> trace_pb2.ScopeSpans:
     return trace_pb2.ScopeSpans(
         scope=encode_scope(model.scope),
-        spans=[_span(one) for one in model.spans],
+        spans=[_span(span) for span in model.spans],
         schema_url=model.schema_url,
     )
 
 
 def encode_resource(model: Resource) -> resource_pb2.Resource:
-    """Return the message for `model`."""
     return resource_pb2.Resource(
         attributes=encode_attributes(model.attributes),
         dropped_attributes_count=model.dropped_attributes_count,
@@ -55,7 +54,6 @@ def encode_resource(model: Resource) -> resource_pb2.Resource:
 
 
 def encode_scope(model: Scope) -> common_pb2.InstrumentationScope:
-    """Return the message for `model`."""
     return common_pb2.InstrumentationScope(
         name=model.name,
         version=model.version,
@@ -76,15 +74,15 @@ def _span(model: Span) -> trace_pb2.Span:
         end_time_unix_nano=model.end_ns,
         attributes=encode_attributes(model.attributes),
         dropped_attributes_count=model.dropped_attributes_count,
-        events=[_event(one) for one in model.events],
+        events=[_event(event) for event in model.events],
         dropped_events_count=model.dropped_events_count,
-        links=[_link(one) for one in model.links],
+        links=[_link(link) for link in model.links],
         dropped_links_count=model.dropped_links_count,
     )
-    # proto3 enums are open: a number from a newer sender must survive.
-    message.kind = model.kind  # type: ignore[assignment]  # stub knows named kinds only
+    # proto3 enums are open, so preserve values from newer clients.
+    message.kind = model.kind  # type: ignore[assignment]  # the stub allows only named values
     message.status.message = model.status.message
-    message.status.code = model.status.code  # type: ignore[assignment]  # likewise
+    message.status.code = model.status.code  # type: ignore[assignment]  # the stub allows only named values
     return message
 
 
@@ -109,16 +107,14 @@ def _link(model: Link) -> trace_pb2.Span.Link:
 
 
 def encode_attributes(attributes: Attributes) -> list[common_pb2.KeyValue]:
-    """Return the messages for `attributes`."""
     return [
         common_pb2.KeyValue(key=key, value=encode_value(value))
         for key, value in attributes
     ]
 
 
-def encode_value(value: AnyValue) -> common_pb2.AnyValue:  # noqa: PLR0911 - one a type
-    """Return the message for `value`."""
-    # bool first: in Python it is an int.
+def encode_value(value: AnyValue) -> common_pb2.AnyValue:  # noqa: PLR0911 - one return per type
+    # bool must come first because it is a subclass of int.
     match value:
         case bool():
             return common_pb2.AnyValue(bool_value=value)
@@ -131,7 +127,7 @@ def encode_value(value: AnyValue) -> common_pb2.AnyValue:  # noqa: PLR0911 - one
         case bytes():
             return common_pb2.AnyValue(bytes_value=value)
         case tuple():
-            values = [encode_value(one) for one in value]
+            values = [encode_value(item) for item in value]
             return common_pb2.AnyValue(array_value=common_pb2.ArrayValue(values=values))
         case ValueMap(entries):
             return common_pb2.AnyValue(

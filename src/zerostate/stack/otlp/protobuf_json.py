@@ -1,6 +1,6 @@
-"""The model to JSON as protobuf's own rules have it, which Tempo's API follows.
+"""Encoder for the standard proto3 JSON mapping, which Tempo's API uses.
 
-Not OTLP/JSON: ids are in base64, enums are names, and what is empty is left out.
+Unlike in OTLP/JSON, ids are base64, enums are names, and empty fields are omitted.
 """
 
 from collections.abc import Iterable

@@ -1,8 +1,8 @@
-"""Texts in OTLP/protobuf that are not UTF-8, made valid.
+"""Repair of invalid UTF-8 in OTLP/protobuf strings.
 
-The protobuf library refuses a whole message for one wrong byte in one string. Here the
-message is read with every string declared as bytes, which are written the same way, so
-that all else stays as it was sent, fields that we do not know included.
+The protobuf library rejects a whole message if any string is invalid. This module
+parses the message with every string field redeclared as bytes, which has the same wire
+format. All other fields, including unknown ones, are preserved.
 """
 
 from functools import cache
@@ -15,15 +15,14 @@ from google.protobuf.message_factory import GetMessageClass
 
 
 def with_valid_text(body: bytes, request: str) -> bytes:
-    """Return an export request with U+FFFD for what is not UTF-8.
+    """Return `body` with invalid UTF-8 replaced by U+FFFD.
 
     Args:
-        body: The request.
-        request: The full name of what it is.
+        body: A serialized export request.
+        request: The fully qualified name of its message type.
 
     Raises:
-        google.protobuf.message.DecodeError: `body` is no such message for another
-            reason.
+        google.protobuf.message.DecodeError: `body` is malformed in another way.
     """
     message = _lenient(request).FromString(body)
     _repair(message)
@@ -31,14 +30,14 @@ def with_valid_text(body: bytes, request: str) -> bytes:
 
 
 def _repair(message: Message) -> None:
-    # Recursion ends at the depth that the library reads, 100 messages.
+    # The library's nesting limit of 100 messages bounds the recursion.
     for field, value in message.ListFields():
         values = value if field.is_repeated else [value]
         if field.message_type is not None:
-            for one in values:
-                _repair(one)
+            for item in values:
+                _repair(item)
         elif _is_text(field.full_name):
-            valid = [one.decode(errors="replace").encode() for one in values]
+            valid = [item.decode(errors="replace").encode() for item in values]
             if field.is_repeated:
                 value[:] = valid
             else:
@@ -58,18 +57,18 @@ def _lenient(request: str) -> type[Message]:
     return GetMessageClass(pool.FindMessageTypeByName(strict.full_name))
 
 
-def _add_file(pool: DescriptorPool, file: FileDescriptor, known: set[str]) -> None:
-    if file.name in known:
+def _add_file(pool: DescriptorPool, file: FileDescriptor, added: set[str]) -> None:
+    if file.name in added:
         return
-    known.add(file.name)
-    for needed in file.dependencies:
-        _add_file(pool, needed, known)
+    added.add(file.name)
+    for dependency in file.dependencies:
+        _add_file(pool, dependency, added)
     definition = FileDescriptorProto()
     file.CopyToProto(definition)
-    waiting = list(definition.message_type)
-    while waiting:
-        message = waiting.pop()
-        waiting += message.nested_type
+    pending = list(definition.message_type)
+    while pending:
+        message = pending.pop()
+        pending += message.nested_type
         for field in message.field:
             if field.type == FieldDescriptorProto.TYPE_STRING:
                 field.type = FieldDescriptorProto.TYPE_BYTES

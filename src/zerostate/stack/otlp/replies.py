@@ -1,6 +1,6 @@
-"""What a receiver answers: OTLP's export response and ``google.rpc.Status``.
+"""Codecs for OTLP export responses and ``google.rpc.Status``.
 
-Both in the encoding of the request (OTLP specification, "OTLP/HTTP Response").
+A response uses the encoding of its request (OTLP specification, "OTLP/HTTP Response").
 """
 
 import json
@@ -16,9 +16,9 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
 
 
 def export_response_protobuf(rejected_spans: int, message: str) -> bytes:
-    """Return an ``ExportTraceServiceResponse``; empty when there is nothing to say.
+    """Encode an ``ExportTraceServiceResponse``, which is empty on full success.
 
-    A message without rejected spans is a warning, as the specification has it.
+    The specification treats a message without rejected spans as a warning.
     """
     response = ExportTraceServiceResponse()
     if rejected_spans or message:
@@ -31,7 +31,7 @@ def export_response_protobuf(rejected_spans: int, message: str) -> bytes:
 
 
 def export_response_json(rejected_spans: int, message: str) -> bytes:
-    """Return an ``ExportTraceServiceResponse`` in OTLP/JSON; see the other encoding."""
+    """Encode an ``ExportTraceServiceResponse`` in OTLP/JSON, which is ``{}`` on full success."""
     if not rejected_spans and not message:
         return b"{}"
     partial = {"rejectedSpans": str(rejected_spans), "errorMessage": message}
@@ -50,9 +50,9 @@ def status_json(code: int, message: str) -> bytes:
 
 
 def read_export_response(body: bytes) -> tuple[int, str]:
-    """Return how many spans a receiver left out, and what it said.
+    """Return the rejected span count and error message of a protobuf export response.
 
-    Nothing for a body that is no ``ExportTraceServiceResponse`` in protobuf.
+    Returns ``(0, "")`` if `body` is not an ``ExportTraceServiceResponse``.
     """
     try:
         partial = ExportTraceServiceResponse.FromString(body).partial_success

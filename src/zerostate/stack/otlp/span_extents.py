@@ -1,23 +1,23 @@
-"""Where the spans of a request are, found byte by byte: the part that is compiled."""
+"""Scanner that locates the spans in a serialized request. Compiled with mypyc."""
 
 from typing import Final
 
-# A field's number and wire type, as they stand in the bytes.
+# Protobuf tags (field number and wire type).
 _RESOURCE_SPANS: Final = 0x0A
 _CONTENT: Final = 0x12  # A resource's scopes, a scope's spans.
 
 _LENGTH_DELIMITED: Final = 2
 _WIRE_TYPE: Final = 7
-_MORE: Final = 0x80
-"""Set in each byte of a number but its last."""
+_CONTINUATION_BIT: Final = 0x80
+"""Set in every byte of a varint except the last."""
 
 
 class UnusualError(ValueError):
-    """The bytes are malformed, or right and yet not as exporters write them."""
+    """The fast path cannot decode the input, which is malformed or not canonical."""
 
 
 class SpanExtents:
-    """Places of spans in the bytes of some requests, one after the other."""
+    """Offsets of the spans in a sequence of concatenated requests."""
 
     def __init__(self) -> None:
         self.begins: list[int] = []
@@ -25,81 +25,84 @@ class SpanExtents:
         self.resources: list[bytes] = []
         """``ResourceSpans`` without spans."""
         self.resource_ends: list[int] = []
-        """How many spans there are up to the end of each."""
+        """Cumulative span count at the end of each resource."""
         self.scopes: list[bytes] = []
         """``ScopeSpans`` without spans."""
         self.scope_ends: list[int] = []
 
     def add(self, body: bytes, base: int) -> None:
-        """Add the spans of a request whose first byte is at the place `base`.
+        """Add the spans of a request that starts at offset `base`.
 
         Raises:
-            UnusualError: They cannot be told like this; some may have been added.
+            UnusualError: The request is malformed or not canonical. Some of its spans
+                may already have been added.
         """
-        at = 0
+        offset = 0
         size = len(body)
-        while at < size:
-            if body[at] != _RESOURCE_SPANS:
+        while offset < size:
+            if body[offset] != _RESOURCE_SPANS:
                 raise UnusualError
-            begin, at = _extent(body, at + 1, size)
-            self.resources.append(self._resource_spans(body, begin, at, base))
+            begin, offset = _extent(body, offset + 1, size)
+            self.resources.append(self._resource_spans(body, begin, offset, base))
             self.resource_ends.append(len(self.begins))
 
-    def _resource_spans(self, body: bytes, at: int, stop: int, base: int) -> bytes:
+    def _resource_spans(self, body: bytes, offset: int, stop: int, base: int) -> bytes:
         rest = b""
-        while at < stop:
-            first = at
-            tag = body[at]
-            begin, at = _extent(body, at + 1, stop)
+        while offset < stop:
+            first = offset
+            tag = body[offset]
+            begin, offset = _extent(body, offset + 1, stop)
             if tag == _CONTENT:
-                self.scopes.append(self._scope_spans(body, begin, at, base))
+                self.scopes.append(self._scope_spans(body, begin, offset, base))
                 self.scope_ends.append(len(self.begins))
-            elif tag < _MORE and tag & _WIRE_TYPE == _LENGTH_DELIMITED:
-                rest += body[first:at]
+            elif tag < _CONTINUATION_BIT and tag & _WIRE_TYPE == _LENGTH_DELIMITED:
+                rest += body[first:offset]
             else:
                 raise UnusualError
         return rest
 
-    def _scope_spans(self, body: bytes, at: int, stop: int, base: int) -> bytes:
+    def _scope_spans(self, body: bytes, offset: int, stop: int, base: int) -> bytes:
         begins = self.begins
         ends = self.ends
         rest = b""
-        while at < stop:
-            tag = body[at]
+        while offset < stop:
+            tag = body[offset]
             if tag == _CONTENT:
-                # Most spans have a length of two bytes.
-                low = body[at + 1]
-                high = body[at + 2] if low >= _MORE else _MORE
-                if high < _MORE:
-                    at += 3
-                    begins.append(base + at)
-                    at += low - _MORE + (high << 7)
+                # Most spans have a two-byte length prefix.
+                low = body[offset + 1]
+                high = (
+                    body[offset + 2] if low >= _CONTINUATION_BIT else _CONTINUATION_BIT
+                )
+                if high < _CONTINUATION_BIT:
+                    offset += 3
+                    begins.append(base + offset)
+                    offset += low - _CONTINUATION_BIT + (high << 7)
                 else:
-                    begin, at = _extent(body, at + 1, stop)
+                    begin, offset = _extent(body, offset + 1, stop)
                     begins.append(base + begin)
-                ends.append(base + at)
-            elif tag < _MORE and tag & _WIRE_TYPE == _LENGTH_DELIMITED:
-                first = at
-                _, at = _extent(body, at + 1, stop)
-                rest += body[first:at]
+                ends.append(base + offset)
+            elif tag < _CONTINUATION_BIT and tag & _WIRE_TYPE == _LENGTH_DELIMITED:
+                first = offset
+                _, offset = _extent(body, offset + 1, stop)
+                rest += body[first:offset]
             else:
                 raise UnusualError
-        if at != stop:
+        if offset != stop:
             raise UnusualError
         return rest
 
 
-def _extent(data: bytes, at: int, stop: int) -> tuple[int, int]:
-    """Return where the field begins whose length stands at `at`, and where it ends."""
+def _extent(data: bytes, offset: int, stop: int) -> tuple[int, int]:
+    """Return the start and end of the field whose length prefix is at `offset`."""
     size = 0
     for shift in range(0, 35, 7):
-        if at >= stop:
+        if offset >= stop:
             break
-        byte = data[at]
-        at += 1
+        byte = data[offset]
+        offset += 1
         size |= (byte & 0x7F) << shift
-        if byte < _MORE:
-            if at + size > stop:
+        if byte < _CONTINUATION_BIT:
+            if offset + size > stop:
                 break
-            return at, at + size
+            return offset, offset + size
     raise UnusualError

@@ -1,7 +1,8 @@
-"""What happens to spans between the receivers and where they go.
+"""Telemetry pipelines: receivers, processors and exporters.
 
-Configured by the OpenTelemetry Collector's file. A component's module has its settings as a
-dataclass, whose fields are the keys of the file; `components` lists them all.
+Pipelines use the OpenTelemetry Collector's configuration format. Each component module
+defines a settings dataclass whose fields are the configuration keys, and `components`
+is the registry.
 """
 
 from zerostate.stack.pipelines.configuration import DEFAULT as DEFAULT

@@ -1,4 +1,4 @@
-"""How much each operation should be sampled, computed from the traces that arrive."""
+"""Adaptive sampling: per-operation probabilities computed from the observed trace rate."""
 
 import math
 import re
@@ -14,30 +14,29 @@ from zerostate.stack.pipelines.span_batch import SpanBatch
 from zerostate.units import NS_PER_S
 
 READ_PER_S: Final = 10
-"""Requests that are looked at each second: some 10 ms of work. The others count as if they
-were like these."""
+"""Requests inspected per second, at a cost of about 10 ms. Counts are extrapolated from them."""
 
 MAX_OPERATIONS: Final = 10_000
-"""Operations with a rate of their own, of all services."""
+"""Maximum number of tracked operations across all services."""
 
 _THRESHOLD: Final = re.compile(r"(?:^|,)\s*ot=(?:[^,]*;)?th:([0-9a-f]{1,14})")
-"""Which traces a sampler left out (OpenTelemetry's probability sampling)."""
+"""The rejection threshold of OpenTelemetry probability sampling in a tracestate."""
 
 _THRESHOLD_DIGITS: Final = 14
 
 
 @dataclass(slots=True)
 class _Rate:
-    """Traces of one operation, of which older ones count less and less."""
+    """Exponentially decaying trace count of one operation."""
 
-    began_ns: int
+    started_ns: int
     count: float = 0.0
-    at_ns: int = 0
+    updated_ns: int = 0
 
 
 @final
 class AdaptiveSampling:
-    """Watches requests, and tells each service how much to sample."""
+    """Estimator of trace rates that computes a sampling strategy for each service."""
 
     def __init__(
         self,
@@ -45,25 +44,28 @@ class AdaptiveSampling:
         clock: Clock | None = None,
         redact: Callable[[str], str] = str,
     ) -> None:
-        """Begin empty; operations whose names `redact` changes are never reported."""
+        """Create an estimator that never reports operations whose names `redact` changes."""
         self._redact = redact
         self._settings = settings
         self._clock = clock or SystemClock()
         self._interval_s = settings.calculation_interval / NS_PER_S
         self._rates: dict[tuple[str, str], _Rate] = {}
-        self._told: dict[tuple[str, str], float] = {}
+        self._advertised: dict[tuple[str, str], float] = {}
         self._second = 0
-        self._came = 0
+        self._request_count = 0
         self._step = 1
 
     def watch(self, body: bytes) -> None:
-        """Look at an ``ExportTraceServiceRequest`` that was taken, if its turn has come."""
+        """Observe an accepted ``ExportTraceServiceRequest``. Only a sample is decoded."""
         second = self._clock.monotonic_ns() // NS_PER_S
         if second != self._second:
-            self._step = max(1, self._came // READ_PER_S)
-            self._second, self._came = second, 0
-        self._came += 1
-        if self._came % self._step == 0 and self._came // self._step <= 2 * READ_PER_S:
+            self._step = max(1, self._request_count // READ_PER_S)
+            self._second, self._request_count = second, 0
+        self._request_count += 1
+        if (
+            self._request_count % self._step == 0
+            and self._request_count // self._step <= 2 * READ_PER_S
+        ):
             try:
                 spans, _ = SpanBatch.decode(body)
             except OtlpDecodeError:
@@ -73,16 +75,18 @@ class AdaptiveSampling:
                     self._add(service, operation, count * self._step)
 
     def strategy(self, service: str) -> dict[str, object]:
-        """Return what Jaeger answers a service: a ``SamplingStrategyResponse`` as JSON."""
+        """Return a Jaeger ``SamplingStrategyResponse`` for `service` as JSON."""
         initial = self._settings.initial_sampling_probability
         strategies: list[dict[str, object]] = []
-        for key in sorted(one for one in self._rates if one[0] == service):
-            share = self._probability(self._rates[key])
-            self._told[key] = share
+        for key in sorted(
+            candidate for candidate in self._rates if candidate[0] == service
+        ):
+            probability = self._probability(self._rates[key])
+            self._advertised[key] = probability
             strategies.append(
                 {
                     "operation": key[1],
-                    "probabilisticSampling": {"samplingRate": share},
+                    "probabilisticSampling": {"samplingRate": probability},
                 }
             )
         return {
@@ -96,7 +100,7 @@ class AdaptiveSampling:
         }
 
     def _roots(self, spans: SpanBatch) -> Iterator[tuple[str, str, float]]:
-        """Yield service and operation of each root, and how many traces it stands for."""
+        """Yield the service, operation and adjusted count of each root span."""
         roots = spans.where(spans.spans.parent_id == spans.columns.zeros)
         if not len(roots):
             return
@@ -109,9 +113,11 @@ class AdaptiveSampling:
             strict=True,
         ):
             key = str(services.distinct[service]), str(names.distinct[name])
-            # Other samplers than OpenTelemetry's newest do not write down what they did.
-            share = _share(str(states.distinct[state])) or self._told.get(key, 1.0)
-            yield *key, 1 / share
+            # Only OpenTelemetry's consistent samplers record their probability.
+            probability = _recorded_probability(
+                str(states.distinct[state])
+            ) or self._advertised.get(key, 1.0)
+            yield *key, 1 / probability
 
     def _add(self, service: str, operation: str, count: float) -> None:
         now_ns = self._clock.monotonic_ns()
@@ -120,37 +126,41 @@ class AdaptiveSampling:
             if self._redact(operation) != operation:
                 return
             if len(self._rates) >= MAX_OPERATIONS:
-                self._forget(now_ns)
+                self._evict_idle(now_ns)
             if len(self._rates) >= MAX_OPERATIONS:
                 return
-            rate = self._rates[service, operation] = _Rate(now_ns, at_ns=now_ns)
-        rate.count = self._left(rate, now_ns) + count
-        rate.at_ns = now_ns
+            rate = self._rates[service, operation] = _Rate(now_ns, updated_ns=now_ns)
+        rate.count = self._decayed_count(rate, now_ns) + count
+        rate.updated_ns = now_ns
 
-    def _left(self, rate: _Rate, now_ns: int) -> float:
-        elapsed_s = (now_ns - rate.at_ns) / NS_PER_S
+    def _decayed_count(self, rate: _Rate, now_ns: int) -> float:
+        elapsed_s = (now_ns - rate.updated_ns) / NS_PER_S
         return rate.count * math.exp(-elapsed_s / self._interval_s)
 
-    def _forget(self, now_ns: int) -> None:
-        """Forget operations with hardly a trace lately."""
-        for key in [k for k, one in self._rates.items() if self._left(one, now_ns) < 1]:
+    def _evict_idle(self, now_ns: int) -> None:
+        """Evict operations whose decayed count is below one."""
+        for key in [
+            k
+            for k, rate in self._rates.items()
+            if self._decayed_count(rate, now_ns) < 1
+        ]:
             del self._rates[key]
-            self._told.pop(key, None)
+            self._advertised.pop(key, None)
 
     def _probability(self, rate: _Rate) -> float:
         now_ns = self._clock.monotonic_ns()
-        age_s = max((now_ns - rate.began_ns) / NS_PER_S, 1.0)
+        age_s = max((now_ns - rate.started_ns) / NS_PER_S, 1.0)
         window_s = self._interval_s * -math.expm1(-age_s / self._interval_s)
-        per_second = self._left(rate, now_ns) / window_s
-        wanted = self._settings.target_samples_per_second
-        share = wanted / per_second if per_second > wanted else 1.0
-        return max(share, self._settings.min_sampling_probability)
+        per_second = self._decayed_count(rate, now_ns) / window_s
+        target = self._settings.target_samples_per_second
+        probability = target / per_second if per_second > target else 1.0
+        return max(probability, self._settings.min_sampling_probability)
 
 
-def _share(trace_state: str) -> float | None:
-    """Return the share of traces that a sampler kept, if the tracestate says it."""
-    found = _THRESHOLD.search(trace_state)
-    if found is None:
+def _recorded_probability(trace_state: str) -> float | None:
+    """Return the sampling probability recorded in a tracestate, or None."""
+    match = _THRESHOLD.search(trace_state)
+    if match is None:
         return None
-    threshold = int(found[1].ljust(_THRESHOLD_DIGITS, "0"), 16)
+    threshold = int(match[1].ljust(_THRESHOLD_DIGITS, "0"), 16)
     return 1 - threshold / 16**_THRESHOLD_DIGITS

@@ -1,4 +1,4 @@
-"""The components that the stack has, under the names of the OpenTelemetry Collector."""
+"""Registry of the supported components, under their OpenTelemetry Collector names."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -45,23 +45,24 @@ from zerostate.stack.pipelines.stats import ExporterAccount
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """A type of component.
+    """A component type: its settings class and its factory.
 
     Attributes:
-        settings: The dataclass of its settings.
-        processor: Makes a processor of its name, its settings, what follows it, and the
-            books; None for what is no processor.
-        holder: The same for a processor that also needs the path of a file of its own.
-        exporter: Makes an exporter of its settings, its account, and what returns the
-            path of its own file in a storage extension, or in the stack's directory for "".
-        supports_logs: Whether it may be part of a logs pipeline.
+        settings: The settings dataclass.
+        processor: Processor factory, called with the component id, its settings, the
+            next consumer and the pipeline's accounting.
+        spooling_processor: Like `processor`, for processors that also take a spool path.
+        exporter: Exporter factory, called with the settings, the exporter's counters
+            and a function that maps a storage extension ("" for the data directory) to
+            a queue path.
+        supports_logs: Whether the component can be used in a logs pipeline.
     """
 
     settings: type[object]
     processor: Callable[[str, Any, Consumer[Any], Books], Consumer[Any]] | None = None
-    holder: Callable[[str, Any, Consumer[Any], Books, Path], Consumer[Any]] | None = (
-        None
-    )
+    spooling_processor: (
+        Callable[[str, Any, Consumer[Any], Books, Path], Consumer[Any]] | None
+    ) = None
     exporter: (
         Callable[[Any, ExporterAccount, Callable[[str], Path]], Consumer[Any]] | None
     ) = None
@@ -70,12 +71,12 @@ class Kind:
 
 @dataclass(frozen=True, slots=True)
 class Component:
-    """One component of the file.
+    """A configured component.
 
     Attributes:
-        id: Its name there: ``otlp``, or ``otlp/second``.
-        kind: What it is.
-        settings: What it was given, of the type that `kind` names.
+        id: The component id, such as ``otlp`` or ``otlp/second``.
+        kind: The component type.
+        settings: An instance of `kind.settings`.
     """
 
     id: str
@@ -85,7 +86,7 @@ class Component:
 
 @dataclass(frozen=True, slots=True)
 class Pipeline:
-    """The components that spans or log records pass through, in this order."""
+    """The ordered components that process one signal."""
 
     id: str
     receivers: tuple[Component, ...]
@@ -96,17 +97,15 @@ class Pipeline:
 
 @dataclass(frozen=True, slots=True)
 class NoSettings:
-    """A component that needs none."""
+    """Settings of a component that has none."""
 
 
 OTLP: Final = Kind(OtlpSettings)
-"""The receiver."""
 
 STORE: Final = Kind(NoSettings)
-"""The exporter that keeps spans here."""
+"""The exporter that writes to the local store."""
 
 FILE_STORAGE: Final = Kind(FileStorageSettings)
-"""The extension that has a directory."""
 
 _OTLP_GRPC: Final = Kind(OtlpGrpcSettings, exporter=otlp_exporter)
 _OTLP_HTTP: Final = Kind(OtlpHttpSettings, exporter=otlp_exporter)
@@ -123,7 +122,7 @@ KINDS: Final[Mapping[str, Mapping[str, Kind]]] = {
         "redaction": Kind(RedactionSettings, Redaction),
         "resource": Kind(ResourceSettings, ResourceActions),
         "tail_sampling": Kind(
-            TailSamplingSettings, holder=TailSampling, supports_logs=False
+            TailSamplingSettings, spooling_processor=TailSampling, supports_logs=False
         ),
     },
     "exporters": {
@@ -142,19 +141,21 @@ KINDS: Final[Mapping[str, Mapping[str, Kind]]] = {
         "remote_sampling": Kind(RemoteSamplingSettings),
     },
 }
-"""Components by section of the file and by type."""
+"""Component types by configuration section and type name."""
 
 UNNEEDED: Final = frozenset({"adaptive_sampling", "batch"})
-"""Processors whose work the stack does anyway."""
+"""Processors whose function is built into the stack."""
 
 METRICS: Final = frozenset(
     {"servicegraph", "service_graph", "spanmetrics", "span_metrics"}
 )
-"""Connectors whose metrics the stack has anyway, of the spans that it keeps."""
+"""Connectors whose metrics the stack already derives from the stored spans."""
 
 SENDERS: Final = (_OTLP_GRPC, _OTLP_HTTP)
-"""Exporters to other hosts."""
+"""Exporters that send to remote endpoints."""
 
 HERE: Final = "zerostate"
-"""The name of such an exporter that stands for this stack: in another Collector, which does
-not know `STORE`, it sends spans here."""
+"""Exporter name that refers to this stack, as in ``otlp/zerostate``.
+
+A standard Collector, which lacks `STORE`, can use the same file to send spans here.
+"""

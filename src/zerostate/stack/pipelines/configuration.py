@@ -1,4 +1,4 @@
-"""The OpenTelemetry Collector's configuration file, as far as the stack runs it."""
+"""Parser for the supported subset of the OpenTelemetry Collector configuration."""
 
 import os
 from collections.abc import Iterable, Iterator, Mapping
@@ -40,14 +40,15 @@ _SIGNALS: Final = ("traces", "metrics", "logs")
 
 @dataclass(frozen=True, slots=True)
 class Configuration:
-    """What the file asks for.
+    """A parsed Collector configuration.
 
     Attributes:
-        pipelines: Those for spans.
-        extensions: What serves receivers and exporters.
-        left_out: Startup warnings, such as about components and settings without effect.
+        pipelines: The traces pipelines.
+        extensions: The enabled extensions.
+        left_out: Startup warnings, for example about components and settings without
+            effect.
         keeps_logs: Whether log records are stored.
-        log_pipelines: Those for log records.
+        log_pipelines: The logs pipelines.
     """
 
     pipelines: tuple[Pipeline, ...]
@@ -71,16 +72,16 @@ def _default_pipeline(signal: PipelineSignal) -> Pipeline:
 DEFAULT: Final = Configuration(
     (_default_pipeline("traces"),), log_pipelines=(_default_pipeline("logs"),)
 )
-"""Without a file: what comes is stored as it is."""
+"""The configuration without a file, which stores all spans and log records unchanged."""
 
 
 def read_configuration(
     path: Path, environ: Mapping[str, str] = os.environ
 ) -> Configuration:
-    """Return what a file asks for.
+    """Read and parse a configuration file.
 
     Raises:
-        ConfigError: It cannot be read, or as for `parse_configuration`.
+        ConfigError: The file is unreadable or invalid; see `parse_configuration`.
     """
     text = read_text(path, max_bytes=MAX_SETTINGS_BYTES)
     return parse_configuration(text, path, environ)
@@ -89,25 +90,27 @@ def read_configuration(
 def parse_configuration(
     text: str, path: Path, environ: Mapping[str, str] = os.environ
 ) -> Configuration:
-    """Return what a text asks for.
+    """Parse a configuration.
 
-    A component that the stack does not have is left out if it only receives, sends or
-    extends. Without a processor, spans would be stored as they must not be.
+    Unsupported receivers, exporters and extensions are skipped with a warning. An
+    unsupported processor is an error, because skipping it could store data that it
+    should remove.
 
     Raises:
-        ConfigError: Something is wrong with it; names each place, and what was expected.
+        ConfigError: The configuration is invalid. Each problem is reported with its
+            location.
     """
-    return _File(YamlText(text, path), environ).read()
+    return _ConfigParser(YamlText(text, path), environ).read()
 
 
 @final
-class _File:
+class _ConfigParser:
     def __init__(self, source: YamlText, environ: Mapping[str, str]) -> None:
         self._source = source
         self._references = References(environ)
         self._settings = SettingsReader(source, self._references.expand)
         self._problems: list[str] = []
-        self._left_out: list[str] = []
+        self._warnings: list[str] = []
         self._listed: set[str] = set()
         self._sections: dict[str, dict[str, yaml.Node | None]] = {}
         self._components: dict[tuple[str, str], Component | None] = {}
@@ -121,16 +124,16 @@ class _File:
             )
         if "service" not in top:
             raise source.error(
-                source.root, "service is missing, which names the pipelines"
+                source.root, "missing service section, which defines the pipelines"
             )
         service = source.entries(top["service"], (), "service")
-        extensions = self._named(service, "extensions", "extensions")
-        self._note_listed({"extensions": service.get("extensions")})
-        everything = tuple(self._pipelines(service))
-        pipelines = tuple(pipe for pipe in everything if pipe.signal == "traces")
-        log_pipelines = tuple(pipe for pipe in everything if pipe.signal == "logs")
+        extensions = self._resolve(service, "extensions", "extensions")
+        self._mark_listed({"extensions": service.get("extensions")})
+        all_pipelines = tuple(self._pipelines(service))
+        pipelines = tuple(pipe for pipe in all_pipelines if pipe.signal == "traces")
+        log_pipelines = tuple(pipe for pipe in all_pipelines if pipe.signal == "logs")
         if not pipelines and not self._problems:
-            problem = "service: there is no pipeline for traces"
+            problem = "service: no traces pipeline is defined"
             for name in service.keys() - _SERVICE_KEYS:
                 problem += did_you_mean(name, _SERVICE_KEYS)
             self._report(top["service"], problem)
@@ -138,20 +141,20 @@ class _File:
         if self._problems:
             raise ConfigError(*self._problems)
         if not any(_stores(pipe.exporters) for pipe in pipelines):
-            self._left_out.append(
-                "no pipeline for traces has the exporter zerostate, so none can be "
-                "searched here"
+            self._warnings.append(
+                "no traces pipeline uses the zerostate exporter, so traces will not "
+                "be searchable on this server"
             )
         warnings = (
             *(
-                f"the environment variable {name} is not set, and taken as empty"
+                f"environment variable {name} is not set; using an empty string"
                 for name in sorted(self._references.unset)
             ),
-            *self._left_out,
+            *self._warnings,
             *self._settings.warnings,
             *self._unused(service),
-            *_unused_extensions(extensions, everything),
-            *bypass_warnings(everything),
+            *_unused_extensions(extensions, all_pipelines),
+            *bypass_warnings(all_pipelines),
         )
         keeps_logs = any(_stores(pipe.exporters) for pipe in log_pipelines)
         return Configuration(pipelines, extensions, warnings, keeps_logs, log_pipelines)
@@ -164,25 +167,29 @@ class _File:
                 hint = did_you_mean(key, _SERVICE_KEYS)
                 yield f"service.{key} has no effect: it is not a known setting{hint}"
         for section, components in self._sections.items():
-            lister = "service.extensions" if section == "extensions" else "any pipeline"
+            container = (
+                "service.extensions" if section == "extensions" else "any pipeline"
+            )
             for name in components:
                 key = "exporters" if section == "connectors" else section
                 if f"{key}.{name}" not in self._listed:
-                    yield f"{section}.{name} has no effect: it is not listed in {lister}"
+                    yield f"{section}.{name} has no effect: it is not listed in {container}"
 
     def _pipelines(self, service: Mapping[str, yaml.Node]) -> Iterator[Pipeline]:
         if "pipelines" not in service:
             return
-        found = self._source.entries(service["pipelines"], (), "service.pipelines")
-        for name, node in found.items():
+        definitions = self._source.entries(
+            service["pipelines"], (), "service.pipelines"
+        )
+        for name, node in definitions.items():
             signal = name.partition("/")[0]
             if signal not in _SIGNALS:
                 expected = f"expected {', '.join(_SIGNALS)}"
                 self._report(node, f"pipeline {name}: {expected}")
                 continue
-            self._note_listed(self._source.optional_entries(node, f"pipeline {name}"))
+            self._mark_listed(self._source.optional_entries(node, f"pipeline {name}"))
             if signal == "metrics":
-                self._left_out.append(f"pipeline {name}: metrics are not kept")
+                self._warnings.append(f"pipeline {name}: metrics are not stored")
                 continue
             build = self._log_pipeline if signal == "logs" else self._pipeline
             if pipeline := build(name, node):
@@ -190,7 +197,7 @@ class _File:
                     self._report(node, problem)
                 yield pipeline
 
-    def _note_listed(self, lists: Mapping[str, yaml.Node | None]) -> None:
+    def _mark_listed(self, lists: Mapping[str, yaml.Node | None]) -> None:
         self._listed.update(
             f"{key}.{item.value}"
             for key, items in lists.items()
@@ -201,26 +208,26 @@ class _File:
     def _log_pipeline(self, name: str, node: yaml.Node) -> Pipeline | None:
         """Return a logs pipeline, or None if it is disabled with a warning."""
         entries = self._source.entries(node, _PIPELINE_KEYS, f"pipeline {name}")
-        exporters = self._named(entries, "exporters", "exporters", "connectors")
-        receivers = self._named(entries, "receivers", "receivers", "connectors")
+        exporters = self._resolve(entries, "exporters", "exporters", "connectors")
+        receivers = self._resolve(entries, "receivers", "receivers", "connectors")
         if not (receivers and exporters):
             missing = "exporters" if receivers else "receivers"
-            self._left_out.append(
+            self._warnings.append(
                 f"pipeline {name} is disabled: none of its {missing} is supported"
             )
             return None
-        processors = self._named(entries, "processors", "processors")
+        processors = self._resolve(entries, "processors", "processors")
         return Pipeline(name, receivers, processors, exporters, "logs")
 
     def _pipeline(self, name: str, node: yaml.Node) -> Pipeline | None:
-        """Return a traces pipeline, or None if it leads nowhere but to metrics."""
+        """Return a traces pipeline, or None if it exports only to metrics connectors."""
         entries = self._source.entries(node, _PIPELINE_KEYS, f"pipeline {name}")
-        receivers = self._named(entries, "receivers", "receivers", "connectors")
-        processors = self._named(entries, "processors", "processors")
-        exporters = self._named(entries, "exporters", "exporters", "connectors")
+        receivers = self._resolve(entries, "receivers", "receivers", "connectors")
+        processors = self._resolve(entries, "processors", "processors")
+        exporters = self._resolve(entries, "exporters", "exporters", "connectors")
         if not exporters and "exporters" in entries and self._is_for_metrics(entries):
             if processors:
-                self._left_out.append(
+                self._warnings.append(
                     f"pipeline {name}: its processors have no effect, because metrics "
                     "are computed from the stored spans"
                 )
@@ -236,39 +243,54 @@ class _File:
             for item in self._source.items(entries["exporters"], "exporters")
         ]
         return bool(names) and all(
-            one in self._sections["connectors"] and one.partition("/")[0] in METRICS
-            for one in names
+            name in self._sections["connectors"] and name.partition("/")[0] in METRICS
+            for name in names
         )
 
-    def _named(
+    def _resolve(
         self, entries: Mapping[str, yaml.Node], key: str, *sections: str
     ) -> tuple[Component, ...]:
-        """Return the components that a list names, from the first section that has each."""
+        """Resolve the component ids listed under `key`, searching `sections` in order."""
         if key not in entries:
             return ()
-        found = []
+        components = []
         for item in self._source.items(entries[key], key):
             name = self._source.text(item, key)
-            section = next((one for one in sections if name in self._sections[one]), "")
+            section = next(
+                (
+                    candidate
+                    for candidate in sections
+                    if name in self._sections[candidate]
+                ),
+                "",
+            )
             if not section:
-                known = [one for section in sections for one in self._sections[section]]
-                problem = f"{name} is not among the {' or '.join(sections)}"
+                known = [
+                    defined
+                    for section in sections
+                    for defined in self._sections[section]
+                ]
+                problem = f"{name} is not defined in {' or '.join(sections)}"
                 self._report(item, problem + did_you_mean(name, known))
             elif component := self._component(section, name, item):
-                found.append(component)
-        return tuple(found)
+                components.append(component)
+        return tuple(components)
 
-    def _component(self, section: str, name: str, used: yaml.Node) -> Component | None:
+    def _component(
+        self, section: str, name: str, reference: yaml.Node
+    ) -> Component | None:
         if (section, name) not in self._components:
-            self._components[section, name] = self._read_component(section, name, used)
+            self._components[section, name] = self._read_component(
+                section, name, reference
+            )
         return self._components[section, name]
 
     def _read_component(
-        self, section: str, name: str, used: yaml.Node
+        self, section: str, name: str, reference: yaml.Node
     ) -> Component | None:
         kind = KINDS[section].get(name.partition("/")[0])
         if kind is None:
-            self._leave_out(section, name, used)
+            self._skip_unsupported(section, name, reference)
             return None
         node = self._sections[section][name]
         try:
@@ -277,34 +299,34 @@ class _File:
             self._problems += error.problems
             return None
         if kind in SENDERS and name.partition("/")[2] == HERE:
-            self._left_out.append(
-                f"{section}.{name}: keeps spans in this stack and sends them nowhere"
+            self._warnings.append(
+                f"{section}.{name}: stores spans in this stack instead of sending them"
             )
             return Component(name, STORE, NoSettings())
         return Component(name, kind, settings)
 
-    def _leave_out(self, section: str, name: str, used: yaml.Node) -> None:
+    def _skip_unsupported(self, section: str, name: str, reference: yaml.Node) -> None:
         if name.partition("/")[0] in UNNEEDED and section == "processors":
             if self._sections[section][name] is not None:
-                self._left_out.append(
-                    f"{section}.{name}: its settings have no effect, because the stack "
-                    "does this work itself"
+                self._warnings.append(
+                    f"{section}.{name}: its settings have no effect, because this "
+                    "function is built into the stack"
                 )
             return
         if section == "connectors" and name.partition("/")[0] in METRICS:
-            self._left_out.append(
-                f"{section}.{name}: /metrics on the page's port has its metrics, of the "
-                "spans that are kept; its settings change nothing"
+            self._warnings.append(
+                f"{section}.{name}: its settings have no effect; /metrics on the UI port "
+                "serves these metrics for the stored spans"
             )
             return
         problem = (
             f"{section}.{name} is not supported; "
-            f"there are {_listed(KINDS[section]) or 'none'}"
+            f"supported: {_listed(KINDS[section]) or 'none'}"
         )
         if section == "processors":
-            self._report(used, problem)
+            self._report(reference, problem)
         else:
-            self._left_out.append(problem)
+            self._warnings.append(problem)
 
     def _report(self, node: yaml.Node, problem: str) -> None:
         self._problems += self._source.error(node, problem).problems
@@ -318,7 +340,7 @@ def _signal_errors(pipeline: Pipeline) -> Iterator[str]:
     """Yield an error for each component that cannot process the pipeline's signal."""
     for component in (*pipeline.processors, *pipeline.exporters):
         if pipeline.signal == "logs" and not component.kind.supports_logs:
-            yield f"pipeline {pipeline.id}: {component.id} is for spans only"
+            yield f"pipeline {pipeline.id}: {component.id} supports only traces"
         elif check := getattr(component.settings, "check_signal", None):
             try:
                 check(pipeline.signal)
@@ -364,7 +386,7 @@ def _unused_extensions(
             isinstance(extension.settings, BearerTokenSettings)
             and extension.id not in authenticators
         ):
-            yield f"{prefix}: no receiver names it in auth.authenticator"
+            yield f"{prefix}: no receiver references it in auth.authenticator"
 
 
 def _listed(names: Iterable[str]) -> str:

@@ -1,4 +1,4 @@
-"""What the parts of a pipeline have in common."""
+"""Interfaces between pipeline components."""
 
 from collections.abc import Callable
 from typing import Protocol, runtime_checkable
@@ -13,70 +13,71 @@ _Batch_contra = TypeVar("_Batch_contra", contravariant=True, default=SpanBatch)
 
 
 class Consumer(Protocol[_Batch_contra]):
-    """A processor or an exporter; of spans only, unless declared with `Batch`."""
+    """A processor or exporter. Accepts only spans unless parameterised with `Batch`."""
 
     async def consume(self, batch: _Batch_contra, /) -> None:
-        """Take the spans or log records of `batch`.
+        """Process the spans or log records of `batch`.
 
-        MUST return only when each of them is durable, was handed to a consumer that has
-        returned, or was dropped and entered into the books.
+        MUST return only after every item is durable, was accepted by the next consumer,
+        or was dropped and counted.
 
         Raises:
-            StoreUnavailableError: They cannot be taken now; whoever sent them may try
-                again.
+            StoreUnavailableError: The batch cannot be accepted now. The client may retry.
         """
 
 
 @runtime_checkable
 class RequestConsumer(Consumer, Protocol):
-    """A consumer that reads requests by itself, several at once."""
+    """A consumer that decodes serialized requests itself, in bulk."""
 
     async def consume_request(self, body: bytes) -> tuple[Accepted, Callable[[], None]]:
-        """Take the spans of an ``ExportTraceServiceRequest``, as `consume` does.
+        """Consume an ``ExportTraceServiceRequest`` with the guarantees of `consume`.
 
         Returns:
-            How many there are, and what enters them into the books.
+            The span counts, and a callback that records them in the pipeline's accounting.
 
         Raises:
-            OtlpDecodeError: `body` is no such request.
+            OtlpDecodeError: `body` is not a valid request.
         """
 
 
 @runtime_checkable
 class Running(Protocol):
-    """A consumer with work of its own."""
+    """A consumer with a background task."""
 
     async def run(self) -> None:
-        """Do it until cancelled, which happens when nothing more will be consumed.
+        """Run until cancelled, which happens after the last batch was consumed.
 
-        What is handed on then still arrives. MUST end within a few seconds.
+        Downstream consumers still accept batches during shutdown. MUST finish within a
+        few seconds of cancellation.
         """
 
 
 class Books(Protocol):
-    """Notes what becomes of the spans that a processor does not hand on at once."""
+    """Accounting for spans that a processor buffers or drops instead of forwarding."""
 
     def sample_out(self, component: str, spans: Batch, unread: int = 0) -> None:
-        """Note that `component` leaves out `spans` on purpose.
+        """Record that `component` deliberately dropped `spans`.
 
         Args:
-            component: Its name.
-            spans: The spans.
-            unread: How many more there are, all held before, that are not looked at.
+            component: The component id.
+            spans: The dropped spans.
+            unread: Number of additional, previously buffered spans dropped without
+                decoding.
         """
 
     def drop(self, reason: str, spans: SpanBatch) -> None:
-        """Note that `spans` are lost, and why."""
+        """Record that `spans` were lost for `reason`."""
 
     def hold(self, count: int) -> None:
-        """Note that spans are kept for later."""
+        """Record that `count` spans were buffered."""
 
     def restore(self, count: int) -> None:
-        """Note that spans are kept since before the process began."""
+        """Record `count` buffered spans that were recovered from a previous run."""
 
     def release(self, count: int) -> None:
-        """Note that spans are kept no longer.
+        """Record that `count` spans left the buffer.
 
-        MUST be called just before they are handed on, sampled out, dropped, or held again
-        because nobody took them.
+        MUST be called immediately before they are forwarded, sampled out or dropped. If
+        forwarding fails, call `hold` again.
         """

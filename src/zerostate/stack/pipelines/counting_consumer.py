@@ -1,4 +1,4 @@
-"""Between the components of a pipeline."""
+"""Consumer wrappers that count the items passing between pipeline components."""
 
 from collections.abc import Callable
 from typing import Any, final
@@ -9,38 +9,31 @@ from zerostate.stack.store import Accepted
 
 
 class Passage:
-    """Counts what is handed to a consumer.
-
-    Attributes:
-        span_count: Spans that it has taken.
-    """
+    """Wrapper that counts the items accepted by the next consumer."""
 
     def __init__(self, following: Consumer[Any]) -> None:
-        """Stand before `following`."""
         self.span_count = 0
         self._following = following
 
     async def consume(self, spans: Batch) -> None:
-        """See `Consumer.consume`."""
         await self._following.consume(spans)
         self.span_count += len(spans)
 
 
 @final
-class _RequestPassage(Passage):
+class _CountingRequestConsumer(Passage):
     def __init__(self, following: RequestConsumer) -> None:
         super().__init__(following)
-        self._reading = following
+        self._request_consumer = following
 
     async def consume_request(self, body: bytes) -> tuple[Accepted, Callable[[], None]]:
-        """See `RequestConsumer.consume_request`."""
-        accepted, enter = await self._reading.consume_request(body)
+        accepted, record = await self._request_consumer.consume_request(body)
         self.span_count += accepted.span_count
-        return accepted, enter
+        return accepted, record
 
 
 def passage_to(following: Consumer[Any]) -> Passage:
-    """Return a passage that takes whatever `following` does."""
+    """Wrap `following`, preserving its support for `RequestConsumer`."""
     if isinstance(following, RequestConsumer):
-        return _RequestPassage(following)
+        return _CountingRequestConsumer(following)
     return Passage(following)

@@ -1,6 +1,7 @@
-"""Room on the disk for requests that wait there.
+"""Free-space checks for on-disk queues and spools.
 
-They must not fill it: a database needs room for its log before it can forget anything.
+They must not fill the disk, because SQLite needs space in its write-ahead log even to
+delete.
 """
 
 import shutil
@@ -12,43 +13,36 @@ from typing import Final, final
 from zerostate.errors import StoreUnavailableError
 
 RESERVE_BYTES: Final = 64 * 1024 * 1024
-"""Free space that is left: for the log of the database, and for the store that is to take
-what waited."""
+"""Free space reserved for SQLite's write-ahead log and for the store to ingest the backlog."""
 
-_LOG_BYTES: Final = RESERVE_BYTES // 4
-"""Size from which the log is copied into the database, which grows by that."""
+_CHECKPOINT_BYTES: Final = RESERVE_BYTES // 4
+"""WAL size that triggers a checkpoint, which grows the database by the same amount."""
 
 FreeBytes = Callable[[Path], int]
-"""Returns the free space of the disk that a directory is on."""
+"""Function that returns the free space on a directory's file system."""
 
 
 def free_bytes(directory: Path) -> int:
-    """See `FreeBytes`."""
     return shutil.disk_usage(directory).free
 
 
 @final
 class DiskRoom:
-    """The room that a database has. For whoever may use its connection."""
+    """Free-space guard for one database. Callers must hold the lock on its connection."""
 
     def __init__(self, path: Path, db: sqlite3.Connection, free: FreeBytes) -> None:
-        """Look after the database `db` at `path`."""
         self._directory = path.parent
         self._db = db
         self._free = free
         [self._page_bytes] = db.execute("pragma page_size").fetchone()
-        db.execute(f"pragma wal_autocheckpoint={_LOG_BYTES // self._page_bytes}")
+        db.execute(f"pragma wal_autocheckpoint={_CHECKPOINT_BYTES // self._page_bytes}")
 
     def require(self, size_bytes: int) -> None:
-        """Make sure that there is room for so much more.
-
-        Raises:
-            StoreUnavailableError: There is not.
-        """
+        """Raise StoreUnavailableError unless `size_bytes` fit without using the reserve."""
         [unused_pages] = self._db.execute("pragma freelist_count").fetchone()
-        room_bytes = self._free(self._directory) + unused_pages * self._page_bytes
-        if room_bytes < size_bytes + RESERVE_BYTES:
+        available_bytes = self._free(self._directory) + unused_pages * self._page_bytes
+        if available_bytes < size_bytes + RESERVE_BYTES:
             raise StoreUnavailableError(
-                f"the disk of {self._directory} has less than {RESERVE_BYTES >> 20} MiB "
-                "free; make room on it"
+                f"less than {RESERVE_BYTES >> 20} MiB free on the disk of "
+                f"{self._directory}; free some space"
             )

@@ -1,4 +1,4 @@
-"""The last spans that went no further, for people who miss them."""
+"""Ring buffer of recently dropped spans, for diagnosing missing data."""
 
 from collections import deque
 from collections.abc import Callable, Iterator
@@ -13,22 +13,21 @@ from zerostate.stack.pipelines.log_batch import Batch, LogBatch
 from zerostate.stack.pipelines.span_values import SpanValues
 
 SAMPLED_OUT: Final = "sampled_out"
-"""The reason for spans that are left out on purpose."""
+"""Drop reason for spans that a sampler or filter removed deliberately."""
 
 MAX_DROPPED_SPANS: Final = 1_000
-"""How many are remembered."""
 
 _MAX_NAME_CHARACTERS: Final = 200
 
 
 @dataclass(frozen=True, slots=True)
 class DroppedSpan:
-    """A span that went no further.
+    """A span that was dropped.
 
     Attributes:
-        component: Who left it out, or the pipeline or exporter that lost it.
-        reason: Why: `SAMPLED_OUT`, or what went wrong.
-        time_ns: When.
+        component: The processor that removed it, or the pipeline or exporter that lost it.
+        reason: `SAMPLED_OUT` or a failure reason.
+        time_ns: When it was dropped.
     """
 
     trace_id: bytes
@@ -42,7 +41,7 @@ class DroppedSpan:
 
 @dataclass(frozen=True, slots=True)
 class _Group:
-    """Spans that left together. In columns, because hardly any is ever looked at."""
+    """Spans that were dropped together, kept in columnar form because they are rarely read."""
 
     component: str
     reason: str
@@ -55,19 +54,19 @@ class _Group:
 
 @final
 class DroppedSpans:
-    """Remembers `MAX_DROPPED_SPANS` spans."""
+    """The most recent `MAX_DROPPED_SPANS` dropped spans."""
 
     def __init__(
         self, clock: Clock | None = None, redact: Callable[[str], str] = str
     ) -> None:
-        """Begin; `redact` masks names, as spans may be dropped before their redaction."""
+        """`redact` masks names, because spans may be dropped before they are redacted."""
         self._redact = redact
         self._clock = clock or SystemClock()
         self._groups: deque[_Group] = deque()
         self._count = 0
 
     def note(self, component: str, reason: str, spans: Batch) -> None:
-        """Remember the last of `spans`. Log records are only counted, by the caller."""
+        """Record the most recent of `spans`. Log records are ignored; the caller counts them."""
         if isinstance(spans, LogBatch):
             return
         last = spans[-MAX_DROPPED_SPANS:]
@@ -89,8 +88,8 @@ class DroppedSpans:
         return self._redact(str(text))[:_MAX_NAME_CHARACTERS]
 
     def latest(self) -> list[DroppedSpan]:
-        """Return them, the latest first."""
-        spans = (one for group in reversed(self._groups) for one in _spans_of(group))
+        """Return the dropped spans, newest first."""
+        spans = (span for group in reversed(self._groups) for span in _spans_of(group))
         return list(islice(spans, MAX_DROPPED_SPANS))
 
 

@@ -1,4 +1,4 @@
-"""Log records on their way through a pipeline."""
+"""The batch type of logs pipelines."""
 
 from collections.abc import Callable, Sequence
 from functools import cached_property
@@ -30,7 +30,6 @@ class LogBatch:
     signal: Final = "logs"
 
     def __init__(self, entries: Sequence[LogEntry]) -> None:
-        """Hold `entries`."""
         self.entries: Final = entries
 
     @classmethod
@@ -59,7 +58,7 @@ class LogBatch:
         return LogBatch(list(compress(self.entries, is_kept)))
 
     def values(self, value: Callable[[LogEntry], AnyValue]) -> SpanValues:
-        """Return a value of each record."""
+        """Apply `value` to each record."""
         return SpanValues(np.arange(len(self)), list(map(value, self.entries)))
 
     def attribute(self, key: str) -> SpanValues:
@@ -67,15 +66,15 @@ class LogBatch:
         return self.values(lambda entry: entry.attribute(key))
 
     def of_resource(self, value: Callable[[Resource], AnyValue]) -> SpanValues:
-        """Return a value of each record's resource."""
+        """Apply `value` to each record's resource."""
         return self._of_origin(lambda origin: value(origin.resource))
 
     def of_scope(self, value: Callable[[Scope], AnyValue]) -> SpanValues:
-        """Return a value of each record's scope."""
+        """Apply `value` to each record's scope."""
         return self._of_origin(lambda origin: value(origin.scope))
 
     def with_attributes(self, is_affected: Numbers, edit: AttributeEdit) -> "LogBatch":
-        """Return the records, with the attributes of the affected ones edited."""
+        """Return a copy with `edit` applied to the attributes of the affected records."""
         return LogBatch(
             [
                 entry.with_attributes(edit) if is_edited else entry
@@ -104,7 +103,7 @@ class LogBatch:
 Batch: TypeAlias = SpanBatch | LogBatch
 
 ITEM_NAMES: Final = {"traces": "spans", "logs": "log records"}
-"""What messages call the items of each signal."""
+"""Plural item noun for each signal, for use in messages."""
 
 
 def decode_batch(body: bytes, signal: PipelineSignal) -> tuple[Batch | None, Accepted]:

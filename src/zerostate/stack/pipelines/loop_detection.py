@@ -1,4 +1,4 @@
-"""Exporters that would send spans back to where they come from."""
+"""Detection of exporters that send data back to this stack's receivers."""
 
 from collections.abc import Collection, Iterable
 from urllib.parse import urlsplit
@@ -12,10 +12,9 @@ from zerostate.stack.pipelines.log_batch import ITEM_NAMES
 
 
 def refuse_loops(pipelines: Iterable[Pipeline], ports: Collection[int]) -> None:
-    """Check that no exporter sends to this stack, which listens on `ports`.
+    """Raise ConfigError if an exporter targets one of `ports` on loopback.
 
-    Raises:
-        ConfigError: One does, so that each span would go round for ever.
+    Such an exporter would circulate every span forever.
     """
     for pipeline in pipelines:
         for exporter in pipeline.exporters:
@@ -31,5 +30,5 @@ def refuse_loops(pipelines: Iterable[Pipeline], ports: Collection[int]) -> None:
                 kind = exporter.id.partition("/")[0]
                 raise ConfigError(
                     f"exporters.{exporter.id}: sends {ITEM_NAMES[pipeline.signal]} back to this stack; "
-                    f"name it {kind}/zerostate to keep them here"
+                    f"rename it to {kind}/zerostate to store them locally"
                 )

@@ -1,4 +1,4 @@
-"""Files of components that are no longer in the configuration."""
+"""Detection of queue and spool files whose component is no longer configured."""
 
 import sqlite3
 from collections.abc import Collection, Iterator
@@ -8,18 +8,18 @@ from urllib.parse import unquote
 
 
 def left_over(directory: Path, used: Collection[Path]) -> Iterator[str]:
-    """Yield a sentence about each file in `directory` with spans that nobody will take."""
+    """Yield a warning for each non-empty file in `directory` that is not in `used`."""
     for path in sorted(directory.glob("*.db")):
-        if path not in used and (count := _requests_in(path)):
+        if path not in used and (count := _count_requests(path)):
             yield (
-                f"{path} holds {count} requests for “{unquote(path.stem)}”, which is not in "
-                "the configuration any more; put it back to go on with them, or delete the "
+                f"{path} holds {count} requests for “{unquote(path.stem)}”, which is no "
+                "longer configured; restore the component to process them, or delete the "
                 "file"
             )
 
 
-def _requests_in(path: Path) -> int:
-    # Processors and exporters have the same name for what waits.
+def _count_requests(path: Path) -> int:
+    # Spools and queues both have a `request` table.
     with suppress(sqlite3.Error), closing(sqlite3.connect(path)) as db:
         [count] = db.execute("select count(*) from request").fetchone()
         return int(count)

@@ -1,4 +1,4 @@
-"""Conditions in the OpenTelemetry Transformation Language, evaluated for a whole batch."""
+"""Vectorised conditions in the OpenTelemetry Transformation Language (OTTL)."""
 
 import re
 from collections.abc import Callable, Mapping
@@ -21,7 +21,7 @@ from zerostate.stack.pipelines.span_batch import SpanBatch
 from zerostate.stack.pipelines.span_values import SpanValues
 
 Condition: TypeAlias = Callable[[Any], Numbers]
-"""Evaluates to a boolean per item, for a batch of the signal that it was parsed for."""
+"""A compiled condition, which maps a batch of its signal to one boolean per item."""
 
 ErrorMode: TypeAlias = Annotated[
     Literal["propagate", "ignore", "silent"],
@@ -52,8 +52,8 @@ _CONSTANTS: Final[Mapping[str, AnyValue]] = {
     "nil": None,
     "true": True,
     "false": False,
-    **{f"SPAN_KIND_{one.name}": int(one) for one in SpanKind},
-    **{f"STATUS_CODE_{one.name}": int(one) for one in StatusCode},
+    **{f"SPAN_KIND_{member.name}": int(member) for member in SpanKind},
+    **{f"STATUS_CODE_{member.name}": int(member) for member in StatusCode},
     "SEVERITY_NUMBER_UNSPECIFIED": 0,
     **{f"SEVERITY_NUMBER_{name}": number for name, number in SEVERITY_NUMBERS.items()},
 }
@@ -67,10 +67,12 @@ def _number(name: str) -> _Value:
     return values
 
 
-def _status(part: str) -> _Value:
+def _status(field: str) -> _Value:
     def values(spans: SpanBatch) -> SpanValues:
         numbers, statuses = spans.columns.statuses()
-        return SpanValues(numbers[spans.rows], [getattr(one, part) for one in statuses])
+        return SpanValues(
+            numbers[spans.rows], [getattr(status, field) for status in statuses]
+        )
 
     return values
 
@@ -80,10 +82,10 @@ _PATHS: Final[Mapping[str, _Value]] = {
     "kind": _number("kind"),
     "status.code": _status("code"),
     "status.message": _status("message"),
-    "scope.name": lambda spans: spans.of_scope(lambda one: one.name),
-    "scope.version": lambda spans: spans.of_scope(lambda one: one.version),
+    "scope.name": lambda spans: spans.of_scope(lambda scope: scope.name),
+    "scope.version": lambda spans: spans.of_scope(lambda scope: scope.version),
 }
-"""What a condition may look at, beside attributes."""
+"""Supported span paths other than attributes."""
 
 
 def _log_field(path: str) -> _Value:
@@ -99,15 +101,15 @@ _LOG_PATHS: Final[Mapping[str, _Value]] = {
     "scope.version": _PATHS["scope.version"],
 }
 
-_OTHER_NAMES: Final = {"instrumentation_scope": "scope"}
+_PATH_ALIASES: Final = {"instrumentation_scope": "scope"}
 
 
 def parse_condition(text: str, signal: PipelineSignal = "traces") -> Condition:
-    """Parse a condition, whose paths may have the prefix ``span.`` or ``log.``.
+    """Parse a condition. Paths may have the prefix ``span.`` or ``log.``.
 
     Raises:
-        QuerySyntaxError: It is none, or has something that is not supported; says where
-            and what.
+        QuerySyntaxError: The condition is malformed or uses an unsupported feature. The
+            message includes the column.
     """
     return _Parser(text, signal).condition()
 
@@ -126,40 +128,40 @@ class _Parser:
         self._paths = _LOG_PATHS if signal == "logs" else _PATHS
         self._tokens = [
             _Token(
-                one.lastgroup or "",
-                one[one.lastgroup or 0],
-                one.start(one.lastgroup or 0),
+                match.lastgroup or "",
+                match[match.lastgroup or 0],
+                match.start(match.lastgroup or 0),
             )
-            for one in _TOKEN.finditer(text)
+            for match in _TOKEN.finditer(text)
         ]
-        self._at = 0
+        self._position = 0
         self._depth = 0
 
     def condition(self) -> Condition:
-        found = self._any_of()
+        condition = self._any_of()
         if self._next.kind != "end":
             raise self._unexpected("and, or, or the end")
-        return found
+        return condition
 
     @property
     def _next(self) -> _Token:
-        return self._tokens[self._at]
+        return self._tokens[self._position]
 
     def _accept(self, *texts: str) -> str:
         token = self._next
         if token.text not in texts or token.kind == "text":
             return ""
-        self._at += 1
+        self._position += 1
         return token.text
 
     def _expect(self, text: str) -> None:
         if not self._accept(text):
             raise self._unexpected(f"“{text}”")
 
-    def _unexpected(self, wanted: str) -> QuerySyntaxError:
+    def _unexpected(self, expected: str) -> QuerySyntaxError:
         token = self._next
-        found = f"“{token.text[:40]}”" if token.text else "the end"
-        return self._error(token, f"expected {wanted}, found {found}")
+        actual = f"“{token.text[:40]}”" if token.text else "the end"
+        return self._error(token, f"expected {expected}, found {actual}")
 
     def _error(self, token: _Token, problem: str) -> QuerySyntaxError:
         return QuerySyntaxError(
@@ -170,15 +172,13 @@ class _Parser:
         parts = [self._all_of()]
         while self._accept("or"):
             parts.append(self._all_of())
-        return parts[0] if len(parts) == 1 else partial(_together, np.logical_or, parts)
+        return parts[0] if len(parts) == 1 else partial(_combine, np.logical_or, parts)
 
     def _all_of(self) -> Condition:
         parts = [self._term()]
         while self._accept("and"):
             parts.append(self._term())
-        return (
-            parts[0] if len(parts) == 1 else partial(_together, np.logical_and, parts)
-        )
+        return parts[0] if len(parts) == 1 else partial(_combine, np.logical_and, parts)
 
     def _term(self) -> Condition:
         if self._accept("not"):
@@ -197,34 +197,34 @@ class _Parser:
         left = self._value()
         if comparison := self._accept(*_COMPARISONS):
             right = self._value()
-            holds = partial(_compare, comparison)
-            return lambda spans: left(spans).against(right(spans), holds)
+            predicate = partial(_compare, comparison)
+            return lambda spans: left(spans).against(right(spans), predicate)
         return lambda spans: left(spans).where(lambda value: value is True)
 
     def _value(self) -> _Value:
         token = self._next
-        self._at += 1
+        self._position += 1
         match token.kind:
             case "text":
-                return _constant(_unquoted(token.text))
+                return _constant(_unquote(token.text))
             case "number" if re.match(r"-?0[0-9]", token.text):
                 raise self._error(token, f"remove the leading zero of {token.text}")
             case "number":
-                is_whole = token.text.lstrip("-").isdigit()
-                return _constant(int(token.text) if is_whole else float(token.text))
+                is_integer = token.text.lstrip("-").isdigit()
+                return _constant(int(token.text) if is_integer else float(token.text))
             case "word" if token.text in _CONSTANTS:
                 return _constant(_CONSTANTS[token.text])
             case "word" if self._next.text == "(":
                 return self._call(token)
             case "word":
                 return self._path(token)
-        self._at -= 1
+        self._position -= 1
         raise self._unexpected('a value such as name, attributes["…"] or "text"')
 
     def _path(self, token: _Token) -> _Value:
         name = token.text.removeprefix(self._prefix)
         first, _, rest = name.partition(".")
-        name = ".".join(filter(None, (_OTHER_NAMES.get(first, first), rest)))
+        name = ".".join(filter(None, (_PATH_ALIASES.get(first, first), rest)))
         if name in {"attributes", "resource.attributes"}:
             self._expect("[")
             key = self._key()
@@ -232,12 +232,12 @@ class _Parser:
             if name == "attributes":
                 return lambda spans: spans.attribute(key)
             return lambda spans: spans.of_resource(
-                lambda one: dict(one.attributes).get(key)
+                lambda resource: dict(resource.attributes).get(key)
             )
         if name not in self._paths:
-            known = ", ".join(("attributes", "resource.attributes", *self._paths))
+            supported = ", ".join(("attributes", "resource.attributes", *self._paths))
             raise self._error(
-                token, f"{token.text} is not supported; there are {known}"
+                token, f"{token.text} is not supported; supported: {supported}"
             )
         return self._paths[name]
 
@@ -245,51 +245,51 @@ class _Parser:
         token = self._next
         if token.kind != "text":
             raise self._unexpected("a key in double quotes")
-        self._at += 1
-        return _unquoted(token.text)
+        self._position += 1
+        return _unquote(token.text)
 
     def _call(self, token: _Token) -> _Value:
         if token.text not in _FUNCTIONS:
-            known = ", ".join(_FUNCTIONS)
+            supported = ", ".join(_FUNCTIONS)
             raise self._error(
-                token, f"{token.text}() is not supported; there are {known}"
+                token, f"{token.text}() is not supported; supported: {supported}"
             )
         self._expect("(")
         value = self._value()
-        texts = []
+        arguments = []
         while self._accept(","):
-            texts.append(self._key())
+            arguments.append(self._key())
         self._expect(")")
         function, count = _FUNCTIONS[token.text]
-        if len(texts) != count:
-            raise self._error(token, f"{token.text}() takes {count + 1} values")
+        if len(arguments) != count:
+            raise self._error(token, f"{token.text}() takes {count + 1} arguments")
         try:
-            function(SpanValues(np.zeros(0, int), [""]), *texts)
+            function(SpanValues(np.zeros(0, int), [""]), *arguments)
         except pa.ArrowInvalid as error:
             raise self._error(token, f"{token.text}(): {error}") from error
-        return lambda spans: function(value(spans), *texts)
+        return lambda spans: function(value(spans), *arguments)
 
 
-def _together(
+def _combine(
     combine: Callable[[Numbers, Numbers], Numbers],
     parts: list[Condition],
     spans: SpanBatch,
 ) -> Numbers:
-    found = parts[0](spans)
-    for one in parts[1:]:
-        found = combine(found, one(spans))
-    return found
+    result = parts[0](spans)
+    for part in parts[1:]:
+        result = combine(result, part(spans))
+    return result
 
 
 def _constant(value: AnyValue) -> _Value:
     return lambda spans: SpanValues(np.zeros(len(spans), np.int64), [value])
 
 
-def _unquoted(text: str) -> str:
-    return _ESCAPED.sub(_unescaped, text[1:-1])
+def _unquote(text: str) -> str:
+    return _ESCAPED.sub(_unescape, text[1:-1])
 
 
-def _unescaped(escape: re.Match[str]) -> str:
+def _unescape(escape: re.Match[str]) -> str:
     if len(escape[1]) > 1:
         return chr(int(escape[1][1:], 16))
     # Other escapes keep their backslash: the pattern "\d" must not become "d".
@@ -297,28 +297,28 @@ def _unescaped(escape: re.Match[str]) -> str:
 
 
 def _compare(comparison: str, left: AnyValue, right: AnyValue) -> bool:
-    """Compare as the Collector does: values of different types are only ever unequal."""
+    """Compare like the Collector: values of different types satisfy only ``!=``."""
     numbers = (int, float)
-    is_alike = type(left) is type(right) or (
+    is_comparable = type(left) is type(right) or (
         type(left) in numbers and type(right) in numbers
     )
-    if not is_alike:
+    if not is_comparable:
         return comparison == "!="
     if left is None or isinstance(left, tuple | ValueMap):
         return comparison in {"==", "<=", ">="} if left == right else comparison == "!="
-    return bool(_COMPARISONS[comparison](left, right))  # type: ignore[arg-type]  # alike, as was seen above
+    return bool(_COMPARISONS[comparison](left, right))  # type: ignore[arg-type]  # checked above
 
 
 def is_match(values: SpanValues, pattern: str) -> SpanValues:
-    """Return whether a regular expression finds something in each value, as a text.
+    """Return whether `pattern` matches anywhere in the string form of each value.
 
     Raises:
-        ArrowInvalid: `pattern` is none.
+        ArrowInvalid: `pattern` is not a valid regular expression.
     """
-    # RE2, as the Collector has it: no text takes it longer than its length allows.
-    texts = pa.array([_text(one) for one in values.distinct], pa.string())
-    found = pc.match_substring_regex(texts, pattern).to_pylist()
-    return SpanValues(values.numbers, [one is True for one in found])
+    # Arrow uses RE2, like the Collector, so matching takes linear time.
+    texts = pa.array([_text(value) for value in values.distinct], pa.string())
+    matches = pc.match_substring_regex(texts, pattern).to_pylist()
+    return SpanValues(values.numbers, [value is True for value in matches])
 
 
 def _text(value: AnyValue) -> str | None:
@@ -334,20 +334,20 @@ def _text(value: AnyValue) -> str | None:
 
 
 def _typed(*types: type) -> Callable[[SpanValues], SpanValues]:
-    return lambda values: values.each(lambda one: type(one) in types)
+    return lambda values: values.each(lambda value: type(value) in types)
 
 
 _FUNCTIONS: Final[Mapping[str, tuple[Callable[..., SpanValues], int]]] = {
     "IsMatch": (is_match, 1),
     "HasPrefix": (
         lambda values, text: values.each(
-            lambda one: isinstance(one, str) and one.startswith(text)
+            lambda value: isinstance(value, str) and value.startswith(text)
         ),
         1,
     ),
     "HasSuffix": (
         lambda values, text: values.each(
-            lambda one: isinstance(one, str) and one.endswith(text)
+            lambda value: isinstance(value, str) and value.endswith(text)
         ),
         1,
     ),
@@ -358,4 +358,4 @@ _FUNCTIONS: Final[Mapping[str, tuple[Callable[..., SpanValues], int]]] = {
     "IsList": (_typed(tuple), 0),
     "IsMap": (_typed(ValueMap), 0),
 }
-"""Functions by name, with how many texts they take after the first value."""
+"""Functions by name, each with its number of string arguments after the first value."""

@@ -1,38 +1,40 @@
-"""Requests that were refused though some had taken them."""
+"""Deduplication of retried requests that some consumers already accepted."""
 
 from collections import OrderedDict
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final, final
 
-MAX_KNOWN: Final = 10_000
-"""Requests remembered. Their senders try again within seconds."""
+MAX_TRACKED: Final = 10_000
+"""Maximum number of tracked requests. Clients retry within seconds."""
 
 
 @final
 class PartlyTaken:
-    """Lets each of several takers have a request once.
+    """Tracker of which consumers in a fan-out have accepted a request.
 
-    If one of them refuses it, its sender sends it again, to all. Those that had taken it
-    must neither get nor count it a second time.
+    If one consumer fails, the client retries the whole request. The consumers that
+    already accepted it must not receive or count it again.
     """
 
-    def __init__(self, most: int = MAX_KNOWN) -> None:
-        self._most = most
-        self._taken: OrderedDict[int, set[int]] = OrderedDict()
+    def __init__(self, max_size: int = MAX_TRACKED) -> None:
+        self._max_size = max_size
+        self._delivered: OrderedDict[int, set[int]] = OrderedDict()
 
     @contextmanager
     def taking(self, request: bytes) -> Iterator[set[int]]:
-        """Yield the numbers of those that have `request`, to which the caller adds others.
+        """Yield the indices of the consumers that have `request`, for the caller to extend.
 
-        They are remembered if this context ends with an error.
+        If the block raises, the set is retained for the retry.
         """
-        taken = self._taken.pop(hash(request), set()) if self._taken else set()
+        delivered = (
+            self._delivered.pop(hash(request), set()) if self._delivered else set()
+        )
         try:
-            yield taken
+            yield delivered
         except BaseException:
-            if taken:
-                self._taken[hash(request)] = taken
-                if len(self._taken) > self._most:
-                    self._taken.popitem(last=False)
+            if delivered:
+                self._delivered[hash(request)] = delivered
+                if len(self._delivered) > self._max_size:
+                    self._delivered.popitem(last=False)
             raise

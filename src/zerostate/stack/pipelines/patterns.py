@@ -1,4 +1,4 @@
-"""The regular expressions of a configuration file."""
+"""RE2 regular expressions for component settings."""
 
 from collections.abc import Iterable
 

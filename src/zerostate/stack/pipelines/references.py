@@ -1,4 +1,4 @@
-"""``${env:NAME}`` and ``${file:PATH}`` in the values of a configuration file."""
+"""Expansion of ``${env:NAME}`` and ``${file:PATH}`` in configuration values."""
 
 import re
 from collections.abc import Mapping
@@ -15,10 +15,9 @@ _PROVIDER: Final = re.compile(r"\$\{(?:env|file|https?|yaml):[^}]*\}")
 
 @final
 class References:
-    """Expands references; `unset` collects the variables that expanded to nothing."""
+    """Reference expander. `unset` collects the undefined variables that had no default."""
 
     def __init__(self, environ: Mapping[str, str]) -> None:
-        """Read variables from `environ`."""
         self._environ = environ
         self.unset: Final[set[str]] = set()
 
@@ -44,7 +43,7 @@ class References:
     def _resolve(self, uri: str) -> str:
         if uri.startswith("file:") and "${" not in uri:
             try:
-                # Editors and `echo` end a file with a newline that is no part of the value.
+                # Strip the trailing newline that editors and `echo` add.
                 return read_text(Path(uri.removeprefix("file:"))).rstrip("\r\n")
             except ConfigError as error:
                 raise ValueError(str(error)) from error

@@ -1,4 +1,4 @@
-"""Requests made of spans as they stand in the bytes of another."""
+"""Assembly of export requests from slices of already serialized spans."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -10,30 +10,31 @@ import numpy as np
 
 from zerostate.stack.otlp.fields import Numbers
 
-# A field's number and wire type, as they stand in the bytes.
+# Protobuf tags (field number and wire type).
 _RESOURCE_SPANS: Final = b"\x0a"
 _CONTENT: Final = b"\x12"  # A resource's scopes, a scope's spans.
 
-_MORE: Final = 0x80
-"""Set in each byte of a number but its last."""
+_CONTINUATION_BIT: Final = 0x80
+"""Set in every byte of a varint except the last."""
 
-_BITS: Final = 7
-"""Of a number, in each byte."""
+_BITS_PER_BYTE: Final = 7
 
-_LONGEST: Final = np.array([(1 << _BITS * count) - 1 for count in range(1, 5)])
-"""The highest numbers of one byte, two, three and four."""
+_VARINT_MAXIMA: Final = np.array(
+    [(1 << _BITS_PER_BYTE * count) - 1 for count in range(1, 5)]
+)
+"""Largest values of varints with one to four bytes."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class SpanPlaces:
-    """Where spans are, by column.
+    """Locations of serialized spans, in columnar form.
 
     Attributes:
-        row: The number of each span among all of its request.
-        begin: Where its message begins.
-        stop: Where that ends.
-        resource: The number of its resource.
-        scope: The number of its scope.
+        row: Index of the span in its request.
+        begin: Start offset of the ``Span`` message.
+        stop: End offset of the message.
+        resource: Index of the span's resource.
+        scope: Index of the span's scope.
     """
 
     row: Numbers
@@ -45,67 +46,66 @@ class SpanPlaces:
 
 def encode_places(
     data: bytes,
-    places: SpanPlaces,
+    locations: SpanPlaces,
     resources: Sequence[bytes],
     scopes: Sequence[bytes],
     replaced: Mapping[int, bytes],
 ) -> bytes:
-    """Return an ``ExportTraceServiceRequest`` with some spans.
+    """Build an ``ExportTraceServiceRequest`` from selected spans.
 
     Args:
-        data: The bytes that they stand in.
-        places: Where.
+        data: The buffer that contains the spans.
+        locations: The selected spans.
         resources: Each ``ResourceSpans``, without its spans.
         scopes: Each ``ScopeSpans``, without its spans.
-        replaced: Messages that take the place of those of some rows.
+        replaced: Replacement ``Span`` messages by row.
     """
     request: list[bytes] = []
-    runs = zip(*(one.tolist() for one in _runs(places, replaced)), strict=True)
-    for resource, of_resource in groupby(runs, key=itemgetter(0)):
+    runs = zip(*(column.tolist() for column in _runs(locations, replaced)), strict=True)
+    for resource, resource_runs in groupby(runs, key=itemgetter(0)):
         content = [resources[resource]]
-        for scope, of_scope in groupby(of_resource, key=itemgetter(1)):
+        for scope, scope_runs in groupby(resource_runs, key=itemgetter(1)):
             spans = [scopes[scope]]
-            for _, _, row, size, begin, stop in of_scope:
+            for _, _, row, size, begin, stop in scope_runs:
                 if row in replaced:
-                    spans += (_CONTENT, _size(len(replaced[row])), replaced[row])
+                    spans += (_CONTENT, _varint(len(replaced[row])), replaced[row])
                 else:
-                    spans += (_CONTENT, _size(size), data[begin:stop])
+                    spans += (_CONTENT, _varint(size), data[begin:stop])
             content += _message(_CONTENT, spans)
         request += _message(_RESOURCE_SPANS, content)
     return b"".join(request)
 
 
-def _runs(places: SpanPlaces, replaced: Mapping[int, bytes]) -> tuple[Numbers, ...]:
-    """Return spans that stand one behind the other as one, with the size of the first."""
-    row, begin, stop = places.row, places.begin, places.stop
+def _runs(locations: SpanPlaces, replaced: Mapping[int, bytes]) -> tuple[Numbers, ...]:
+    """Merge adjacent spans into runs, each with the size of its first span."""
+    row, begin, stop = locations.row, locations.begin, locations.stop
     size = stop - begin
-    # Tag and size, which stand before each message.
-    before = 2 + np.searchsorted(_LONGEST, size)
-    begins_anew = np.ones(len(row), bool)
-    # Between two of one scope there may be another span, or a field of the scope.
-    begins_anew[1:] = (places.scope[1:] != places.scope[:-1]) | (
-        begin[1:] - stop[:-1] != before[1:]
+    # Each message is preceded by its tag and length.
+    prefix_bytes = 2 + np.searchsorted(_VARINT_MAXIMA, size)
+    is_run_start = np.ones(len(row), bool)
+    # Two spans of one scope may be separated by an unselected span or another field.
+    is_run_start[1:] = (locations.scope[1:] != locations.scope[:-1]) | (
+        begin[1:] - stop[:-1] != prefix_bytes[1:]
     )
     if replaced:
         is_replaced = np.isin(row, list(replaced))
-        begins_anew |= is_replaced
-        begins_anew[1:] |= is_replaced[:-1]
-    firsts = begins_anew.nonzero()[0]
+        is_run_start |= is_replaced
+        is_run_start[1:] |= is_replaced[:-1]
+    firsts = is_run_start.nonzero()[0]
     lasts = np.append(firsts, len(row))[1:] - 1
-    columns = (places.resource, places.scope, row, size, begin)
-    return (*(one[firsts] for one in columns), stop[lasts])
+    columns = (locations.resource, locations.scope, row, size, begin)
+    return (*(column[firsts] for column in columns), stop[lasts])
 
 
 def _message(tag: bytes, parts: list[bytes]) -> tuple[bytes, bytes, bytes]:
     body = b"".join(parts)
-    return tag, _size(len(body)), body
+    return tag, _varint(len(body)), body
 
 
-def _size(number: int) -> bytes:
-    """Return `number` as protobuf has it before a message: seven bits a byte."""
-    found = bytearray()
-    while number >= _MORE:
-        found.append(number & (_MORE - 1) | _MORE)
-        number >>= _BITS
-    found.append(number)
-    return bytes(found)
+def _varint(number: int) -> bytes:
+    encoded = bytearray()
+    while number >= _CONTINUATION_BIT:
+        encoded.append(number & (_CONTINUATION_BIT - 1) | _CONTINUATION_BIT)
+        number >>= _BITS_PER_BYTE
+    encoded.append(number)
+    return bytes(encoded)

@@ -1,4 +1,4 @@
-"""Requests that a component keeps on disk, in an SQLite file."""
+"""SQLite wrapper shared by exporter queues and the tail sampling spool."""
 
 import sqlite3
 from collections.abc import Callable, Iterator
@@ -13,17 +13,17 @@ from zerostate.errors import StoreCorruptError, StoreUnavailableError
 from zerostate.stack.pipelines.disk_space import DiskRoom, FreeBytes
 
 _PAGE_BYTES: Final = 65_536
-"""Large, because requests are."""
+"""Large pages suit the large request blobs."""
 
 _Result = TypeVar("_Result")
 
 
 @final
 class RequestFile:
-    """The file. Safe for threads.
+    """Thread-safe SQLite database of serialized requests.
 
-    All methods raise StoreUnavailableError if the disk fails, and StoreCorruptError if the
-    file is damaged.
+    All methods raise StoreUnavailableError on I/O errors and StoreCorruptError if the
+    file is corrupt.
     """
 
     def __init__(
@@ -36,19 +36,19 @@ class RequestFile:
         upgrade: str = "",
         is_shrinking: bool = False,
     ) -> None:
-        """Open the file at `path`, or create it.
+        """Open or create the database.
 
         Args:
-            path: The file; its directory is created too.
-            schema: Statements that create its tables.
-            version: The version of the schema.
-            free: Returns the free space of the disk.
-            upgrade: Statements that make that of the tables of any earlier version.
-            is_shrinking: Whether the file gets smaller when requests are deleted.
+            path: The file. Missing parent directories are created.
+            schema: SQL that creates the tables.
+            version: The schema version.
+            free: Returns the free disk space.
+            upgrade: SQL that migrates any earlier schema to `version`.
+            is_shrinking: Whether to auto-vacuum after deletions.
 
         Raises:
-            StoreCorruptError: It is something else, or a newer version wrote it.
-            StoreUnavailableError: It cannot be read or written.
+            StoreCorruptError: The file is not a database, or has a newer format version.
+            StoreUnavailableError: The file cannot be read or written.
         """
         self._path = path
         self._lock = Lock()
@@ -57,34 +57,34 @@ class RequestFile:
             touch_private(path)
         except OSError as error:
             raise StoreUnavailableError(
-                f"{path} cannot be opened: {error.strerror}"
+                f"cannot open {path}: {error.strerror}"
             ) from error
-        with self._mapped():
+        with self._translate_errors():
             self._db = sqlite3.connect(
                 path, isolation_level=None, check_same_thread=False
             )
             self._db.execute(f"pragma page_size={_PAGE_BYTES}")
             if is_shrinking:
                 self._db.execute("pragma auto_vacuum=full")
-            [found] = self._db.execute("pragma user_version").fetchone()
-            if found > version:
+            [stored_version] = self._db.execute("pragma user_version").fetchone()
+            if stored_version > version:
                 self._db.close()
                 raise StoreCorruptError(
                     f"{path} was written by a newer version of zerostate (format "
-                    f"{found}, this one knows {version}): update zerostate"
+                    f"{stored_version}, supported: {version}); upgrade zerostate"
                 )
             self._db.execute("pragma journal_mode=wal")
             self._db.execute("pragma secure_delete=fast")
-            self._room = DiskRoom(path, self._db, free)
-            if found < version:
-                change = upgrade if found else schema
+            self._disk_space = DiskRoom(path, self._db, free)
+            if stored_version < version:
+                script = upgrade if stored_version else schema
                 self._db.executescript(
-                    f"begin;{change}pragma user_version={version};commit;"
+                    f"begin;{script}pragma user_version={version};commit;"
                 )
 
     def read(self, work: Callable[[sqlite3.Connection], _Result]) -> _Result:
-        """Return the result of `work`, which changes nothing."""
-        with self._lock, self._mapped():
+        """Run the read-only function `work` and return its result."""
+        with self._lock, self._translate_errors():
             return work(self._db)
 
     def write(
@@ -94,36 +94,35 @@ class RequestFile:
         added_bytes: int = 0,
         is_flushed: bool = True,
     ) -> _Result:
-        """Return the result of `work`, all of whose changes are kept, or none.
+        """Run `work` in a transaction and return its result.
 
         Args:
-            work: Changes the file.
-            added_bytes: About how much it adds, for which there must be room.
-            is_flushed: Whether the changes are on disk afterwards. If not, they may be
-                lost if the machine fails, but not if the process does.
+            work: Modifies the database.
+            added_bytes: Approximate growth, which is checked against the free disk space.
+            is_flushed: Whether to sync the commit. An unsynced commit survives a
+                process crash but not a power failure.
         """
-        with self._lock, self._mapped():
+        with self._lock, self._translate_errors():
             if added_bytes:
-                self._room.require(added_bytes)
+                self._disk_space.require(added_bytes)
             self._db.execute(f"pragma synchronous={'full' if is_flushed else 'normal'}")
             with transaction(self._db):
                 return work(self._db)
 
     def close(self) -> None:
-        """Close the file."""
-        with self._lock, self._mapped():
+        with self._lock, self._translate_errors():
             self._db.close()
 
     @contextmanager
-    def _mapped(self) -> Iterator[None]:
+    def _translate_errors(self) -> Iterator[None]:
         try:
             yield
         except sqlite3.OperationalError as error:
             raise StoreUnavailableError(
-                f"{self._path} cannot be used: {error}"
+                f"cannot access {self._path}: {error}"
             ) from error
         except sqlite3.Error as error:
             raise StoreCorruptError(
-                f"{self._path} is damaged: {error}; move it away to go on without the "
-                "spans that it holds"
+                f"{self._path} is corrupt: {error}; move it away to continue without "
+                "its spans"
             ) from error

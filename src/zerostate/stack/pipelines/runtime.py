@@ -1,4 +1,4 @@
-"""Pipelines at work, standing where a store would: between receivers and the disk."""
+"""Pipeline runtime, which builds the components and routes requests through them."""
 
 import asyncio
 import logging
@@ -38,16 +38,16 @@ _log: Final = logging.getLogger(__name__)
 
 @final
 class Pipelines:
-    """Runs spans and log records through their pipelines; a `ProtobufWriter` like the store behind it.
+    """The running pipelines, exposed to receivers as a `ProtobufWriter`.
 
-    A request counts as accepted when every pipeline has taken it. When one cannot, the
-    sender tries again, and only those get it that had not taken it.
+    A request is accepted once every pipeline has accepted it. If one fails, the client
+    retries, and the retry goes only to the pipelines that have not accepted it yet.
 
     Attributes:
-        accounts: What became of the spans of each pipeline.
-        processors: Each one's name, and the passages before and after it.
-        exporters: What became of those that each exporter took, by its name.
-        dropped_spans: The last spans that went no further.
+        accounts: Span counters of each traces pipeline.
+        processors: Each processor's id with its input and output counters.
+        exporters: Counters of each exporter, by id.
+        dropped_spans: The most recently dropped spans.
         log_processors: Like `processors`, for logs pipelines.
         log_exporters: Like `exporters`, for logs pipelines.
         redact_name: Masks the blocked values of all redaction processors.
@@ -64,19 +64,19 @@ class Pipelines:
         log_pipelines: Sequence[Pipeline] = (),
         log_store: LogWriter | None = None,
     ) -> None:
-        """Build pipelines.
+        """Build the pipelines.
 
         Args:
-            pipelines: What the configuration says.
-            store: Where the exporter ``zerostate`` writes.
-            directory: Where components keep what they hold.
-            extensions: What serves exporters.
-            log_pipelines: The pipelines for log records.
-            log_store: Where their exporter ``zerostate`` writes.
+            pipelines: The traces pipelines.
+            store: Destination of the ``zerostate`` exporter for spans.
+            directory: Directory for queues and spools.
+            extensions: The enabled extensions.
+            log_pipelines: The logs pipelines.
+            log_store: Destination of the ``zerostate`` exporter for log records.
 
         Raises:
-            ConfigError: A component cannot work with its settings.
-            StoreError: What one holds cannot be read.
+            ConfigError: A component's settings are invalid.
+            StoreError: A queue or spool cannot be read.
         """
         self.accounts: Final[list[PipelineAccount]] = []
         self.processors: Final[list[tuple[str, Passage, Passage]]] = []
@@ -91,9 +91,9 @@ class Pipelines:
         self._directory = directory
         self._files: set[Path] = set()
         self._storages = {
-            one.id: one.settings
-            for one in extensions
-            if isinstance(one.settings, FileStorageSettings)
+            extension.id: extension.settings
+            for extension in extensions
+            if isinstance(extension.settings, FileStorageSettings)
         }
         self._running: list[Consumer[Any]] = []
         self._exporters: dict[tuple[str, str], Consumer[Any]] = {}
@@ -103,15 +103,15 @@ class Pipelines:
         ]
         self._all = Entry(start for _, start in self._starts[: len(pipelines)])
         used = {directory / _queue_name(*key) for key in self._exporters} | self._files
-        for problem in left_over(directory, used):
-            _log.warning(problem)
+        for warning in left_over(directory, used):
+            _log.warning(warning)
 
     def entry(self, receiver: str) -> "Entry":
-        """Return where a receiver writes: the start of each pipeline that names it."""
+        """Return a writer that feeds all traces pipelines that list `receiver`."""
         return Entry(self._starts_of(receiver, "traces"))
 
     def log_entry(self, receiver: str) -> LogWriter | None:
-        """Return where a receiver writes log records; None if no pipeline takes them."""
+        """Return a writer that feeds the logs pipelines of `receiver`, or None if it has none."""
         starts = self._starts_of(receiver, "logs")
         return Entry(starts, "logs") if starts else None
 
@@ -124,64 +124,66 @@ class Pipelines:
         ]
 
     async def run(self) -> None:
-        """Do the components' own work until cancelled, and let them finish in order."""
+        """Run the components' background tasks until cancelled, then stop them in order."""
         components = dict.fromkeys((*self._running, *self._exporters.values()))
         tasks = [
-            asyncio.create_task(one.run())
-            for one in components
-            if isinstance(one, Running)
+            asyncio.create_task(component.run())
+            for component in components
+            if isinstance(component, Running)
         ]
         if not tasks:
             return
         try:
             ended, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-            for one in ended:
-                one.result()
+            for task in ended:
+                task.result()
         finally:
-            for one in tasks:
-                one.cancel()
-                await asyncio.wait([one])
+            for task in tasks:
+                task.cancel()
+                await asyncio.wait([task])
 
     async def write(self, batch: TraceBatch) -> None:
-        """See `Writer.write`."""
+        """Pass a decoded batch to all traces pipelines."""
         await self._all.write(batch)
 
     async def write_protobuf(self, body: bytes) -> Accepted:
-        """See `ProtobufWriter.write_protobuf`."""
+        """Pass a serialized request to all traces pipelines."""
         return await self._all.write_protobuf(body)
 
     def _build(self, pipeline: Pipeline) -> "_Start":
         is_logs = pipeline.signal == "logs"
-        passages = self.log_processors if is_logs else self.processors
-        exporters = [self._exporter(one, pipeline.signal) for one in pipeline.exporters]
-        is_storing = any(isinstance(one, _Store) for one in exporters)
+        counters = self.log_processors if is_logs else self.processors
+        exporters = [
+            self._exporter(exporter, pipeline.signal) for exporter in pipeline.exporters
+        ]
+        is_storing = any(isinstance(exporter, _StoreExporter) for exporter in exporters)
         account = PipelineAccount(
             pipeline.id, self.dropped_spans, is_storing=is_storing
         )
         if not is_logs:
             self.accounts.append(account)
         following = passage_to(
-            _StoreAlone(exporters[0], account)
-            if len(exporters) == 1 and isinstance(exporters[0], _Store)
-            else _Exporters(exporters, account)
+            _StoreOnlySink(exporters[0], account)
+            if len(exporters) == 1 and isinstance(exporters[0], _StoreExporter)
+            else _FanOutSink(exporters, account)
         )
         processors = []
         for component in reversed(pipeline.processors):
-            given = (component.id, component.settings, following, account)
-            if hold := component.kind.holder:
+            args = (component.id, component.settings, following, account)
+            if spooling_factory := component.kind.spooling_processor:
                 name = quote(f"{pipeline.id} {component.id}", safe=" ")
                 path = self._directory / f"{name}.db"
                 self._files.add(path)
-                processor = hold(*given, path)
+                processor = spooling_factory(*args, path)
             else:
-                make = component.kind.processor
-                assert make is not None, component.id  # noqa: S101  # as the file was read
-                processor = make(*given)
+                factory = component.kind.processor
+                assert factory is not None, component.id  # noqa: S101  # checked by the parser
+                processor = factory(*args)
             processors.append(processor)
-            before = passage_to(processor)
-            passages.append((component.id, before, following))
-            following = before
-        # Each is done before those that it hands spans to.
+            counted = passage_to(processor)
+            counters.append((component.id, counted, following))
+            following = counted
+        # Stop each processor before the consumers that it feeds.
         self._running += reversed(processors)
         return account, following
 
@@ -201,22 +203,22 @@ class Pipelines:
         if isinstance(shared, FileExporter):
             shared.add_account(account)
             return shared
-        if make := component.kind.exporter:
-            return make(component.settings, account, partial(self._path_in, account))
+        if factory := component.kind.exporter:
+            return factory(component.settings, account, partial(self._path_in, account))
         if account.signal == "traces":
-            return _Store(self._store, account)
+            return _StoreExporter(self._store, account)
         if self._log_store is None:
-            raise ConfigError(f"exporters.{component.id}: there is no store for logs")
-        return _Store(self._log_store, account, self._count_stored_logs)
+            raise ConfigError(f"exporters.{component.id}: no log store is available")
+        return _StoreExporter(self._log_store, account, self._count_stored_logs)
 
     def _count_stored_logs(self, count: int) -> None:
         self.on_logs_stored(count)
 
     def _path_in(self, exporter: ExporterAccount, storage: str) -> Path:
-        """Return the path of an exporter's file in a storage, or in our own for none."""
+        """Return an exporter's queue path in `storage`, or in the data directory if it is empty."""
         if storage and storage not in self._storages:
             raise ConfigError(
-                f"exporters.{exporter.id}.sending_queue.storage: {storage} is not among "
+                f"exporters.{exporter.id}.sending_queue.storage: {storage} is not listed in "
                 "service.extensions"
             )
         directory = self._storages[storage].prepare() if storage else self._directory
@@ -233,31 +235,28 @@ _Start: TypeAlias = tuple[PipelineAccount, Consumer[Any]]
 
 @final
 class Entry:
-    """Hands each request to some pipelines; a `ProtobufWriter`, or a `LogWriter`."""
+    """Fan-out from a receiver to its pipelines; a `ProtobufWriter` or a `LogWriter`."""
 
     def __init__(
         self, starts: Iterable[_Start], signal: PipelineSignal = "traces"
     ) -> None:
-        """Lead to the `starts` of the pipelines of `signal`, each with its account."""
         self._starts = list(starts)
         self._signal: Final = signal
-        self._reading: tuple[PipelineAccount, RequestConsumer] | None = None
+        self._request_consumer: tuple[PipelineAccount, RequestConsumer] | None = None
         match self._starts:
             case [(account, RequestConsumer() as start)]:
-                self._reading = account, start
+                self._request_consumer = account, start
         self._partly_taken = PartlyTaken()
 
     async def write(self, batch: TraceBatch) -> None:
-        """See `Writer.write`."""
         await self.write_protobuf(batch.payload)
 
     async def write_protobuf(self, body: bytes) -> Accepted:
-        """See `ProtobufWriter.write_protobuf`."""
-        if self._reading:
-            account, reading = self._reading
-            accepted, enter = await reading.consume_request(body)
+        if self._request_consumer:
+            account, consumer = self._request_consumer
+            accepted, record = await consumer.consume_request(body)
             with account.request(accepted.span_count):
-                enter()
+                record()
             return accepted
         if not self._starts:
             raise OtlpDecodeError("this receiver is not part of any traces pipeline")
@@ -267,18 +266,18 @@ class Entry:
         else:
             spans, accepted = SpanBatch.decode(body)
         if spans is not None:
-            with self._partly_taken.taking(body) as taken:
-                for number, (account, start) in enumerate(self._starts):
-                    if number not in taken:
+            with self._partly_taken.taking(body) as delivered:
+                for index, (account, start) in enumerate(self._starts):
+                    if index not in delivered:
                         with account.request(len(spans)):
                             await start.consume(spans)
-                        taken.add(number)
+                        delivered.add(index)
         return accepted
 
 
 @final
-class _Store:
-    """The exporter ``zerostate``."""
+class _StoreExporter:
+    """The ``zerostate`` exporter, which writes to the local store."""
 
     def __init__(
         self,
@@ -291,11 +290,10 @@ class _Store:
         self._account = account
 
     async def consume(self, spans: Batch) -> None:
-        """See `Consumer.consume`."""
         await self.write(spans.encode_read(), len(spans))
 
     async def write(self, body: bytes, span_count: int = 0) -> Accepted:
-        """Store a request of so many spans, if that is known."""
+        """Store a request. Pass `span_count` if known, to avoid recounting after a failure."""
         self._account.queue_size += 1
         try:
             accepted = await self._store.write_protobuf(body)
@@ -317,27 +315,25 @@ def _count(body: bytes, signal: PipelineSignal) -> int:
 
 
 @final
-class _StoreAlone:
-    """The end of a pipeline that only leads here: the store reads requests by itself."""
+class _StoreOnlySink:
+    """Final stage of a pipeline that exports only to the store, which decodes requests itself."""
 
-    def __init__(self, store: _Store, account: PipelineAccount) -> None:
+    def __init__(self, store: _StoreExporter, account: PipelineAccount) -> None:
         self._store = store
         self._account = account
 
     async def consume(self, spans: Batch) -> None:
-        """See `Consumer.consume`."""
         await self._store.consume(spans)
         self._account.hand_over(len(spans))
 
     async def consume_request(self, body: bytes) -> tuple[Accepted, Callable[[], None]]:
-        """See `RequestConsumer.consume_request`."""
         accepted = await self._store.write(body)
         return accepted, partial(self._account.hand_over, accepted.span_count)
 
 
 @final
-class _Exporters:
-    """The end of a pipeline."""
+class _FanOutSink:
+    """Final stage of a pipeline, which fans out to its exporters."""
 
     def __init__(
         self, exporters: Sequence[Consumer[Any]], account: PipelineAccount
@@ -347,17 +343,16 @@ class _Exporters:
         self._partly_taken = PartlyTaken()
 
     async def consume(self, spans: Batch) -> None:
-        """See `Consumer.consume`."""
 
-        async def give(number: int, exporter: Consumer[Batch]) -> None:
-            if number not in taken:
+        async def export(index: int, exporter: Consumer[Batch]) -> None:
+            if index not in delivered:
                 await exporter.consume(spans)
-                taken.add(number)
+                delivered.add(index)
 
-        with self._partly_taken.taking(spans.encode()) as taken:
-            # At the same time, for each waits for a disk.
-            giving = (give(*one) for one in enumerate(self._exporters))
-            for outcome in await asyncio.gather(*giving, return_exceptions=True):
+        with self._partly_taken.taking(spans.encode()) as delivered:
+            # Export concurrently, because each exporter waits for disk I/O.
+            exports = (export(*entry) for entry in enumerate(self._exporters))
+            for outcome in await asyncio.gather(*exports, return_exceptions=True):
                 if outcome is not None:
                     raise outcome
         self._account.hand_over(len(spans))

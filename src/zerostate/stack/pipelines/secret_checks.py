@@ -1,4 +1,4 @@
-"""Finds the ways in which a configuration lets secrets bypass its redaction."""
+"""Checks for configurations that let secrets bypass redaction."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
@@ -45,7 +45,7 @@ def spool_errors(pipeline: Pipeline) -> Iterator[str]:
 
 
 def bypass_warnings(pipelines: Sequence[Pipeline]) -> Iterator[str]:
-    """Yield a warning for each place that receives data which is removed elsewhere."""
+    """Yield a warning for each exporter or spool that receives data removed elsewhere."""
     redacted = {
         pipeline.signal
         for pipeline in pipelines
@@ -77,6 +77,6 @@ def _is_redaction(processor: Component) -> bool:
 
 def _after_spool(pipeline: Pipeline) -> Iterator[tuple[Component, Component]]:
     for index, processor in enumerate(pipeline.processors):
-        if processor.kind.holder:
+        if processor.kind.spooling_processor:
             for later in pipeline.processors[index + 1 :]:
                 yield processor, later

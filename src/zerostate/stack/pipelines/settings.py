@@ -1,7 +1,7 @@
-"""A component's settings: a dataclass whose fields are the keys of its YAML.
+"""Deserialization of YAML sections into settings dataclasses.
 
-Names and defaults are those of the OpenTelemetry Collector, so that they stand once, in
-the dataclass, and need no table of their own.
+Field names and defaults match the OpenTelemetry Collector's, so the dataclass is the
+only schema.
 """
 
 import math
@@ -31,7 +31,7 @@ from zerostate.errors import ConfigError
 from zerostate.stack.config.yaml_reader import YamlText
 
 Duration = NewType("Duration", int)
-"""Nanoseconds, written as Go does: ``1m30s``."""
+"""A duration in nanoseconds, written in Go syntax such as ``1m30s``."""
 
 Unneeded = NewType("Unneeded", object)
 """A connection setting of any form, accepted with a warning."""
@@ -49,10 +49,10 @@ class NoEffect:
 
 
 _FEW_CHOICES: Final = 5
-"""Up to as many are seen at a glance, so that none is suggested."""
+"""Typos get a suggestion only if there are more choices than this."""
 
 _UNIONS: Final = (Union, types.UnionType)
-_TRUTHS: Final = {"true": True, "false": False}
+_BOOLEANS: Final = {"true": True, "false": False}
 _INT: Final = re.compile(r"[+-]?(?:0+|[1-9][0-9]*(?:_[0-9]+)*)|0x[0-9a-fA-F]+")
 _FLOAT: Final = re.compile(
     r"[+-]?(?:(?:0|[1-9][0-9]*(?:_[0-9]+)*)(?:\.[0-9]*)?|\.[0-9]+)(?:[eE][-+]?[0-9]+)?"
@@ -64,7 +64,7 @@ _Settings = TypeVar("_Settings")
 
 @final
 class SettingsReader:
-    """Reads sections of one file, and tells of all that is wrong with one at once."""
+    """Reader for the sections of one YAML file that reports all problems in a section together."""
 
     def __init__(
         self,
@@ -72,10 +72,10 @@ class SettingsReader:
         expand: Callable[[str], str] = lambda text: text,
         parsers: Mapping[object, Callable[[str], object]] | None = None,
     ) -> None:
-        """Read from `source`; `expand` puts in what a text refers to."""
+        """Read from `source`, passing each scalar through `expand` to resolve references."""
         self._source = source
         self._expand = expand
-        # For further field types; their ValueError is the whole message.
+        # Parsers for additional field types. Their ValueError is reported verbatim.
         self._parsers = parsers or {}
         self._problems: list[str] = []
         self.warnings: Final[list[str]] = []
@@ -83,42 +83,45 @@ class SettingsReader:
     def read(
         self, kind: type[_Settings], node: yaml.Node | None, what: str
     ) -> _Settings:
-        """Return the settings of `kind`, a dataclass, with defaults for what is not given.
+        """Build the dataclass `kind` from `node`, with defaults for omitted keys.
 
         Args:
             kind: The dataclass.
-            node: The section; None for one without keys.
-            what: How messages call it.
+            node: The section, or None if it is empty.
+            what: The section's dotted path, for error messages.
 
         Raises:
-            ConfigError: Something is wrong; the settings cannot be had.
+            ConfigError: The section is invalid.
         """
         count = len(self._problems)
-        # A key that Python has a meaning for, such as `and`, is a field with `_` behind it.
-        types_of = {k.rstrip("_"): v for k, v in get_type_hints(kind).items()}
-        known = {one.name.rstrip("_"): one for one in fields(cast("Any", kind))}
+        # Keys that are Python keywords, such as `and`, map to fields with a trailing
+        # `_`.
+        hints = {k.rstrip("_"): v for k, v in get_type_hints(kind).items()}
+        known = {field.name.rstrip("_"): field for field in fields(cast("Any", kind))}
         values: dict[str, object] = {}
-        wrong: set[str] = set()
+        invalid: set[str] = set()
         entries = self._entries(node, list(known), what)
         for name, value in entries.items():
             path = f"{what}.{name}" if what else name
-            if value is None and not _is_section(types_of[name]):
+            if value is None and not _is_section(hints[name]):
                 continue
             try:
-                values[name] = self._value(types_of[name], value, path)
+                values[name] = self._value(hints[name], value, path)
             except ConfigError as error:
                 self._problems += error.problems
-                wrong.add(name)
+                invalid.add(name)
         self._problems += [
-            f"{self._place(node)}{what}: {name} is missing"
-            for name, one in known.items()
-            if name not in values and name not in wrong and _is_required(one)
+            f"{self._location(node)}{what}: {name} is missing"
+            for name, field in known.items()
+            if name not in values and name not in invalid and _is_required(field)
         ]
         if len(self._problems) == count:
             try:
-                settings = kind(**{known[key].name: one for key, one in values.items()})
+                settings = kind(
+                    **{known[key].name: value for key, value in values.items()}
+                )
             except ValueError as error:
-                self._problems.append(f"{self._place(node)}{what}: {error}")
+                self._problems.append(f"{self._location(node)}{what}: {error}")
             else:
                 self.warnings.extend(
                     f"{what}.{name} has no effect: {reason}"
@@ -130,7 +133,7 @@ class SettingsReader:
         del self._problems[count:]
         raise ConfigError(*problems)
 
-    def _place(self, node: yaml.Node | None) -> str:
+    def _location(self, node: yaml.Node | None) -> str:
         return "" if node is None else self._source.place(node)
 
     def _entries(
@@ -143,7 +146,7 @@ class SettingsReader:
         for key, _ in node.value if entries else ():
             name = key.value
             if name not in known:
-                problem = f"{what}: {name} is no setting that is supported here"
+                problem = f"{what}: {name} is not a supported setting"
                 problem += did_you_mean(name, known)
                 if name[:1].isdecimal():
                     problem += "; a comma inside { } ends a value, so write 1000 or 1.5"
@@ -151,10 +154,12 @@ class SettingsReader:
                 del entries[name]
         return entries
 
-    def _value(self, kind: Any, node: yaml.Node | None, what: str) -> object:  # noqa: ANN401  # a type of any form
+    def _value(self, kind: Any, node: yaml.Node | None, what: str) -> object:  # noqa: ANN401  # any type hint
         origin, arguments = get_origin(kind), get_args(kind)
         if origin in _UNIONS:
-            [kind] = [one for one in arguments if one is not types.NoneType]
+            [kind] = [
+                argument for argument in arguments if argument is not types.NoneType
+            ]
             return self._value(kind, node, what)
         if kind is Unneeded or kind is yaml.Node:
             return None if kind is Unneeded else node
@@ -163,8 +168,8 @@ class SettingsReader:
         assert node is not None, what  # noqa: S101  # only sections may be empty
         if origin is tuple:
             return tuple(
-                self._value(arguments[0], item, f"{what}[{place}]")
-                for place, item in enumerate(self._source.items(node, what))
+                self._value(arguments[0], item, f"{what}[{index}]")
+                for index, item in enumerate(self._source.items(node, what))
             )
         if origin is dict or origin is Mapping:
             return {
@@ -173,7 +178,7 @@ class SettingsReader:
             }
         return self._scalar(kind, node, what)
 
-    def _scalar(self, kind: Any, node: yaml.Node, what: str) -> object:  # noqa: ANN401  # a type of any form
+    def _scalar(self, kind: Any, node: yaml.Node, what: str) -> object:  # noqa: ANN401  # any type hint
         written = self._source.text(node, what)
         try:
             text = self._expand(written)
@@ -182,7 +187,7 @@ class SettingsReader:
         except ValueError as error:
             raise self._source.error(node, f"{what}: {error}") from error
         try:
-            value = _parsed(kind, text, node)
+            value = _parse_scalar(kind, text, node)
         except ValueError as error:
             # A file's contents may be secret.
             shown = written if "${file:" in written else text
@@ -202,10 +207,10 @@ class SettingsReader:
 
 
 def parse_duration(text: str) -> Duration:
-    """Return a duration in Go's notation.
+    """Parse a duration in Go syntax.
 
     Raises:
-        ValueError: It is malformed; the message says what was expected.
+        ValueError: `text` is malformed. The message describes the expected form.
     """
     try:
         return Duration(units.parse_duration(text, units.GO_UNITS))
@@ -230,31 +235,31 @@ def _ineffective(settings: object) -> list[tuple[str, str]]:
     return [*without_effect(type(settings)).items(), *overridden()]
 
 
-def _is_section(kind: Any) -> bool:  # noqa: ANN401  # a type of any form
-    """Return whether a key of this type means something without a value, as ``grpc:`` does."""
-    of_union = get_args(kind) if get_origin(kind) in _UNIONS else ()
-    return any(map(is_dataclass, (kind, *of_union)))
+def _is_section(kind: Any) -> bool:  # noqa: ANN401  # any type hint
+    """Return whether a key of this type is meaningful without a value, like ``grpc:``."""
+    members = get_args(kind) if get_origin(kind) in _UNIONS else ()
+    return any(map(is_dataclass, (kind, *members)))
 
 
-def _is_required(one: Field[Any]) -> bool:
-    return one.default is MISSING and one.default_factory is MISSING
+def _is_required(field: Field[Any]) -> bool:
+    return field.default is MISSING and field.default_factory is MISSING
 
 
-def _parsed(kind: Any, text: str, node: yaml.Node) -> object:  # noqa: ANN401  # a type of any form
+def _parse_scalar(kind: Any, text: str, node: yaml.Node) -> object:  # noqa: ANN401  # any type hint
     if kind is object:
-        return _plain(text, node)
+        return _parse_untyped(text, node)
     if get_origin(kind) is Literal:
-        known = {one.lower(): one for one in get_args(kind)}
-        if text.lower() not in known:
-            raise ValueError(f"one of {', '.join(known.values())}")
-        return known[text.lower()]
+        choices = {choice.lower(): choice for choice in get_args(kind)}
+        if text.lower() not in choices:
+            raise ValueError(f"one of {', '.join(choices.values())}")
+        return choices[text.lower()]
     return _PARSERS[kind](text)
 
 
-def _truth(text: str) -> bool:
-    if text.lower() not in _TRUTHS:
+def _boolean(text: str) -> bool:
+    if text.lower() not in _BOOLEANS:
         raise ValueError("true or false")
-    return _TRUTHS[text.lower()]
+    return _BOOLEANS[text.lower()]
 
 
 def _integer(text: str) -> int:
@@ -271,19 +276,19 @@ def _number(text: str) -> float:
 
 _PARSERS: Final[dict[object, Callable[[str], object]]] = {
     str: str,
-    bool: _truth,
+    bool: _boolean,
     int: _integer,
     float: _number,
     Duration: parse_duration,
 }
 
 
-def _plain(text: str, node: yaml.Node) -> object:
-    """Return a value of the type that YAML gives it: ``8`` is a number, ``"8"`` a text."""
+def _parse_untyped(text: str, node: yaml.Node) -> object:
+    """Parse a scalar by its YAML tag: ``8`` is a number and ``"8"`` is a string."""
     kind = node.tag.rpartition(":")[2]
     readers: dict[str, Callable[[str], object]] = {
         "int": _integer,
         "float": _number,
-        "bool": lambda one: _TRUTHS.get(one.lower(), one),
+        "bool": lambda word: _BOOLEANS.get(word.lower(), word),
     }
     return readers.get(kind, str)(text)

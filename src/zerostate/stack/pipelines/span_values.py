@@ -1,4 +1,4 @@
-"""Values of spans, each kept once however many spans have it."""
+"""Dictionary-encoded per-span values."""
 
 from collections.abc import Callable, Sequence
 from typing import Final, final
@@ -11,40 +11,39 @@ from zerostate.stack.otlp.fields import Numbers
 
 @final
 class SpanValues:
-    """One value for each span of a batch.
+    """One value per span of a batch, dictionary-encoded.
 
     Attributes:
-        numbers: Which of `distinct` each span has.
-        distinct: The values. Some may be equal.
+        numbers: Each span's index into `distinct`.
+        distinct: The dictionary, which may contain duplicates.
     """
 
     def __init__(self, numbers: Numbers, distinct: Sequence[AnyValue]) -> None:
-        """Hold values."""
         self.numbers: Final = numbers
         self.distinct: Final = distinct
 
     def each(self, change: Callable[[AnyValue], AnyValue]) -> "SpanValues":
-        """Return what `change` makes of the values."""
-        return SpanValues(self.numbers, [change(one) for one in self.distinct])
+        """Map `change` over the values."""
+        return SpanValues(self.numbers, [change(value) for value in self.distinct])
 
-    def where(self, holds: Callable[[AnyValue], bool]) -> Numbers:
-        """Return for each span whether something holds of its value."""
-        found = np.array([holds(one) for one in self.distinct], bool)
-        result: Numbers = found[self.numbers]
+    def where(self, predicate: Callable[[AnyValue], bool]) -> Numbers:
+        """Return whether each span's value satisfies `predicate`."""
+        matches = np.array([predicate(value) for value in self.distinct], bool)
+        result: Numbers = matches[self.numbers]
         return result
 
     def against(
-        self, other: "SpanValues", holds: Callable[[AnyValue, AnyValue], bool]
+        self, other: "SpanValues", predicate: Callable[[AnyValue, AnyValue], bool]
     ) -> Numbers:
-        """Return for each span whether something holds of its value in both."""
-        both = self.numbers * len(other.distinct) + other.numbers
-        pairs, places = np.unique(both, return_inverse=True)
-        found = [
-            holds(self.distinct[one], other.distinct[two])
-            for one, two in zip(
+        """Return whether each span's values in `self` and `other` satisfy `predicate`."""
+        combined = self.numbers * len(other.distinct) + other.numbers
+        pairs, inverse = np.unique(combined, return_inverse=True)
+        matches = [
+            predicate(self.distinct[left], other.distinct[right])
+            for left, right in zip(
                 *(part.tolist() for part in np.divmod(pairs, len(other.distinct))),
                 strict=True,
             )
         ]
-        result: Numbers = np.array(found, bool)[places]
+        result: Numbers = np.array(matches, bool)[inverse]
         return result

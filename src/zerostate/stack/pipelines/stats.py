@@ -1,4 +1,4 @@
-"""What became of the spans of each pipeline and of each exporter."""
+"""Span counters for pipelines and exporters."""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -12,52 +12,52 @@ from zerostate.stack.pipelines.dropped_spans import SAMPLED_OUT, DroppedSpans
 from zerostate.stack.pipelines.log_batch import Batch
 
 QUEUE_FULL: Final = "queue_full"
-"""Why an exporter drops spans when it has no room for them."""
+"""Drop reason for spans that did not fit in an exporter's queue."""
 
 
 @dataclass(slots=True)
-class _Request:
-    """What has become of the spans of a request that is being handed through a pipeline.
+class _RequestCounts:
+    """Uncommitted counts for a request that is passing through a pipeline.
 
     Attributes:
-        held: Those that processors keep; they are entered already.
-        passed: Those that exporters have taken.
-        left: Those that went no further, each with component and reason.
-        released: Spans of earlier requests, given up meanwhile, that are still under way.
-        is_open: Whether the request has not been answered.
+        held: Spans buffered by processors, which are already counted.
+        passed: Spans accepted by the exporters.
+        removed: Sampled-out or dropped batches, each with its component and reason.
+        released: In-flight spans of earlier requests that were released during this one.
+        is_open: Whether the request is still in progress.
     """
 
     held: int = 0
     passed: int = 0
-    left: list[tuple[str, str, Batch]] = field(default_factory=list)
+    removed: list[tuple[str, str, Batch]] = field(default_factory=list)
     released: int = 0
     is_open: bool = True
 
 
-_REQUEST: Final[ContextVar[_Request | None]] = ContextVar("request", default=None)
+_REQUEST: Final[ContextVar[_RequestCounts | None]] = ContextVar("request", default=None)
 
 
 @final
 class PipelineAccount:
-    """The books of one pipeline, as its processors see them (`Books`), and its sums.
+    """Span counters of one pipeline, which processors update through `Books`.
 
-    At any moment ``received = sampled out + dropped + queued + passed``, in spans. A request
-    is entered when it is answered. If it is refused, its sender sends it again, so that only
-    those of its spans are entered that a processor has kept all the same.
+    The counts always satisfy ``received = sampled out + dropped + queued + passed``. A
+    request is counted when it succeeds. A failed request will be retried, so only its
+    spans that a processor already buffered are counted.
 
     Attributes:
-        id: The pipeline's name.
-        is_storing: Whether the store is among its exporters.
-        received: Spans that came in.
-        passed: Spans that its exporters have taken.
-        sampled_out: Spans left out on purpose, by component.
+        id: The pipeline id.
+        is_storing: Whether the pipeline exports to the store.
+        received: Spans received.
+        passed: Spans accepted by the exporters.
+        sampled_out: Spans dropped deliberately, by component.
         dropped: Spans lost, by reason.
     """
 
     def __init__(
         self, id_: str, dropped_spans: DroppedSpans, *, is_storing: bool = True
     ) -> None:
-        """Begin; `dropped_spans` hears of each span that goes no further."""
+        """Create zeroed counters that report dropped spans to `dropped_spans`."""
         self.id: Final = id_
         self.is_storing: Final = is_storing
         self.received = 0
@@ -70,7 +70,7 @@ class PipelineAccount:
 
     @property
     def queued(self) -> int:
-        """Spans that processors hold, or are handing on after they held them."""
+        """Spans that processors have buffered or are forwarding from their buffers."""
         return self._held + self._released
 
     def is_balanced(self) -> bool:
@@ -80,8 +80,8 @@ class PipelineAccount:
 
     @contextmanager
     def request(self, span_count: int) -> Iterator[None]:
-        """Enter a request of `span_count` spans if this context ends without an error."""
-        request = _Request()
+        """Count a request of `span_count` spans if the block exits without an error."""
+        request = _RequestCounts()
         token = _REQUEST.set(request)
         try:
             yield
@@ -90,28 +90,28 @@ class PipelineAccount:
             _REQUEST.reset(token)
         self.received += span_count - request.held
         self.passed += request.passed
-        for component, reason, spans in request.left:
-            self._leave(component, reason, spans)
+        for component, reason, spans in request.removed:
+            self._count_removed(component, reason, spans)
 
     def hand_over(self, span_count: int) -> None:
-        """Enter spans that the exporters have taken."""
+        """Count spans that the exporters accepted."""
         earlier = self._settle(span_count)
         self.passed += earlier
         if request := _current():
             request.passed += span_count - earlier
 
     def sample_out(self, component: str, spans: Batch, unread: int = 0) -> None:
-        """See `Books.sample_out`."""
+        """Count spans that `component` dropped deliberately; see `Books.sample_out`."""
         if unread:
             self.sampled_out[component] += self._settle(unread)
-        self._end(component, SAMPLED_OUT, spans)
+        self._remove(component, SAMPLED_OUT, spans)
 
     def drop(self, reason: str, spans: Batch) -> None:
-        """See `Books.drop`."""
-        self._end(self.id, reason, spans)
+        """Count spans that were lost for `reason`."""
+        self._remove(self.id, reason, spans)
 
     def hold(self, count: int) -> None:
-        """See `Books.hold`."""
+        """Count spans that a processor buffered."""
         new = count - self._settle(count)
         self._held += count
         self.received += new
@@ -119,19 +119,19 @@ class PipelineAccount:
             request.held += new
 
     def restore(self, count: int) -> None:
-        """See `Books.restore`."""
+        """Count buffered spans that were recovered from a previous run."""
         self.received += count
         self._held += count
 
     def release(self, count: int) -> None:
-        """See `Books.release`."""
+        """Count spans that left a processor's buffer; see `Books.release`."""
         self._held -= count
         self._released += count
         if request := _current():
             request.released += count
 
     def _settle(self, count: int) -> int:
-        """Return how many of `count` spans, of which something became, had been held."""
+        """Settle up to `count` released spans and return how many were settled."""
         request = _current()
         earlier = count if request is None else min(count, request.released)
         if request:
@@ -139,14 +139,14 @@ class PipelineAccount:
         self._released -= earlier
         return earlier
 
-    def _end(self, component: str, reason: str, spans: Batch) -> None:
+    def _remove(self, component: str, reason: str, spans: Batch) -> None:
         earlier = self._settle(len(spans))
         if earlier:
-            self._leave(component, reason, spans[:earlier])
+            self._count_removed(component, reason, spans[:earlier])
         if earlier < len(spans) and (request := _current()):
-            request.left.append((component, reason, spans[earlier:]))
+            request.removed.append((component, reason, spans[earlier:]))
 
-    def _leave(self, component: str, reason: str, spans: Batch) -> None:
+    def _count_removed(self, component: str, reason: str, spans: Batch) -> None:
         if reason == SAMPLED_OUT:
             self.sampled_out[component] += len(spans)
         else:
@@ -156,26 +156,23 @@ class PipelineAccount:
 
 @final
 class ExporterAccount:
-    """The books of one exporter.
-
-    It has taken ``sent + dropped + queued`` spans.
+    """Counters of one exporter, which has accepted ``sent + dropped + queued`` spans.
 
     Attributes:
-        id: The exporter's name.
-        signal: What it exports. For logs, the counts are of log records.
-        queue_size: What waits to be sent, in the unit in which its queue is measured:
-            requests, unless set otherwise.
-        queue_capacity: What may wait at most; None if it has no queue of its own.
-        sent: Spans that the destination has.
-        queued: Spans that wait to be sent.
+        id: The exporter id.
+        signal: The exported signal. For logs, the counts are of log records.
+        queue_size: Current queue size in the unit of its ``sizer``; requests by default.
+        queue_capacity: Maximum queue size, or None if the exporter has no queue.
+        sent: Spans that the destination accepted.
+        queued: Spans waiting to be sent.
         dropped: Spans lost, by reason.
-        refused: Spans that it could not take, so that their sender tries again.
+        refused: Spans rejected with a retryable error.
     """
 
     def __init__(
         self, id_: str, dropped_spans: DroppedSpans, signal: PipelineSignal = "traces"
     ) -> None:
-        """Begin; `dropped_spans` hears of each span that is lost."""
+        """Create zeroed counters that report lost spans to `dropped_spans`."""
         self.signal: Final = signal
         self.id: Final = id_
         self.sent = 0
@@ -187,12 +184,12 @@ class ExporterAccount:
         self._dropped_spans = dropped_spans
 
     def lose(self, reason: str, spans: Batch) -> None:
-        """Enter spans that are lost, and why."""
+        """Count spans that were lost for `reason`."""
         self.dropped[reason] += len(spans)
         self._dropped_spans.note(self.id, reason, spans)
 
 
-def _current() -> _Request | None:
-    """Return the request that this is part of; None for work in the background."""
+def _current() -> _RequestCounts | None:
+    """Return the request being processed, or None in a background task."""
     request = _REQUEST.get()
     return request if request and request.is_open else None

@@ -1,6 +1,6 @@
-"""Traces in files, as tracing systems and people save them.
+"""Import of trace files in OTLP, Jaeger and Zipkin formats.
 
-`read_trace_file` recognises the format by content and hands on OTLP.
+`read_trace_file` detects the format from the content and yields OTLP batches.
 """
 
 from zerostate.stack.trace_files.compression import unpacked as unpacked

@@ -1,4 +1,4 @@
-"""Files unpacked while they are read, and looked into without losing a byte."""
+"""Streaming decompression, and peeking into non-seekable streams."""
 
 import gzip
 import io
@@ -14,34 +14,34 @@ GZIP_MAGIC: Final = b"\x1f\x8b"
 ZSTD_MAGIC: Final = b"\x28\xb5\x2f\xfd"
 
 MAX_WINDOW_BYTES: Final = 1 << 27
-"""Memory that a zstd file may ask for: all that ``zstd`` itself grants by default."""
+"""Maximum zstd window size, equal to the default limit of the ``zstd`` command."""
 
 
 def looked_into(stream: IO[bytes], count: int) -> tuple[bytes, IO[bytes]]:
-    """Return the first `count` bytes, or all if there are fewer, and the whole stream.
+    """Return up to `count` leading bytes and a stream that still includes them.
 
-    Works for pipes, which cannot go back.
+    Works on non-seekable streams such as pipes.
     """
     head = b""
     while len(head) < count and (more := stream.read(count - len(head))):
         head += more
-    return head, io.BufferedReader(_Rewound(head, stream))
+    return head, io.BufferedReader(_PrefixedStream(head, stream))
 
 
 def unpacked(stream: IO[bytes]) -> IO[bytes]:
-    """Return what is in `stream`, without gzip or zstd if it is packed so."""
+    """Wrap `stream` in a decompressor if it starts with a gzip or zstd header."""
     head, stream = looked_into(stream, len(ZSTD_MAGIC))
     if head.startswith(GZIP_MAGIC):
         return io.BufferedReader(gzip.GzipFile(fileobj=stream))
     if head == ZSTD_MAGIC:
-        unpacker = ZstdDecompressor(max_window_size=MAX_WINDOW_BYTES)
-        return unpacker.stream_reader(stream, read_across_frames=True)
+        decompressor = ZstdDecompressor(max_window_size=MAX_WINDOW_BYTES)
+        return decompressor.stream_reader(stream, read_across_frames=True)
     return stream
 
 
 @final
-class _Rewound(io.RawIOBase):
-    """A stream with the bytes before it that were read already."""
+class _PrefixedStream(io.RawIOBase):
+    """A stream that replays already consumed bytes before the remaining ones."""
 
     def __init__(self, head: bytes, rest: IO[bytes]) -> None:
         self._head = head
@@ -53,8 +53,8 @@ class _Rewound(io.RawIOBase):
 
     @override
     def readinto(self, buffer: "WriteableBuffer") -> int:
-        room = memoryview(buffer).cast("B")
-        chunk = self._head[: len(room)] or self._rest.read(len(room))
-        self._head = self._head[len(room) :]
-        room[: len(chunk)] = chunk
+        view = memoryview(buffer).cast("B")
+        chunk = self._head[: len(view)] or self._rest.read(len(view))
+        self._head = self._head[len(view) :]
+        view[: len(chunk)] = chunk
         return len(chunk)

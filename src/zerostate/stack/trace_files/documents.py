@@ -1,4 +1,4 @@
-"""JSON documents with traces in them, recognised by their fields."""
+"""Format detection and decoding for JSON trace documents."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -16,8 +16,8 @@ OTLP_PROTOBUF: Final = "OTLP protobuf"
 JAEGER_JSON: Final = "Jaeger JSON"
 ZIPKIN_JSON: Final = "Zipkin JSON"
 
-_PART: Final = 1_000
-"""Resources or Zipkin spans that are decoded at a time, so that memory is for few."""
+_CHUNK_SIZE: Final = 1_000
+"""Number of resources or Zipkin spans to decode at a time, which limits memory usage."""
 
 _OTHER_SIGNALS: Final = {
     "resourceMetrics": "metrics",
@@ -29,34 +29,34 @@ _MAX_NAMED_KEYS: Final = 5
 
 @dataclass(frozen=True, slots=True)
 class Portion:
-    """Some spans of a file, and what was left out beside them."""
+    """A batch of spans read from a file, with the number of skipped items and the reason."""
 
     format: str
-    """The file's format, for people."""
+    """Human-readable name of the file format."""
     batch: TraceBatch
     left_out: int = 0
     because: str = ""
     what: str = "span"
-    """What was left out, in the singular."""
+    """Singular noun for the skipped items."""
 
 
 NO_SPANS: Final = TraceBatch((), b"", 0)
 
 
 def read_document(document: object) -> Iterator[Portion]:
-    """Yield the spans of a JSON document, in portions.
+    """Yield the spans of a JSON document in batches.
 
     Raises:
-        TraceFileError: It is none of the formats known; says what it is instead.
-        OtlpDecodeError: It is, but malformed.
+        TraceFileError: The format is not recognised. The message describes the content.
+        OtlpDecodeError: The format is recognised but the document is malformed.
     """
     if not isinstance(document, list):
         yield from _read_object(document)
     elif _is_zipkin(document[:1]):
-        yield from map(_zipkin, _parts(document))
+        yield from map(_zipkin, _chunks(document))
     else:
         for element in document:
-            # Zipkin's API answers a search with a list of traces.
+            # Zipkin's search API returns a list of traces.
             if isinstance(element, list) and (not element or _is_zipkin(element[:1])):
                 yield _zipkin(element)
             else:
@@ -65,52 +65,58 @@ def read_document(document: object) -> Iterator[Portion]:
 
 def _read_object(document: object) -> Iterator[Portion]:
     if not isinstance(document, dict):
-        raise TraceFileError(f"no traces: the JSON has {str(document)[:40]!r} in it")
+        raise TraceFileError(
+            f"expected a JSON object with traces, got {str(document)[:40]!r}"
+        )
     if not document:
         return
     if _is_zipkin([document]):
         yield _zipkin([document])
     elif (request := _otlp_request(document)) is not None:
-        for part in _parts(as_list(request, "resourceSpans")):
+        for part in _chunks(as_list(request, "resourceSpans")):
             decoded = decode_json_objects([{"resourceSpans": part}])
             yield _portion(OTLP_JSON, decoded)
     elif (traces := _jaeger_traces(document)) is not None:
         for trace in traces:
             yield _portion(JAEGER_JSON, decode_jaeger(trace))
-    elif signals := [_OTHER_SIGNALS[one] for one in _OTHER_SIGNALS if one in document]:
-        because = f"{signals[0]}, not spans"
-        yield Portion(OTLP_JSON, NO_SPANS, 1, because, "request")
+    elif signals := [_OTHER_SIGNALS[key] for key in _OTHER_SIGNALS if key in document]:
+        reason = f"{signals[0]}, not spans"
+        yield Portion(OTLP_JSON, NO_SPANS, 1, reason, "request")
     else:
-        raise _unknown(document)
+        raise _unknown_format_error(document)
 
 
 def _otlp_request(document: JsonObject) -> JsonObject | None:
-    """Return the object with the ``resourceSpans``; None if there is none."""
-    # Jaeger's v3 API and Tempo's wrap it; Tempo's first API renames the list.
+    """Return the object that contains ``resourceSpans``, or None."""
+    # Jaeger's v3 API and Tempo use an envelope; Tempo's v1 API names the list
+    # `batches`.
     for owner in (document, document.get("result"), document.get("trace")):
         if isinstance(owner, dict):
             for key in ("resourceSpans", "batches"):
-                found = field(owner, key)
-                if isinstance(found, list):
-                    return {"resourceSpans": found}
+                groups = field(owner, key)
+                if isinstance(groups, list):
+                    return {"resourceSpans": groups}
     return None
 
 
 def _jaeger_traces(document: JsonObject) -> list[JsonObject] | None:
-    """Return the traces of Jaeger's API or page, or the one that `document` is."""
+    """Return the traces of a Jaeger API response, UI export or single trace, or None."""
     data = document.get("data")
     traces = data if isinstance(data, list) else [document]
-    are_traces = all(isinstance(one, dict) and "spans" in one for one in traces)
+    are_traces = all(isinstance(trace, dict) and "spans" in trace for trace in traces)
     return traces if are_traces else None
 
 
-def _parts(whole: list[object]) -> Iterator[list[object]]:
-    return (whole[at : at + _PART] for at in range(0, len(whole), _PART))
+def _chunks(items: list[object]) -> Iterator[list[object]]:
+    return (
+        items[start : start + _CHUNK_SIZE]
+        for start in range(0, len(items), _CHUNK_SIZE)
+    )
 
 
 def _is_zipkin(spans: list[object]) -> bool:
     return any(
-        isinstance(one, dict) and {"traceId", "id"} <= one.keys() for one in spans
+        isinstance(span, dict) and {"traceId", "id"} <= span.keys() for span in spans
     )
 
 
@@ -124,12 +130,12 @@ def _portion(name: str, decoded: DecodedRequest) -> Portion:
     )
 
 
-def _unknown(document: JsonObject) -> TraceFileError:
+def _unknown_format_error(document: JsonObject) -> TraceFileError:
     if errors := document.get("errors") or document.get("error"):
         return TraceFileError(
-            f"no traces, but an error that was saved: {errors!s:.200}"
+            f"file contains an error response instead of traces: {errors!s:.200}"
         )
     keys = ", ".join(map(repr, list(document)[:_MAX_NAMED_KEYS]))
     return TraceFileError(
-        f"neither OTLP nor Jaeger's nor Zipkin's JSON: an object with {keys}"
+        f"expected OTLP, Jaeger or Zipkin JSON, got an object with keys {keys}"
     )

@@ -1,4 +1,4 @@
-"""Ids as Jaeger and Zipkin write them: hex, with or without leading zeros."""
+"""Parsing of Jaeger and Zipkin hex ids, with or without leading zeros."""
 
 import re
 from typing import Final
@@ -10,15 +10,15 @@ _HEX: Final = re.compile(r"[0-9a-fA-F]+")
 
 
 def trace_id(owner: JsonObject, key: str) -> bytes:
-    """Return a trace's id, 64-bit ones with zeros before them; empty for none or zero.
+    """Return a trace id left-padded to 128 bits, or empty bytes if it is absent or zero.
 
-    Text that is no id gives one zero byte, which no span is taken with.
+    An invalid id yields a single zero byte, which makes validation reject the span.
     """
     return _id(as_text(owner, key), TRACE_ID_BYTES)
 
 
 def span_id(owner: JsonObject, key: str) -> bytes:
-    """Return a span's id, likewise."""
+    """Return a span id left-padded to 64 bits; see `trace_id` for absent and invalid ids."""
     return _id(as_text(owner, key), SPAN_ID_BYTES)
 
 

@@ -1,7 +1,7 @@
-"""Jaeger's JSON to the model: the way back from `zerostate.stack.api.jaeger.json_model`.
+"""Decoder for Jaeger JSON, the inverse of `zerostate.stack.api.jaeger.json_model`.
 
-What Jaeger writes as tags of a span (kind, status, scope, trace state) becomes fields
-again. Warnings are left out: whoever shows the trace finds them anew.
+The tags for kind, status, scope and trace state are converted back to span fields.
+Warnings are dropped, because they are recomputed at query time.
 """
 
 import json
@@ -48,7 +48,7 @@ from zerostate.stack.trace_files.scope_tags import SCOPE_KEYS, scope_of
 from zerostate.units import NS_PER_US
 
 _MAX_US: Final = UINT64_MAX // NS_PER_US
-"""Latest time that OTLP can tell, in microseconds."""
+"""Latest timestamp that OTLP can represent."""
 
 _KINDS: Final = {kind.name.lower(): int(kind) for kind in SpanKind}
 _CODES: Final = {code.name: int(code) for code in StatusCode}
@@ -62,16 +62,16 @@ _FIELD_KEYS: Final = {
     "internal.span.format",
     *SCOPE_KEYS,
 }
-"""Tags that are no attributes in OTLP."""
+"""Tags that map to OTLP fields instead of attributes."""
 
 
 def decode_jaeger(trace: JsonObject) -> DecodedRequest:
-    """Decode one trace: an element of the ``data`` that Jaeger's API answers.
+    """Decode one trace from the ``data`` array of a Jaeger API response.
 
-    Spans that are malformed are left out and counted.
+    Malformed spans are skipped and counted.
 
     Raises:
-        OtlpDecodeError: `trace` has no list of spans, or malformed processes.
+        OtlpDecodeError: ``spans`` is not an array, or ``processes`` is malformed.
     """
     tally = Tally()
     processes = {
@@ -96,7 +96,9 @@ def decode_jaeger(trace: JsonObject) -> DecodedRequest:
     resource_spans = tuple(
         ResourceSpans(
             resource,
-            tuple(ScopeSpans(scope, tuple(found)) for scope, found in scopes.items()),
+            tuple(
+                ScopeSpans(scope, tuple(members)) for scope, members in scopes.items()
+            ),
         )
         for resource, scopes in spans.items()
     )
@@ -112,25 +114,25 @@ def _resource(process: JsonObject) -> Resource:
 
 
 def _span(owner: JsonObject, tags: Attributes) -> Span:
-    named = dict(tags)
+    tag_values = dict(tags)
     start_us = as_int(owner, "startTime", 0, _MAX_US)
-    own_trace = trace_id(owner, "traceID")
-    parent, links = _references(owner, own_trace)
+    span_trace_id = trace_id(owner, "traceID")
+    parent, links = _references(owner, span_trace_id)
     return Span(
-        trace_id=own_trace,
+        trace_id=span_trace_id,
         span_id=span_id(owner, "spanID"),
         parent_span_id=parent,
-        trace_state=_text(named, "w3c.tracestate"),
+        trace_state=_text(tag_values, "w3c.tracestate"),
         flags=as_int(owner, "flags", 0, UINT32_MAX),
         name=as_text(owner, "operationName"),
-        kind=_KINDS.get(_text(named, "span.kind").lower(), 0),
+        kind=_KINDS.get(_text(tag_values, "span.kind").lower(), 0),
         start_ns=start_us * NS_PER_US,
         end_ns=min(start_us + as_int(owner, "duration", 0, _MAX_US), _MAX_US)
         * NS_PER_US,
         attributes=tuple(pair for pair in tags if pair[0] not in _FIELD_KEYS),
         events=tuple(_event(as_object(log, "logs")) for log in as_list(owner, "logs")),
         links=links,
-        status=_status(named),
+        status=_status(tag_values),
     )
 
 
@@ -146,29 +148,36 @@ def _text(tags: Mapping[str, AnyValue], key: str) -> str:
     return value if isinstance(value, str) else ""
 
 
-def _references(owner: JsonObject, own_trace: bytes) -> tuple[bytes, tuple[Link, ...]]:
+def _references(
+    owner: JsonObject, span_trace_id: bytes
+) -> tuple[bytes, tuple[Link, ...]]:
     """Return the parent's id and the links.
 
     The parent is the first CHILD_OF, or else the first FOLLOWS_FROM, within the trace,
     as in Jaeger.
     """
-    found = [
+    references = [
         (
-            str(field(one, "refType")).upper() == "CHILD_OF",
-            trace_id(one, "traceID"),
-            span_id(one, "spanID"),
+            str(field(reference, "refType")).upper() == "CHILD_OF",
+            trace_id(reference, "traceID"),
+            span_id(reference, "spanID"),
         )
         for raw in as_list(owner, "references")
-        for one in [as_object(raw, "references")]
+        for reference in [as_object(raw, "references")]
     ]
-    within = [one for one in found if one[1] == own_trace]
-    parent = next((one for one in within if one[0]), within[0] if within else None)
+    same_trace = [
+        reference for reference in references if reference[1] == span_trace_id
+    ]
+    parent = next(
+        (reference for reference in same_trace if reference[0]),
+        same_trace[0] if same_trace else None,
+    )
     if parent is None:
-        # As Jaeger wrote it until 2017.
-        return span_id(owner, "parentSpanID"), _links(found)
+        # Jaeger used this field until 2017.
+        return span_id(owner, "parentSpanID"), _links(references)
     if parent[0]:
-        found.remove(parent)
-    return parent[2], _links(found)
+        references.remove(parent)
+    return parent[2], _links(references)
 
 
 def _links(references: list[tuple[bool, bytes, bytes]]) -> tuple[Link, ...]:

@@ -1,8 +1,7 @@
-"""Files with traces, read piece by piece.
+"""Streaming reader for trace files.
 
-Memory is for one JSON document or protobuf message at a time. Files of the Collector
-and those that we write consist of many; a document that others write may be all of a
-file.
+Only one JSON document or protobuf message is in memory at a time. Files written by the
+Collector or ZeroState contain many small ones; other files may be a single document.
 """
 
 import io
@@ -26,76 +25,81 @@ from zerostate.stack.trace_files.documents import (
 )
 
 MAX_PIECE_BYTES: Final = 256 << 20
-"""Longest JSON document or protobuf message, in bytes or characters: some 400,000
-spans. Python needs seven times as much memory for it."""
+"""Maximum size of a JSON document or protobuf message, in characters or bytes: about 400,000 spans.
+
+Decoding needs seven times as much memory.
+"""
 
 _HEAD_BYTES: Final = 4096
 _LENGTH_BYTES: Final = 4
 _RESOURCE_SPANS: Final = b"\x0a"
 """Tag of ``ExportTraceServiceRequest.resource_spans``."""
-_TOGETHER_BYTES: Final = 1 << 20
-"""Bytes of protobuf that are decoded together, at least, where pieces are small."""
+_MIN_BATCH_BYTES: Final = 1 << 20
+"""Small protobuf messages are batched up to this size before decoding."""
 
-_JSON_BEGINS: Final = re.compile(r"\s*[\[{]")
-_WIDE_JSON_BEGINS: Final = re.compile(r"\s*(\[\s*[\[{\]]|\{\s*[\"}])")
+_JSON_START: Final = re.compile(r"\s*[\[{]")
+_WIDE_JSON_START: Final = re.compile(r"\s*(\[\s*[\[{\]]|\{\s*[\"}])")
 _CONTROL: Final = re.compile(r"[\x00-\x08\x0e-\x1f]")
-# Line breaks in texts are no valid JSON, but scripts write them and nothing else is meant.
+# Raw newlines in strings are invalid JSON, but scripts emit them and they are
+# unambiguous.
 _DECODER: Final = json.JSONDecoder(strict=False)
-_BLANKS: Final = re.compile(r"\s*")
+_WHITESPACE: Final = re.compile(r"\s*")
 
 _OTHER_FILES: Final = {
-    b"PK\x03\x04": "a zip archive: unpack it first",
-    b"BZh": "packed with bzip2: unpack it first",
-    b"\xfd7zXZ": "packed with xz: unpack it first",
-    b"PAR1": "a Parquet file, which DuckDB reads",
-    b"<": "a web page or XML, perhaps an error that was saved",
+    b"PK\x03\x04": "a zip archive; extract it first",
+    b"BZh": "bzip2 data; decompress it first",
+    b"\xfd7zXZ": "xz data; decompress it first",
+    b"PAR1": "a Parquet file; read it with DuckDB",
+    b"<": "HTML or XML, possibly a saved error page",
 }
 
 
 def read_trace_file(stream: IO[bytes]) -> Iterator[Portion]:
-    """Yield the spans in `stream`, whatever format they are in.
+    """Detect the format of `stream` and yield its spans in batches.
 
-    OTLP as JSON or protobuf, one request or many; what the Collector's file exporter
-    writes; Jaeger's JSON; Zipkin's, version 2. Packed with gzip, zstd or not. Text may
-    be UTF-8, UTF-16 or UTF-32, with or without a byte-order mark.
+    Supports one or more OTLP requests in JSON or protobuf, the output of the
+    Collector's file exporter, Jaeger JSON and Zipkin v2 JSON, optionally compressed
+    with gzip or zstd. Text may be UTF-8, UTF-16 or UTF-32, with or without a byte-order
+    mark.
 
     Raises:
-        TraceFileError: It is something else, breaks off, or has a piece longer than
-            `MAX_PIECE_BYTES`. What came before has been yielded.
+        TraceFileError: The format is unknown, the file is truncated, or a document
+            exceeds `MAX_PIECE_BYTES`. Preceding batches have already been yielded.
     """
     try:
         head, stream = looked_into(unpacked(stream), _HEAD_BYTES)
         if (encoding := _text_encoding(head)) is not None:
             yield from _read_text(io.TextIOWrapper(stream, encoding, "replace", "\n"))
-        elif _has_lengths(head):
+        elif _is_length_prefixed(head):
             yield from _read_prefixed(stream)
         elif head.startswith(_RESOURCE_SPANS):
             yield from _read_protobuf(stream)
         else:
-            raise _unknown(head)
+            raise _unknown_format_error(head)
     except OtlpDecodeError as error:
         raise TraceFileError(str(error)) from error
     except EOFError as error:
-        raise TraceFileError("the file breaks off") from error
+        raise TraceFileError("file is truncated") from error
     except (OSError, ZstdError, zlib.error) as error:
-        raise TraceFileError(f"cannot be read: {error}") from error
+        raise TraceFileError(f"cannot read file: {error}") from error
 
 
 def _text_encoding(head: bytes) -> str | None:
-    """Return the encoding of JSON that begins with `head`; None if it is no JSON."""
+    """Return the text encoding if `head` starts a JSON document, or None."""
     encoding = json.detect_encoding(head)
     text = head.decode(encoding, errors="replace")
-    # The length of a protobuf message looks like a bracket in UTF-16 or UTF-32, too.
-    begins = _JSON_BEGINS if encoding.startswith("utf-8") else _WIDE_JSON_BEGINS
-    is_json = begins.match(text) is not None
-    # Protobuf may begin with a line break and a brace, but not without control characters.
+    # A protobuf length prefix can look like a bracket in UTF-16 or UTF-32.
+    start_pattern = _JSON_START if encoding.startswith("utf-8") else _WIDE_JSON_START
+    is_json = start_pattern.match(text) is not None
+    # Protobuf can start with a newline and a brace, but always contains control
+    # characters.
     return encoding if is_json and not _CONTROL.search(text) else None
 
 
 def _read_text(text: IO[str]) -> Iterator[Portion]:
-    """Yield the spans of the documents in `text`: one a line, or spread over lines.
+    """Yield the spans of JSON Lines or of concatenated multi-line documents.
 
-    If the first line is fine by itself, others are left out where they are not.
+    If the first line is a complete document, later invalid lines are skipped.
     """
     is_first = True
     for number, line in enumerate(_lines(text), start=1):
@@ -106,14 +110,14 @@ def _read_text(text: IO[str]) -> Iterator[Portion]:
         except (OtlpDecodeError, TraceFileError) as error:
             if is_first:
                 raise
-            yield _unread_line(number, str(error))
+            yield _skipped_line(number, str(error))
         except (ValueError, RecursionError):
             if is_first:
-                whole = line + text.read(MAX_PIECE_BYTES + 1 - len(line))
-                _check_length(len(whole))
-                yield from _read_in_a_row(whole)
+                content = line + text.read(MAX_PIECE_BYTES + 1 - len(line))
+                _check_length(len(content))
+                yield from _read_concatenated(content)
                 return
-            yield _unread_line(number, "not JSON")
+            yield _skipped_line(number, "invalid JSON")
         is_first = False
 
 
@@ -123,31 +127,31 @@ def _lines(text: IO[str]) -> Iterator[str]:
         yield line
 
 
-def _unread_line(number: int, because: str) -> Portion:
-    return Portion(OTLP_JSON, NO_SPANS, 1, f"line {number}: {because}", "line")
+def _skipped_line(number: int, reason: str) -> Portion:
+    return Portion(OTLP_JSON, NO_SPANS, 1, f"line {number}: {reason}", "line")
 
 
-def _read_in_a_row(text: str) -> Iterator[Portion]:
-    position = _after_blanks(text, 0)
+def _read_concatenated(text: str) -> Iterator[Portion]:
+    position = _skip_whitespace(text, 0)
     while position < len(text):
         try:
             document, position = _DECODER.raw_decode(text, position)
-        # ValueError: not JSON, or an integer of thousands of digits.
+        # ValueError also covers integers with thousands of digits.
         except (ValueError, RecursionError) as error:
-            raise TraceFileError(f"not JSON: {error}") from error
+            raise TraceFileError(f"invalid JSON: {error}") from error
         yield from read_document(document)
-        position = _after_blanks(text, position)
+        position = _skip_whitespace(text, position)
 
 
-def _after_blanks(text: str, position: int) -> int:
-    blanks = _BLANKS.match(text, position)
-    return position if blanks is None else blanks.end()
+def _skip_whitespace(text: str, position: int) -> int:
+    match = _WHITESPACE.match(text, position)
+    return position if match is None else match.end()
 
 
-def _has_lengths(head: bytes) -> bool:
-    """Return whether `head` is a message's length and the message's beginning.
+def _is_length_prefixed(head: bytes) -> bool:
+    """Return whether `head` starts a length-prefixed message.
 
-    A length that itself looks like protobuf would be one of 160 MiB.
+    A length prefix is ambiguous with a protobuf tag only for messages of 160 MiB.
     """
     length = int.from_bytes(head[:_LENGTH_BYTES], "big")
     message = head[_LENGTH_BYTES:]
@@ -159,9 +163,9 @@ def _has_lengths(head: bytes) -> bool:
 
 
 def _read_prefixed(stream: IO[bytes]) -> Iterator[Portion]:
-    """Yield the spans of messages that each have their length before them.
+    """Yield the spans of length-prefixed messages.
 
-    The Collector's file exporter writes protobuf so, and packs each message by itself.
+    The Collector's file exporter uses this framing and compresses each message separately.
     """
     while prefix := stream.read(_LENGTH_BYTES):
         length = int.from_bytes(prefix, "big")
@@ -172,40 +176,40 @@ def _read_prefixed(stream: IO[bytes]) -> Iterator[Portion]:
                 message = content.read(MAX_PIECE_BYTES + 1)
             _check_length(len(message))
         if message.startswith(b"{"):
-            yield from _read_in_a_row(message.decode(errors="replace"))
+            yield from _read_concatenated(message.decode(errors="replace"))
         elif message:
             yield _protobuf(message)
 
 
 def _read_protobuf(stream: IO[bytes]) -> Iterator[Portion]:
-    """Yield the spans of one request, or several in a row, which mean the same."""
-    waiting = bytearray()
+    """Yield the spans of one or more concatenated protobuf requests."""
+    buffer = bytearray()
     try:
         for field in _fields(stream):
-            waiting += field
-            if len(waiting) >= _TOGETHER_BYTES:
-                yield _protobuf(bytes(waiting))
-                waiting.clear()
+            buffer += field
+            if len(buffer) >= _MIN_BATCH_BYTES:
+                yield _protobuf(bytes(buffer))
+                buffer.clear()
     except (EOFError, TraceFileError):
-        if waiting:
-            yield _protobuf(bytes(waiting))
+        if buffer:
+            yield _protobuf(bytes(buffer))
         raise
-    if waiting:
-        yield _protobuf(bytes(waiting))
+    if buffer:
+        yield _protobuf(bytes(buffer))
 
 
 def _fields(stream: IO[bytes]) -> Iterator[bytes]:
-    """Yield the fields of a request, each of which is a request of its own."""
+    """Yield each top-level field of a request, which is itself a valid request."""
     while tag := stream.read(1):
         if tag != _RESOURCE_SPANS:
-            raise TraceFileError("not OTLP protobuf, or damaged")
+            raise TraceFileError("invalid or corrupt OTLP protobuf")
         length_bytes, length = _read_length(stream)
         _check_length(length)
         yield tag + length_bytes + _read_exactly(stream, length)
 
 
 def _read_length(stream: IO[bytes]) -> tuple[bytes, int]:
-    """Return a varint as it stands there, and its value."""
+    """Read a varint and return its raw bytes and its value."""
     read = b""
     value = 0
     while not read or read[-1] & 0x80:
@@ -233,17 +237,17 @@ def _check_length(length: int) -> None:
     if length > MAX_PIECE_BYTES:
         limit = f"{MAX_PIECE_BYTES >> 20} MiB"
         raise TraceFileError(
-            f"a JSON document or message in it is longer than {limit}; save fewer traces"
-            " at a time, or one request a line"
+            f"JSON document or protobuf message exceeds {limit}; export fewer traces"
+            " per file, or write one request per line"
         )
 
 
-def _unknown(head: bytes) -> TraceFileError:
+def _unknown_format_error(head: bytes) -> TraceFileError:
     if not head.strip():
-        return TraceFileError("the file is empty")
-    for magic, what in _OTHER_FILES.items():
+        return TraceFileError("file is empty")
+    for magic, description in _OTHER_FILES.items():
         if head.startswith(magic):
-            return TraceFileError(f"not a file with traces, but {what}")
+            return TraceFileError(f"expected a trace file, got {description}")
     return TraceFileError(
-        f"not OTLP, Jaeger's or Zipkin's: it begins with {head[:20]!r}"
+        f"expected OTLP, Jaeger or Zipkin data, but the file starts with {head[:20]!r}"
     )

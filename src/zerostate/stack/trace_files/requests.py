@@ -1,4 +1,4 @@
-"""Spans as OTLP requests that every receiver takes."""
+"""Rebatching of spans into size-limited OTLP requests."""
 
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
@@ -7,48 +7,48 @@ from typing import Final
 from zerostate.stack.otlp import ResourceSpans, TraceBatch, encode_protobuf
 
 MAX_REQUEST_BYTES: Final = 4 << 20
-"""Longest request, in bytes, unless a single span is longer; the least that receivers
-are known to take."""
+"""Maximum request size, the lowest limit among known receivers. A single span may exceed it."""
 
 
 def requests_of(
     batches: Iterable[TraceBatch], max_bytes: int = MAX_REQUEST_BYTES
 ) -> Iterator[tuple[bytes, int]]:
-    """Yield requests in protobuf, each with its number of spans.
+    """Yield protobuf requests, each with its span count.
 
-    Small batches are sent together, large ones are cut. At most `max_bytes` wait.
+    Small batches are merged and large ones are split. At most `max_bytes` are buffered.
     """
-    waiting: list[bytes] = []
+    pending: list[bytes] = []
     size = span_count = 0
     for batch in batches:
-        for payload, count in _cut(batch, max_bytes):
-            if waiting and size + len(payload) > max_bytes:
-                yield b"".join(waiting), span_count
-                waiting, size, span_count = [], 0, 0
-            # Requests in a row are one request: protobuf joins repeated fields.
-            waiting.append(payload)
+        for payload, count in _split(batch, max_bytes):
+            if pending and size + len(payload) > max_bytes:
+                yield b"".join(pending), span_count
+                pending, size, span_count = [], 0, 0
+            # Concatenated requests form one request, because protobuf merges repeated
+            # fields.
+            pending.append(payload)
             size += len(payload)
             span_count += count
     if span_count:
-        yield b"".join(waiting), span_count
+        yield b"".join(pending), span_count
 
 
-def _cut(batch: TraceBatch, max_bytes: int) -> Iterator[tuple[bytes, int]]:
+def _split(batch: TraceBatch, max_bytes: int) -> Iterator[tuple[bytes, int]]:
     if len(batch.payload) <= max_bytes or batch.span_count <= 1:
         if batch.span_count:
             yield batch.payload, batch.span_count
         return
     half = batch.span_count // 2
     for first, last in ((0, half), (half, batch.span_count)):
-        part = tuple(_part(batch.resource_spans, first, last))
+        part = tuple(_slice(batch.resource_spans, first, last))
         smaller = TraceBatch(part, encode_protobuf(part), last - first)
-        yield from _cut(smaller, max_bytes)
+        yield from _split(smaller, max_bytes)
 
 
-def _part(
+def _slice(
     resource_spans: Iterable[ResourceSpans], first: int, last: int
 ) -> Iterator[ResourceSpans]:
-    """Yield the spans from number `first` to before `last`, with what they belong to."""
+    """Yield the spans in the range [`first`, `last`), with their resources and scopes."""
     position = 0
     for resource in resource_spans:
         scopes = []

@@ -1,7 +1,7 @@
-"""Zipkin's JSON, version 2, to the model.
+"""Decoder for Zipkin v2 JSON.
 
-Mapped as OpenTelemetry's Zipkin exporter does it, the other way round. A server span
-that shares its client's id keeps it: the query API tells the two apart.
+The mapping is the inverse of OpenTelemetry's Zipkin exporter. A server span that shares
+its client's span id is left unchanged; the query API disambiguates the two.
 """
 
 from collections import defaultdict
@@ -45,10 +45,7 @@ _FIELD_KEYS: Final = {"error", "otel.status_code", *SCOPE_KEYS}
 
 
 def decode_zipkin(raw_spans: Iterable[object]) -> DecodedRequest:
-    """Decode spans of any number of traces.
-
-    Those that are malformed are left out and counted.
-    """
+    """Decode Zipkin spans of any number of traces, skipping and counting malformed ones."""
     tally = Tally()
     spans: defaultdict[tuple[str, Scope], list[Span]] = defaultdict(list)
     for raw in raw_spans:
@@ -65,9 +62,9 @@ def decode_zipkin(raw_spans: Iterable[object]) -> DecodedRequest:
     resource_spans = tuple(
         ResourceSpans(
             Resource((("service.name", service),) if service else ()),
-            (ScopeSpans(scope, tuple(found)),),
+            (ScopeSpans(scope, tuple(members)),),
         )
-        for (service, scope), found in spans.items()
+        for (service, scope), members in spans.items()
     )
     return tally.request(
         resource_spans, encode_protobuf(resource_spans), sent_anything=True
@@ -99,17 +96,18 @@ def _span(owner: JsonObject, tags: Mapping[str, str]) -> Span:
         ),
         events=tuple(
             Event(
-                as_int(one, "timestamp", 0, _MAX_US) * NS_PER_US, as_text(one, "value")
+                as_int(annotation, "timestamp", 0, _MAX_US) * NS_PER_US,
+                as_text(annotation, "value"),
             )
             for raw in as_list(owner, "annotations")
-            for one in [as_object(raw, "annotations")]
+            for annotation in [as_object(raw, "annotations")]
         ),
         status=_status(tags),
     )
 
 
 def _status(tags: Mapping[str, str]) -> Status:
-    """Return the status; the tag ``error`` says by being there that there was one."""
+    """Return the status. Any ``error`` tag other than "false" marks an error."""
     error = tags.get("error")
     code = _CODES.get(tags.get("otel.status_code", "").upper(), 0)
     if error is None or error == "false":

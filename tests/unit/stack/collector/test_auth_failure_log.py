@@ -1,4 +1,4 @@
-"""Whoever watches over a stack learns who sends without a token."""
+"""Logging of exports that fail authentication."""
 
 import pytest
 
@@ -10,7 +10,7 @@ from zerostate.stack.collector.auth_failure_log import MAX_TOLD, RefusedSenders
 from zerostate.stack.store import MemoryStore
 
 
-def test_a_sender_without_a_token_is_told_of_once(tmp_path, caplog) -> None:
+def test_unauthenticated_client_is_logged_once(tmp_path, caplog) -> None:
     ingest = Ingest(MemoryStore(), Ledger())
     gate = TokenGate(Tokens(tmp_path / "tokens.json"))
     client = AppClient(otlp_http_app(ingest, gate=gate))
@@ -18,9 +18,9 @@ def test_a_sender_without_a_token_is_told_of_once(tmp_path, caplog) -> None:
         headers = {"content-type": "application/x-protobuf"}
         assert client.post("/v1/traces", headers=headers).status_code == 401
 
-    [told] = caplog.messages
-    assert told.startswith("what 127.0.0.1 sends is refused, which is said once: ")
-    assert "zerostate token add NAME --write" in told
+    [message] = caplog.messages
+    assert message.startswith("rejected export from 127.0.0.1 (logged once): ")
+    assert "zerostate token add NAME --write" in message
 
 
 @pytest.mark.parametrize(
@@ -28,16 +28,16 @@ def test_a_sender_without_a_token_is_told_of_once(tmp_path, caplog) -> None:
     [
         ("ipv4:192.0.2.1:4317", "192.0.2.1"),
         ("ipv6:%5B2001:db8::1%5D:4317", "2001:db8::1"),
-        ("unix:", "somebody"),
+        ("unix:", "unknown address"),
     ],
 )
-def test_grpc_tells_who_a_peer_is(caplog, peer: str, host: str) -> None:
+def test_host_is_extracted_from_grpc_peer(caplog, peer: str, host: str) -> None:
     RefusedSenders().tell(peer, "no token")
-    assert caplog.messages[0].startswith(f"what {host} sends")
+    assert caplog.messages[0].startswith(f"rejected export from {host} (")
 
 
-def test_many_senders_fill_no_log(caplog) -> None:
-    senders = RefusedSenders()
+def test_number_of_logged_hosts_is_limited(caplog) -> None:
+    failures = RefusedSenders()
     for number in range(2 * MAX_TOLD):
-        senders.tell(f"192.0.2.{number % 256}", "no token")
+        failures.tell(f"192.0.2.{number % 256}", "no token")
     assert len(caplog.messages) == MAX_TOLD

@@ -17,7 +17,7 @@ _TEXT = b"spans " * 1000
 
 
 def _streamed_zstd(text):
-    """Compress as a stream, whose frame does not say how long its content is."""
+    """Compress in streaming mode, which omits the content size from the frame header."""
     stream = zstandard.ZstdCompressor().compressobj()
     return stream.compress(text) + stream.flush()
 
@@ -49,29 +49,29 @@ _each_coding = pytest.mark.parametrize(
         "two zstd frames",
     ],
 )
-def test_a_body_of_just_the_allowed_length_is_decoded(coding, body):
+def test_body_at_size_limit_is_decoded(coding, body):
     assert decode_body(body, coding, len(_TEXT)) == _TEXT
     with pytest.raises(TooLargeError):
         decode_body(body, coding, len(_TEXT) - 1)
 
 
 @_each_coding
-def test_a_bomb_is_not_unpacked(coding, compress):
+def test_decompression_bomb_is_rejected_with_bounded_memory(coding, compress):
     bomb = compress(bytes(50_000_000))
-    most_bytes = 1_000_000
+    max_bytes = 1_000_000
 
     tracemalloc.start()
     try:
         with pytest.raises(TooLargeError):
-            decode_body(bomb, coding, most_bytes)
+            decode_body(bomb, coding, max_bytes)
         _, peak_bytes = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
-    assert peak_bytes < 3 * most_bytes
+    assert peak_bytes < 3 * max_bytes
 
 
 @_each_coding
-def test_how_long_a_body_can_become_is_known_before(coding, compress):
+def test_decoded_size_bound_holds_and_is_capped(coding, compress):
     text = bytes(5_000_000)
     body = compress(text)
 
@@ -80,24 +80,24 @@ def test_how_long_a_body_can_become_is_known_before(coding, compress):
 
 
 @_each_coding
-def test_a_broken_body_is_refused(coding, compress):
-    whole = compress(_TEXT)
-    for body in (b"", b"something else", whole[:-9], whole + b"x"):
+def test_malformed_body_is_rejected(coding, compress):
+    complete = compress(_TEXT)
+    for body in (b"", b"something else", complete[:-9], complete + b"x"):
         with pytest.raises(MalformedBodyError):
             decode_body(body, coding, len(_TEXT))
 
 
 @_each_coding
-def test_too_many_members_are_refused(coding, compress):
+def test_too_many_members_are_rejected(coding, compress):
     members = compress(b"x") * (MAX_GZIP_MEMBERS + 1)
     with pytest.raises(MalformedBodyError, match="more than 16 members"):
         decode_body(members, coding, 1000)
 
 
-def test_a_zstd_frame_that_asks_for_much_memory_is_refused():
+def test_zstd_frame_with_large_window_is_rejected():
     parameters = zstandard.ZstdCompressionParameters(window_log=27)
     stream = zstandard.ZstdCompressor(compression_params=parameters).compressobj()
     body = stream.compress(_TEXT) + stream.flush()
 
-    with pytest.raises(MalformedBodyError, match="window of more than"):
+    with pytest.raises(MalformedBodyError, match="window exceeds"):
         decode_body(body, "zstd", len(_TEXT))

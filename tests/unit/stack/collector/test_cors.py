@@ -1,4 +1,4 @@
-"""Web pages that send spans: browsers ask first (CORS), and read the answers after."""
+"""CORS handling of the OTLP/HTTP receiver."""
 
 from pathlib import Path
 
@@ -12,8 +12,8 @@ from zerostate.stack.collector import Ingest, Ledger, otlp_http_app
 from zerostate.stack.server.cors import split_origins
 from zerostate.stack.store import MemoryStore
 
-_PAGE = "http://localhost:3000"
-_ASKED = "content-type,traceparent,x-tenant"
+_ORIGIN = "http://localhost:3000"
+_REQUESTED_HEADERS = "content-type,traceparent,x-tenant"
 
 
 def _client(*origins: str) -> AppClient:
@@ -21,80 +21,80 @@ def _client(*origins: str) -> AppClient:
     return AppClient(otlp_http_app(ingest, cors_origins=origins))
 
 
-def _ask(client: AppClient, origin: str, **more: str) -> httpx.Response:
+def _preflight(client: AppClient, origin: str, **extra_headers: str) -> httpx.Response:
     headers = {
         "origin": origin,
         "access-control-request-method": "POST",
-        "access-control-request-headers": _ASKED,
+        "access-control-request-headers": _REQUESTED_HEADERS,
     }
-    return client.options("/v1/traces", headers=headers | more)
+    return client.options("/v1/traces", headers=headers | extra_headers)
 
 
-def test_unless_an_origin_is_configured_no_page_is_allowed():
-    answer = _ask(_client(), _PAGE)
+def test_preflight_fails_without_configured_origins():
+    response = _preflight(_client(), _ORIGIN)
 
-    assert answer.status_code == 405
-    assert "access-control-allow-origin" not in answer.headers
+    assert response.status_code == 405
+    assert "access-control-allow-origin" not in response.headers
 
 
 @pytest.mark.parametrize(
     ("allowed", "origin"),
     [
-        (_PAGE, _PAGE),
-        ("*", _PAGE),
+        (_ORIGIN, _ORIGIN),
+        ("*", _ORIGIN),
         ("https://*.example.com", "https://shop.example.com"),
-        ("http://localhost:*", _PAGE),
+        ("http://localhost:*", _ORIGIN),
         ("null", "null"),
     ],
 )
-def test_a_page_of_an_allowed_origin_may_send_what_it_asks_for(allowed, origin):
-    answer = _ask(_client("https://other.example", allowed), origin)
+def test_preflight_succeeds_for_allowed_origin(allowed, origin):
+    response = _preflight(_client("https://other.example", allowed), origin)
 
-    assert answer.status_code == 200
-    # Never "*": browsers refuse that for `sendBeacon`, which sends credentials.
-    assert answer.headers["access-control-allow-origin"] == origin
-    assert answer.headers["access-control-allow-credentials"] == "true"
-    assert answer.headers["access-control-allow-methods"] == "POST"
-    assert answer.headers["access-control-allow-headers"] == _ASKED
-    assert "Origin" in answer.headers["vary"]
+    assert response.status_code == 200
+    # Browsers reject "*" for `sendBeacon`, which sends credentials.
+    assert response.headers["access-control-allow-origin"] == origin
+    assert response.headers["access-control-allow-credentials"] == "true"
+    assert response.headers["access-control-allow-methods"] == "POST"
+    assert response.headers["access-control-allow-headers"] == _REQUESTED_HEADERS
+    assert "Origin" in response.headers["vary"]
 
 
 @pytest.mark.parametrize(
     ("allowed", "origin"),
     [
-        (_PAGE, "http://localhost:3001"),
-        (_PAGE, f"{_PAGE}.example.com"),
+        (_ORIGIN, "http://localhost:3001"),
+        (_ORIGIN, f"{_ORIGIN}.example.com"),
         ("https://*.example.com", "https://example.com"),
         ("https://*.example.com", "https://shopXexample.com"),
         ("https://*.example.com", "http://shop.example.com"),
     ],
 )
-def test_a_page_of_another_origin_is_told_no(allowed, origin):
-    answer = _ask(_client(allowed), origin)
+def test_preflight_fails_for_other_origin(allowed, origin):
+    response = _preflight(_client(allowed), origin)
 
-    assert answer.status_code == 400
-    assert "access-control-allow-origin" not in answer.headers
+    assert response.status_code == 400
+    assert "access-control-allow-origin" not in response.headers
 
 
-def test_a_page_from_the_internet_may_send_to_a_stack_at_home():
-    wish = {"access-control-request-private-network": "true"}
-    answer = _ask(_client(_PAGE), _PAGE, **wish)
+def test_preflight_allows_private_network_access():
+    private_network = {"access-control-request-private-network": "true"}
+    response = _preflight(_client(_ORIGIN), _ORIGIN, **private_network)
 
-    assert answer.headers["access-control-allow-private-network"] == "true"
+    assert response.headers["access-control-allow-private-network"] == "true"
 
 
 @pytest.mark.parametrize(
-    ("body", "status"), [(b"{}", 200), (b"{", 400)], ids=["taken", "refused"]
+    ("body", "status"), [(b"{}", 200), (b"{", 400)], ids=["accepted", "rejected"]
 )
-def test_a_page_may_read_every_answer(body, status):
-    headers = {"origin": _PAGE, "content-type": "application/json"}
-    answer = _client(_PAGE).post("/v1/traces", content=body, headers=headers)
+def test_success_and_error_responses_have_cors_headers(body, status):
+    headers = {"origin": _ORIGIN, "content-type": "application/json"}
+    response = _client(_ORIGIN).post("/v1/traces", content=body, headers=headers)
 
-    assert answer.status_code == status
-    assert answer.headers["access-control-allow-origin"] == _PAGE
+    assert response.status_code == status
+    assert response.headers["access-control-allow-origin"] == _ORIGIN
 
 
-def test_origins_are_separated_by_commas_or_blanks():
+def test_origins_are_split_on_commas_and_whitespace():
     texts = ["http://A:1, http://b:2", "", "*  null"]
 
     assert split_origins(texts) == ("http://a:1", "http://b:2", "*", "null")
@@ -103,6 +103,6 @@ def test_origins_are_separated_by_commas_or_blanks():
 @pytest.mark.parametrize(
     "origin", ["localhost:3000", "http://localhost:3000/", "http://", "*.example.com"]
 )
-def test_what_is_no_origin_is_refused_at_start(origin):
+def test_invalid_origin_is_rejected_at_startup(origin):
     with pytest.raises(ConfigError, match=r"cors_origins: .+ is no origin"):
         StackConfig(data_dir=Path("x"), cors_origins=(origin,))

@@ -1,4 +1,4 @@
-"""How short work shares the event loop; the CPU time is the test's."""
+"""Fair scheduling of short jobs on the event loop, with a fake CPU clock."""
 
 import asyncio
 import math
@@ -13,40 +13,40 @@ from zerostate.stack.collector.loop_scheduler import (
 )
 from zerostate.stack.collector.memory_budget import BusyError
 
-_PIECE_S = 1 / 64
-"""A power of two, whose sums are exact."""
+_JOB_S = 1 / 64
+"""A power of two, so that sums are exact."""
 
 
 class _Loop:
-    """Has pieces done, each of which takes `_PIECE_S`, and does other work as well."""
+    """Driver that runs jobs of `_JOB_S` each alongside simulated other callbacks."""
 
     def __init__(self):
         self.cpu_s = 0.0
         self.done = []
-        self.short = ShortWork(cpu_s=lambda: self.cpu_s)
+        self.scheduler = ShortWork(cpu_s=lambda: self.cpu_s)
 
-    def _piece(self, number):
-        self.cpu_s += _PIECE_S
+    def _job(self, number):
+        self.cpu_s += _JOB_S
         self.done.append(number)
 
-    async def count_a_round(self, pieces, others_s):
-        """Return how many of the pieces are done in each round."""
+    async def jobs_per_iteration(self, jobs, others_s):
+        """Return the number of jobs completed in each loop iteration."""
         tasks = [
             asyncio.create_task(
-                self.short.run(lambda number=number: self._piece(number))
+                self.scheduler.run(lambda number=number: self._job(number))
             )
-            for number in range(pieces)
+            for number in range(jobs)
         ]
-        # The round in which they come.
+        # Let the tasks enqueue their jobs.
         await asyncio.sleep(0)
         rounds = []
-        while len(self.done) < pieces:
+        while len(self.done) < jobs:
             before = len(self.done)
             self.cpu_s += others_s
             await asyncio.sleep(0)
             rounds.append(len(self.done) - before)
         await asyncio.gather(*tasks)
-        assert self.done == list(range(pieces))
+        assert self.done == list(range(jobs))
         return rounds
 
 
@@ -55,30 +55,30 @@ class _Loop:
     [
         (0, [1] * 6),
         (MIN_SLICE_S / 2, [1] * 6),
-        (2 * _PIECE_S, [2, 2, 2]),
+        (2 * _JOB_S, [2, 2, 2]),
         (1, [6]),
     ],
     ids=["no other work", "hardly any", "some", "much"],
 )
-def test_pieces_get_as_much_time_as_everything_else(others_s, rounds):
+def test_jobs_get_as_much_cpu_time_as_other_callbacks(others_s, rounds):
     async def run():
-        return await _Loop().count_a_round(6, others_s)
+        return await _Loop().jobs_per_iteration(6, others_s)
 
     assert asyncio.run(run()) == rounds
 
 
-def test_pieces_stop_others_for_a_bounded_time():
+def test_time_slice_is_capped():
     async def run():
-        return await _Loop().count_a_round(30, 1)
+        return await _Loop().jobs_per_iteration(30, 1)
 
-    assert max(asyncio.run(run())) == math.ceil(MAX_SLICE_S / _PIECE_S)
+    assert max(asyncio.run(run())) == math.ceil(MAX_SLICE_S / _JOB_S)
 
 
-def test_results_and_errors_reach_the_caller():
+def test_results_and_exceptions_propagate():
     async def run():
-        short = ShortWork()
-        failing = short.run([].pop)
-        fine = short.run(lambda: 7)
+        scheduler = ShortWork()
+        failing = scheduler.run([].pop)
+        fine = scheduler.run(lambda: 7)
         return await asyncio.gather(failing, fine, return_exceptions=True)
 
     error, result = asyncio.run(run())
@@ -86,36 +86,36 @@ def test_results_and_errors_reach_the_caller():
     assert result == 7
 
 
-def test_cancelled_work_is_never_begun():
+def test_cancelled_job_never_runs():
     async def run():
-        short, begun = ShortWork(), []
-        cancelled = asyncio.create_task(short.run(lambda: begun.append(1)))
-        following = asyncio.create_task(short.run(lambda: 7))
+        scheduler, started = ShortWork(), []
+        cancelled = asyncio.create_task(scheduler.run(lambda: started.append(1)))
+        following = asyncio.create_task(scheduler.run(lambda: 7))
         await asyncio.sleep(0)
         cancelled.cancel()
         assert await following == 7
-        assert begun == []
+        assert started == []
 
     asyncio.run(run())
 
 
-def test_who_waits_too_long_or_finds_too_many_waiting_is_turned_away():
+def test_queue_timeout_and_overflow_raise_busy_error():
     async def run():
-        short = ShortWork(max_wait_s=5, max_waiting=2)
+        scheduler = ShortWork(max_wait_s=5, max_waiting=2)
         loop = asyncio.get_running_loop()
 
-        def hold_up():
-            # As if the machine had stood still; virtual time costs none.
+        def stall():
+            # Simulate a stall in virtual time.
             loop.jump(6)
 
-        first = asyncio.create_task(short.run(hold_up))
-        late = asyncio.create_task(short.run(lambda: 7))
+        first = asyncio.create_task(scheduler.run(stall))
+        late = asyncio.create_task(scheduler.run(lambda: 7))
         await asyncio.sleep(0)
-        with pytest.raises(BusyError, match="try again later"):
-            await short.run(lambda: 8)
+        with pytest.raises(BusyError, match="retry later"):
+            await scheduler.run(lambda: 8)
         await first
-        with pytest.raises(BusyError, match="try again later"):
+        with pytest.raises(BusyError, match="retry later"):
             await late
-        assert await short.run(lambda: 9) == 9
+        assert await scheduler.run(lambda: 9) == 9
 
     run_jumping(run())

@@ -1,4 +1,4 @@
-"""What all bodies together may take, and that the stack answers meanwhile."""
+"""The memory budget for request bodies, and responsiveness under load."""
 
 import asyncio
 import gzip
@@ -21,13 +21,13 @@ _BOMB = gzip.compress(b"{}".ljust(_DECODED_BYTES))
 
 
 class _SlowStore:
-    """Takes every batch, once it is let."""
+    """Store that blocks writes until `released` is set."""
 
     def __init__(self):
-        self.let = asyncio.Event()
+        self.released = asyncio.Event()
 
     async def write(self, batch):
-        await self.let.wait()
+        await self.released.wait()
 
 
 def _client(ingest):
@@ -39,7 +39,7 @@ def _post(client, body, headers):
     return asyncio.create_task(client.post("/v1/traces", content=body, headers=headers))
 
 
-async def _first_answers(tasks, count):
+async def _first_responses(tasks, count):
     waiting = set(tasks)
     done = set()
     while len(done) < count:
@@ -48,58 +48,61 @@ async def _first_answers(tasks, count):
     return [task.result() for task in done]
 
 
-def test_small_bodies_that_become_large_are_counted_as_large_and_turned_away():
+def test_decompressed_size_is_charged_and_excess_gets_503():
     async def run():
         store, ledger = _SlowStore(), Ledger()
-        held = HeldBytes(4 * _DECODED_BYTES + _DECODED_BYTES // 2)
-        ingest = Ingest(store, ledger, held)
+        budget = HeldBytes(4 * _DECODED_BYTES + _DECODED_BYTES // 2)
+        ingest = Ingest(store, ledger, budget)
         async with _client(ingest) as client:
             posts = [_post(client, _BOMB, _GZIPPED) for _ in range(20)]
-            refused = await _first_answers(posts, 16)
+            rejected = await _first_responses(posts, 16)
             health = await client.get("/healthz")
             assert health.status_code == 200
-            assert held.total_bytes == 4 * _DECODED_BYTES
-            store.let.set()
-            answers = await asyncio.gather(*posts)
+            assert budget.total_bytes == 4 * _DECODED_BYTES
+            store.released.set()
+            responses = await asyncio.gather(*posts)
             again = await _post(client, _BOMB, _GZIPPED)
 
-        assert {one.status_code for one in refused} == {503}
-        assert {one.headers["retry-after"] for one in refused} == {"1"}
-        assert refused[0].json()["message"] == "too many spans at once; try again later"
-        assert Counter(one.status_code for one in answers) == {200: 4, 503: 16}
+        assert {response.status_code for response in rejected} == {503}
+        assert {response.headers["retry-after"] for response in rejected} == {"1"}
+        assert rejected[0].json()["message"] == "too many spans in flight; retry later"
+        assert Counter(response.status_code for response in responses) == {
+            200: 4,
+            503: 16,
+        }
         assert ledger.refused_requests == {"busy": 16}
         assert again.status_code == 200
-        assert held.total_bytes == 0
+        assert budget.total_bytes == 0
 
     asyncio.run(run())
 
 
-def test_many_ordinary_bodies_at_once_are_all_taken():
-    # Each could become 1032 times as long; charged for that, only two would fit.
+def test_queued_bodies_are_not_charged_worst_case_size():
+    # Each could expand 1032-fold. If all were charged for that, only two would fit.
     body = gzip.compress(b'{"resourceSpans":[]}')
     longest_bytes = longest_decoded_bytes(body, "gzip", _DECODED_BYTES)
 
     async def run():
-        held = HeldBytes(2 * longest_bytes + 20 * len(body))
-        async with _client(Ingest(MemoryStore(), Ledger(), held)) as client:
+        budget = HeldBytes(2 * longest_bytes + 20 * len(body))
+        async with _client(Ingest(MemoryStore(), Ledger(), budget)) as client:
             posts = [_post(client, body, _GZIPPED) for _ in range(20)]
             return await asyncio.gather(*posts)
 
-    assert {one.status_code for one in asyncio.run(run())} == {200}
+    assert {response.status_code for response in asyncio.run(run())} == {200}
 
 
-def test_a_body_that_might_not_find_room_is_not_unpacked():
+def test_body_is_rejected_if_worst_case_size_exceeds_budget():
     body = gzip.compress(b"{}")
 
     async def run():
-        held = HeldBytes(longest_decoded_bytes(body, "gzip", _DECODED_BYTES))
-        async with _client(Ingest(MemoryStore(), Ledger(), held)) as client:
+        budget = HeldBytes(longest_decoded_bytes(body, "gzip", _DECODED_BYTES))
+        async with _client(Ingest(MemoryStore(), Ledger(), budget)) as client:
             return await _post(client, body, _GZIPPED)
 
     assert asyncio.run(run()).status_code == 503
 
 
-def test_bodies_are_counted_while_they_arrive():
+def test_body_is_charged_while_it_is_received():
     async def run():
         ledger = Ledger()
         async with _client(Ingest(MemoryStore(), ledger, HeldBytes(100))) as client:
@@ -111,7 +114,7 @@ def test_bodies_are_counted_while_they_arrive():
 
 
 @pytest.mark.parametrize("what", ["inflating", "decoding"])
-def test_the_stack_answers_while_a_body_is_worked_on(what):
+def test_receiver_responds_while_worker_thread_is_busy(what):
     async def run():
         ingest = Ingest(MemoryStore(), Ledger())
         done = threading.Event()
@@ -129,7 +132,7 @@ def test_the_stack_answers_while_a_body_is_worked_on(what):
     asyncio.run(run())
 
 
-def test_a_large_body_is_decoded_off_the_event_loop():
+def test_large_body_is_decoded_in_worker_thread():
     threads = []
 
     def decode(body):
@@ -144,7 +147,7 @@ def test_a_large_body_is_decoded_off_the_event_loop():
     assert threads != [threading.main_thread()]
 
 
-def test_many_small_bodies_leave_the_event_loop_to_others_in_between():
+def test_small_bodies_yield_to_event_loop_between_decodes():
     decoded = []
 
     def decode(body):
@@ -157,7 +160,7 @@ def test_many_small_bodies_leave_the_event_loop_to_others_in_between():
         waiting = set(tasks)
         while waiting:
             before = len(decoded)
-            # One round of the event loop.
+            # One event loop iteration.
             await asyncio.sleep(0)
             assert len(decoded) <= before + 1
             waiting = {task for task in waiting if not task.done()}
@@ -166,19 +169,19 @@ def test_many_small_bodies_leave_the_event_loop_to_others_in_between():
     assert len(decoded) == 9
 
 
-def test_a_share_is_given_back_whatever_happens():
-    held = HeldBytes(10)
+def test_reservations_are_released_on_error():
+    budget = HeldBytes(10)
     with pytest.raises(BusyError):
-        with held.share() as one, held.share() as other:
-            one.hold(6)
-            other.hold(4)
-            one.hold(5)
-            other.hold(6)
-    assert held.total_bytes == 0
+        with budget.share() as first, budget.share() as second:
+            first.hold(6)
+            second.hold(4)
+            first.hold(5)
+            second.hold(6)
+    assert budget.total_bytes == 0
 
 
 @pytest.mark.parametrize("text", [b"", b"x", b"spans " * 99, bytes(3_000_000)])
-def test_no_body_becomes_longer_than_was_charged(text):
+def test_decoded_size_never_exceeds_reserved_size(text):
     body = gzip.compress(text, 9)
     decoded = decode_body(body, "gzip", 10**7)
     assert len(decoded) <= longest_decoded_bytes(body, "gzip", 10**7) <= 10**7

@@ -1,4 +1,4 @@
-"""Logs, which are stored, and metrics, which are taken, counted and dropped."""
+"""Storage of OTLP logs, and counting of discarded metrics."""
 
 import json
 
@@ -79,9 +79,7 @@ def client(ledger):
 
 
 @pytest.mark.parametrize("signal", ["metrics", "logs"])
-def test_a_service_is_told_once_that_a_signal_is_not_stored(
-    client, ledger, caplog, signal
-):
+def test_unstored_signal_is_reported_once_per_service(client, ledger, caplog, signal):
     make = {"metrics": _metrics, "logs": _logs}[signal]
 
     def post(service):
@@ -90,24 +88,24 @@ def test_a_service_is_told_once_that_a_signal_is_not_stored(
 
     first, second, other = post("shop"), post("shop"), post("bank")
 
-    assert {one.status_code for one in (first, second, other)} == {200}
+    assert {response.status_code for response in (first, second, other)} == {200}
     partial = first.json()["partialSuccess"]
     items = {"metrics": "DataPoints", "logs": "LogRecords"}[signal]
     assert partial[f"rejected{items}"] == "3"
-    assert f"{signal} are not stored here" in partial["errorMessage"]
+    assert f"{signal} are not stored by this server" in partial["errorMessage"]
     assert second.json() == {}
     assert other.json() == first.json()
     assert ledger.unstored_items == {signal: 9}
     assert ledger.to_json()["unstoredItems"] == {signal: 9}
-    assert [one.getMessage().partition(",")[0] for one in caplog.records] == [
-        f"shop sends {signal}",
-        f"bank sends {signal}",
+    assert [record.getMessage().partition(",")[0] for record in caplog.records] == [
+        f"service shop exports {signal}",
+        f"service bank exports {signal}",
     ]
-    advice = "add a pipeline logs with the exporter zerostate"
+    advice = "add a logs pipeline with the zerostate exporter"
     assert (advice in caplog.text) == (signal == "logs")
 
 
-def test_answers_are_in_protobuf_where_the_request_was(client):
+def test_protobuf_request_gets_protobuf_response(client):
     metrics = client.post(
         "/v1/metrics", content=_metrics_in_protobuf("shop"), headers=_PROTOBUF
     )
@@ -116,28 +114,28 @@ def test_answers_are_in_protobuf_where_the_request_was(client):
         for _ in range(2)
     )
 
-    told = ExportMetricsServiceResponse.FromString(metrics.content).partial_success
-    assert told.rejected_data_points == 3
-    told = ExportLogsServiceResponse.FromString(logs.content).partial_success
-    assert told.rejected_log_records == 3
+    partial = ExportMetricsServiceResponse.FromString(metrics.content).partial_success
+    assert partial.rejected_data_points == 3
+    partial = ExportLogsServiceResponse.FromString(logs.content).partial_success
+    assert partial.rejected_log_records == 3
     assert (again.status_code, again.content) == (200, b"")
 
 
 @pytest.mark.parametrize(
     ("body", "headers"),
     [(b"\xff\xff", _PROTOBUF), (b"{", _JSON), (b"[" * 99_999, _JSON), (b"\xff", _JSON)],
-    ids=["protobuf", "cut off", "nested", "no text"],
+    ids=["protobuf", "truncated", "nested", "invalid utf-8"],
 )
-def test_what_is_no_export_is_refused(client, ledger, body, headers):
-    answer = client.post("/v1/logs", content=body, headers=headers)
+def test_malformed_log_request_is_rejected(client, ledger, body, headers):
+    response = client.post("/v1/logs", content=body, headers=headers)
 
-    assert answer.status_code == 400
-    assert b"not an ExportLogsServiceRequest" in answer.content
+    assert response.status_code == 400
+    assert b"invalid ExportLogsServiceRequest" in response.content
     assert ledger.refused_requests == {"malformed": 1}
 
 
-def test_log_records_are_stored_in_either_encoding_and_counted(tmp_path):
-    (logs,) = [one for one in OTHER_SIGNALS if one.name == "logs"]
+def test_log_records_are_stored_and_counted_in_both_encodings(tmp_path):
+    (logs,) = [signal for signal in OTHER_SIGNALS if signal.name == "logs"]
     ledger = Ledger()
     record = {
         "timeUnixNano": "5",
@@ -146,41 +144,41 @@ def test_log_records_are_stored_in_either_encoding_and_counted(tmp_path):
         "traceId": "0A" * 16,
         "span_id": "not an id",
     }
-    timeless = {"body": {"stringValue": "now"}}
-    records = [{"logRecords": [record, timeless]}]
+    untimed = {"body": {"stringValue": "now"}}
+    records = [{"logRecords": [record, untimed]}]
     group = {"resource": _resource("bank"), "scopeLogs": records}
 
     async def work(store):
         others = OtherSignals(Ingest(store, ledger), store.logs)
         in_json = json.dumps({"resourceLogs": [group]}).encode()
         in_protobuf = log_request(said("héllo", 4))
-        # Cut in the middle of a character, as some do to keep to a length.
+        # Truncated in the middle of a character, as by a client's length limit.
         broken = in_protobuf.replace("é".encode(), b"\xc3_")
-        answers = [
+        responses = [
             await others.accept(logs, in_json, is_json=True),
             await others.accept(logs, in_protobuf, is_json=False),
             await others.accept(logs, broken, is_json=False),
-            # Its sender saw no answer in time.
+            # A retry after a client timeout.
             await others.accept(logs, broken, is_json=False),
             await others.accept(logs, b'{"resourceSpans": []}', is_json=True),
         ]
-        found = await store.logs.find(LogQuery())
+        result = await store.logs.find(LogQuery())
         await store.aclose()
         with pytest.raises(StoreUnavailableError):
             await others.accept(logs, in_protobuf + in_protobuf, is_json=False)
-        return answers, found.logs
+        return responses, result.logs
 
-    answers, found = with_store(tmp_path, work)
+    responses, result = with_store(tmp_path, work)
 
-    assert answers[:4] == [b"{}", b"", b"", b""]
-    assert b"no log records" in answers[4]
-    newest, first, *others = found
+    assert responses[:4] == [b"{}", b"", b"", b""]
+    assert b"no log records" in responses[4]
+    newest, first, *others = result
     assert newest.record.body == "now"
     assert newest.record.time_ns > 10**18
     assert first.origin.service_name == "bank"
     assert (first.record.severity, first.record.span_id) == (13, b"")
     assert first.record.trace_id == b"\n" * 16
     assert first.record.body.entries == (("a", 1),)
-    assert {one.record.body for one in others} == {"héllo", "h\ufffd_llo"}
+    assert {stored.record.body for stored in others} == {"héllo", "h\ufffd_llo"}
     assert (ledger.stored_logs, ledger.unstored_items) == (4, {})
     assert ledger.refused_requests == {"store_unavailable": 1}

@@ -76,7 +76,9 @@ _JSON_BODY = json.dumps(resource_spans_to_json(_SPANS)).encode()
     ],
     ids=["plain", "identity", "gzip", "deflate", "zstd"],
 )
-def test_protobuf_is_stored_and_answered_in_protobuf(store, receiver, body, headers):
+def test_protobuf_request_is_stored_and_gets_protobuf_response(
+    store, receiver, body, headers
+):
     response = receiver.post(body, headers)
 
     assert response.status_code == 200
@@ -86,7 +88,7 @@ def test_protobuf_is_stored_and_answered_in_protobuf(store, receiver, body, head
     assert receiver.ledger.stored_spans == 2
 
 
-def test_json_is_stored_and_answered_in_json(store, receiver):
+def test_json_request_is_stored_and_gets_json_response(store, receiver):
     body = gzip.compress(_JSON_BODY)
     response = receiver.post(body, {**_JSON, "content-encoding": "gzip"})
 
@@ -95,7 +97,7 @@ def test_json_is_stored_and_answered_in_json(store, receiver):
     assert _stored(store) == 2
 
 
-def test_rejected_spans_are_told_as_partial_success(store, receiver):
+def test_rejected_spans_are_reported_as_partial_success(store, receiver):
     bad = Span(trace_id=trace_id(1), span_id=b"short")
     mixed = [of_service("a", bad, span(1, 3))]
     in_protobuf = receiver.post(encode_protobuf(mixed), _PROTOBUF)
@@ -109,7 +111,7 @@ def test_rejected_spans_are_told_as_partial_success(store, receiver):
     assert _stored(store) == 1
 
 
-def test_garbage_is_answered_400_in_the_encoding_of_the_request(receiver):
+def test_malformed_body_returns_400_in_request_encoding(receiver):
     in_protobuf = receiver.post(b"\xff\xff", _PROTOBUF)
     in_json = receiver.post(b"{", _JSON)
 
@@ -117,35 +119,33 @@ def test_garbage_is_answered_400_in_the_encoding_of_the_request(receiver):
     status = RpcStatus.FromString(in_protobuf.content)
     assert (status.code, status.message) == (
         3,
-        "not an ExportTraceServiceRequest in protobuf",
+        "invalid protobuf ExportTraceServiceRequest",
     )
     assert in_json.json()["code"] == 3
-    assert "not JSON" in in_json.json()["message"]
+    assert "invalid JSON" in in_json.json()["message"]
     assert receiver.ledger.refused_requests == {"malformed": 2}
 
 
-def test_a_body_that_is_not_in_its_coding_is_answered_400(receiver):
+def test_body_not_matching_content_encoding_returns_400(receiver):
     response = receiver.post(_BODY, {**_PROTOBUF, "content-encoding": "gzip"})
 
     assert response.status_code == 400
-    assert RpcStatus.FromString(response.content).message == "body is not gzip"
+    assert RpcStatus.FromString(response.content).message == "body is not valid gzip"
 
 
 @pytest.mark.parametrize(
-    ("headers", "words"),
+    ("headers", "message"),
     [
         ({"content-type": "text/plain"}, "Content-Type must be one of"),
         ({}, "Content-Type must be one of"),
         ({**_JSON, "content-encoding": "br"}, "Content-Encoding must be one of"),
     ],
 )
-def test_media_types_and_codings_that_we_do_not_know_are_answered_415(
-    receiver, headers, words
-):
+def test_unsupported_media_type_or_coding_returns_415(receiver, headers, message):
     response = receiver.post(_BODY, headers)
 
     assert response.status_code == 415
-    assert words in response.json()["message"]
+    assert message in response.json()["message"]
 
 
 @pytest.mark.parametrize(
@@ -164,7 +164,7 @@ def test_media_types_and_codings_that_we_do_not_know_are_answered_415(
     ],
     ids=["announced", "streamed", "gzip bomb", "gzip bomb in JSON"],
 )
-def test_bodies_that_are_too_long_are_answered_413(receiver, body, headers):
+def test_oversized_body_returns_413(receiver, body, headers):
     response = receiver.post(body, headers)
 
     assert response.status_code == 413
@@ -172,7 +172,7 @@ def test_bodies_that_are_too_long_are_answered_413(receiver, body, headers):
     assert receiver.ledger.refused_requests == {"too_large": 1}
 
 
-def test_when_the_store_cannot_write_the_sender_is_asked_to_try_again():
+def test_store_failure_returns_503_with_retry_after():
     receiver = _Receiver(_FullDisk())
     response = receiver.post(_BODY, _PROTOBUF)
 
@@ -184,7 +184,7 @@ def test_when_the_store_cannot_write_the_sender_is_asked_to_try_again():
     assert receiver.ledger.received_spans == 2
 
 
-def test_a_large_body_is_stored_too(store, receiver):
+def test_large_body_is_stored(store, receiver):
     many = [span(1, number, "op" * 20) for number in range(1, 2001)]
     response = receiver.post(batch(of_service("a", *many)).payload, _PROTOBUF)
 
@@ -192,25 +192,25 @@ def test_a_large_body_is_stored_too(store, receiver):
     assert _stored(store) == 2000
 
 
-def test_a_body_without_spans_is_a_success_with_a_remark(receiver):
+def test_request_without_spans_succeeds_with_warning(receiver):
     response = receiver.post(b'{"data": []}', _JSON)
 
     assert response.status_code == 200
     assert "no spans" in response.json()["partialSuccess"]["errorMessage"]
 
 
-def test_an_empty_request_is_a_success(receiver):
+def test_empty_request_succeeds(receiver):
     assert receiver.post(b"", _PROTOBUF).status_code == 200
     assert receiver.post(b"{}", _JSON).status_code == 200
 
 
-def test_healthz_answers_and_other_methods_are_refused(receiver):
+def test_healthz_responds_and_other_routes_are_rejected(receiver):
     assert receiver.client.get("/healthz").json() == {"status": "ok"}
     assert receiver.client.get("/v1/traces").status_code == 405
     assert receiver.client.post("/v1/profiles").status_code == 404
 
 
-def test_a_cancelled_write_is_counted():
+def test_cancelled_write_is_counted_as_dropped():
     class _Stuck:
         def __init__(self):
             self.reached = asyncio.Event()
@@ -236,19 +236,19 @@ def test_a_cancelled_write_is_counted():
     assert ledger.is_balanced()
 
 
-class _NeverComes(httpx.AsyncByteStream):
-    """A body of which nothing arrives."""
+class _StalledBody(httpx.AsyncByteStream):
+    """A request body that never produces data."""
 
     async def __aiter__(self):
         await asyncio.Event().wait()
         yield b""
 
 
-def test_a_sender_whose_body_does_not_arrive_is_asked_to_try_again(store):
+def test_read_timeout_returns_503_with_retry_after(store):
     ledger = Ledger()
     app = otlp_http_app(Ingest(store, ledger), read_timeout_s=0.01)
     response = AppClient(app).post(
-        "/v1/traces", content=_NeverComes(), headers={**_PROTOBUF}
+        "/v1/traces", content=_StalledBody(), headers={**_PROTOBUF}
     )
 
     assert response.status_code == 503
@@ -257,7 +257,7 @@ def test_a_sender_whose_body_does_not_arrive_is_asked_to_try_again(store):
 
 
 @pytest.mark.parametrize("path", ["/", "/v1/trace", "/v1/traces/v1/traces"])
-def test_spans_sent_to_a_wrong_path_are_told_the_right_one(receiver, path):
-    answer = receiver.client.post(path, content=b"", headers=_PROTOBUF)
-    assert answer.status_code == 404
-    assert answer.text.startswith(f"Nothing is at {path}; spans go to /v1/traces.")
+def test_404_response_names_correct_path(receiver, path):
+    response = receiver.client.post(path, content=b"", headers=_PROTOBUF)
+    assert response.status_code == 404
+    assert response.text.startswith(f"Not found: {path}. Send spans to /v1/traces.")

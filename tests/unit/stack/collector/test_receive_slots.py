@@ -7,15 +7,15 @@ from zerostate.stack.collector.memory_budget import BusyError
 from zerostate.stack.collector.receive_slots import HASTE_S, PATIENCE_S, Places
 
 
-async def _hold(places, seconds=None):
-    """Hold a place for some time, or for as long as it lasts; return when it ended."""
-    async with places.take():
+async def _hold(slots, seconds=None):
+    """Hold a slot for `seconds`, or until evicted, and return the release time."""
+    async with slots.take():
         await (asyncio.sleep(seconds) if seconds else asyncio.Event().wait())
     return asyncio.get_running_loop().time()
 
 
-async def _begin(*holders):
-    """Let each begin in turn."""
+async def _start(*holders):
+    """Start the coroutines as tasks, in order."""
     tasks = []
     for holder in holders:
         tasks.append(asyncio.create_task(holder))
@@ -23,91 +23,91 @@ async def _begin(*holders):
     return tasks
 
 
-def _after(began_s):
-    return asyncio.get_running_loop().time() - began_s
+def _elapsed_s(started_s):
+    return asyncio.get_running_loop().time() - started_s
 
 
-def test_who_has_a_place_may_take_time_while_nobody_waits():
+def test_holder_gets_full_timeout_without_contention():
     async def run():
-        began_s = asyncio.get_running_loop().time()
-        places = Places(2)
-        (silent,) = await _begin(_hold(places))
-        await _hold(places, PATIENCE_S / 2)
+        started_s = asyncio.get_running_loop().time()
+        slots = Places(2)
+        (idle,) = await _start(_hold(slots))
+        await _hold(slots, PATIENCE_S / 2)
         with pytest.raises(TimeoutError):
-            await silent
-        return _after(began_s)
+            await idle
+        return _elapsed_s(started_s)
 
     assert run_jumping(run()) == pytest.approx(PATIENCE_S, abs=0.1)
 
 
-def test_however_many_are_silent_the_next_is_held_up_for_a_moment_only():
+def test_many_idle_holders_delay_new_call_only_briefly():
     async def run():
-        places = Places(4)
-        silent = await _begin(*(_hold(places) for _ in range(40)))
+        slots = Places(4)
+        idle = await _start(*(_hold(slots) for _ in range(40)))
         await asyncio.sleep(HASTE_S / 2)
-        began_s = asyncio.get_running_loop().time()
-        await _hold(places, 0.01)
-        waited_s = _after(began_s)
-        await asyncio.wait(silent)
-        return waited_s, {type(one.exception()) for one in silent}
+        started_s = asyncio.get_running_loop().time()
+        await _hold(slots, 0.01)
+        waited_s = _elapsed_s(started_s)
+        await asyncio.wait(idle)
+        return waited_s, {type(task.exception()) for task in idle}
 
-    waited_s, ends = run_jumping(run())
+    waited_s, error_types = run_jumping(run())
     assert waited_s < HASTE_S
-    assert ends == {TimeoutError, BusyError}
+    assert error_types == {TimeoutError, BusyError}
 
 
-def test_silent_ones_that_come_later_hold_nobody_up_either():
+def test_later_idle_calls_delay_waiter_only_briefly():
     async def run():
-        places = Places(2)
-        holders = [_hold(places) for _ in range(2)]
-        *silent, speaking = await _begin(*holders, _hold(places, 0.01))
-        silent += await _begin(*(_hold(places) for _ in range(4)))
-        began_s = asyncio.get_running_loop().time()
-        await speaking
-        waited_s = _after(began_s)
-        await asyncio.wait(silent)
+        slots = Places(2)
+        holders = [_hold(slots) for _ in range(2)]
+        *idle, active = await _start(*holders, _hold(slots, 0.01))
+        idle += await _start(*(_hold(slots) for _ in range(4)))
+        started_s = asyncio.get_running_loop().time()
+        await active
+        waited_s = _elapsed_s(started_s)
+        await asyncio.wait(idle)
         return waited_s
 
     assert run_jumping(run()) == pytest.approx(3 * HASTE_S, abs=0.1)
 
 
-def test_who_waits_hurries_one_only():
+def test_each_waiter_evicts_only_one_holder():
     async def run():
-        places = Places(2)
-        began_s = asyncio.get_running_loop().time()
-        first, second = await _begin(_hold(places), _hold(places, PATIENCE_S - HASTE_S))
-        await _hold(places, 0.01)
+        slots = Places(2)
+        started_s = asyncio.get_running_loop().time()
+        first, second = await _start(_hold(slots), _hold(slots, PATIENCE_S - HASTE_S))
+        await _hold(slots, 0.01)
         assert isinstance(first.exception(), TimeoutError)
-        return await second - began_s
+        return await second - started_s
 
     assert run_jumping(run()) == pytest.approx(PATIENCE_S - HASTE_S, abs=0.1)
 
 
-def test_who_waits_too_long_is_turned_away():
+def test_wait_timeout_raises_busy_error():
     async def run():
-        places = Places(1, max_wait_s=HASTE_S / 2)
-        (holder,) = await _begin(_hold(places, HASTE_S * 0.9))
-        with pytest.raises(BusyError, match="try again later"):
-            await _hold(places, 1)
+        slots = Places(1, max_wait_s=HASTE_S / 2)
+        (holder,) = await _start(_hold(slots, HASTE_S * 0.9))
+        with pytest.raises(BusyError, match="retry later"):
+            await _hold(slots, 1)
         await holder
-        await _hold(places, 0.01)
+        await _hold(slots, 0.01)
 
     run_jumping(run())
 
 
 @pytest.mark.parametrize("given", [False, True], ids=["waiting", "just given a place"])
-def test_a_cancelled_wait_takes_no_place(given):
+def test_cancelled_waiter_does_not_leak_slot(given):
     async def run():
-        places = Places(1)
-        holder, waiting = await _begin(_hold(places), _hold(places))
+        slots = Places(1)
+        holder, waiting = await _start(_hold(slots), _hold(slots))
         if given:
             holder.cancel()
-            # One round for the holder's end; the next would be the other's beginning.
+            # One iteration releases the slot; a second would resume the waiter.
             await asyncio.sleep(0)
         waiting.cancel()
         holder.cancel()
         await asyncio.wait([holder, waiting])
         assert waiting.cancelled()
-        await _hold(places, 0.01)
+        await _hold(slots, 0.01)
 
     run_jumping(run())

@@ -6,127 +6,127 @@ import pytest
 from zerostate.stack.collector.memory_budget import BusyError
 from zerostate.stack.collector.serial_executor import OneAtATime
 
-_PATIENCE_S = 30.0
+_TIMEOUT_S = 30.0
 
 
-class _Work:
-    """Work that goes on until it is let go, and tells when it was begun."""
+class _Job:
+    """A job that signals when it starts and blocks until released."""
 
     def __init__(self):
-        self.begun = asyncio.Event()
+        self.started = asyncio.Event()
         self._loop = asyncio.get_running_loop()
-        self._let_go = threading.Event()
+        self._released = threading.Event()
 
     def __call__(self):
-        self._loop.call_soon_threadsafe(self.begun.set)
-        assert self._let_go.wait(_PATIENCE_S)
+        self._loop.call_soon_threadsafe(self.started.set)
+        assert self._released.wait(_TIMEOUT_S)
         return threading.current_thread()
 
-    def let_go(self):
-        self._let_go.set()
+    def release(self):
+        self._released.set()
 
 
-def test_work_runs_in_a_thread_and_the_next_waits_for_it():
+def test_jobs_run_serially_in_worker_thread():
     async def run():
-        one = OneAtATime()
-        first, second = _Work(), _Work()
-        tasks = [asyncio.create_task(one.run(work)) for work in (first, second)]
-        await first.begun.wait()
-        second.let_go()
-        assert not second.begun.is_set()
-        first.let_go()
+        executor = OneAtATime()
+        first, second = _Job(), _Job()
+        tasks = [asyncio.create_task(executor.run(work)) for work in (first, second)]
+        await first.started.wait()
+        second.release()
+        assert not second.started.is_set()
+        first.release()
         threads = await asyncio.gather(*tasks)
-        assert second.begun.is_set()
+        assert second.started.is_set()
         assert threading.main_thread() not in threads
 
     asyncio.run(run())
 
 
-def test_a_cancelled_caller_leaves_the_turn_to_the_work_still_going_on():
+def test_running_job_blocks_next_after_caller_is_cancelled():
     async def run():
-        one = OneAtATime()
-        first, second = _Work(), _Work()
-        turns = []
-        cancelled = asyncio.create_task(one.run(first))
-        await first.begun.wait()
+        executor = OneAtATime()
+        first, second = _Job(), _Job()
+        starts = []
+        cancelled = asyncio.create_task(executor.run(first))
+        await first.started.wait()
         following = asyncio.create_task(
-            one.run(second, first=lambda: turns.append("second"))
+            executor.run(second, first=lambda: starts.append("second"))
         )
         cancelled.cancel()
         await asyncio.wait([cancelled])
         for _ in range(10):
             await asyncio.sleep(0)
-        assert turns == []
-        first.let_go()
-        second.let_go()
+        assert starts == []
+        first.release()
+        second.release()
         await following
-        assert turns == ["second"]
+        assert starts == ["second"]
 
     asyncio.run(run())
 
 
-def test_cancelled_work_that_waits_is_never_begun():
+def test_cancelled_queued_job_never_runs():
     async def run():
-        one = OneAtATime()
-        first, begun = _Work(), []
-        running = asyncio.create_task(one.run(first))
-        await first.begun.wait()
-        waiting = asyncio.create_task(one.run(lambda: begun.append(1)))
+        executor = OneAtATime()
+        first, started = _Job(), []
+        running = asyncio.create_task(executor.run(first))
+        await first.started.wait()
+        waiting = asyncio.create_task(executor.run(lambda: started.append(1)))
         await asyncio.sleep(0)
         waiting.cancel()
-        first.let_go()
+        first.release()
         await running
-        await one.run(lambda: None)
-        assert begun == []
+        await executor.run(lambda: None)
+        assert started == []
 
     asyncio.run(run())
 
 
-def test_errors_reach_the_caller_and_end_the_turn():
-    def refuse():
-        raise LookupError("no room")
+def test_exceptions_propagate_and_release_executor():
+    def fail():
+        raise LookupError("failed")
 
     async def run():
-        one = OneAtATime()
-        begun = []
+        executor = OneAtATime()
+        started = []
         with pytest.raises(LookupError):
-            await one.run(lambda: begun.append(1), first=refuse)
-        assert begun == []
+            await executor.run(lambda: started.append(1), first=fail)
+        assert started == []
         with pytest.raises(LookupError):
-            await one.run(refuse)
-        assert await one.run(lambda: 7) == 7
+            await executor.run(fail)
+        assert await executor.run(lambda: 7) == 7
 
     asyncio.run(run())
 
 
-def test_who_waits_too_long_is_turned_away():
+def test_queue_timeout_raises_busy_error():
     async def run():
-        one = OneAtATime(max_wait_s=0.01)
-        first = _Work()
-        running = asyncio.create_task(one.run(first))
-        await first.begun.wait()
-        with pytest.raises(BusyError, match="try again later"):
-            await one.run(lambda: None)
-        first.let_go()
+        executor = OneAtATime(max_wait_s=0.01)
+        first = _Job()
+        running = asyncio.create_task(executor.run(first))
+        await first.started.wait()
+        with pytest.raises(BusyError, match="retry later"):
+            await executor.run(lambda: None)
+        first.release()
         await running
-        assert await one.run(lambda: 7) == 7
+        assert await executor.run(lambda: 7) == 7
 
     asyncio.run(run())
 
 
-def test_who_finds_too_many_waiting_is_turned_away_at_once():
+def test_full_queue_raises_busy_error_immediately():
     async def run():
-        one = OneAtATime(max_waiting=1)
-        first = _Work()
-        running = asyncio.create_task(one.run(first))
-        await first.begun.wait()
-        waiting = asyncio.create_task(one.run(lambda: 7))
+        executor = OneAtATime(max_waiting=1)
+        first = _Job()
+        running = asyncio.create_task(executor.run(first))
+        await first.started.wait()
+        waiting = asyncio.create_task(executor.run(lambda: 7))
         await asyncio.sleep(0)
-        with pytest.raises(BusyError, match="try again later"):
-            await one.run(lambda: None)
-        first.let_go()
+        with pytest.raises(BusyError, match="retry later"):
+            await executor.run(lambda: None)
+        first.release()
         await running
         assert await waiting == 7
-        assert await one.run(lambda: 8) == 8
+        assert await executor.run(lambda: 8) == 8
 
     asyncio.run(run())

@@ -28,7 +28,7 @@ def _decode_span(**fields):
     return decoded, resource_spans.scope_spans[0].spans
 
 
-def test_json_follows_the_rules_of_otlp():
+def test_json_decoder_follows_otlp_mapping():
     decoded, spans = _decode_span(
         kind="SPAN_KIND_SERVER",
         startTimeUnixNano="1800000000000000001",
@@ -70,25 +70,34 @@ def test_json_follows_the_rules_of_otlp():
 
 
 @pytest.mark.parametrize(
-    ("fields", "words"),
+    ("fields", "message"),
     [
-        ({"startTimeUnixNano": "-1"}, "startTimeUnixNano: not within 0"),
-        ({"startTimeUnixNano": True}, "startTimeUnixNano: not an integer"),
-        ({"kind": 2.5}, "kind: not an integer"),
-        ({"name": 5}, "name: not a string"),
-        ({"attributes": {"a": 1}}, "attributes: not a JSON array"),
-        ({"status": [1]}, "status: not a JSON object"),
-        ({"attributes": [{"value": {"boolValue": 1}}]}, "boolValue: not true or false"),
-        ({"attributes": [{"value": {"bytesValue": "!"}}]}, "bytesValue: not base64"),
-        ({"attributes": [{"value": {"doubleValue": "1_0"}}]}, "doubleValue: not a num"),
+        ({"startTimeUnixNano": "-1"}, "startTimeUnixNano: must be between 0"),
+        ({"startTimeUnixNano": True}, "startTimeUnixNano: expected an integer"),
+        ({"kind": 2.5}, "kind: expected an integer"),
+        ({"name": 5}, "name: expected a string"),
+        ({"attributes": {"a": 1}}, "attributes: expected a JSON array"),
+        ({"status": [1]}, "status: expected a JSON object"),
+        (
+            {"attributes": [{"value": {"boolValue": 1}}]},
+            "boolValue: expected a boolean",
+        ),
+        (
+            {"attributes": [{"value": {"bytesValue": "!"}}]},
+            "bytesValue: invalid base64",
+        ),
+        (
+            {"attributes": [{"value": {"doubleValue": "1_0"}}]},
+            "doubleValue: expected a number",
+        ),
         (
             {"attributes": [{"value": {"intValue": "1", "boolValue": True}}]},
             "value: both",
         ),
     ],
 )
-def test_a_json_field_of_the_wrong_type_is_refused_by_name(fields, words):
-    with pytest.raises(OtlpDecodeError, match=words):
+def test_json_type_error_names_the_field(fields, message):
+    with pytest.raises(OtlpDecodeError, match=message):
         _decode_span(**fields)
 
 
@@ -102,32 +111,35 @@ def test_a_json_field_of_the_wrong_type_is_refused_by_name(fields, words):
         ("SPAN_KIND_OF_A_NEWER_SENDER", 0),
     ],
 )
-def test_an_enum_is_told_by_number_or_name_and_may_be_unknown(kind, number):
-    _, [one] = _decode_span(kind=kind)
-    assert one.kind == number
+def test_enum_accepts_numbers_names_and_unknown_values(kind, number):
+    _, [decoded_span] = _decode_span(kind=kind)
+    assert decoded_span.kind == number
 
 
-def test_what_json_has_no_word_for_costs_nothing_but_itself():
+def test_json_tolerates_surrogates_nulls_and_infinity():
     infinite = {"key": "k", "value": {"doubleValue": -math.inf}}
-    _, [one] = _decode_span(name="cut \ud83d", attributes=[None, infinite])
+    _, [decoded_span] = _decode_span(name="cut \ud83d", attributes=[None, infinite])
 
-    assert (one.name, one.attributes) == ("cut \ufffd", (("k", -math.inf),))
+    assert (decoded_span.name, decoded_span.attributes) == (
+        "cut \ufffd",
+        (("k", -math.inf),),
+    )
 
 
-def test_a_text_may_have_line_breaks_that_were_not_escaped():
+def test_json_string_may_contain_raw_newlines():
     span_json = json.dumps({**_GOOD, "name": "two#lines"}).replace("#", "\n")
     body = f'{{"resource_spans": [{{"scope_spans": [{{"spans": [{span_json}]}}]}}]}}'
-    [of_resource] = decode_json(body.encode()).batch.resource_spans
+    [group] = decode_json(body.encode()).batch.resource_spans
 
-    assert of_resource.scope_spans[0].spans[0].name == "two\nlines"
+    assert group.scope_spans[0].spans[0].name == "two\nlines"
 
 
-def test_a_span_that_says_only_one_of_its_times_has_no_duration():
+def test_missing_start_or_end_time_defaults_to_the_other():
     _, [ended] = _decode_span(endTimeUnixNano=7)
-    _, [began] = _decode_span(startTimeUnixNano="5")
+    _, [started] = _decode_span(startTimeUnixNano="5")
 
     assert (ended.start_ns, ended.end_ns) == (7, 7)
-    assert (began.start_ns, began.end_ns) == (5, 5)
+    assert (started.start_ns, started.end_ns) == (5, 5)
 
 
 @pytest.mark.parametrize(
@@ -138,9 +150,9 @@ def test_a_span_that_says_only_one_of_its_times_has_no_duration():
         (decode_json, b'{"result": {"resourceSpans": []}}'),
         (decode_protobuf, encode_protobuf([of_service("a")])),
     ],
-    ids=["other JSON", "older OTLP", "empty answer", "protobuf"],
+    ids=["other JSON", "older OTLP", "empty result", "protobuf"],
 )
-def test_a_body_without_spans_is_remarked_upon(decode, body):
+def test_request_without_spans_gets_warning(decode, body):
     decoded = decode(body)
 
     assert (decoded.batch.span_count, decoded.rejected_spans) == (0, 0)
@@ -150,7 +162,7 @@ def test_a_body_without_spans_is_remarked_upon(decode, body):
 @pytest.mark.parametrize(
     ("decode", "body"), [(decode_json, b"{}"), (decode_protobuf, b"")]
 )
-def test_an_empty_body_has_nothing_to_remark_upon(decode, body):
+def test_empty_request_gets_no_warning(decode, body):
     assert decode(body).rejected_because == ""
 
 
@@ -158,18 +170,18 @@ def test_an_empty_body_has_nothing_to_remark_upon(decode, body):
     "body",
     [b"", b"[]", b"{", b"\xff", b'{"resourceSpans": NaN}', b"[" * 100_000, b"{}{"],
 )
-def test_what_is_not_a_json_request_is_refused(body):
+def test_malformed_json_is_rejected(body):
     with pytest.raises(OtlpDecodeError):
         decode_json(body)
 
 
-def test_what_is_not_protobuf_is_refused():
+def test_malformed_protobuf_is_rejected():
     with pytest.raises(OtlpDecodeError, match="protobuf"):
         decode_protobuf(b"\x0a\xff garbage")
 
 
 @pytest.mark.parametrize(
-    ("ids", "words"),
+    ("ids", "message"),
     [
         ({"traceId": "ab"}, "trace id must be 16 bytes"),
         ({"traceId": "00" * 16}, "trace id must be 16 bytes, not all zero"),
@@ -178,30 +190,30 @@ def test_what_is_not_protobuf_is_refused():
         ({"parentSpanId": "12"}, "parent span id must be empty or 8 bytes"),
     ],
 )
-def test_a_span_with_malformed_ids_is_rejected_alone(ids, words):
+def test_malformed_ids_reject_only_that_span(ids, message):
     good, bad = _GOOD, {**_GOOD, **ids}
     request = {"resourceSpans": [{"scopeSpans": [{"spans": [bad, good]}]}]}
     decoded = decode_json(json.dumps(request).encode())
 
     assert (decoded.batch.span_count, decoded.rejected_spans) == (1, 1)
-    assert words in decoded.rejected_because
+    assert message in decoded.rejected_because
     again = decode_protobuf(decoded.batch.payload)
     assert (again.batch.span_count, again.rejected_spans) == (1, 0)
 
 
-def test_a_protobuf_text_that_is_not_utf_8_leaves_the_rest_as_it_was():
-    # An unknown field from a newer sender.
+def test_invalid_utf8_repair_preserves_other_protobuf_fields():
+    # An unknown field from a newer client.
     newer = b"\xfa\x3e\x01x"
     body = batch(of_service("caf#", span(1, 2, attributes=(("b", b"\xe9"),)))).payload
     decoded = decode_protobuf(body.replace(b"#", b"\xe9") + newer)
-    [of_resource] = decoded.batch.resource_spans
+    [group] = decoded.batch.resource_spans
 
-    assert service_name(of_resource.resource) == "caf\ufffd"
-    assert of_resource.scope_spans[0].spans[0].attributes == (("b", b"\xe9"),)
+    assert service_name(group.resource) == "caf\ufffd"
+    assert group.scope_spans[0].spans[0].attributes == (("b", b"\xe9"),)
     assert decoded.batch.payload.endswith(newer)
 
 
-def test_protobuf_spans_with_malformed_ids_are_left_out_of_the_payload():
+def test_rejected_protobuf_spans_are_removed_from_payload():
     bad = Span(trace_id=b"short", span_id=span_id(1))
     body = encode_protobuf([of_service("a", bad, span(1, 2))])
     decoded = decode_protobuf(body)
@@ -210,30 +222,30 @@ def test_protobuf_spans_with_malformed_ids_are_left_out_of_the_payload():
     assert decode_protobuf(decoded.batch.payload).rejected_spans == 0
 
 
-def test_an_untouched_protobuf_payload_is_kept_byte_for_byte():
+def test_valid_protobuf_payload_is_preserved_exactly():
     body = batch(of_service("a", span(1, 2))).payload
-    # An unknown field from a newer sender.
+    # An unknown field from a newer client.
     body += b"\xfa\x3e\x01x"
 
     assert decode_protobuf(body).batch.payload == body
 
 
-def test_an_all_zero_parent_means_no_parent():
+def test_all_zero_parent_id_becomes_empty():
     zero = Span(trace_id=trace_id(1), span_id=span_id(1), parent_span_id=bytes(8))
     decoded = decode_protobuf(encode_protobuf([of_service("a", zero)]))
 
-    [of_resource] = decoded.batch.resource_spans
-    assert of_resource.scope_spans[0].spans[0].parent_span_id == b""
+    [group] = decoded.batch.resource_spans
+    assert group.scope_spans[0].spans[0].parent_span_id == b""
 
 
-def test_a_malformed_link_is_dropped_and_counted_on_its_span():
+def test_malformed_link_is_dropped_and_counted():
     broken = Span(
         trace_id=trace_id(1), span_id=span_id(1), links=(Link(b"short", span_id(2)),)
     )
     decoded = decode_protobuf(encode_protobuf([of_service("a", broken)]))
 
-    [of_resource] = decoded.batch.resource_spans
-    stored = of_resource.scope_spans[0].spans[0]
+    [group] = decoded.batch.resource_spans
+    stored = group.scope_spans[0].spans[0]
     assert (stored.links, stored.dropped_links_count) == ((), 1)
 
 
@@ -245,11 +257,13 @@ def _nested(levels):
 
 
 def _with_value(value):
-    one = Span(trace_id=trace_id(1), span_id=span_id(1), attributes=(("k", value),))
-    return [ResourceSpans(Resource(), (ScopeSpans(spans=(one,)),))]
+    model_span = Span(
+        trace_id=trace_id(1), span_id=span_id(1), attributes=(("k", value),)
+    )
+    return [ResourceSpans(Resource(), (ScopeSpans(spans=(model_span,)),))]
 
 
-def test_attribute_values_nested_too_deep_are_refused():
+def test_deeply_nested_attribute_value_is_rejected():
     assert (
         decode_protobuf(encode_protobuf(_with_value(_nested(32)))).rejected_spans == 0
     )
@@ -257,7 +271,7 @@ def test_attribute_values_nested_too_deep_are_refused():
         decode_protobuf(encode_protobuf(_with_value(_nested(33))))
 
 
-def test_a_resource_without_a_service_name_is_an_unknown_service():
+def test_service_name_defaults_to_unknown_service():
     assert service_name(Resource()) == "unknown_service"
     assert service_name(Resource((("service.name", 5),))) == "unknown_service"
     assert service_name(Resource((("service.name", "a"),))) == "a"

@@ -138,7 +138,7 @@ service:
             },
             "queue_size has no effect",
         ),
-        ({"extensions": "bearertokenauth: {token: t}"}, "no receiver names it"),
+        ({"extensions": "bearertokenauth: {token: t}"}, "no receiver references it"),
         ({"extensions": "file_storage: {fsync: false}"}, "fsync has no effect"),
         ({"service": "telemetry: {logs: {}}"}, "service.telemetry has no effect"),
         ({"service": "extentions: [a]"}, "service.extentions has no effect"),

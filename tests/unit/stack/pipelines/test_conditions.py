@@ -23,7 +23,7 @@ SPANS = batch(
 
 
 @pytest.mark.parametrize(
-    ("condition", "met"),
+    ("condition", "expected"),
     [
         ('name == "query"', [0, 1, 1]),
         ('span.name != "query"', [1, 0, 0]),
@@ -47,8 +47,10 @@ SPANS = batch(
         (r'name == "\"quoted\""', [0, 0, 0]),
     ],
 )
-def test_a_condition_is_met_by(condition: str, met: list[int]) -> None:
-    assert parse_condition(condition)(SPANS).tolist() == [bool(one) for one in met]
+def test_condition_matches_expected_spans(condition: str, expected: list[int]) -> None:
+    assert parse_condition(condition)(SPANS).tolist() == [
+        bool(flag) for flag in expected
+    ]
 
 
 @pytest.mark.parametrize(
@@ -56,15 +58,18 @@ def test_a_condition_is_met_by(condition: str, met: list[int]) -> None:
     [
         ('name = "a"', "column 6: expected and, or, or the end, found “=”"),
         ('name == "a" or', "column 15: expected a value such as name"),
-        ('events["a"] == 1', "column 1: events is not supported; there are attributes"),
+        (
+            'events["a"] == 1',
+            "column 1: events is not supported; supported: attributes",
+        ),
         ("attributes[0] == 1", "column 12: expected a key in double quotes"),
-        ("Sum(name) == 1", "column 1: Sum() is not supported; there are IsMatch"),
+        ("Sum(name) == 1", "column 1: Sum() is not supported; supported: IsMatch"),
         ('IsMatch(name, "(")', "column 1: IsMatch(): Invalid regular expression"),
-        ("IsMatch(name)", "column 1: IsMatch() takes 2 values"),
+        ("IsMatch(name)", "column 1: IsMatch() takes 2 arguments"),
         ("(" * 70 + "true", "nested more than 64 levels deep"),
         ("", "column 1: expected a value"),
     ],
 )
-def test_what_is_wrong_is_named_with_its_place(condition: str, problem: str) -> None:
+def test_syntax_error_reports_cause_and_column(condition: str, problem: str) -> None:
     with pytest.raises(QuerySyntaxError, match=re.escape(problem)):
         parse_condition(condition)

@@ -7,7 +7,7 @@ from zerostate.errors import ConfigError
 from zerostate.stack.pipelines.components import KINDS, STORE
 from zerostate.stack.pipelines.configuration import Configuration, parse_configuration
 
-USUAL = """
+TYPICAL = """
 receivers:
   otlp:
 processors:
@@ -33,25 +33,25 @@ def parse(text: str, **environ: str) -> Configuration:
     return parse_configuration(text, Path("c.yaml"), environ)
 
 
-def test_a_pipeline_has_what_the_file_names() -> None:
-    found = parse(USUAL)
-    [pipeline] = found.pipelines
-    assert [one.id for one in pipeline.receivers] == ["otlp"]
+def test_pipeline_contains_listed_components() -> None:
+    configuration = parse(TYPICAL)
+    [pipeline] = configuration.pipelines
+    assert [component.id for component in pipeline.receivers] == ["otlp"]
     [sampler] = pipeline.processors
     assert sampler.settings.sampling_percentage == 25
-    assert [one.id for one in pipeline.exporters] == ["zerostate"]
+    assert [component.id for component in pipeline.exporters] == ["zerostate"]
 
 
-def test_what_the_stack_does_not_run_is_told() -> None:
-    assert parse(USUAL).left_out == (
-        f"exporters.prometheus is not supported; there are {', '.join(KINDS['exporters'])}",
-        "pipeline metrics: metrics are not kept",
+def test_unsupported_and_unused_components_produce_warnings() -> None:
+    assert parse(TYPICAL).left_out == (
+        f"exporters.prometheus is not supported; supported: {', '.join(KINDS['exporters'])}",
+        "pipeline metrics: metrics are not stored",
         "processors.probabilistic_sampler/second has no effect: it is not listed in any pipeline",
     )
 
 
-def test_an_environment_variable_goes_before_its_default() -> None:
-    [pipeline] = parse(USUAL, SHARE="10").pipelines
+def test_environment_variable_overrides_default() -> None:
+    [pipeline] = parse(TYPICAL, SHARE="10").pipelines
     assert pipeline.processors[0].settings.sampling_percentage == 10
 
 
@@ -61,10 +61,14 @@ def test_an_environment_variable_goes_before_its_default() -> None:
         (
             "[batch, p",
             "[batch, missing, p",
-            "line 17: missing is not among the processors",
+            "line 17: missing is not defined in processors",
         ),
         ("  batch:", "  transform:\n  batch:", None),
-        ("[batch, p", "[k8sattributes, p", "k8sattributes is not among the processors"),
+        (
+            "[batch, p",
+            "[k8sattributes, p",
+            "k8sattributes is not defined in processors",
+        ),
         (
             "${env:SHARE:-25}",
             "many",
@@ -80,27 +84,27 @@ def test_an_environment_variable_goes_before_its_default() -> None:
         ("service:", "services:", "found “services”"),
     ],
 )
-def test_what_is_wrong_is_named_with_its_line(old, new, problem) -> None:
-    assert old in USUAL
-    text = USUAL.replace(old, new, 1)
+def test_configuration_error_reports_cause_and_line(old, new, problem) -> None:
+    assert old in TYPICAL
+    text = TYPICAL.replace(old, new, 1)
     if problem is None:
-        parse(text)  # what no pipeline uses may be anything
+        parse(text)  # unused components are not validated
         return
     with pytest.raises(ConfigError) as caught:
         parse(text)
     assert problem in str(caught.value)
 
 
-def test_a_processor_that_is_not_supported_is_never_left_out() -> None:
-    text = USUAL.replace("  batch:", "  transform:\n  batch:").replace(
+def test_unsupported_processor_is_an_error() -> None:
+    text = TYPICAL.replace("  batch:", "  transform:\n  batch:").replace(
         "[batch, p", "[transform, p"
     )
     with pytest.raises(ConfigError, match=r"processors\.transform is not supported"):
         parse(text)
 
 
-def test_connectors_to_metrics_need_no_work_and_say_where_the_metrics_are() -> None:
-    found = parse("""
+def test_metrics_connectors_are_skipped_with_pointer_to_metrics() -> None:
+    configuration = parse("""
         receivers: {otlp: }
         exporters: {zerostate: , prometheus: {endpoint: 127.0.0.1:8889}}
         connectors: {spanmetrics: {namespace: x}, servicegraph: }
@@ -110,78 +114,81 @@ def test_connectors_to_metrics_need_no_work_and_say_where_the_metrics_are() -> N
             traces/metrics: {receivers: [otlp], exporters: [spanmetrics, servicegraph]}
             metrics: {receivers: [spanmetrics, servicegraph], exporters: [prometheus]}
     """)
-    [pipeline] = found.pipelines
-    assert [one.id for one in pipeline.exporters] == ["zerostate"]
-    spans, graph, _ = found.left_out
-    assert spans.startswith("connectors.spanmetrics: /metrics on the page's port has")
+    [pipeline] = configuration.pipelines
+    assert [component.id for component in pipeline.exporters] == ["zerostate"]
+    spans, graph, _ = configuration.left_out
+    assert (
+        spans.startswith("connectors.spanmetrics: ")
+        and "/metrics on the UI port" in spans
+    )
     assert graph.startswith("connectors.servicegraph: ")
 
 
 @pytest.mark.parametrize("kind", ["otlp", "otlp_grpc", "otlphttp", "otlp_http"])
-def test_an_exporter_that_other_collectors_have_can_stand_for_this_stack(kind) -> None:
-    text = USUAL.replace(
+def test_otlp_exporter_named_zerostate_stores_locally(kind) -> None:
+    text = TYPICAL.replace(
         "  zerostate:\n", f"  {kind}/zerostate: {{endpoint: http://x:1}}\n"
     )
-    found = parse(
+    configuration = parse(
         text.replace("exporters: [zerostate", f"exporters: [{kind}/zerostate")
     )
-    assert found.pipelines[0].exporters[0].kind is STORE
-    assert "sends them nowhere" in found.left_out[0]
+    assert configuration.pipelines[0].exporters[0].kind is STORE
+    assert "instead of sending them" in configuration.left_out[0]
 
 
-def test_the_files_in_the_manual_can_be_used() -> None:
+def test_documented_configurations_parse_without_warnings() -> None:
     manual = (Path(__file__).parents[4] / "docs" / "pipelines.md").read_text()
     files = [
-        one
-        for one in re.findall(r"^```yaml\n(.*?)^```", manual, re.MULTILINE | re.DOTALL)
-        if "pipelines:" in one
+        text
+        for text in re.findall(r"^```yaml\n(.*?)^```", manual, re.MULTILINE | re.DOTALL)
+        if "pipelines:" in text
     ]
     assert len(files) >= 2
-    for one in files:
-        environ = dict.fromkeys(re.findall(r"env:(\w+)", one), "x")
-        assert parse_configuration(one, Path("c.yaml"), environ).left_out == ()
+    for text in files:
+        environ = dict.fromkeys(re.findall(r"env:(\w+)", text), "x")
+        assert parse_configuration(text, Path("c.yaml"), environ).left_out == ()
 
 
-def test_logs_are_kept_if_a_pipeline_says_so() -> None:
+def test_logs_are_stored_only_with_logs_pipeline() -> None:
     logs = "    logs: {receivers: [otlp], processors: [%s], exporters: [%s]}\n"
 
-    assert parse(USUAL + logs % ("batch", "zerostate")).keeps_logs
-    assert not parse(USUAL).keeps_logs
-    # Nothing would be stored, so that it does not matter what is done before.
-    assert not parse(USUAL + logs % ("transform", "prometheus")).keeps_logs
-    with pytest.raises(ConfigError, match="probabilistic_sampler is for spans only"):
-        parse(USUAL + logs % ("probabilistic_sampler", "zerostate"))
+    assert parse(TYPICAL + logs % ("batch", "zerostate")).keeps_logs
+    assert not parse(TYPICAL).keeps_logs
+    # The pipeline is disabled, so its processors are not validated.
+    assert not parse(TYPICAL + logs % ("transform", "prometheus")).keeps_logs
+    with pytest.raises(ConfigError, match="probabilistic_sampler supports only traces"):
+        parse(TYPICAL + logs % ("probabilistic_sampler", "zerostate"))
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "meant"),
+    ("old", "new", "suggestion"),
     [
         ("processors:", "procesors:", "processors"),
         ("  pipelines:", "  pipeline:", "pipelines"),
         ("[batch, probabilistic_sampler]", "[batch, probabilistic_samplr]", "_sampler"),
     ],
 )
-def test_a_misspelt_name_is_told_with_the_one_that_was_meant(old, new, meant) -> None:
-    with pytest.raises(ConfigError, match=rf"did you mean \w*{meant}\?"):
-        parse(USUAL.replace(old, new, 1))
+def test_misspelt_name_gets_suggestion(old, new, suggestion) -> None:
+    with pytest.raises(ConfigError, match=rf"did you mean \w*{suggestion}\?"):
+        parse(TYPICAL.replace(old, new, 1))
 
 
-def test_one_of_many_choices_is_suggested_and_nothing_else_is_told() -> None:
+def test_misspelt_choice_yields_single_error_with_suggestion() -> None:
     policies = "{policies: [{name: slow, type: latncy}]}"
-    text = USUAL.replace("  batch:\n", f"  tail_sampling: {policies}\n")
+    text = TYPICAL.replace("  batch:\n", f"  tail_sampling: {policies}\n")
     with pytest.raises(ConfigError) as caught:
         parse(text.replace("[batch,", "[tail_sampling,"))
     [problem] = caught.value.problems
     assert problem.endswith("found “latncy”; did you mean latency?")
 
 
-def test_what_would_surprise_is_told_though_the_stack_can_start() -> None:
-    text = USUAL.replace("exporters: [zerostate, prometheus]", "exporters: [debug]")
+def test_unset_variable_and_missing_store_exporter_produce_warnings() -> None:
+    text = TYPICAL.replace("exporters: [zerostate, prometheus]", "exporters: [debug]")
     text = text.replace("  zerostate:\n", "  debug: {verbosity: '${env:HOW}basic'}\n")
 
-    nowhere, unset = "none can be searched here", "variable HOW is not set"
-    told = "\n".join(parse(text).left_out)
-    assert nowhere in told
-    assert unset in told
-    told = "\n".join(parse(text, HOW="").left_out)
-    assert unset not in told
+    unsearchable, unset = "will not be searchable", "variable HOW is not set"
+    warnings = "\n".join(parse(text).left_out)
+    assert unsearchable in warnings
+    assert unset in warnings
+    warnings = "\n".join(parse(text, HOW="").left_out)
+    assert unset not in warnings

@@ -1,4 +1,4 @@
-"""What waits on disk leaves room on it, and is forgotten once there is some again."""
+"""Queues and spools preserve a disk reserve and recover from a full disk."""
 
 from pathlib import Path
 
@@ -13,7 +13,7 @@ from zerostate.stack.pipelines.processors.tail_sampling.spool import Held, Spool
 MIB = 1 << 20
 
 
-def test_the_last_room_on_a_disk_is_not_taken(tmp_path: Path) -> None:
+def test_writes_fail_when_only_reserve_is_free(tmp_path: Path) -> None:
     free_bytes = RESERVE_BYTES + MIB
     spool = Spool(tmp_path / "spool.db", lambda _directory: free_bytes)
     queue = QueueFile(tmp_path / "queue.db", lambda _directory: free_bytes)
@@ -21,9 +21,9 @@ def test_the_last_room_on_a_disk_is_not_taken(tmp_path: Path) -> None:
     queue.add([(1, bytes(MIB))])
     free_bytes = RESERVE_BYTES
     for add in (lambda: spool.append([Held(b"a")]), lambda: queue.add([(1, b"a")])):
-        with pytest.raises(StoreUnavailableError, match="has less than 64 MiB free"):
+        with pytest.raises(StoreUnavailableError, match="less than 64 MiB free"):
             add()
-    # What the database needs no more is room as well.
+    # Free database pages count as available space.
     spool.finish(first_request=2, first_decision=1)
     spool.append([Held(b"a")])
     spool.close()
@@ -31,7 +31,7 @@ def test_the_last_room_on_a_disk_is_not_taken(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("comes_another", [True, False])
-def test_what_was_sent_while_the_disk_was_full_is_not_sent_again(
+def test_removal_that_failed_on_full_disk_is_retried(
     tmp_path: Path, *, comes_another: bool
 ) -> None:
     queue = QueueFile(tmp_path / "queue.db")

@@ -1,4 +1,4 @@
-"""The exporters `file` and `debug`, in a pipeline that a file describes."""
+"""The ``file`` and ``debug`` exporters, and exporter checks at startup."""
 
 import asyncio
 import os
@@ -25,18 +25,20 @@ service:
 
 def export(kind: str, settings: str, *names: str, times: int = 1) -> Pipelines:
     text = CONFIGURATION.replace("SETTINGS", settings).replace("tested", kind)
-    flow = Pipelines(parse_configuration(text, Path("c.yaml")).pipelines, MemoryStore())
+    runtime = Pipelines(
+        parse_configuration(text, Path("c.yaml")).pipelines, MemoryStore()
+    )
 
     async def write() -> None:
-        running = asyncio.create_task(flow.run())
+        running = asyncio.create_task(runtime.run())
         for _ in range(times):
-            spans = (Span(b"\1" * 16, os.urandom(8), name=one) for one in names)
-            await flow.write_protobuf(request(*spans))
+            spans = (Span(b"\1" * 16, os.urandom(8), name=name) for name in names)
+            await runtime.write_protobuf(request(*spans))
         running.cancel()
         await asyncio.wait([running])
 
     asyncio.run(write())
-    return flow
+    return runtime
 
 
 def names_in(path: Path) -> list[str]:
@@ -53,17 +55,17 @@ def names_in(path: Path) -> list[str]:
 @pytest.mark.parametrize(
     "form", ["json", "proto", "json, compression: zstd", "proto, compression: zstd"]
 )
-def test_a_file_has_every_span_in_a_form_that_can_be_imported(tmp_path, form) -> None:
+def test_file_exporter_output_can_be_imported(tmp_path, form) -> None:
     path = tmp_path / "new" / "spans.json"
     settings = f"{{path: {path}, format: {form}, create_directory: true}}"
-    flow = export("file", settings, "a", "b", times=2)
+    runtime = export("file", settings, "a", "b", times=2)
     assert names_in(path) == ["a", "b"] * 2
-    assert flow.exporters["file"].sent == 4
+    assert runtime.exporters["file"].sent == 4
     export("file", settings, "c")
     assert names_in(path) == ["c"]
 
 
-def test_a_long_file_is_followed_by_another_and_the_oldest_goes(tmp_path) -> None:
+def test_file_exporter_rotates_and_deletes_oldest_backup(tmp_path) -> None:
     path = tmp_path / "spans.json"
     settings = f"{{path: {path}, rotation: {{max_megabytes: 1, max_backups: 1}}}}"
     export("file", settings, "x" * 600_000, times=4)
@@ -72,33 +74,33 @@ def test_a_long_file_is_followed_by_another_and_the_oldest_goes(tmp_path) -> Non
     assert names_in(path) == names_in(old) == ["x" * 600_000]
 
 
-def test_a_file_that_cannot_be_written_is_named() -> None:
-    with pytest.raises(ConfigError, match=r"file\.path: /dev/null/x cannot"):
+def test_unwritable_file_error_names_the_path() -> None:
+    with pytest.raises(ConfigError, match=r"file\.path: cannot write /dev/null/x"):
         export("file", "{path: /dev/null/x}")
 
 
-def test_a_directory_that_is_missing_can_be_made(tmp_path) -> None:
+def test_create_directory_creates_missing_parent(tmp_path) -> None:
     path = tmp_path / "new" / "spans.json"
-    with pytest.raises(ConfigError, match="create_directory: true makes"):
+    with pytest.raises(ConfigError, match="set create_directory: true"):
         export("file", f"{{path: {path}}}")
     export("file", f"{{path: {path}, create_directory: true}}", "a")
     assert names_in(path) == ["a"]
 
 
-def test_the_terminal_gets_no_more_lines_than_asked_for(capsys) -> None:
+def test_debug_exporter_samples_and_escapes_output(capsys) -> None:
     settings = "{verbosity: normal, sampling_initial: 1, sampling_thereafter: 0}"
-    flow = export("debug", settings, "a\x1b[31m", times=9)
+    runtime = export("debug", settings, "a\x1b[31m", times=9)
     lines = capsys.readouterr().err.splitlines()
     assert lines[0] == "debug: spans: 1"
     assert lines[1].startswith(f'"a\\u001b[31m" {"01" * 16} ')
-    # A second may have ended meanwhile.
+    # The loop may cross a second boundary.
     assert len(lines) in {2, 4}
-    assert flow.exporters["debug"].sent == 9
+    assert runtime.exporters["debug"].sent == 9
 
 
-def test_a_queue_needs_a_storage_that_the_file_has() -> None:
+def test_undefined_queue_storage_is_rejected() -> None:
     queue = "{endpoint: 'http://127.0.0.1', sending_queue: {storage: file_storage/x}}"
-    with pytest.raises(ConfigError, match="file_storage/x is not among"):
+    with pytest.raises(ConfigError, match="file_storage/x is not listed in"):
         export("otlp_http", queue)
 
 
@@ -110,11 +112,11 @@ def test_a_queue_needs_a_storage_that_the_file_has() -> None:
         ("otlphttp", "http://127.0.0.1:4317"),
     ],
 )
-def test_an_exporter_to_the_stack_itself_is_refused(kind, endpoint) -> None:
+def test_exporter_targeting_own_receiver_is_rejected(kind, endpoint) -> None:
     text = CONFIGURATION.replace("SETTINGS", f"{{endpoint: '{endpoint}'}}")
     pipelines = parse_configuration(text.replace("tested", kind), Path("c")).pipelines
     refuse_loops(pipelines, [4318])
-    with pytest.raises(ConfigError, match=f"name it {kind}/zerostate to keep them"):
+    with pytest.raises(ConfigError, match=f"rename it to {kind}/zerostate"):
         refuse_loops(pipelines, [4317, 4318])
-    here = text.replace("tested", f"{kind}/zerostate")
-    refuse_loops(parse_configuration(here, Path("c")).pipelines, [4317, 4318])
+    local = text.replace("tested", f"{kind}/zerostate")
+    refuse_loops(parse_configuration(local, Path("c")).pipelines, [4317, 4318])

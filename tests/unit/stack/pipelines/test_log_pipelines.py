@@ -154,7 +154,7 @@ def test_receiver_feeds_only_the_pipelines_that_name_it() -> None:
         (
             {},
             {"otlp_http": {"traces_endpoint": "http://a"}},
-            "needs endpoint or logs_endpoint",
+            "endpoint or logs_endpoint is required",
         ),
     ],
 )

@@ -15,7 +15,7 @@ MIB = 1 << 20
 SPANS = batch(Span(b"\1" * 16, b"\2" * 8))
 
 
-class Following:
+class Sink:
     def __init__(self) -> None:
         self.span_count = 0
 
@@ -23,24 +23,24 @@ class Following:
         self.span_count += len(spans)
 
 
-def test_spans_are_refused_while_there_is_too_little_room() -> None:
+def test_batches_are_rejected_above_soft_limit() -> None:
     async def run() -> None:
         used_mib = 10
-        following = Following()
+        sink = Sink()
         limiter = MemoryLimiter(
             "memory_limiter",
             MemoryLimiterSettings(check_interval=1, limit_mib=1000),
-            following,
+            sink,
             None,
             lambda: used_mib * MIB,
         )
-        for used_mib, taken in ((799, 1), (800, 1), (1200, 1), (700, 2)):
+        for used_mib, accepted in ((799, 1), (800, 1), (1200, 1), (700, 2)):
             await limiter.look()
             try:
                 await limiter.consume(SPANS)
             except StoreUnavailableError:
                 assert used_mib >= 800
-            assert following.span_count == taken
+            assert sink.span_count == accepted
 
     asyncio.run(run())
 
@@ -54,17 +54,17 @@ def test_spans_are_refused_while_there_is_too_little_room() -> None:
         ({"limit_percentage": 50, "spike_limit_percentage": 20}, 30_000),
     ],
 )
-def test_the_limit_is_the_collectors(settings, expected) -> None:
-    given = MemoryLimiterSettings(check_interval=1, **settings)
-    assert given.refusing_from(100_000) == expected
+def test_soft_limit_matches_collector(settings, expected) -> None:
+    limits = MemoryLimiterSettings(check_interval=1, **settings)
+    assert limits.refusing_from(100_000) == expected
 
 
-def test_a_limit_that_the_stack_alone_exceeds_is_refused() -> None:
-    with pytest.raises(ConfigError, match="before the first; raise the limit"):
+def test_limit_below_startup_usage_is_rejected() -> None:
+    with pytest.raises(ConfigError, match="at startup, but the soft limit is"):
         MemoryLimiter(
             "memory_limiter",
             MemoryLimiterSettings(check_interval=1, limit_mib=1),
-            Following(),
+            Sink(),
             None,
         )
 
@@ -78,11 +78,11 @@ def test_a_limit_that_the_stack_alone_exceeds_is_refused() -> None:
         ({"check_interval": 1, "limit_percentage": 101}, "is missing"),
     ],
 )
-def test_settings_that_cannot_work_are_refused(settings, problem) -> None:
+def test_invalid_memory_limiter_settings_are_rejected(settings, problem) -> None:
     with pytest.raises(ValueError, match=problem):
         MemoryLimiterSettings(**settings)
 
 
-def test_the_process_knows_its_memory() -> None:
+def test_used_bytes_is_plausible() -> None:
     release_unused()
     assert 10 * MIB < used_bytes() < total_bytes()

@@ -1,4 +1,4 @@
-"""Whatever refuses a request, and however often, each exporter has and counts a span once."""
+"""Each exporter receives and counts a span exactly once, despite failures and retries."""
 
 import asyncio
 import json
@@ -31,18 +31,18 @@ processors: {filter: {trace_conditions: ['name == "noise"']}}
 exporters: {picky/0: , picky/1: , zerostate: }
 service: {pipelines: {%s}}
 """
-TOGETHER = "traces: {receivers: [otlp], processors: [%s], exporters: [picky/0, picky/1, zerostate]}"
-APART = ", ".join(
-    f"traces/{one}: {{receivers: [otlp], processors: [%s], exporters: [{one}]}}"
-    for one in ("picky/0", "picky/1", "zerostate")
+ONE_PIPELINE = "traces: {receivers: [otlp], processors: [%s], exporters: [picky/0, picky/1, zerostate]}"
+SEPARATE_PIPELINES = ", ".join(
+    f"traces/{exporter}: {{receivers: [otlp], processors: [%s], exporters: [{exporter}]}}"
+    for exporter in ("picky/0", "picky/1", "zerostate")
 )
 
 
-class Picky:
-    """An exporter, or a store, that refuses a request some times before it takes it."""
+class Flaky:
+    """An exporter or store that fails a number of times before accepting requests."""
 
-    def __init__(self, refusals: int, account: ExporterAccount | None = None) -> None:
-        self.refusals, self.account = refusals, account
+    def __init__(self, failures: int, account: ExporterAccount | None = None) -> None:
+        self.failures, self.account = failures, account
         self.requests: list[bytes] = []
 
     async def consume(self, spans: SpanBatch) -> None:
@@ -50,103 +50,108 @@ class Picky:
         self.account.sent += len(spans)
 
     async def write_protobuf(self, body: bytes) -> Accepted:
-        if self.refusals:
-            self.refusals -= 1
+        if self.failures:
+            self.failures -= 1
             raise StoreUnavailableError("not now")
         self.requests.append(body)
         return Accepted(decode_protobuf(body).batch.span_count)
 
 
-def flow_of(pipelines: str, store: object) -> Pipelines:
+def build(pipelines: str, store: object) -> Pipelines:
     text = CONFIGURATION % pipelines
     return Pipelines(parse_configuration(text, Path("c.yaml")).pipelines, store)
 
 
 def spans(*names: str) -> bytes:
-    return request(*(Span(b"\1" * 16, os.urandom(8), name=one) for one in names))
+    return request(*(Span(b"\1" * 16, os.urandom(8), name=name) for name in names))
 
 
-async def send_until_taken(flow: Pipelines, body: bytes) -> None:
+async def send_until_accepted(runtime: Pipelines, body: bytes) -> None:
     while True:
         try:
-            await flow.write_protobuf(body)
+            await runtime.write_protobuf(body)
         except StoreUnavailableError:
             continue
         return
 
 
 @pytest.mark.parametrize("processor", ["", "filter"])
-@pytest.mark.parametrize("pipelines", [TOGETHER, APART], ids=["together", "apart"])
-def test_each_exporter_has_each_span_once(
+@pytest.mark.parametrize(
+    "pipelines", [ONE_PIPELINE, SEPARATE_PIPELINES], ids=["together", "apart"]
+)
+def test_retries_deliver_each_span_once_per_exporter(
     pipelines: str, processor: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def run(refusals: Sequence[int]) -> None:
-        made = []
+    async def run(failures: Sequence[int]) -> None:
+        exporters = []
 
-        def exporter(_settings, account, _path) -> Picky:
-            made.append(Picky(refusals[len(made)], account))
-            return made[-1]
+        def exporter(_settings, account, _path) -> Flaky:
+            exporters.append(Flaky(failures[len(exporters)], account))
+            return exporters[-1]
 
         monkeypatch.setitem(
             KINDS["exporters"], "picky", Kind(NoSettings, exporter=exporter)
         )
-        store = Picky(refusals[2])
+        store = Flaky(failures[2])
         names = pipelines.count("%s") * (processor,)
-        flow = flow_of(pipelines % names, store)
+        runtime = build(pipelines % names, store)
         for body in (spans("a", "b"), spans("a", "noise", "b")):
-            await send_until_taken(flow, body)
+            await send_until_accepted(runtime, body)
         kept = 4 if processor else 5
-        assert [len(one.requests) for one in (*made, store)] == [2, 2, 2]
-        assert [one.sent for one in flow.exporters.values()] == [kept] * 3
-        for account in flow.accounts:
+        assert [len(target.requests) for target in (*exporters, store)] == [2, 2, 2]
+        assert [target.sent for target in runtime.exporters.values()] == [kept] * 3
+        for account in runtime.accounts:
             assert account.is_balanced()
             assert (account.received, account.passed) == (5, kept)
 
-    for refusals in product(range(3), repeat=3):
-        asyncio.run(run(refusals))
+    for failures in product(range(3), repeat=3):
+        asyncio.run(run(failures))
 
 
-def test_what_the_store_has_already_is_not_sent_again(tmp_path: Path) -> None:
+def test_request_already_in_store_is_not_counted_as_sent(tmp_path: Path) -> None:
     async def run() -> list[int]:
         store = DurableStore.open(tmp_path)
         two = "traces: {receivers: [otlp], exporters: [zerostate]}"
-        flow = flow_of(f"{two}, {two.replace('traces', 'traces/2')}", store)
-        await flow.write_protobuf(body)
+        runtime = build(f"{two}, {two.replace('traces', 'traces/2')}", store)
+        await runtime.write_protobuf(body)
         await store.aclose()
-        return [flow.exporters["zerostate"].sent, store.counters.spans]
+        return [runtime.exporters["zerostate"].sent, store.counters.spans]
 
     body = spans("a", "b", "c")
     assert asyncio.run(run()) == [3, 3]
-    # Its sender saw no answer before the process ended.
+    # A retry after the process exited before responding.
     assert asyncio.run(run()) == [0, 3]
 
 
-def test_json_that_comes_again_is_counted_once() -> None:
-    store = Picky(0)
-    flow = flow_of("traces: {receivers: [otlp], exporters: [zerostate]}", store)
-    ledger = Ledger(pipelines=flow.accounts)
-    found = decode_protobuf(spans("a", "b")).batch.resource_spans
-    body = json.dumps(resource_spans_to_json(found)).encode()
+def test_retried_json_request_is_counted_once() -> None:
+    store = Flaky(0)
+    runtime = build("traces: {receivers: [otlp], exporters: [zerostate]}", store)
+    ledger = Ledger(pipelines=runtime.accounts)
+    groups = decode_protobuf(spans("a", "b")).batch.resource_spans
+    body = json.dumps(resource_spans_to_json(groups)).encode()
 
     async def run() -> None:
-        ingest = Ingest(flow, ledger)
+        ingest = Ingest(runtime, ledger)
         for _ in range(2):
             assert (await ingest.accept(body, decode_json)).span_count == 2
 
     asyncio.run(run())
     assert ledger.accepted_spans == {("otlp", "http"): 2}
     assert ledger.repeated_requests == 1
-    assert flow.exporters["zerostate"].sent == 2
+    assert runtime.exporters["zerostate"].sent == 2
 
 
-def test_only_the_last_refused_requests_are_remembered() -> None:
-    partly = PartlyTaken(most=2)
+def test_tracker_evicts_oldest_request() -> None:
+    tracker = PartlyTaken(max_size=2)
     for request_ in (b"1", b"2", b"3"):
-        with pytest.raises(StoreUnavailableError), partly.taking(request_) as taken:
-            taken.add(0)
+        with (
+            pytest.raises(StoreUnavailableError),
+            tracker.taking(request_) as delivered,
+        ):
+            delivered.add(0)
             raise StoreUnavailableError
-    known = []
+    tracked = []
     for request_ in (b"1", b"2", b"3", b"3"):
-        with partly.taking(request_) as taken:
-            known.append(set(taken))
-    assert known == [set(), {0}, {0}, set()]
+        with tracker.taking(request_) as delivered:
+            tracked.append(set(delivered))
+    assert tracked == [set(), {0}, {0}, set()]

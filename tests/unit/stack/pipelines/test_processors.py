@@ -35,11 +35,11 @@ def pipelines(store: MemoryStore, kind: str, settings: str) -> Pipelines:
     return Pipelines(parse_configuration(text, Path("c.yaml")).pipelines, store)
 
 
-async def attributes_after(actions: str, **given: object) -> dict[str, object]:
+async def attributes_after(actions: str, **values: object) -> dict[str, object]:
     store = MemoryStore()
-    flow = pipelines(store, "attributes", f"{{actions: [{actions}]}}")
-    attributes: Attributes = tuple(given.items())
-    await flow.write_protobuf(
+    runtime = pipelines(store, "attributes", f"{{actions: [{actions}]}}")
+    attributes: Attributes = tuple(values.items())
+    await runtime.write_protobuf(
         request(Span(TRACE_ID, os.urandom(8), attributes=attributes))
     )
     trace = await store.reader.trace(TRACE_ID)
@@ -84,12 +84,12 @@ async def attributes_after(actions: str, **given: object) -> dict[str, object]:
         ),
     ],
 )
-async def test_attributes_are_changed_in_order(actions, expected) -> None:
+async def test_attribute_actions_apply_in_order(actions, expected) -> None:
     assert await attributes_after(actions, a="x", n=7) == expected
 
 
 @pytest.mark.parametrize(
-    ("chosen", "is_changed"),
+    ("selector", "is_changed"),
     [
         ("include: {match_type: strict, services: [shop]}", True),
         ("include: {match_type: strict, services: [sho]}", False),
@@ -116,17 +116,15 @@ async def test_attributes_are_changed_in_order(actions, expected) -> None:
         ),
     ],
 )
-async def test_attributes_are_changed_of_the_spans_that_are_meant(
-    chosen, is_changed
-) -> None:
+async def test_include_and_exclude_select_spans(selector, is_changed) -> None:
     store = MemoryStore()
-    settings = f"{{actions: [{{key: n, action: delete}}], {chosen}}}"
-    flow = pipelines(store, "attributes", settings)
+    settings = f"{{actions: [{{key: n, action: delete}}], {selector}}}"
+    runtime = pipelines(store, "attributes", settings)
     span = Span(
         TRACE_ID, os.urandom(8), name="a", kind=SpanKind.SERVER, attributes=(("n", 7),)
     )
     shop = Resource((("service.name", "shop"),))
-    await flow.write_protobuf(request(span, resource=shop))
+    await runtime.write_protobuf(request(span, resource=shop))
     trace = await store.reader.trace(TRACE_ID)
     assert (trace.spans[0].span.attributes == ()) == is_changed
 
@@ -139,7 +137,7 @@ async def test_hash_empties_arrays_maps_and_bytes(value) -> None:
 async def test_only_delete_and_hash_apply_to_events_and_links() -> None:
     store = MemoryStore()
     actions = "{key: a, action: delete}, {key: b, action: hash}, {key: c, value: 1, action: insert}"
-    flow = pipelines(store, "attributes", f"{{actions: [{actions}]}}")
+    runtime = pipelines(store, "attributes", f"{{actions: [{actions}]}}")
     secrets = (("a", "x"), ("b", "x"))
     span = Span(
         TRACE_ID,
@@ -147,39 +145,39 @@ async def test_only_delete_and_hash_apply_to_events_and_links() -> None:
         events=(Event(1, "e", secrets),),
         links=(Link(TRACE_ID, b"\2" * 8, attributes=secrets),),
     )
-    await flow.write_protobuf(request(span))
+    await runtime.write_protobuf(request(span))
     stored = (await store.reader.trace(TRACE_ID)).spans[0].span
     hashed = (("b", hashlib.sha256(b"x").hexdigest()),)
     assert stored.events[0].attributes == stored.links[0].attributes == hashed
     assert stored.attributes == (("c", 1),)
 
 
-async def test_a_filter_leaves_out_what_meets_any_condition() -> None:
+async def test_filter_drops_spans_matching_any_condition() -> None:
     store = MemoryStore()
     settings = (
         """{traces: {span: ['name == "a"']}, trace_conditions: ['name == "b"']}"""
     )
-    flow = pipelines(store, "filter", settings)
+    runtime = pipelines(store, "filter", settings)
     spans = (Span(TRACE_ID, os.urandom(8), name=name) for name in "abcc")
-    accepted = await flow.write_protobuf(request(*spans))
+    accepted = await runtime.write_protobuf(request(*spans))
     trace = await store.reader.trace(TRACE_ID)
-    assert [one.span.name for one in trace.spans] == ["c", "c"]
+    assert [stored.span.name for stored in trace.spans] == ["c", "c"]
     assert accepted.span_count == 4
-    assert flow.accounts[0].sampled_out == {"filter": 2}
+    assert runtime.accounts[0].sampled_out == {"filter": 2}
 
 
 @pytest.mark.parametrize(
     ("kind", "settings", "problem"),
     [
         ("filter", "{trace_conditions: ['name = 1']}", "name = 1: column 6: expected"),
-        ("filter", "{traces: {spanevent: []}}", "spanevent is no setting that is supp"),
+        ("filter", "{traces: {spanevent: []}}", "spanevent is not a supported setting"),
         (
             "attributes",
             "{actions: [{key: a, action: insert}]}",
             "default_value is missing",
         ),
         ("attributes", "{actions: [{action: delete}]}", "key is missing"),
-        ("attributes", "{actions: [{key: a, action: extract}]}", "a group with a name"),
+        ("attributes", "{actions: [{key: a, action: extract}]}", "a named group"),
         ("attributes", "{}", "actions is missing"),
         (
             "attributes",
@@ -189,11 +187,11 @@ async def test_a_filter_leaves_out_what_meets_any_condition() -> None:
         (
             "attributes",
             "{actions: [], exclude: {match_type: strict}}",
-            "name at least one property",
+            "at least one property to match",
         ),
     ],
 )
-def test_settings_that_cannot_work_are_refused(kind, settings, problem) -> None:
+def test_invalid_processor_settings_are_rejected(kind, settings, problem) -> None:
     with pytest.raises(ConfigError) as caught:
         pipelines(MemoryStore(), kind, settings)
     assert problem in str(caught.value)

@@ -23,33 +23,33 @@ from zerostate.stack.pipelines.stats import ExporterAccount
 
 
 class Destination:
-    """Answers as it is told, then takes everything; knows the names of what it took."""
+    """Fake sender that plays scripted responses, then accepts, recording the span names."""
 
-    def __init__(self, *answers: Exception | int) -> None:
-        self.answers = list(answers)
-        self.taken: list[list[str]] = []
+    def __init__(self, *responses: Exception | int) -> None:
+        self.responses = list(responses)
+        self.received: list[list[str]] = []
 
     async def send(self, request: bytes) -> int:
-        answer = self.answers.pop(0) if self.answers else 0
-        if isinstance(answer, Exception):
-            raise answer
-        found = decode_protobuf(request).batch.resource_spans
-        self.taken.append(
+        response = self.responses.pop(0) if self.responses else 0
+        if isinstance(response, Exception):
+            raise response
+        groups = decode_protobuf(request).batch.resource_spans
+        self.received.append(
             [
                 span.name
-                for one in found
-                for two in one.scope_spans
-                for span in two.spans
+                for group in groups
+                for scope in group.scope_spans
+                for span in scope.spans
             ]
         )
-        return answer
+        return response
 
     async def aclose(self) -> None:
         pass
 
 
 class Exporter:
-    """An exporter with its books, which sends one request at a time."""
+    """A `QueuedExporter` with a single consumer, and its counters."""
 
     def __init__(self, path, destination, most_known=99, **queue) -> None:
         self.dropped_spans = DroppedSpans()
@@ -64,51 +64,53 @@ class Exporter:
             most_known=most_known,
         )
 
-    async def take(self, *names: str) -> None:
-        spans = [Span(b"\1" * 16, os.urandom(8), name=one) for one in names]
+    async def enqueue(self, *names: str) -> None:
+        spans = [Span(b"\1" * 16, os.urandom(8), name=name) for name in names]
         await self.exporter.consume(batch(*spans))
 
     async def send_all(self) -> None:
         running = asyncio.create_task(self.exporter.run())
         while self.account.queue_size:
-            await self.exporter._change()
+            await self.exporter._wait_for_change()
         running.cancel()
         await asyncio.wait([running])
 
 
-def test_spans_are_sent_again_until_they_are_taken(tmp_path) -> None:
+def test_transient_failures_are_retried(tmp_path) -> None:
     async def run() -> None:
         destination = Destination(TryAgainError("busy"), TryAgainError("busy", 60))
         exporter = Exporter(tmp_path, destination)
-        await exporter.take("a", "b")
+        await exporter.enqueue("a", "b")
         assert (exporter.account.queued, exporter.account.sent) == (2, 0)
         await exporter.send_all()
-        assert destination.taken == [["a", "b"]]
+        assert destination.received == [["a", "b"]]
         assert (exporter.account.queued, exporter.account.sent) == (0, 2)
 
     run_jumping(run())
 
 
-def test_what_was_taken_is_sent_after_a_restart_in_one_request(tmp_path) -> None:
+def test_queued_requests_are_merged_and_sent_after_restart(tmp_path) -> None:
     async def run() -> None:
         before = Exporter(tmp_path, Destination())
-        await asyncio.gather(before.take("a"), before.take("b"), before.take("c", "d"))
+        await asyncio.gather(
+            before.enqueue("a"), before.enqueue("b"), before.enqueue("c", "d")
+        )
         destination = Destination()
         after = Exporter(tmp_path, destination)
         assert (after.account.queued, after.account.queue_size) == (4, 3)
         await after.send_all()
-        assert sorted(destination.taken[0]) == ["a", "b", "c", "d"]
+        assert sorted(destination.received[0]) == ["a", "b", "c", "d"]
         assert Exporter(tmp_path, Destination()).account.queued == 0
 
     run_jumping(run())
 
 
-def test_parts_that_are_on_disk_are_not_taken_again(tmp_path) -> None:
+def test_retry_skips_parts_already_queued(tmp_path) -> None:
     async def run() -> None:
         destination = Destination()
         one_by_one = BatchSettings(max_size=1, min_size=0)
         exporter = Exporter(tmp_path, destination, batch=one_by_one)
-        spans = batch(*(Span(b"\1" * 16, os.urandom(8), name=one) for one in "abc"))
+        spans = batch(*(Span(b"\1" * 16, os.urandom(8), name=name) for name in "abc"))
         queued = []
         for limit_bytes in range(0, 1 << 20, 1 << 16):
             with files_at_most(limit_bytes), suppress(StoreUnavailableError):
@@ -117,40 +119,40 @@ def test_parts_that_are_on_disk_are_not_taken_again(tmp_path) -> None:
             queued.append(exporter.account.queued)
         assert set(queued) >= {0, 1, 2}
         await exporter.send_all()
-        assert destination.taken == [["a"], ["b"], ["c"]]
+        assert destination.received == [["a"], ["b"], ["c"]]
         assert (exporter.account.queued, exporter.account.sent) == (0, 3)
 
     run_jumping(run())
 
 
-def test_a_long_queue_is_sent_in_order_and_hardly_any_of_it_is_in_memory(
+def test_long_queue_is_sent_in_order_with_bounded_memory(
     tmp_path,
 ) -> None:
     async def run() -> None:
-        names = [str(one) for one in range(9)]
+        names = [str(number) for number in range(9)]
         for _ in range(2):
-            # The second time, some wait since before.
+            # The second exporter also finds the first one's backlog.
             destination = Destination()
             exporter = Exporter(tmp_path, destination, most_known=2)
-            for one in names:
-                await exporter.take(one)
+            for name in names:
+                await exporter.enqueue(name)
             assert len(exporter.exporter._waiting) <= 2
         await exporter.send_all()
-        sent = [one for request in destination.taken for one in request]
+        sent = [name for request in destination.received for name in request]
         assert sent == names * 2
 
     run_jumping(run())
 
 
-def test_a_request_that_is_not_wanted_takes_no_other_with_it(tmp_path) -> None:
+def test_rejected_request_does_not_drop_merged_requests(tmp_path) -> None:
     async def run() -> None:
-        no = RejectedError("400")
-        destination = Destination(no, no)
+        rejection = RejectedError("400")
+        destination = Destination(rejection, rejection)
         exporter = Exporter(tmp_path, destination)
-        await exporter.take("bad")
-        await exporter.take("good", "better")
+        await exporter.enqueue("bad")
+        await exporter.enqueue("good", "better")
         await exporter.send_all()
-        assert destination.taken == [["good", "better"]]
+        assert destination.received == [["good", "better"]]
         assert (exporter.account.sent, exporter.account.queued) == (2, 0)
         assert exporter.account.dropped == {"rejected": 1}
         [lost] = exporter.dropped_spans.latest()
@@ -159,15 +161,15 @@ def test_a_request_that_is_not_wanted_takes_no_other_with_it(tmp_path) -> None:
     run_jumping(run())
 
 
-def test_spans_are_lost_when_nobody_answers_for_too_long(tmp_path) -> None:
+def test_spans_are_dropped_after_max_elapsed_time(tmp_path) -> None:
     async def run() -> None:
         destination = Destination(*[TryAgainError("busy")] * 100)
         exporter = Exporter(tmp_path, destination)
-        await exporter.take("a")
+        await exporter.enqueue("a")
         await exporter.send_all()
         assert exporter.account.dropped == {"not_reached": 1}
-        # 5 s, 7.5 s, ... up to 30 s, a half more or less, within 5 minutes.
-        assert 8 <= 100 - len(destination.answers) <= 24
+        # Delays of 5 s, 7.5 s, ... up to 30 s, with 50% jitter, for 5 minutes.
+        assert 8 <= 100 - len(destination.responses) <= 24
 
     run_jumping(run())
 
@@ -180,11 +182,11 @@ def test_spans_are_lost_when_nobody_answers_for_too_long(tmp_path) -> None:
         {"queue_size": 200, "sizer": "bytes"},
     ],
 )
-def test_what_finds_no_room_is_lost_and_holds_nobody_up(tmp_path, queue) -> None:
+def test_full_queue_drops_without_blocking(tmp_path, queue) -> None:
     async def run() -> None:
         exporter = Exporter(tmp_path, Destination(), **queue)
         for name in ("a", "b", "c"):
-            await exporter.take(name, "x" * 40)
+            await exporter.enqueue(name, "x" * 40)
         lost = exporter.account.dropped["queue_full"]
         assert lost in {2, 4}
         assert exporter.account.queued == 6 - lost
@@ -193,13 +195,13 @@ def test_what_finds_no_room_is_lost_and_holds_nobody_up(tmp_path, queue) -> None
     run_jumping(run())
 
 
-def test_senders_can_be_made_to_wait_for_room(tmp_path) -> None:
+def test_block_on_overflow_waits_for_capacity(tmp_path) -> None:
     async def run() -> None:
         exporter = Exporter(
             tmp_path, Destination(), queue_size=1, block_on_overflow=True
         )
-        await exporter.take("a")
-        waiting = asyncio.create_task(exporter.take("b"))
+        await exporter.enqueue("a")
+        waiting = asyncio.create_task(exporter.enqueue("b"))
         await asyncio.sleep(0)
         running = asyncio.create_task(exporter.exporter.run())
         await waiting
@@ -210,35 +212,35 @@ def test_senders_can_be_made_to_wait_for_room(tmp_path) -> None:
     run_jumping(run())
 
 
-def test_requests_are_split_and_joined_to_the_size_that_is_asked_for(tmp_path) -> None:
+def test_requests_are_split_and_merged_to_batch_size(tmp_path) -> None:
     async def run() -> None:
         sizes = BatchSettings(min_size=4, max_size=4)
         destination = Destination()
         exporter = Exporter(tmp_path, destination, batch=sizes)
-        await exporter.take(*"abcdefgh")
-        await exporter.take("i")
-        await exporter.take("j")
+        await exporter.enqueue(*"abcdefgh")
+        await exporter.enqueue("i")
+        await exporter.enqueue("j")
         await exporter.send_all()
-        assert list(map(len, destination.taken)) == [4, 4, 2]
+        assert list(map(len, destination.received)) == [4, 4, 2]
 
     run_jumping(run())
 
 
 @pytest.mark.parametrize("is_newer", [False, True])
-def test_a_queue_that_cannot_be_read_is_named(tmp_path, is_newer) -> None:
+def test_unreadable_queue_error_names_the_file(tmp_path, is_newer) -> None:
     path = tmp_path / "q.db"
     if is_newer:
         with closing(sqlite3.connect(path)) as db:
             db.execute("pragma user_version=99")
     else:
         path.write_bytes(b"no database" * 99)
-    problem = "newer version" if is_newer else "is damaged"
+    problem = "newer version" if is_newer else "is corrupt"
     with pytest.raises(StoreCorruptError, match=problem) as caught:
         Exporter(tmp_path, Destination())
     assert str(path) in str(caught.value)
 
 
-def test_without_a_queue_the_sender_learns_what_became_of_its_spans() -> None:
+def test_direct_exporter_propagates_retryable_errors_and_counts_drops() -> None:
     async def run() -> None:
         account = ExporterAccount("otlp", DroppedSpans())
         destination = Destination(TryAgainError("busy"), RejectedError("400"), 1)

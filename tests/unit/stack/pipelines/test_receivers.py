@@ -1,4 +1,4 @@
-"""The receiver ``otlp`` and its authenticator, as the Collector's file has them."""
+"""Settings of the ``otlp`` receiver and the ``bearertokenauth`` extension."""
 
 from pathlib import Path
 
@@ -21,7 +21,7 @@ def read(text: str, kind: type = OtlpSettings):
     return SettingsReader(source).read(kind, source.root, "receivers.otlp")
 
 
-def test_a_protocol_that_is_only_named_has_the_defaults_of_the_collector():
+def test_empty_protocol_section_uses_collector_defaults():
     protocols = read("protocols:\n  grpc:\n  http:\n").protocols
 
     assert protocols.grpc.max_bytes == 4 << 20
@@ -30,7 +30,7 @@ def test_a_protocol_that_is_only_named_has_the_defaults_of_the_collector():
     assert protocols.http.tls is None
 
 
-def test_all_settings_are_read():
+def test_all_receiver_settings_are_parsed():
     protocols = read("""
       protocols:
         grpc:
@@ -63,7 +63,7 @@ def test_all_settings_are_read():
     )
 
 
-def test_what_is_about_connections_changes_nothing():
+def test_connection_settings_are_ignored():
     protocols = read("""
       protocols:
         grpc:
@@ -78,22 +78,28 @@ def test_what_is_about_connections_changes_nothing():
 @pytest.mark.parametrize(
     ("text", "problem"),
     [
-        ("protocols: {}", "name grpc, http or both"),
+        ("protocols: {}", "at least one of grpc and http"),
         ("protocols: {htp: {}}", "did you mean http?"),
         ("protocols: {http: {endpoint: localhost}}", "expected an address such as"),
         ("protocols: {http: {endpoint: 'a:70000'}}", "expected an address such as"),
         ("protocols: {http: {endpoint: 'http://a:1'}}", "expected an address such as"),
-        ("protocols: {http: {tls: {cert_file: c}}}", "needs cert_file and key_file"),
-        ("protocols: {http: {tls: {}}}", "needs cert_file and key_file"),
+        (
+            "protocols: {http: {tls: {cert_file: c}}}",
+            "cert_file and key_file are required",
+        ),
+        ("protocols: {http: {tls: {}}}", "cert_file and key_file are required"),
         (
             "protocols: {grpc: {tls: {cert_file: c, key_file: k, min_version: '1.3'}}}",
-            "for gRPC only 1.2",
+            "gRPC supports only 1.2",
         ),
         ("protocols: {http: {cors: {allowed_origins: [a]}}}", "'a' is no origin"),
-        ("protocols: {grpc: {max_recv_msg_size_mib: 65}}", "must be at most 64, is 65"),
+        (
+            "protocols: {grpc: {max_recv_msg_size_mib: 65}}",
+            "must be at most 64, got 65",
+        ),
     ],
 )
-def test_what_cannot_work_is_refused_with_its_line(text, problem):
+def test_invalid_receiver_settings_are_rejected_with_line(text, problem):
     with pytest.raises(ConfigError, match=problem) as caught:
         read(text)
 
@@ -101,7 +107,7 @@ def test_what_cannot_work_is_refused_with_its_line(text, problem):
 
 
 @pytest.mark.parametrize(
-    ("settings", "headers", "is_let_in"),
+    ("settings", "headers", "is_allowed"),
     [
         ({"token": "a"}, {"authorization": "Bearer a"}, True),
         ({"token": "a"}, {"authorization": "Bearer b"}, False),
@@ -111,48 +117,48 @@ def test_what_cannot_work_is_refused_with_its_line(text, problem):
         ({"token": "a", "scheme": ""}, {"authorization": "a"}, True),
         ({"token": "a", "header": "X-Key"}, {"x-key": "Bearer a"}, True),
         ({"token": "a", "header": "X-Key"}, {"authorization": "Bearer a"}, False),
-        # An empty token in a list lets nobody in.
+        # An empty list entry is not a valid token.
         ({"tokens": ("a", "")}, {"authorization": "Bearer "}, False),
     ],
 )
-def test_requests_show_a_token_as_the_file_says(settings, headers, is_let_in):
+def test_bearer_token_honours_header_and_scheme(settings, headers, is_allowed):
     denial = BearerTokens(BearerTokenSettings(**settings)).deny(headers)
 
-    assert (denial is None) == is_let_in
-    assert is_let_in or (denial.http_status, denial.rpc_code) == (401, 16)
+    assert (denial is None) == is_allowed
+    assert is_allowed or (denial.http_status, denial.rpc_code) == (401, 16)
 
 
-def test_a_file_with_tokens_is_read_again_when_it_changes(tmp_path):
+def test_token_file_is_reloaded_on_change(tmp_path):
     path, clock = tmp_path / "tokens", FakeClock()
     path.write_text("first for the shop\n\nsecond\n")
     tokens = BearerTokens(BearerTokenSettings(filename=str(path)), clock)
 
-    def lets_in(token: str) -> bool:
+    def accepts(token: str) -> bool:
         return tokens.deny({"authorization": f"Bearer {token}"}) is None
 
-    assert lets_in("first")
-    assert lets_in("second")
+    assert accepts("first")
+    assert accepts("second")
     path.write_text("third")
     clock.advance(1)
-    assert lets_in("third")
-    assert not lets_in("first")
+    assert accepts("third")
+    assert not accepts("first")
     path.write_text("\n")
     clock.advance(1)
-    assert lets_in("third")
+    assert accepts("third")
 
 
 @pytest.mark.parametrize(
     ("text", "problem"),
     [
-        ("scheme: Bearer", "needs token, tokens or filename"),
-        ("{token: a, tokens: [b]}", "has token and tokens"),
-        ("tokens: ['']", "needs token"),
+        ("scheme: Bearer", "token, tokens or filename is required"),
+        ("{token: a, tokens: [b]}", "token and tokens are both set"),
+        ("tokens: ['']", "filename is required"),
     ],
 )
-def test_an_authenticator_without_a_token_is_refused(text, problem):
+def test_missing_or_conflicting_tokens_are_rejected(text, problem):
     with pytest.raises(ConfigError, match=problem):
         read(text, BearerTokenSettings)
 
 
-def test_settings_do_not_show_their_tokens():
+def test_settings_repr_omits_tokens():
     assert "s3cret" not in repr(BearerTokenSettings(token="s3cret"))

@@ -16,8 +16,8 @@ from zerostate.stack.pipelines.processors.redaction import Redaction, RedactionS
 CARD = "4111111111111111"
 
 
-class Following:
-    """Keeps the attributes of what it gets."""
+class Sink:
+    """Consumer that records the attributes it receives."""
 
     async def consume(self, spans) -> None:
         [resource] = decode_protobuf(spans.encode()).batch.resource_spans
@@ -27,14 +27,14 @@ class Following:
         self.event = dict(span.events[0].attributes)
 
 
-def redacted(attributes: dict[str, object], **settings) -> Following:
-    """Return what is left of attributes that a span, its event and resource have."""
-    given = tuple(attributes.items())
-    span = Span(b"\1" * 16, b"\2" * 8, attributes=given, events=(Event(1, "e", given),))
-    following = Following()
-    processor = Redaction("redaction", RedactionSettings(**settings), following, None)
-    asyncio.run(processor.consume(batch(span, resource=Resource(given))))
-    return following
+def redacted(attributes: dict[str, object], **settings) -> Sink:
+    """Redact a span whose resource, event and own attributes are all `attributes`."""
+    pairs = tuple(attributes.items())
+    span = Span(b"\1" * 16, b"\2" * 8, attributes=pairs, events=(Event(1, "e", pairs),))
+    sink = Sink()
+    processor = Redaction("redaction", RedactionSettings(**settings), sink, None)
+    asyncio.run(processor.consume(batch(span, resource=Resource(pairs))))
+    return sink
 
 
 @pytest.mark.parametrize(
@@ -69,10 +69,10 @@ def redacted(attributes: dict[str, object], **settings) -> Following:
         ),
     ],
 )
-def test_only_what_is_allowed_stays_wherever_it_is(settings, expected) -> None:
-    given = {"note": f"card {CARD}", "count": 3, "card": int(CARD)}
-    found = redacted(given, **settings)
-    assert found.span == found.event == found.resource == expected
+def test_rules_apply_to_span_event_and_resource_attributes(settings, expected) -> None:
+    attributes = {"note": f"card {CARD}", "count": 3, "card": int(CARD)}
+    result = redacted(attributes, **settings)
+    assert result.span == result.event == result.resource == expected
 
 
 @pytest.mark.parametrize(
@@ -85,27 +85,27 @@ def test_only_what_is_allowed_stays_wherever_it_is(settings, expected) -> None:
         ("hmac-sha512", 128),
     ],
 )
-def test_hashes_tell_equal_values_from_others(function, digits) -> None:
+def test_hash_function_preserves_equality(function, digits) -> None:
     settings = {
         "allow_all_keys": True,
         "blocked_key_patterns": ("user",),
         "hash_function": function,
         "hmac_key": "k" if function.startswith("hmac") else "",
     }
-    found = redacted({"user.a": "x", "user.b": "x", "user.c": "y"}, **settings).span
-    assert found["user.a"] == found["user.b"] != found["user.c"]
-    assert len(found["user.a"]) == digits
+    result = redacted({"user.a": "x", "user.b": "x", "user.c": "y"}, **settings).span
+    assert result["user.a"] == result["user.b"] != result["user.c"]
+    assert len(result["user.a"]) == digits
 
 
-def test_a_summary_tells_what_was_done() -> None:
-    found = redacted(
+def test_debug_summary_lists_affected_keys() -> None:
+    result = redacted(
         {"a": "secret", "b": 1, "c": 2},
         allowed_keys=("a",),
         ignored_keys=("b",),
         blocked_values=("secret",),
         summary="debug",
     )
-    assert found.span == {
+    assert result.span == {
         "a": "****",
         "b": 1,
         "redaction.redacted.keys": "c",
@@ -120,8 +120,8 @@ def test_a_summary_tells_what_was_done() -> None:
     "settings",
     [{"blocked_values": ("(",)}, {"hash_function": "hmac-sha256"}],
 )
-def test_settings_that_would_leave_secrets_are_refused(settings) -> None:
-    with pytest.raises(ValueError, match=r"not a valid RE2|hmac_key is missing"):
+def test_unsafe_redaction_settings_are_rejected(settings) -> None:
+    with pytest.raises(ValueError, match=r"not a valid RE2|hmac_key is required"):
         RedactionSettings(**settings)
 
 

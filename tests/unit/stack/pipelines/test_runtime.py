@@ -17,15 +17,15 @@ service:
 """
 
 
-def pipelines(store: MemoryStore, share: str, processors: str) -> Pipelines:
-    text = CONFIGURATION.replace("SHARE", share).replace("PROCESSORS", processors)
+def pipelines(store: MemoryStore, percentage: str, processors: str) -> Pipelines:
+    text = CONFIGURATION.replace("SHARE", percentage).replace("PROCESSORS", processors)
     return Pipelines(parse_configuration(text, Path("c.yaml")).pipelines, store)
 
 
 def request(*trace_ids: bytes, **attributes: object) -> bytes:
     spans = tuple(
-        Span(one, os.urandom(8), name="a", attributes=tuple(attributes.items()))
-        for one in trace_ids
+        Span(trace_id, os.urandom(8), name="a", attributes=tuple(attributes.items()))
+        for trace_id in trace_ids
     )
     scope = ScopeSpans(Scope("test"), spans)
     return encode_protobuf([ResourceSpans(Resource(), (scope,))])
@@ -35,26 +35,26 @@ LOW = b"\1" * 9 + b"\x40" + bytes(6)
 HIGH = b"\1" * 9 + b"\xc0" + bytes(6)
 
 
-async def test_a_share_of_the_traces_is_kept_by_their_random_part() -> None:
+async def test_probabilistic_sampler_uses_trace_id_randomness() -> None:
     store = MemoryStore()
-    flow = pipelines(store, "50", "probabilistic_sampler")
-    accepted = await flow.write_protobuf(request(LOW, HIGH, HIGH))
+    runtime = pipelines(store, "50", "probabilistic_sampler")
+    accepted = await runtime.write_protobuf(request(LOW, HIGH, HIGH))
     assert accepted.span_count == 3
     assert await store.reader.trace(LOW) is None
     assert len((await store.reader.trace(HIGH)).spans) == 2
-    assert flow.accounts[0].sampled_out == {"probabilistic_sampler": 1}
+    assert runtime.accounts[0].sampled_out == {"probabilistic_sampler": 1}
 
 
-async def test_a_priority_decides_by_itself() -> None:
+async def test_sampling_priority_overrides_probability() -> None:
     store = MemoryStore()
-    flow = pipelines(store, "50", "probabilistic_sampler")
-    await flow.write_protobuf(request(LOW, **{"sampling.priority": 1}))
-    await flow.write_protobuf(request(HIGH, **{"sampling.priority": 0}))
+    runtime = pipelines(store, "50", "probabilistic_sampler")
+    await runtime.write_protobuf(request(LOW, **{"sampling.priority": 1}))
+    await runtime.write_protobuf(request(HIGH, **{"sampling.priority": 0}))
     assert await store.reader.trace(LOW) is not None
     assert await store.reader.trace(HIGH) is None
 
 
-async def test_each_receiver_leads_to_the_pipelines_that_name_it() -> None:
+async def test_receiver_feeds_only_pipelines_that_list_it() -> None:
     text = """
       receivers: {otlp: , otlp/test: }
       processors: {probabilistic_sampler: {sampling_percentage: 0}}
@@ -68,15 +68,15 @@ async def test_each_receiver_leads_to_the_pipelines_that_name_it() -> None:
             exporters: [zerostate]
     """
     store = MemoryStore()
-    flow = Pipelines(parse_configuration(text, Path("c.yaml")).pipelines, store)
-    await flow.entry("otlp/test").write_protobuf(request(LOW))
-    await flow.entry("otlp").write_protobuf(request(HIGH, HIGH))
-    assert [one.received for one in flow.accounts] == [2, 1]
+    runtime = Pipelines(parse_configuration(text, Path("c.yaml")).pipelines, store)
+    await runtime.entry("otlp/test").write_protobuf(request(LOW))
+    await runtime.entry("otlp").write_protobuf(request(HIGH, HIGH))
+    assert [account.received for account in runtime.accounts] == [2, 1]
     assert await store.reader.trace(LOW) is None
     assert await store.reader.trace(HIGH) is not None
 
 
-async def test_without_processors_the_store_gets_the_request_itself() -> None:
+async def test_request_reaches_store_unchanged_without_processors() -> None:
     body = request(LOW, HIGH)
     bodies = []
 
@@ -85,7 +85,7 @@ async def test_without_processors_the_store_gets_the_request_itself() -> None:
             bodies.append(body)
             return Accepted(2)
 
-    flow = pipelines(Store(), "0", "")
-    await flow.write_protobuf(body)
+    runtime = pipelines(Store(), "0", "")
+    await runtime.write_protobuf(body)
     assert bodies[0] is body
-    assert (flow.accounts[0].received, flow.accounts[0].passed) == (2, 2)
+    assert (runtime.accounts[0].received, runtime.accounts[0].passed) == (2, 2)

@@ -16,8 +16,8 @@ RESOURCE = Resource((("service.name", "shop"), ("replicas", 3)))
 START_NS = 10**18
 
 
-def lasting(trace: int, ms: int, **more: object) -> Span:
-    return span(trace, end_ns=START_NS + ms * NS_PER_MS, **more)
+def lasting(trace: int, ms: int, **extra: object) -> Span:
+    return span(trace, end_ns=START_NS + ms * NS_PER_MS, **extra)
 
 
 SPANS = (
@@ -31,30 +31,32 @@ SPANS = (
 
 
 class Decisions:
-    """Policies, asked again and again."""
+    """Policies whose state persists across decision rounds."""
 
-    def __init__(self, policies: str, more: str = "") -> None:
-        settings = read_settings(f"{{policies: [{policies}]{more}}}")
+    def __init__(self, policies: str, extra: str = "") -> None:
+        settings = read_settings(f"{{policies: [{policies}]{extra}}}")
         self._policies = Policies(
             settings.policies, stops_at_first=settings.sample_on_first_match
         )
 
     def kept(self, *spans: Span, at_s: float = 1000) -> list[int]:
-        """Return which of the traces of `spans` are kept."""
+        """Return the numbers of the sampled traces."""
         held = HeldTraces(len(self._policies.tests))
 
-        given = batch(*spans, resource=RESOURCE)
+        span_batch = batch(*spans, resource=RESOURCE)
         held.add(
-            given.columns,
-            np.ones(len(given), int),
-            [test(given) for test in self._policies.tests],
+            span_batch.columns,
+            np.ones(len(span_batch), int),
+            [test(span_batch) for test in self._policies.tests],
             list,
             now_ns=1,
             due_ns=1,
         )
         traces = held.traces(held.due(1, len(held)))
         is_kept = self._policies.decide(traces, round(at_s * NS_PER_S))
-        return [int.from_bytes(one.tobytes(), "big") for one in traces.ids[is_kept]]
+        return [
+            int.from_bytes(raw_id.tobytes(), "big") for raw_id in traces.ids[is_kept]
+        ]
 
 
 @pytest.mark.parametrize(
@@ -101,12 +103,12 @@ class Decisions:
         ),
     ],
 )  # fmt: skip
-def test_a_policy_keeps_what_the_collectors_does(kind, settings, expected) -> None:
+def test_policy_matches_collector_semantics(kind, settings, expected) -> None:
     policy = f"{{name: p, type: {kind}{f', {kind}: {settings}' if settings else ''}}}"
     assert Decisions(policy).kept(*SPANS) == expected
 
 
-def test_what_is_dropped_no_other_policy_keeps() -> None:
+def test_drop_policy_overrides_other_policies() -> None:
     drop = (
         "{name: no, type: drop, drop: {drop_sub_policy: [{name: probes,"
         " type: ottl_condition, ottl_condition: {span: ['name == \"probe\"']}}]}}"
@@ -115,24 +117,26 @@ def test_what_is_dropped_no_other_policy_keeps() -> None:
     assert policies.kept(*SPANS) == [1, 3]
 
 
-def test_a_share_is_that_of_the_collector() -> None:
-    # By the FNV-1a hash of the salt and the trace id.
-    share = "{name: p, type: probabilistic, probabilistic: {sampling_percentage: 25%s}}"
+def test_probabilistic_policy_matches_collector_hash() -> None:
+    # The Collector uses the FNV-1a hash of the salt and the trace id.
+    policy = (
+        "{name: p, type: probabilistic, probabilistic: {sampling_percentage: 25%s}}"
+    )
     numbers = [
         number * 0x9E3779B97F4A7C15F39CC0605CEDC835 % 2**128 for number in range(1, 200)
     ]
     spans = [span(number) for number in numbers]
-    kept = Decisions(share % "").kept(*spans)
+    kept = Decisions(policy % "").kept(*spans)
 
     def fnv(data: bytes) -> int:
-        found = 0xCBF29CE484222325
+        digest = 0xCBF29CE484222325
         for byte in data:
-            found = (found ^ byte) * 0x100000001B3 % 2**64
-        return found
+            digest = (digest ^ byte) * 0x100000001B3 % 2**64
+        return digest
 
     for salt, chosen in (
         (b"default-hash-seed", kept),
-        (b"x", Decisions(share % ", hash_salt: x").kept(*spans)),
+        (b"x", Decisions(policy % ", hash_salt: x").kept(*spans)),
     ):
         expected = [
             number for number in numbers if fnv(salt + trace_id(number)) < 2**62
@@ -141,7 +145,7 @@ def test_a_share_is_that_of_the_collector() -> None:
     assert 30 < len(kept) < 70
 
 
-def test_a_rate_lets_so_many_spans_through_each_second() -> None:
+def test_rate_limiting_refills_each_second() -> None:
     policies = Decisions(
         "{name: p, type: rate_limiting, rate_limiting: {spans_per_second: 2}}"
     )
@@ -150,7 +154,7 @@ def test_a_rate_lets_so_many_spans_through_each_second() -> None:
     assert policies.kept(*SPANS, at_s=1001) == [1]
 
 
-def test_a_limit_is_only_used_up_by_what_gets_so_far() -> None:
+def test_and_policy_charges_rate_limit_only_for_matching_traces() -> None:
     policies = Decisions(
         "{name: p, type: and, and: {and_sub_policy: ["
         "{name: a, type: status_code, status_code: {status_codes: [OK]}},"
@@ -159,7 +163,7 @@ def test_a_limit_is_only_used_up_by_what_gets_so_far() -> None:
     assert policies.kept(*SPANS) == [3]
 
 
-def test_parts_of_a_composite_share_its_rate() -> None:
+def test_composite_allocates_rate_to_sub_policies() -> None:
     policies = Decisions(
         "{name: p, type: composite, composite: {max_total_spans_per_second: 4,"
         " policy_order: [errors, rest], composite_sub_policy: ["
@@ -183,7 +187,7 @@ def test_parts_of_a_composite_share_its_rate() -> None:
         ("{policies: [{name: a, type: not}]}", "not.not_sub_policy is missing"),
         (
             "{policies: [{name: a, type: always_sample}, {name: a, type: trace_flags}]}",
-            "a is there twice",
+            "duplicate name a",
         ),
         (
             (
@@ -194,11 +198,11 @@ def test_parts_of_a_composite_share_its_rate() -> None:
         ),
         (
             "{decision_wait: 2h, policies: [{name: a, type: always_sample}]}",
-            "1h at most",
+            "at most 1h",
         ),
     ],
 )
-def test_settings_that_cannot_work_are_refused(settings, problem) -> None:
+def test_invalid_tail_sampling_settings_are_rejected(settings, problem) -> None:
     text = f"""
 receivers: {{otlp: }}
 processors: {{tail_sampling: {settings}}}

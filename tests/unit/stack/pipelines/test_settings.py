@@ -37,11 +37,11 @@ def read(text: str) -> Example:
     return SettingsReader(source).read(Example, source.root, "exporters.example")
 
 
-def test_what_is_not_given_has_its_default() -> None:
+def test_omitted_settings_use_defaults() -> None:
     assert read("endpoint: a") == Example("a")
 
 
-def test_each_type_is_read() -> None:
+def test_all_field_types_are_parsed() -> None:
     text = """
 endpoint: 127.0.0.1:4317
 timeout: 1m30s
@@ -62,19 +62,19 @@ value: "8"
     )
 
 
-def test_a_value_of_any_type_has_the_one_that_yaml_gives_it() -> None:
-    found = [
-        read(f"{{endpoint: a, value: {one}}}").value for one in ("8", "0.5", "yes!")
+def test_untyped_value_follows_yaml_tag() -> None:
+    values = [
+        read(f"{{endpoint: a, value: {text}}}").value for text in ("8", "0.5", "yes!")
     ]
-    assert found == [8, 0.5, "yes!"]
+    assert values == [8, 0.5, "yes!"]
 
 
-def test_everything_that_is_wrong_is_told_at_once() -> None:
+def test_all_problems_are_reported_together() -> None:
     with pytest.raises(ConfigError) as caught:
         read("timeout: 5\nendpont: a\ntls: {insecure: maybe}\ncompression: zip")
     assert caught.value.problems == (
         (
-            "c.yaml: line 2: exporters.example: endpont is no setting that is supported here; "
+            "c.yaml: line 2: exporters.example: endpont is not a supported setting; "
             "did you mean endpoint?"
         ),
         (
@@ -102,17 +102,17 @@ def test_everything_that_is_wrong_is_told_at_once() -> None:
         ("200ms", 200 * NS_PER_MS),
     ],
 )
-def test_durations_are_as_go_writes_them(text: str, expected_ns: int) -> None:
+def test_durations_use_go_syntax(text: str, expected_ns: int) -> None:
     assert parse_duration(text) == expected_ns
 
 
 @pytest.mark.parametrize("text", ["", "5", "s", "1 s", "1s!", "-1s"])
-def test_what_is_no_duration_is_refused(text: str) -> None:
+def test_invalid_duration_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="a duration such as"):
         parse_duration(text)
 
 
-def test_a_wrong_value_is_not_called_missing_as_well() -> None:
+def test_invalid_value_is_not_also_reported_missing() -> None:
     with pytest.raises(ConfigError) as caught:
         read("endpoint: [a]\ncompression: gzp")
     assert caught.value.problems == (

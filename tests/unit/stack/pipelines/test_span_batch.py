@@ -10,7 +10,7 @@ from zerostate.stack.pipelines.span_batch import SpanBatch
 
 
 @given(requests, st.randoms(use_true_random=False))
-def test_any_choice_of_spans_is_encoded_as_they_came(
+def test_any_span_selection_encodes_losslessly(
     request: tuple[ResourceSpans, ...], random
 ) -> None:
     body = encode_protobuf(request)
@@ -24,29 +24,33 @@ def test_any_choice_of_spans_is_encoded_as_they_came(
     kept = batch.where(is_kept)
     assert len(kept) == is_kept.sum()
     if len(kept):
-        chosen = [one for one, holds in zip(expected, is_kept, strict=True) if holds]
+        chosen = [entry for entry, keep in zip(expected, is_kept, strict=True) if keep]
         assert spans_of(kept.encode()) == chosen
 
 
 @given(requests)
-def test_columns_say_what_the_spans_do(request: tuple[ResourceSpans, ...]) -> None:
+def test_column_accessors_match_object_model(
+    request: tuple[ResourceSpans, ...],
+) -> None:
     body = encode_protobuf(request)
     batch, _ = SpanBatch.decode(body)
-    spans = [each[-1] for each in spans_of(body)]
+    spans = [entry[-1] for entry in spans_of(body)]
     if batch is None:
         return
     names = batch.names()
-    assert [names.distinct[one] for one in names.numbers] == [one.name for one in spans]
-    assert batch.trace_ids() == [one.trace_id for one in spans]
-    for key in {key for one in spans for key, _ in one.attributes} | {"none"}:
+    assert [names.distinct[i] for i in names.numbers] == [span.name for span in spans]
+    assert batch.trace_ids() == [span.trace_id for span in spans]
+    for key in {key for span in spans for key, _ in span.attributes} | {"none"}:
         values = batch.attribute(key)
-        assert [values.distinct[one] for one in values.numbers] == [
-            dict(one.attributes).get(key) for one in spans
+        assert [values.distinct[i] for i in values.numbers] == [
+            dict(span.attributes).get(key) for span in spans
         ]
 
 
 @given(requests)
-def test_attributes_are_changed_in_place(request: tuple[ResourceSpans, ...]) -> None:
+def test_with_each_attribute_removes_attributes(
+    request: tuple[ResourceSpans, ...],
+) -> None:
     body = encode_protobuf(request)
     batch, _ = SpanBatch.decode(body)
     if batch is None:
@@ -55,13 +59,13 @@ def test_attributes_are_changed_in_place(request: tuple[ResourceSpans, ...]) -> 
         lambda pair: None if isinstance(pair[1], int) else pair
     )
     expected = [
-        tuple(pair for pair in each[-1].attributes if not isinstance(pair[1], int))
-        for each in spans_of(body)
+        tuple(pair for pair in entry[-1].attributes if not isinstance(pair[1], int))
+        for entry in spans_of(body)
     ]
-    assert [each[-1].attributes for each in spans_of(changed.encode())] == expected
+    assert [entry[-1].attributes for entry in spans_of(changed.encode())] == expected
 
 
-def test_a_request_that_nobody_changes_is_not_written_anew() -> None:
+def test_unmodified_request_is_not_reencoded() -> None:
     body = request(Span(b"\1" * 16, b"\2" * 8), Span(b"\1" * 16, b"\3" * 8))
     spans, _ = SpanBatch.decode(body)
     assert spans.encode() is body

@@ -28,8 +28,8 @@ service:
 """
 
 
-class Holding:
-    """Keeps what it gets until it is cancelled."""
+class Buffering:
+    """Processor that buffers all batches and flushes them on cancellation."""
 
     def __init__(self, _name, _settings, following, books) -> None:
         self.following, self.books, self.held = following, books, []
@@ -58,7 +58,7 @@ class FullStore:
 
 
 def named(*names: str) -> list[Span]:
-    return [Span(TRACE_ID, os.urandom(8), name=one) for one in names]
+    return [Span(TRACE_ID, os.urandom(8), name=name) for name in names]
 
 
 def pipelines(store, processors: str) -> Pipelines:
@@ -66,42 +66,42 @@ def pipelines(store, processors: str) -> Pipelines:
     return Pipelines(parse_configuration(text, Path("c.yaml")).pipelines, store)
 
 
-def test_the_ledger_tells_what_pipelines_did_with_spans() -> None:
-    flow = pipelines(MemoryStore(), "filter")
-    ledger = Ledger(pipelines=flow.accounts)
+def test_ledger_includes_pipeline_counters() -> None:
+    runtime = pipelines(MemoryStore(), "filter")
+    ledger = Ledger(pipelines=runtime.accounts)
     body = request(*named("noise", "noise", "kept"))
-    asyncio.run(Ingest(flow, ledger).accept(body, decode_protobuf))
-    books = ledger.to_json()
-    assert books["balanced"]
-    assert (books["receivedSpans"], books["storedSpans"]) == (3, 1)
-    assert books["droppedSpans"] == {"filter": 2}
-    assert flow.exporters["zerostate"].sent == 1
+    asyncio.run(Ingest(runtime, ledger).accept(body, decode_protobuf))
+    counters = ledger.to_json()
+    assert counters["balanced"]
+    assert (counters["receivedSpans"], counters["storedSpans"]) == (3, 1)
+    assert counters["droppedSpans"] == {"filter": 2}
+    assert runtime.exporters["zerostate"].sent == 1
 
 
-def test_the_ledger_tells_of_pipelines_that_lead_to_the_store() -> None:
-    flow = pipelines(MemoryStore(), "filter")
-    other = PipelineAccount("traces/vendor", flow.dropped_spans, is_storing=False)
-    ledger = Ledger(pipelines=[*flow.accounts, other])
+def test_ledger_counts_only_storing_pipelines() -> None:
+    runtime = pipelines(MemoryStore(), "filter")
+    other = PipelineAccount("traces/vendor", runtime.dropped_spans, is_storing=False)
+    ledger = Ledger(pipelines=[*runtime.accounts, other])
     with other.request(3):
         other.sample_out("probabilistic_sampler", batch(*named("a", "b", "c")))
     body = request(*named("noise", "kept"))
-    asyncio.run(Ingest(flow, ledger).accept(body, decode_protobuf))
-    books = ledger.to_json()
-    assert (books["receivedSpans"], books["storedSpans"]) == (2, 1)
-    assert books["droppedSpans"] == {"filter": 1}
+    asyncio.run(Ingest(runtime, ledger).accept(body, decode_protobuf))
+    counters = ledger.to_json()
+    assert (counters["receivedSpans"], counters["storedSpans"]) == (2, 1)
+    assert counters["droppedSpans"] == {"filter": 1}
 
 
-async def test_a_refused_request_counts_when_it_comes_again() -> None:
+async def test_failed_request_is_counted_only_on_retry() -> None:
     store = FullStore()
-    flow = pipelines(store, "filter")
+    runtime = pipelines(store, "filter")
     body = request(*named("noise", "kept"))
     with pytest.raises(StoreUnavailableError):
-        await flow.write_protobuf(body)
-    [account] = flow.accounts
+        await runtime.write_protobuf(body)
+    [account] = runtime.accounts
     assert (account.received, account.sampled_out, account.passed) == (0, {}, 0)
-    assert flow.exporters["zerostate"].refused == 1
+    assert runtime.exporters["zerostate"].refused == 1
     store.is_full = False
-    await flow.write_protobuf(body)
+    await runtime.write_protobuf(body)
     assert (account.received, account.sampled_out, account.passed) == (
         2,
         {"filter": 1},
@@ -110,41 +110,41 @@ async def test_a_refused_request_counts_when_it_comes_again() -> None:
     assert account.is_balanced()
 
 
-def test_an_exporter_that_takes_nothing_has_the_request_sent_again() -> None:
+def test_exporter_failure_fails_request_without_double_counting() -> None:
     async def run() -> None:
         store = FullStore()
         text = CONFIGURATION.replace("PROCESSORS", "").replace(
             "[zerostate]", "[debug, zerostate]"
         )
         text = text.replace("{zerostate: }", "{zerostate: , debug: }")
-        flow = Pipelines(parse_configuration(text, Path("c.yaml")).pipelines, store)
+        runtime = Pipelines(parse_configuration(text, Path("c.yaml")).pipelines, store)
         body = request(*named("a"))
         with pytest.raises(StoreUnavailableError):
-            await flow.write_protobuf(body)
+            await runtime.write_protobuf(body)
         store.is_full = False
-        await flow.write_protobuf(body)
-        assert (flow.accounts[0].received, flow.accounts[0].passed) == (1, 1)
-        assert flow.exporters["debug"].sent == 1
+        await runtime.write_protobuf(body)
+        assert (runtime.accounts[0].received, runtime.accounts[0].passed) == (1, 1)
+        assert runtime.exporters["debug"].sent == 1
 
     asyncio.run(run())
 
 
-def test_what_a_processor_holds_is_stored_when_the_stack_ends(
+def test_buffered_spans_are_flushed_on_shutdown(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    asyncio.run(_hold_until_the_end(monkeypatch))
+    asyncio.run(_buffer_until_shutdown(monkeypatch))
 
 
-async def _hold_until_the_end(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(KINDS["processors"], "holding", Kind(NoSettings, Holding))
+async def _buffer_until_shutdown(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(KINDS["processors"], "holding", Kind(NoSettings, Buffering))
     store = MemoryStore()
-    flow = pipelines(store, "filter, holding")
-    running = asyncio.create_task(flow.run())
-    await flow.write_protobuf(request(*named("noise", "a", "b")))
-    [account] = flow.accounts
+    runtime = pipelines(store, "filter, holding")
+    running = asyncio.create_task(runtime.run())
+    await runtime.write_protobuf(request(*named("noise", "a", "b")))
+    [account] = runtime.accounts
     assert (account.received, account.queued, account.passed) == (3, 2, 0)
     assert account.is_balanced()
-    await asyncio.sleep(0)  # It has begun.
+    await asyncio.sleep(0)  # let the task start
     running.cancel()
     await asyncio.wait([running])
     assert (account.queued, account.passed) == (0, 2)
@@ -152,7 +152,7 @@ async def _hold_until_the_end(monkeypatch: pytest.MonkeyPatch) -> None:
     assert len((await store.reader.trace(TRACE_ID)).spans) == 2
 
 
-def test_spans_given_up_during_a_request_are_no_part_of_it() -> None:
+def test_spans_released_during_request_are_counted_separately() -> None:
     account = PipelineAccount("traces", DroppedSpans())
     old, new = batch(*named("a", "b", "c")), batch(*named("d", "e"))
     with account.request(3):
@@ -176,14 +176,14 @@ def test_spans_given_up_during_a_request_are_no_part_of_it() -> None:
     assert account.is_balanced()
 
 
-def test_an_account_tells_that_a_processor_has_lost_a_span() -> None:
+def test_unaccounted_span_unbalances_counters() -> None:
     account = PipelineAccount("traces", DroppedSpans())
     with account.request(2):
         account.hand_over(1)
     assert not account.is_balanced()
 
 
-def test_the_last_spans_that_went_no_further_are_remembered() -> None:
+def test_dropped_spans_retains_most_recent() -> None:
     dropped_spans = DroppedSpans(FakeClock(wall_ns=7))
     shop = Resource((("service.name", "shop"),))
     spans = named(*map(str, range(MAX_DROPPED_SPANS)))

@@ -47,12 +47,12 @@ create table progress(decision int not null, handed_on int not null);
 insert into progress values(0, 0);
 pragma user_version=1;
 """
-"""What a spool was until it also had the columns of its requests."""
+"""Spool format 1, which did not store columns."""
 
 
 @pytest.fixture
 def sampling(tmp_path: Path) -> Iterator[Make]:
-    """Makes the processor; the next one finds what that of a killed process left behind."""
+    """Return a processor factory. Each new one recovers the same spool, as after a crash."""
     with asyncio.Runner() as runner:
 
         def make(policies: str = ERRORS, more: str = "") -> Sampling:
@@ -62,160 +62,158 @@ def sampling(tmp_path: Path) -> Iterator[Make]:
         yield make
 
 
-def test_a_trace_is_kept_whole_or_not_at_all(sampling: Make) -> None:
-    tested = sampling()
-    tested.send(span(1), span(2), span(1), span(3))
-    tested.send(span(2), span(1, status=ERROR))
-    assert tested.decide(29) == set()
-    assert tested.account.queued == 6
-    assert tested.decide(2) == {1}
-    assert len(tested.sink.spans()) == 3
-    assert tested.account.sampled_out == {"tail_sampling": 3}
-    assert (tested.account.queued, tested.account.passed) == (0, 3)
+def test_trace_is_sampled_as_a_unit(sampling: Make) -> None:
+    harness = sampling()
+    harness.send(span(1), span(2), span(1), span(3))
+    harness.send(span(2), span(1, status=ERROR))
+    assert harness.decide(29) == set()
+    assert harness.account.queued == 6
+    assert harness.decide(2) == {1}
+    assert len(harness.sink.spans()) == 3
+    assert harness.account.sampled_out == {"tail_sampling": 3}
+    assert (harness.account.queued, harness.account.passed) == (0, 3)
 
 
-def test_a_decision_holds_for_late_spans(sampling: Make) -> None:
-    tested = sampling()
-    tested.send(span(1, status=ERROR), span(2))
-    tested.decide()
-    tested.send(span(1), span(2, status=ERROR), span(3))
-    assert tested.decide(0) == {1}
-    assert len(tested.sink.spans()) == 2
-    assert tested.account.queued == 1
+def test_late_spans_follow_cached_decision(sampling: Make) -> None:
+    harness = sampling()
+    harness.send(span(1, status=ERROR), span(2))
+    harness.decide()
+    harness.send(span(1), span(2, status=ERROR), span(3))
+    assert harness.decide(0) == {1}
+    assert len(harness.sink.spans()) == 2
+    assert harness.account.queued == 1
 
 
-def test_it_goes_on_where_a_killed_process_ended(sampling: Make) -> None:
+def test_pending_traces_and_decisions_survive_crash(sampling: Make) -> None:
     killed = sampling()
     killed.send(span(1, status=ERROR), span(2))
     killed.decide()
     killed.send(span(3), span(4))
-    tested = sampling()
-    assert tested.account.queued == 2
-    tested.send(span(1), span(2, status=ERROR), span(3, status=ERROR))
-    assert tested.decide() == {1, 3}
-    assert len(tested.sink.spans()) == 3
-    assert tested.account.sampled_out == {"tail_sampling": 2}
+    harness = sampling()
+    assert harness.account.queued == 2
+    harness.send(span(1), span(2, status=ERROR), span(3, status=ERROR))
+    assert harness.decide() == {1, 3}
+    assert len(harness.sink.spans()) == 3
+    assert harness.account.sampled_out == {"tail_sampling": 2}
 
 
-def test_what_was_decided_is_handed_on_after_a_crash(sampling: Make) -> None:
+def test_unfinished_decision_is_forwarded_after_crash(sampling: Make) -> None:
     killed = sampling()
     killed.send(span(1, status=ERROR), span(2), span(3))
     killed.sink.is_full = True
     assert killed.decide() == set()
-    tested = sampling()
-    assert tested.account.queued == 3
-    assert tested.decide(0) == {1}
-    assert tested.account.sampled_out == {"tail_sampling": 2}
+    harness = sampling()
+    assert harness.account.queued == 3
+    assert harness.decide(0) == {1}
+    assert harness.account.sampled_out == {"tail_sampling": 2}
     again = sampling()
     assert again.decide() == set()
 
 
-def test_a_request_that_comes_again_is_not_held_again(sampling: Make) -> None:
+def test_retried_request_is_not_spooled_twice(sampling: Make) -> None:
     body = request(span(1, status=ERROR))
     sampling().send_request(body)
-    tested = sampling()
-    tested.send_request(body)
-    tested.send_request(body)
-    tested.decide()
-    assert len(tested.sink.spans()) == 1
+    harness = sampling()
+    harness.send_request(body)
+    harness.send_request(body)
+    harness.decide()
+    assert len(harness.sink.spans()) == 1
 
 
-def test_it_tries_again_while_nobody_takes_the_spans(sampling: Make) -> None:
-    tested = sampling()
-    tested.send(span(1, status=ERROR), span(2))
-    tested.sink.is_full = True
-    tested.decide()
-    assert tested.account.queued == 1
-    tested.send(span(3, status=ERROR))
-    tested.sink.is_full = False
-    assert tested.decide(0) == {1}
-    assert tested.decide() == {1, 3}
+def test_forwarding_is_retried_while_next_consumer_fails(sampling: Make) -> None:
+    harness = sampling()
+    harness.send(span(1, status=ERROR), span(2))
+    harness.sink.is_full = True
+    harness.decide()
+    assert harness.account.queued == 1
+    harness.send(span(3, status=ERROR))
+    harness.sink.is_full = False
+    assert harness.decide(0) == {1}
+    assert harness.decide() == {1, 3}
 
 
-def test_a_full_disk_costs_nothing_but_time(sampling: Make) -> None:
-    tested = sampling()
+def test_full_disk_delays_decisions_without_data_loss(sampling: Make) -> None:
+    harness = sampling()
     to_one = (Link(trace_id(1), os.urandom(8)),)
-    tested.send(span(1), span(2, links=to_one, status=ERROR), span(3))
+    harness.send(span(1), span(2, links=to_one, status=ERROR), span(3))
     with files_at_most(0):
         with pytest.raises(StoreUnavailableError):
-            tested.send(span(4))
-        assert tested.decide() == set()
-        assert tested.account.queued == 3
-    assert tested.decide(0) == {1, 2}
-    assert tested.account.sampled_out == {"tail_sampling": 1}
+            harness.send(span(4))
+        assert harness.decide() == set()
+        assert harness.account.queued == 3
+    assert harness.decide(0) == {1, 2}
+    assert harness.account.sampled_out == {"tail_sampling": 1}
 
 
-def test_spans_are_handed_on_once_though_it_cannot_be_written_down(
+def test_failed_checkpoint_does_not_duplicate_spans(
     sampling: Make,
 ) -> None:
-    tested = sampling()
-    tested.send(span(1, status=ERROR))
+    harness = sampling()
+    harness.send(span(1, status=ERROR))
     with ExitStack() as disk:
-        tested.sink.then = lambda: disk.enter_context(files_at_most(0))
-        assert tested.decide() == {1}
-        tested.decide(0)
-    tested.decide(0)
-    assert len(tested.sink.spans()) == 1
-    assert (tested.account.queued, tested.account.passed) == (0, 1)
+        harness.sink.then = lambda: disk.enter_context(files_at_most(0))
+        assert harness.decide() == {1}
+        harness.decide(0)
+    harness.decide(0)
+    assert len(harness.sink.spans()) == 1
+    assert (harness.account.queued, harness.account.passed) == (0, 1)
 
 
-def test_linked_traces_are_kept_together(sampling: Make) -> None:
-    tested = sampling()
+def test_linked_traces_are_sampled_together(sampling: Make) -> None:
+    harness = sampling()
     to_one, to_two = ((Link(trace_id(number), os.urandom(8)),) for number in (1, 2))
-    tested.send(span(1), span(9))
-    tested.clock.advance(20)
-    tested.send(span(2, links=to_one), span(3, links=to_two, status=ERROR))
-    assert tested.decide(15) == set()
-    assert tested.decide(20) == {1, 2, 3}
-    tested.send(span(4, links=to_one))
-    assert tested.decide() == {1, 2, 3, 4}
+    harness.send(span(1), span(9))
+    harness.clock.advance(20)
+    harness.send(span(2, links=to_one), span(3, links=to_two, status=ERROR))
+    assert harness.decide(15) == set()
+    assert harness.decide(20) == {1, 2, 3}
+    harness.send(span(4, links=to_one))
+    assert harness.decide() == {1, 2, 3, 4}
 
 
-def test_the_oldest_are_decided_early_when_there_are_too_many(
+def test_oldest_traces_are_decided_early_above_num_traces(
     sampling: Make, caplog: pytest.LogCaptureFixture
 ) -> None:
-    tested = sampling(more=", num_traces: 2")
-    tested.send(span(1, status=ERROR))
-    tested.clock.advance(1)
-    tested.send(span(2, status=ERROR), span(3, status=ERROR))
-    assert tested.decide(0) == {1}
-    assert [one.message.partition(",")[0] for one in caplog.records] == [
-        "tail_sampling: more than 2 traces wait"
+    harness = sampling(more=", num_traces: 2")
+    harness.send(span(1, status=ERROR))
+    harness.clock.advance(1)
+    harness.send(span(2, status=ERROR), span(3, status=ERROR))
+    assert harness.decide(0) == {1}
+    assert [record.message.partition(",")[0] for record in caplog.records] == [
+        "tail_sampling: more than 2 traces are pending"
     ]
 
 
-def test_senders_wait_when_told_to_block(sampling: Make) -> None:
-    tested = sampling(more=", num_traces: 1, block_on_overflow: true")
-    tested.send(span(1), span(2))
+def test_block_on_overflow_rejects_with_retryable_error(sampling: Make) -> None:
+    harness = sampling(more=", num_traces: 1, block_on_overflow: true")
+    harness.send(span(1), span(2))
     with pytest.raises(StoreUnavailableError, match="num_traces is 1"):
-        tested.send(span(3))
-    tested.decide()
-    tested.send(span(3))
+        harness.send(span(3))
+    harness.decide()
+    harness.send(span(3))
 
 
-def test_what_an_earlier_version_held_is_decided_about(
-    sampling: Make, tmp_path: Path
-) -> None:
+def test_format_1_spool_is_migrated(sampling: Make, tmp_path: Path) -> None:
     with closing(sqlite3.connect(tmp_path / "spool.db")) as db:
         db.executescript(VERSION_1)
-        for one in (request(span(1), span(2)), request(span(1, status=ERROR))):
-            db.execute("insert into request(body) values(?)", (one,))
+        for body in (request(span(1), span(2)), request(span(1, status=ERROR))):
+            db.execute("insert into request(body) values(?)", (body,))
         db.commit()
-    tested = sampling()
-    assert tested.account.queued == 3
-    tested.send(span(1))
-    assert tested.decide() == {1}
-    assert len(tested.sink.spans()) == 3
+    harness = sampling()
+    assert harness.account.queued == 3
+    harness.send(span(1))
+    assert harness.decide() == {1}
+    assert len(harness.sink.spans()) == 3
 
 
-def test_nobody_has_to_read_spans_again_that_are_all_kept(sampling: Make) -> None:
-    tested = sampling("{name: all, type: always_sample}")
-    taken: list[SpanBatch] = []
-    tested.sink.consume = partial(_take, taken, tested.sink.consume)
+def test_fully_sampled_requests_reuse_decoded_columns(sampling: Make) -> None:
+    harness = sampling("{name: all, type: always_sample}")
+    batches: list[SpanBatch] = []
+    harness.sink.consume = partial(_record, batches, harness.sink.consume)
     for number in (1, 2):
-        tested.send(span(number), span(9))
-    tested.decide()
-    [spans] = taken
+        harness.send(span(number), span(9))
+    harness.decide()
+    [spans] = batches
     read = spans.encode_read()
     assert isinstance(read, ReadRequest)
     assert len(read.columns) == 4
@@ -223,12 +221,12 @@ def test_nobody_has_to_read_spans_again_that_are_all_kept(sampling: Make) -> Non
     assert again.starts().tolist() == read.columns.starts().tolist()
 
 
-async def _take(taken: list[SpanBatch], consume: Consume, spans: SpanBatch) -> None:
-    taken.append(spans)
+async def _record(batches: list[SpanBatch], consume: Consume, spans: SpanBatch) -> None:
+    batches.append(spans)
     await consume(spans)
 
 
-def test_one_hears_of_spans_whose_processor_is_gone(sampling: Make, tmp_path) -> None:
+def test_orphaned_spool_produces_warning(sampling: Make, tmp_path) -> None:
     sampling().send(span(1), span(2))
     path = tmp_path / "spool.db"
     [problem] = left_over(tmp_path, ())
@@ -237,27 +235,27 @@ def test_one_hears_of_spans_whose_processor_is_gone(sampling: Make, tmp_path) ->
 
 
 @given(requests, st.randoms(use_true_random=False))
-def test_spans_are_cut_out_as_they_came(
+def test_extracted_traces_match_batch_selection(
     model: tuple[ResourceSpans, ...], random: Random
 ) -> None:
     body = encode_protobuf(model)
     spans, _ = SpanBatch.decode(body)
     ids = spans.trace_ids() if spans else []
-    traces = {one for one in ids if random.random() < 0.5}
-    found, count = cut(body, traces)
-    is_cut = np.array([one in traces for one in ids], bool)
-    assert count == is_cut.sum()
+    traces = {candidate for candidate in ids if random.random() < 0.5}
+    extracted, count = cut(body, traces)
+    is_selected = np.array([candidate in traces for candidate in ids], bool)
+    assert count == is_selected.sum()
     if spans and count:
-        assert spans_of(found) == spans_of(spans.where(is_cut).encode())
+        assert spans_of(extracted) == spans_of(spans.where(is_selected).encode())
 
 
-def test_tasks_that_fail_verification_are_kept(sampling: Make) -> None:
+def test_tasks_failing_verification_are_sampled(sampling: Make) -> None:
     peer = Resource(((attr.PEER_ID, "id-alice"),))
     forged = Event(
         1, attr.EVENT_RECEIPT_ISSUED, ((attr.RECEIPT_ENVELOPE, b"no receipt"),)
     )
-    tested = sampling()
-    tested.send(
+    harness = sampling()
+    harness.send(
         span(1, events=(forged,)),
         span(1),
         span(2, name="payment.verify", attributes=((attr.PAYMENT_VERIFIED, True),)),
@@ -265,5 +263,5 @@ def test_tasks_that_fail_verification_are_kept(sampling: Make) -> None:
         span(4),
         resource=peer,
     )
-    assert tested.decide() == {1, 3}
-    assert len(tested.sink.spans()) == 3
+    assert harness.decide() == {1, 3}
+    assert len(harness.sink.spans()) == 3

@@ -1,4 +1,4 @@
-"""What Jaeger and Zipkin tell about a span, told in OTLP."""
+"""Conversion of Jaeger and Zipkin JSON to OTLP."""
 
 from zerostate.stack.otlp import (
     Event,
@@ -23,8 +23,8 @@ def _spans(document):
     ]
 
 
-def _left_out(document):
-    return [(one.left_out, one.because) for one in read_document(document)]
+def _skipped(document):
+    return [(portion.left_out, portion.because) for portion in read_document(document)]
 
 
 def _tag(key, kind, value):
@@ -43,7 +43,7 @@ def _trace(**fields):
     return {"traceID": "abc", "spans": [span], "processes": {"p1": process}}
 
 
-def test_a_span_of_jaegers():
+def test_jaeger_span_maps_to_otlp():
     [(resource, scope, span)] = _spans(
         _trace(
             operationName="charge",
@@ -100,7 +100,7 @@ def test_a_span_of_jaegers():
     )
 
 
-def test_a_span_of_jaegers_may_have_its_process_in_it_and_its_parent_beside_it():
+def test_jaeger_span_with_inline_process_and_legacy_parent_id():
     process = {"serviceName": "bank"}
     [(resource, _, span)] = _spans(_trace(process=process, parentSpanID="9"))
 
@@ -108,10 +108,10 @@ def test_a_span_of_jaegers_may_have_its_process_in_it_and_its_parent_beside_it()
     assert span.parent_span_id == b"\0\0\0\0\0\0\0\x09"
 
 
-def test_a_malformed_span_of_jaegers_is_left_out():
-    assert _left_out(_trace(startTime="soon")) == [(1, "startTime: not an integer")]
-    [(count, because)] = _left_out(_trace(spanID="no id"))
-    assert (count, because[:7]) == (1, "span id")
+def test_malformed_jaeger_span_is_skipped():
+    assert _skipped(_trace(startTime="soon")) == [(1, "startTime: expected an integer")]
+    [(count, reason)] = _skipped(_trace(spanID="no id"))
+    assert (count, reason[:7]) == (1, "span id")
 
 
 _ZIPKIN = {
@@ -129,7 +129,7 @@ _ZIPKIN = {
 }
 
 
-def test_a_span_of_zipkins():
+def test_zipkin_span_maps_to_otlp():
     [(resource, scope, span)] = _spans([[_ZIPKIN]])
 
     assert resource == Resource((("service.name", "shop"),))
@@ -153,7 +153,7 @@ def test_a_span_of_zipkins():
     )
 
 
-def test_a_span_of_zipkins_needs_a_time_and_ids():
-    assert _left_out([_ZIPKIN | {"timestamp": None}]) == [(1, "timestamp: missing")]
-    assert _left_out(_ZIPKIN | {"id": "0"})[0][0] == 1
+def test_zipkin_span_requires_timestamp_and_ids():
+    assert _skipped([_ZIPKIN | {"timestamp": None}]) == [(1, "timestamp: missing")]
+    assert _skipped(_ZIPKIN | {"id": "0"})[0][0] == 1
     assert len(_spans(_ZIPKIN)) == 1

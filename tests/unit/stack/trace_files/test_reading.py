@@ -1,4 +1,4 @@
-"""Files with traces, as tracing systems write them and people save them."""
+"""Format detection and error handling of the trace file reader."""
 
 import gzip
 import io
@@ -15,10 +15,10 @@ from zerostate.stack.store import traces_of
 from zerostate.stack.trace_files import read_trace_file
 
 _SENT = [batch(of_service("shöp", span(n, 1, "Kasse"), span(n, 2))) for n in (1, 2)]
-_REQUESTS = [resource_spans_to_json(one.resource_spans) for one in _SENT]
-_LINES = "\n".join(json.dumps(one, ensure_ascii=False) for one in _REQUESTS)
+_REQUESTS = [resource_spans_to_json(item.resource_spans) for item in _SENT]
+_LINES = "\n".join(json.dumps(item, ensure_ascii=False) for item in _REQUESTS)
 _JAEGER = {
-    "data": [trace_to_jaeger(trace) for one in _SENT for trace in traces_of(one)]
+    "data": [trace_to_jaeger(trace) for item in _SENT for trace in traces_of(item)]
 }
 
 
@@ -32,56 +32,52 @@ def _read(content):
 
 def _names(portions):
     return [
-        (resource.resource.attributes[0][1], one.name)
+        (resource.resource.attributes[0][1], decoded_span.name)
         for portion in portions
         for resource in portion.batch.resource_spans
         for scope in resource.scope_spans
-        for one in scope.spans
+        for decoded_span in scope.spans
     ]
 
 
-_SAVED = {
-    "one request a line": _LINES.encode(),
+_VALID_FILES = {
+    "JSON Lines": _LINES.encode(),
     "with a byte-order mark": _LINES.encode("utf-8-sig"),
     "by Windows, with empty lines": _LINES.replace("\n", "\r\n\r\n").encode("utf-16"),
     "as UTF-16 without a mark": _LINES.encode("utf-16-be"),
     "with gzip": gzip.compress(_LINES.encode()),
     "with gzip, in two parts": b"".join(
-        gzip.compress(one) for one in _LINES.encode().splitlines(keepends=True)
+        gzip.compress(item) for item in _LINES.encode().splitlines(keepends=True)
     ),
     "with zstd": zstandard.compress(_LINES.encode()),
-    "spread over lines": "\n".join(
-        json.dumps(one, indent=1) for one in _REQUESTS
-    ).encode(),
+    "indented": "\n".join(json.dumps(item, indent=1) for item in _REQUESTS).encode(),
     "as a list": b"\n\n" + json.dumps(_REQUESTS).encode(),
-    "as Jaeger's page downloads it": json.dumps(_JAEGER, indent=2).encode(),
-    "as a single trace of Jaeger's a line": "\n".join(
-        map(json.dumps, _JAEGER["data"])
-    ).encode(),
-    "as protobuf": b"".join(one.payload for one in _SENT),
+    "Jaeger UI download": json.dumps(_JAEGER, indent=2).encode(),
+    "one Jaeger trace per line": "\n".join(map(json.dumps, _JAEGER["data"])).encode(),
+    "as protobuf": b"".join(item.payload for item in _SENT),
     "by the Collector, as protobuf": b"".join(
-        _with_length(one.payload) for one in _SENT
+        _with_length(item.payload) for item in _SENT
     ),
-    "by the Collector, as packed protobuf": b"".join(
-        _with_length(zstandard.compress(one.payload)) for one in _SENT
+    "by the Collector, as compressed protobuf": b"".join(
+        _with_length(zstandard.compress(item.payload)) for item in _SENT
     ),
-    "by the Collector, as packed JSON": b"".join(
+    "by the Collector, as compressed JSON": b"".join(
         _with_length(zstandard.compress(line.encode())) for line in _LINES.splitlines()
     ),
     "by Tempo": json.dumps(
-        [{"batches": one["resourceSpans"]} for one in _REQUESTS]
+        [{"batches": item["resourceSpans"]} for item in _REQUESTS]
     ).encode(),
 }
 
 
-@pytest.mark.parametrize("content", _SAVED.values(), ids=_SAVED)
-def test_a_file_is_read_however_it_was_saved(content):
+@pytest.mark.parametrize("content", _VALID_FILES.values(), ids=_VALID_FILES)
+def test_supported_formats_are_read(content):
     assert _names(_read(content)) == 2 * [("shöp", "Kasse"), ("shöp", "op")]
 
 
 @pytest.mark.parametrize("length", [ord("["), ord("{"), 0x5B0A20, 0x7B3020])
-def test_a_length_that_looks_like_json_is_a_length(length):
-    # Ids without zeros: those would be control characters, which JSON has not.
+def test_length_prefix_resembling_json_is_detected(length):
+    # Avoid zero bytes in ids: control characters would rule out JSON.
     def message(name):
         return batch(of_service("s", span(2**128 - 1, 2**64 - 1, name))).payload
 
@@ -94,7 +90,7 @@ def test_a_length_that_looks_like_json_is_a_length(length):
 
 
 class _Pipe(io.RawIOBase):
-    """Hands out a byte at a time, as a slow writer's pipe may, and cannot go back."""
+    """A non-seekable stream that returns one byte per read."""
 
     def __init__(self, content):
         self._content = io.BytesIO(content)
@@ -106,30 +102,36 @@ class _Pipe(io.RawIOBase):
         return self._content.readinto(memoryview(buffer)[:1])
 
 
-def test_a_pipe_is_read_however_little_comes_at_a_time():
-    for content in (_SAVED["with gzip"], _SAVED["as protobuf"]):
+def test_non_seekable_stream_with_short_reads():
+    for content in (_VALID_FILES["with gzip"], _VALID_FILES["as protobuf"]):
         assert len(_names(read_trace_file(_Pipe(content)))) == 4
 
 
-def test_a_line_that_cannot_be_read_does_not_cost_the_others():
+def test_invalid_lines_are_skipped():
     first, second = _LINES.splitlines()
     odd = '{"resourceSpans":[3]}'
-    found = _read("\n".join([first, "{", odd, '{"a":1}', second, first[:99]]).encode())
+    portions = _read(
+        "\n".join([first, "{", odd, '{"a":1}', second, first[:99]]).encode()
+    )
 
-    assert len(_names(found)) == 4
-    assert [(one.left_out, one.what, one.because) for one in found if one.left_out] == [
-        (1, "line", "line 2: not JSON"),
-        (1, "line", "line 3: resourceSpans: not a JSON object"),
+    assert len(_names(portions)) == 4
+    assert [
+        (portion.left_out, portion.what, portion.because)
+        for portion in portions
+        if portion.left_out
+    ] == [
+        (1, "line", "line 2: invalid JSON"),
+        (1, "line", "line 3: resourceSpans: expected a JSON object"),
         (
             1,
             "line",
-            "line 4: neither OTLP nor Jaeger's nor Zipkin's JSON: an object with 'a'",
+            "line 4: expected OTLP, Jaeger or Zipkin JSON, got an object with keys 'a'",
         ),
-        (1, "line", "line 6: not JSON"),
+        (1, "line", "line 6: invalid JSON"),
     ]
 
 
-def test_spans_without_ids_and_other_signals_are_left_out_and_counted():
+def test_invalid_spans_and_other_signals_are_skipped_and_counted():
     nameless = encode_protobuf((of_service("a", span(0, 1), span(1, 0), span(1, 1)),))
     [portion] = _read(nameless)
     [metrics] = _read(b'{"resourceMetrics":[]}')
@@ -140,38 +142,40 @@ def test_spans_without_ids_and_other_signals_are_left_out_and_counted():
     assert metrics.because == "metrics, not spans"
 
 
-_REFUSED = {
-    b"": "the file is empty",
-    b" \r\n ": "the file is empty",
-    b"PK\x03\x04...": "a zip archive: unpack it first",
-    b"<!DOCTYPE html>": "a web page or XML",
-    b"time,span\n": "it begins with b'time,span",
-    b"{ 'a': 1 }": "not JSON: .* line 1 column 3",
-    b'{"a": 1, "b": 2}': "an object with 'a', 'b'",
-    b"[3]": "no traces: the JSON has '3' in it",
+_INVALID_FILES = {
+    b"": "file is empty",
+    b" \r\n ": "file is empty",
+    b"PK\x03\x04...": "a zip archive; extract it first",
+    b"<!DOCTYPE html>": "HTML or XML",
+    b"time,span\n": "starts with b'time,span",
+    b"{ 'a': 1 }": "invalid JSON: .* line 1 column 3",
+    b'{"a": 1, "b": 2}': "an object with keys 'a', 'b'",
+    b"[3]": "expected a JSON object with traces, got '3'",
     b'{"data": null, "errors": [{"msg": "trace not found"}]}': "trace not found",
-    b"[" * 5_000 + b"]" * 5_000: "not JSON|no traces",
-    gzip.compress(_LINES.encode())[:-20]: "the file breaks off",
-    _SENT[0].payload[:-9]: "the file breaks off",
-    _with_length(_SENT[0].payload)[:-9]: "the file breaks off",
-    # Three hundred million bytes are promised.
-    b"\x0a\x80\x86\x87\x8f\x01" + b"\x12": "longer than 256 MiB",
-    _with_length(_SENT[0].payload) + b"\xff\xff\xff\xff": "longer than 256 MiB",
-    _SENT[0].payload + b"\x12\x01a": "not OTLP protobuf, or damaged",
+    b"[" * 5_000 + b"]" * 5_000: "invalid JSON|expected a JSON object with traces",
+    gzip.compress(_LINES.encode())[:-20]: "file is truncated",
+    _SENT[0].payload[:-9]: "file is truncated",
+    _with_length(_SENT[0].payload)[:-9]: "file is truncated",
+    # The length prefix declares 300 MB.
+    b"\x0a\x80\x86\x87\x8f\x01" + b"\x12": "exceeds 256 MiB",
+    _with_length(_SENT[0].payload) + b"\xff\xff\xff\xff": "exceeds 256 MiB",
+    _SENT[0].payload + b"\x12\x01a": "invalid or corrupt OTLP protobuf",
 }
 
 
 @pytest.mark.parametrize(
-    ("content", "words"), _REFUSED.items(), ids=range(len(_REFUSED))
+    ("content", "message"), _INVALID_FILES.items(), ids=range(len(_INVALID_FILES))
 )
-def test_what_is_no_file_with_traces_is_refused_with_the_cause(content, words):
-    with pytest.raises(TraceFileError, match=words):
+def test_invalid_file_is_rejected_with_cause(content, message):
+    with pytest.raises(TraceFileError, match=message):
         _read(content)
 
 
-def test_what_came_before_the_damage_is_read():
-    found = read_trace_file(io.BytesIO(_SAVED["by the Collector, as protobuf"][:-9]))
+def test_batches_before_corruption_are_yielded():
+    portions = read_trace_file(
+        io.BytesIO(_VALID_FILES["by the Collector, as protobuf"][:-9])
+    )
 
-    assert len(_names([next(found)])) == 2
+    assert len(_names([next(portions)])) == 2
     with pytest.raises(TraceFileError):
-        next(found)
+        next(portions)

@@ -1,4 +1,4 @@
-"""Where pipelines end, named as in the OpenTelemetry Collector."""
+"""Exporter factories for the OpenTelemetry Collector's exporter types."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -14,7 +14,7 @@ from zerostate.stack.pipelines.log_batch import Batch
 from zerostate.stack.pipelines.stats import ExporterAccount
 
 PathIn: TypeAlias = Callable[[str], Path]
-"""Returns the path of an exporter's file in a storage."""
+"""Function that maps a storage extension id to the path of an exporter's queue file."""
 
 
 def otlp_exporter(
@@ -22,11 +22,11 @@ def otlp_exporter(
     account: ExporterAccount,
     path_in: PathIn,
 ) -> Consumer[Batch]:
-    """Return an exporter to another host.
+    """Create an OTLP/gRPC or OTLP/HTTP exporter.
 
     Raises:
-        ConfigError: A file with a certificate cannot be used, or there is no such storage.
-        StoreError: The queue cannot be used.
+        ConfigError: A certificate file is invalid, or the storage extension is not defined.
+        StoreError: The queue file cannot be opened.
     """
     sender = (
         HttpSender(settings, account.signal)
@@ -43,16 +43,16 @@ def otlp_exporter(
 def debug_exporter(
     settings: DebugSettings, account: ExporterAccount, _path_in: PathIn
 ) -> Consumer[Batch]:
-    """Return what writes to the terminal."""
+    """Create an exporter that writes to stderr or stdout."""
     return DebugExporter(settings, account)
 
 
 def file_exporter(
     settings: FileSettings, account: ExporterAccount, _path_in: PathIn
 ) -> Consumer[Batch]:
-    """Return what writes to a file.
+    """Create an exporter that writes to a file.
 
     Raises:
-        ConfigError: It cannot be opened.
+        ConfigError: The file cannot be opened.
     """
     return FileExporter(settings, account)

@@ -1,4 +1,4 @@
-"""``debug``: tell people what passes by."""
+"""The ``debug`` exporter, which prints spans and log records to the console."""
 
 import json
 import sys
@@ -15,13 +15,13 @@ from zerostate.units import NS_PER_S
 
 @dataclass(frozen=True, slots=True)
 class DebugSettings:
-    """How much to tell.
+    """Settings of the ``debug`` exporter.
 
     Attributes:
-        verbosity: The number of spans, a line for each, or all that is in them.
-        sampling_initial: How many requests are told of in each second.
-        sampling_thereafter: Of those that follow, every how manieth is told of as well.
-        use_internal_logger: Whether to write where the stack logs, or as its output.
+        verbosity: Whether to print item counts, one line per item, or the full content.
+        sampling_initial: Number of requests to print each second before sampling starts.
+        sampling_thereafter: Print every Nth request after that.
+        use_internal_logger: Write to stderr, like the server log, instead of stdout.
     """
 
     verbosity: Literal["basic", "normal", "detailed"] = "basic"
@@ -32,15 +32,12 @@ class DebugSettings:
 
 @final
 class DebugExporter:
-    """Writes lines."""
-
     def __init__(
         self,
         settings: DebugSettings,
         account: ExporterAccount,
         clock: Clock | None = None,
     ) -> None:
-        """Write as `settings` say; `clock` is the machine's unless given."""
         self._settings = settings
         self._account = account
         self._clock = clock or SystemClock()
@@ -48,21 +45,20 @@ class DebugExporter:
         self._seen = 0
 
     async def consume(self, spans: Batch) -> None:
-        """See `Consumer.consume`."""
-        if self._is_told():
+        if self._should_print():
             out = sys.stderr if self._settings.use_internal_logger else sys.stdout
             out.write(self._text(spans))
             out.flush()
         self._account.sent += len(spans)
 
-    def _is_told(self) -> bool:
+    def _should_print(self) -> bool:
         second = self._clock.monotonic_ns() // NS_PER_S
         if second != self._second:
             self._second, self._seen = second, 0
         self._seen += 1
-        later = self._seen - self._settings.sampling_initial
-        every = self._settings.sampling_thereafter
-        return later <= 0 or (every > 0 and later % every == 0)
+        excess = self._seen - self._settings.sampling_initial
+        interval = self._settings.sampling_thereafter
+        return excess <= 0 or (interval > 0 and excess % interval == 0)
 
     def _text(self, spans: Batch) -> str:
         lines = [f"{self._account.id}: {ITEM_NAMES[spans.signal]}: {len(spans)}"]
@@ -82,7 +78,7 @@ class DebugExporter:
 
 
 def _line(span: Span) -> str:
-    # JSON has no control characters, which a terminal might obey.
+    # JSON escapes control characters, which a terminal would interpret.
     pairs = (f"{json.dumps(key)}: {_value(value)}" for key, value in span.attributes)
     ids = f"{span.trace_id.hex()} {span.span_id.hex()}"
     return f"{json.dumps(span.name)} {ids} {{{', '.join(pairs)}}}"

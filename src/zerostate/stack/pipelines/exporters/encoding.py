@@ -1,4 +1,4 @@
-"""Requests as exporters write them."""
+"""Request encoding and compression for exporters."""
 
 import gzip
 import json
@@ -15,16 +15,16 @@ from zerostate.stack.otlp.json_encode import resource_spans_to_json
 
 Compression = Literal["gzip", "zstd", "zlib", "deflate", "none", ""]
 
-_FASTEST: Final = 1
-"""Level of compression: the next ones cost much time and save few bytes."""
+_COMPRESSION_LEVEL: Final = 1
+"""Higher compression levels cost much more CPU and save few bytes."""
 
 COMPRESSORS: Final[Mapping[str, Callable[[bytes], bytes]]] = {
-    "gzip": lambda body: gzip.compress(body, _FASTEST),
-    "zstd": lambda body: zstandard.compress(body, _FASTEST),
-    "zlib": lambda body: zlib.compress(body, _FASTEST),
-    "deflate": lambda body: zlib.compress(body, _FASTEST),
+    "gzip": lambda body: gzip.compress(body, _COMPRESSION_LEVEL),
+    "zstd": lambda body: zstandard.compress(body, _COMPRESSION_LEVEL),
+    "zlib": lambda body: zlib.compress(body, _COMPRESSION_LEVEL),
+    "deflate": lambda body: zlib.compress(body, _COMPRESSION_LEVEL),
 }
-"""What the values of ``Content-Encoding`` stand for."""
+"""Compression functions by ``Content-Encoding`` value."""
 
 
 def request_to_json(request: bytes, signal: PipelineSignal) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""``file``: keep spans and log records in a file, a request a line."""
+"""The ``file`` exporter, which writes one request per line or length-prefixed frame."""
 
 import asyncio
 import os
@@ -24,7 +24,7 @@ _FLUSH_INTERVAL: Final = Duration(NS_PER_S)
 
 @dataclass(frozen=True, slots=True)
 class RotationSettings:
-    """When to begin a new file, and how many old ones to keep; 0 for all."""
+    """File rotation settings. A `max_days` or `max_backups` of 0 means no limit."""
 
     max_megabytes: int = _DEFAULT_MEGABYTES
     max_days: int = 0
@@ -39,13 +39,13 @@ class RotationSettings:
 
     @property
     def max_bytes(self) -> int:
-        """The size of a file; as in the Collector, 0 selects the default."""
+        """Maximum file size. As in the Collector, 0 selects the default."""
         return (self.max_megabytes or _DEFAULT_MEGABYTES) * _MEGABYTE
 
 
 @dataclass(frozen=True, slots=True)
 class FileSettings:
-    """Where to write, and how."""
+    """Settings of the ``file`` exporter."""
 
     path: str
     rotation: RotationSettings | None = None
@@ -60,31 +60,31 @@ class FileSettings:
 
 @final
 class FileExporter:
-    """Writes requests one after the other."""
+    """Exporter that appends requests to a file, one at a time."""
 
     def __init__(self, settings: FileSettings, account: ExporterAccount) -> None:
-        """Open the file, which begins empty unless `settings` say otherwise.
+        """Open the file, truncating it unless ``append`` or ``rotation`` is set.
 
         Raises:
-            ConfigError: It cannot be opened.
+            ConfigError: The file cannot be opened.
         """
         self._settings = settings
         self._accounts = {account.signal: account}
         self._path = Path(settings.path)
         self._compress = COMPRESSORS.get(settings.compression)
         self._is_framed = bool(self._compress) or settings.format == "proto"
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         try:
             if settings.create_directory:
                 self._path.parent.mkdir(parents=True, exist_ok=True)
-            self._file = self._open(is_new=not (settings.append or settings.rotation))
+            self._file = self._open(truncate=not (settings.append or settings.rotation))
         except OSError as error:
             problem = (
-                f"exporters.{account.id}.path: {self._path} cannot be written: "
+                f"exporters.{account.id}.path: cannot write {self._path}: "
                 f"{error.strerror}"
             )
             if isinstance(error, FileNotFoundError):
-                problem += "; create_directory: true makes the directory"
+                problem += "; set create_directory: true to create the directory"
             raise ConfigError(problem) from error
 
     def add_account(self, account: ExporterAccount) -> None:
@@ -92,52 +92,51 @@ class FileExporter:
         self._accounts[account.signal] = account
 
     async def consume(self, spans: Batch) -> None:
-        """See `Consumer.consume`."""
         account = self._accounts[spans.signal]
-        async with self._turn:
+        async with self._lock:
             try:
                 await asyncio.to_thread(self._write, spans)
             except OSError as error:
                 account.refused += len(spans)
                 raise StoreUnavailableError(
-                    f"{self._path} cannot be written: {error.strerror}"
+                    f"cannot write {self._path}: {error.strerror}"
                 ) from error
         account.sent += len(spans)
 
     async def run(self) -> None:
-        """See `Running.run`."""
+        """Close the file when cancelled."""
         try:
             await asyncio.Event().wait()
         finally:
             self._file.close()
 
     def _write(self, batch: Batch) -> None:
-        text = batch.encode()
+        data = batch.encode()
         if self._settings.format == "json":
-            text = json_request(text, batch.signal)
+            data = json_request(data, batch.signal)
         if self._compress:
-            text = self._compress(text)
-        text = (
-            len(text).to_bytes(_SIZE_BYTES, "big") + text
+            data = self._compress(data)
+        data = (
+            len(data).to_bytes(_SIZE_BYTES, "big") + data
             if self._is_framed
-            else text + b"\n"
+            else data + b"\n"
         )
         size = self._file.tell()
         rotation = self._settings.rotation
-        if rotation and size and size + len(text) > rotation.max_bytes:
+        if rotation and size and size + len(data) > rotation.max_bytes:
             self._rotate(rotation)
             size = 0
         try:
-            self._file.write(text)
+            self._file.write(data)
             os.fdatasync(self._file.fileno())
         except OSError:
-            # Half a request would make what follows unreadable.
+            # A partial request would make the rest of the file unreadable.
             self._file.truncate(size)
             raise
 
-    def _open(self, *, is_new: bool) -> BinaryIO:
+    def _open(self, *, truncate: bool) -> BinaryIO:
         flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC
-        if is_new:
+        if truncate:
             flags |= os.O_TRUNC
         return open(os.open(self._path, flags, _PRIVATE_FILE), "ab", buffering=0)  # noqa: PTH123  # a descriptor, kept open
 
@@ -146,18 +145,18 @@ class FileExporter:
         stamp = now.strftime("%Y-%m-%dT%H-%M-%S.") + f"{now.microsecond // 1000:03}"
         self._file.close()
         self._path.rename(self._path.with_stem(f"{self._path.stem}-{stamp}"))
-        self._file = self._open(is_new=False)
-        old = sorted(self._old_files(), reverse=True)
+        self._file = self._open(truncate=False)
+        backups = sorted(self._backup_files(), reverse=True)
         if rotation.max_backups:
-            for one in old[rotation.max_backups :]:
-                one.unlink()
+            for backup in backups[rotation.max_backups :]:
+                backup.unlink()
         if rotation.max_days:
             oldest = (now - timedelta(days=rotation.max_days)).timestamp()
-            for one in old[: rotation.max_backups or None]:
-                if one.stat().st_mtime < oldest:
-                    one.unlink()
+            for backup in backups[: rotation.max_backups or None]:
+                if backup.stat().st_mtime < oldest:
+                    backup.unlink()
 
-    def _old_files(self) -> Iterator[Path]:
+    def _backup_files(self) -> Iterator[Path]:
         return self._path.parent.glob(
             f"{self._path.stem}-????-??-??T*{self._path.suffix}"
         )

@@ -1,4 +1,4 @@
-"""Headers that an exporter sends, which often hold a secret from a file or variable."""
+"""Validation of exporter headers, whose values often contain secrets."""
 
 import re
 from collections.abc import Mapping
@@ -9,17 +9,17 @@ _VALUE: Final = re.compile(r"[\t -~]*")
 
 
 def usable_headers(headers: Mapping[str, str]) -> dict[str, str]:
-    """Return headers without the blanks and line ends around their values.
+    """Validate `headers` and strip the whitespace around their values.
 
     Raises:
-        ValueError: One cannot be sent; its value is not told, because it may be secret.
+        ValueError: A header is invalid. The message omits its value, which may be secret.
     """
-    usable = {name: value.strip() for name, value in headers.items()}
-    for name, value in usable.items():
+    stripped = {name: value.strip() for name, value in headers.items()}
+    for name, value in stripped.items():
         if not _NAME.fullmatch(name):
-            raise ValueError(f"headers: {name!r} is no name of a header")
+            raise ValueError(f"headers: {name!r} is not a valid header name")
         if not _VALUE.fullmatch(value):
             raise ValueError(
-                f"headers.{name}: has a line end or a character that is not ASCII"
+                f"headers.{name}: value contains a line break or a non-ASCII character"
             )
-    return usable
+    return stripped

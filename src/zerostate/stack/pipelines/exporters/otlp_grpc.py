@@ -1,4 +1,4 @@
-"""``otlp_grpc``, or ``otlp``: OTLP to another host over gRPC."""
+"""The ``otlp_grpc`` exporter, also named ``otlp``."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
@@ -34,7 +34,7 @@ _METHODS: Final = {
     "logs": "/opentelemetry.proto.collector.logs.v1.LogsService/Export",
 }
 
-_TRY_AGAIN: Final = frozenset(
+_RETRYABLE_CODES: Final = frozenset(
     {
         grpc.StatusCode.CANCELLED,
         grpc.StatusCode.DEADLINE_EXCEEDED,
@@ -44,15 +44,17 @@ _TRY_AGAIN: Final = frozenset(
         grpc.StatusCode.DATA_LOSS,
     }
 )
-"""Of OTLP's specification, "OTLP/gRPC Response". With RESOURCE_EXHAUSTED, only a receiver
-that says when wants a request again."""
+"""Retryable status codes (OTLP specification, "OTLP/gRPC Response").
+
+RESOURCE_EXHAUSTED is retryable only with a ``RetryInfo``.
+"""
 
 _SCHEMES: Final = ("https://", "http://")
 
 
 @dataclass(frozen=True, slots=True)
 class OtlpGrpcSettings:
-    """Where to send, and how."""
+    """Settings of the ``otlp_grpc`` exporter."""
 
     endpoint: str
     headers: Mapping[str, str] = field(default_factory=dict)
@@ -63,14 +65,13 @@ class OtlpGrpcSettings:
     retry_on_failure: RetrySettings = field(default_factory=RetrySettings)
 
     def __post_init__(self) -> None:
-        """Refuse what cannot work."""
         usable_headers(self.headers)
         if not self.target:
-            raise ValueError("endpoint: expected one such as example.com:4317")
+            raise ValueError("endpoint: expected an address such as example.com:4317")
         if self.tls.insecure_skip_verify:
             raise ValueError(
-                "tls.insecure_skip_verify: cannot be had over gRPC; name the "
-                "destination's certificate with ca_file"
+                "tls.insecure_skip_verify: not supported over gRPC; set ca_file to the "
+                "server's certificate instead"
             )
         if self.tls.min_version != "1.2":
             raise ValueError(
@@ -86,7 +87,7 @@ class OtlpGrpcSettings:
 
     @property
     def target(self) -> str:
-        """Host and port."""
+        """The endpoint as ``host:port``."""
         for scheme in _SCHEMES:
             if self.endpoint.startswith(scheme):
                 return self.endpoint.removeprefix(scheme).rstrip("/")
@@ -94,7 +95,7 @@ class OtlpGrpcSettings:
 
     @property
     def is_encrypted(self) -> bool:
-        """Whether TLS is used: as the scheme says, or else `tls`."""
+        """Whether TLS is used. The endpoint's scheme takes precedence over `tls`."""
         if self.endpoint.startswith(_SCHEMES):
             return self.endpoint.startswith(_SCHEMES[0])
         return not self.tls.insecure
@@ -102,15 +103,15 @@ class OtlpGrpcSettings:
 
 @final
 class GrpcSender:
-    """Sends to one server."""
+    """A `Sender` for one OTLP/gRPC endpoint."""
 
     def __init__(
         self, settings: OtlpGrpcSettings, signal: PipelineSignal = "traces"
     ) -> None:
-        """Prepare to send.
+        """Create the channel.
 
         Raises:
-            ConfigError: A file with a certificate cannot be used.
+            ConfigError: A certificate or key file cannot be read.
         """
         tls = settings.tls
         options: list[tuple[str, Any]] = [
@@ -136,33 +137,31 @@ class GrpcSender:
         )
 
     async def send(self, request: bytes) -> int:
-        """See `Sender.send`."""
-        is_packed = self._settings.compression == "gzip"
+        is_compressed = self._settings.compression == "gzip"
         try:
-            answer = await self._export(
+            response = await self._export(
                 request,
                 timeout=self._settings.timeout / NS_PER_S or None,
                 metadata=self._metadata,
-                compression=grpc.Compression.Gzip if is_packed else None,
+                compression=grpc.Compression.Gzip if is_compressed else None,
             )
         except grpc.aio.AioRpcError as error:
             code = error.code()
-            problem = f"{self._target} answered {code.name}: {error.details()}"
-            wait_s = _wait_s(error)
-            if code in _TRY_AGAIN or (
-                code is grpc.StatusCode.RESOURCE_EXHAUSTED and wait_s is not None
+            problem = f"{self._target} responded with {code.name}: {error.details()}"
+            delay_s = _retry_delay_s(error)
+            if code in _RETRYABLE_CODES or (
+                code is grpc.StatusCode.RESOURCE_EXHAUSTED and delay_s is not None
             ):
-                raise TryAgainError(problem, wait_s or 0) from error
+                raise TryAgainError(problem, delay_s or 0) from error
             raise RejectedError(problem) from error
-        return read_export_response(answer)[0]
+        return read_export_response(response)[0]
 
     async def aclose(self) -> None:
-        """See `Sender.aclose`."""
         await self._channel.close()
 
 
-def _wait_s(error: grpc.aio.AioRpcError) -> float | None:
-    """Return for how long the server wants to be left alone; None if it does not say."""
+def _retry_delay_s(error: grpc.aio.AioRpcError) -> float | None:
+    """Return the retry delay from the server's ``RetryInfo``, or None if there is none."""
     trailing = dict(error.trailing_metadata() or ())
     status = trailing.get("grpc-status-details-bin")
     if not isinstance(status, bytes):

@@ -1,4 +1,4 @@
-"""``otlp_http``, or ``otlphttp``: OTLP to another host over HTTP."""
+"""The ``otlp_http`` exporter, also named ``otlphttp``."""
 
 import asyncio
 from collections.abc import Iterator, Mapping
@@ -29,21 +29,21 @@ from zerostate.units import NS_PER_S
 
 _TIMEOUT: Final = Duration(30 * NS_PER_S)
 
-_TRY_AGAIN: Final = frozenset({429, 502, 503, 504})
-"""Of OTLP's specification, "OTLP/HTTP Response"."""
+_RETRYABLE_STATUSES: Final = frozenset({429, 502, 503, 504})
+"""Retryable statuses (OTLP specification, "OTLP/HTTP Response")."""
 
 _CONTENT_TYPES: Final = {
     "proto": "application/x-protobuf",
     "json": "application/json",
 }
 
-_MAX_ANSWER_BYTES: Final = 65_536
-_MAX_TOLD_CHARACTERS: Final = 200
+_MAX_RESPONSE_BYTES: Final = 65_536
+_MAX_DETAIL_CHARS: Final = 200
 
 
 @dataclass(frozen=True, slots=True)
 class OtlpHttpSettings:
-    """Where to send, and how."""
+    """Settings of the ``otlp_http`` exporter."""
 
     endpoint: str = ""
     traces_endpoint: str = ""
@@ -58,7 +58,6 @@ class OtlpHttpSettings:
     logs_endpoint: str = ""
 
     def __post_init__(self) -> None:
-        """Refuse what is no address, and headers that cannot be sent."""
         usable_headers(self.headers)
         if not self.urls:
             raise ValueError("endpoint is missing")
@@ -78,7 +77,7 @@ class OtlpHttpSettings:
     def check_signal(self, signal: PipelineSignal) -> None:
         """Raise ValueError if `signal` has no destination."""
         if signal not in self.urls:
-            raise ValueError(f"it needs endpoint or {signal}_endpoint")
+            raise ValueError(f"endpoint or {signal}_endpoint is required")
 
     @property
     def urls(self) -> dict[str, str]:
@@ -98,17 +97,17 @@ class OtlpHttpSettings:
 
 @final
 class HttpSender:
-    """Sends to one address. It follows no redirection."""
+    """A `Sender` for one OTLP/HTTP endpoint. Redirects are not followed."""
 
     def __init__(
         self, settings: OtlpHttpSettings, signal: PipelineSignal = "traces"
     ) -> None:
-        """Prepare to send.
+        """Create the HTTP client.
 
         Raises:
-            ConfigError: A file with a certificate cannot be used.
+            ConfigError: A certificate or key file is unreadable or invalid.
         """
-        import httpx  # noqa: PLC0415  # a quarter of a second, only if something is sent
+        import httpx  # noqa: PLC0415  # lazy: the import takes 250 ms
 
         self._settings = settings
         self._signal: Final = signal
@@ -122,18 +121,17 @@ class HttpSender:
             **usable_headers(settings.headers),
         }
         url = urlsplit(self._url)
-        self._told = f"{url.scheme}://{url.netloc.rpartition('@')[2]}"
+        self._origin = f"{url.scheme}://{url.netloc.rpartition('@')[2]}"
         self._client = httpx.AsyncClient(
             headers=headers,
-            timeout=None,  # noqa: S113  # one for all of a request is in `send`
+            timeout=None,  # noqa: S113  # `send` applies an overall timeout
             verify=settings.tls.context() if url.scheme == "https" else False,
             proxy=settings.proxy_url or None,
         )
-        self._failure = httpx.HTTPError
+        self._http_error = httpx.HTTPError
 
     async def send(self, request: bytes) -> int:
-        """See `Sender.send`."""
-        content = await asyncio.to_thread(self._encoded, request)
+        content = await asyncio.to_thread(self._encode, request)
         name = self._settings.tls.server_name_override
         try:
             async with (
@@ -145,33 +143,32 @@ class HttpSender:
                     extensions={"sni_hostname": name} if name else {},
                 ) as response,
             ):
-                answer = b""
+                body = b""
                 async for part in response.aiter_bytes():
-                    answer += part
-                    if len(answer) > _MAX_ANSWER_BYTES:
+                    body += part
+                    if len(body) > _MAX_RESPONSE_BYTES:
                         break
         except TimeoutError as error:
-            raise TryAgainError(f"{self._told} does not answer in time") from error
-        except self._failure as error:
+            raise TryAgainError(f"request to {self._origin} timed out") from error
+        except self._http_error as error:
             cause = str(error) or type(error).__name__
             if "CERTIFICATE_VERIFY_FAILED" in cause:
-                cause += "; tls: {ca_file: FILE} names the authority that signed it"
-            raise TryAgainError(f"{self._told} cannot be reached: {cause}") from error
+                cause += "; set tls.ca_file to the CA certificate that signed it"
+            raise TryAgainError(f"cannot reach {self._origin}: {cause}") from error
         if response.is_success:
-            return read_export_response(answer)[0] if answer else 0
-        problem = f"{self._told} answered {response.status_code}"
-        if told := read_status(answer)[:_MAX_TOLD_CHARACTERS]:
-            problem += f": {told}"
-        if response.status_code in _TRY_AGAIN:
-            wait_s = parse_retry_after(response.headers.get("Retry-After", ""))
-            raise TryAgainError(problem, wait_s or 0)
+            return read_export_response(body)[0] if body else 0
+        problem = f"{self._origin} responded with {response.status_code}"
+        if detail := read_status(body)[:_MAX_DETAIL_CHARS]:
+            problem += f": {detail}"
+        if response.status_code in _RETRYABLE_STATUSES:
+            delay_s = parse_retry_after(response.headers.get("Retry-After", ""))
+            raise TryAgainError(problem, delay_s or 0)
         raise RejectedError(problem)
 
     async def aclose(self) -> None:
-        """See `Sender.aclose`."""
         await self._client.aclose()
 
-    def _encoded(self, request: bytes) -> bytes:
+    def _encode(self, request: bytes) -> bytes:
         if self._settings.encoding == "json":
             request = json_request(request, self._signal)
         return self._compress(request) if self._compress else request

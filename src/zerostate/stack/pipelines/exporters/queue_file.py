@@ -1,4 +1,4 @@
-"""Requests that wait to be sent, on disk."""
+"""SQLite storage for an exporter's persistent sending queue."""
 
 import sqlite3
 from collections.abc import Sequence
@@ -13,7 +13,7 @@ from zerostate.stack.pipelines.disk_space import FreeBytes, free_bytes
 from zerostate.stack.pipelines.request_file import RequestFile
 
 FORMAT: Final = 1
-"""The version of the file's format."""
+"""File format version."""
 
 _SCHEMA: Final = """
 create table request(
@@ -26,7 +26,7 @@ _INSERT: Final = "insert into request(span_count, body) values(?, ?)"
 
 @dataclass(frozen=True, slots=True)
 class Waiting:
-    """A request in the file."""
+    """Metadata of a queued request."""
 
     id: int
     span_count: int
@@ -35,26 +35,26 @@ class Waiting:
 
 @final
 class QueueFile:
-    """The file. Safe for threads.
+    """Thread-safe persistent queue of serialized requests.
 
-    What was added is on disk. What was removed may be there again after the machine has
-    died.
+    Additions are durable. Removals are not synced, so removed requests may reappear
+    after a power failure.
     """
 
     def __init__(self, path: Path, free: FreeBytes = free_bytes) -> None:
-        """Open the file at `path`, or create it.
+        """Open or create the queue at `path`.
 
         Raises:
-            StoreCorruptError: It is none of ours, or one of a newer version.
-            StoreUnavailableError: It cannot be read or written.
+            StoreCorruptError: The file is not a queue, or has a newer format version.
+            StoreUnavailableError: The file cannot be read or written.
         """
-        # It shrinks when an outage is over.
+        # Shrink the file after a backlog drains.
         self._file = RequestFile(path, _SCHEMA, FORMAT, free=free, is_shrinking=True)
-        self._unneeded: set[int] = set()
-        """Requests to forget, as soon as the disk lets us."""
+        self._pending_deletes: set[int] = set()
+        """Ids of requests whose deletion is pending or has failed."""
 
     def totals(self) -> tuple[int, Waiting]:
-        """Return how many requests there are, the last one's number, and their sums."""
+        """Return the request count, and the highest id with the total spans and bytes."""
         count, *sums = self._file.read(
             lambda db: db.execute(
                 "select count(*), ifnull(max(id), 0), ifnull(sum(span_count), 0), "
@@ -64,7 +64,7 @@ class QueueFile:
         return count, Waiting(*sums)
 
     def waiting(self, after: int, limit: int) -> list[Waiting]:
-        """Return the first requests whose numbers are above `after`."""
+        """Return up to `limit` requests with ids above `after`, in order."""
         rows = self._file.read(
             lambda db: db.execute(
                 "select id, span_count, length(body) from request where id > ? "
@@ -75,42 +75,45 @@ class QueueFile:
         return [Waiting(*row) for row in rows]
 
     def add(self, requests: Sequence[tuple[int, bytes]]) -> list[Waiting]:
-        """Keep requests, each with its number of spans: all of them or none."""
+        """Atomically append ``(span_count, body)`` pairs."""
         return self._file.write(
             lambda db: [
                 Waiting(
-                    int(db.execute(_INSERT, one).lastrowid or 0), one[0], len(one[1])
+                    int(db.execute(_INSERT, request).lastrowid or 0),
+                    request[0],
+                    len(request[1]),
                 )
-                for one in requests
+                for request in requests
             ],
             added_bytes=sum(len(body) for _, body in requests),
         )
 
     def bodies(self, requests: Sequence[Waiting]) -> list[bytes]:
-        """Return the bytes of requests."""
         query = "select body from request where id=?"
         return self._file.read(
-            lambda db: [db.execute(query, (one.id,)).fetchone()[0] for one in requests]
+            lambda db: [
+                db.execute(query, (request.id,)).fetchone()[0] for request in requests
+            ]
         )
 
     def remove(self, requests: Sequence[Waiting]) -> None:
-        """Forget requests, and those that could not be forgotten before."""
-        self._unneeded.update([one.id for one in requests])
-        # One by one: on a full disk, there may be no room for the log of all of them.
-        for number in tuple(self._unneeded):
+        """Delete `requests` and retry earlier failed deletions."""
+        self._pending_deletes.update([request.id for request in requests])
+        # One transaction each, because a full disk may have no space for a larger WAL.
+        for request_id in tuple(self._pending_deletes):
             self._file.write(
-                partial(_delete, number=number),
+                partial(_delete, request_id=request_id),
                 is_flushed=False,
             )
-            self._unneeded.discard(number)
+            self._pending_deletes.discard(request_id)
 
     def close(self) -> None:
-        """Close the file."""
-        if self._unneeded:
+        """Retry pending deletions and close the file."""
+        if self._pending_deletes:
             with suppress(StoreError):
                 self.remove(())
         self._file.close()
 
 
-def _delete(db: sqlite3.Connection, *, number: int) -> None:
-    db.execute("delete from request where id=?", (number,))
+def _delete(db: sqlite3.Connection, *, request_id: int) -> None:
+    db.execute("delete from request where id=?", (request_id,))

@@ -1,4 +1,4 @@
-"""An exporter that sends in the background what it has put on disk."""
+"""Exporters that send through a persistent queue with retries, or directly."""
 
 import asyncio
 import logging
@@ -25,40 +25,40 @@ from zerostate.stack.pipelines.stats import QUEUE_FULL, ExporterAccount
 from zerostate.units import NS_PER_S
 
 MAX_QUEUE_BYTES: Final = 1 << 30
-"""The most that waits on disk, unless ``sizer: bytes`` sets another limit."""
+"""Maximum queue size on disk, unless ``sizer: bytes`` sets a different limit."""
 
 MAX_JOINED_BYTES: Final = 1_000_000
-"""Requests that wait are sent together up to this size, which all known receivers take."""
+"""Queued requests are merged up to this size, which all known receivers accept."""
 
 REJECTED: Final = "rejected"
-"""Why spans are lost that the destination does not want."""
+"""Drop reason for spans that the destination permanently rejected."""
 
 NOT_REACHED: Final = "not_reached"
-"""Why spans are lost that could not be sent for as long as the settings allow."""
+"""Drop reason for spans whose retries were exhausted."""
 
 MAX_KNOWN: Final = 10_000
-"""Requests of which memory has the sizes; the file has those of the others."""
+"""Maximum number of queued requests whose metadata is cached in memory."""
 
-_AFTER_A_BUG_S: Final = 60.0
+_ERROR_BACKOFF_S: Final = 60.0
 
 _log: Final = logging.getLogger(__name__)
 
 
 @dataclass(slots=True, eq=False)
-class _New:
-    """A request on its way to the disk."""
+class _PendingWrite:
+    """A request that is waiting to be written to the queue file."""
 
     span_count: int
     body: bytes
-    is_kept: bool = False
+    is_written: bool = False
 
 
 @final
 class QueuedExporter:
-    """Takes spans at once, and sends them for as long as it takes.
+    """Exporter that acknowledges batches once they are on disk and sends them in the background.
 
-    What it has taken survives the death of the process. If that comes at the wrong moment,
-    the destination gets a request a second time.
+    Delivery is at least once: queued requests survive a crash, and a crash during a
+    send can cause a duplicate.
     """
 
     def __init__(
@@ -71,10 +71,10 @@ class QueuedExporter:
         *,
         most_known: int = MAX_KNOWN,
     ) -> None:
-        """Send by `sender` what waits in the file at `path`.
+        """Open the queue at `path` and resume any requests left in it.
 
         Raises:
-            StoreError: The file cannot be used.
+            StoreError: The queue file cannot be opened.
         """
         self._sender = sender
         self._settings = queue
@@ -89,47 +89,46 @@ class QueuedExporter:
         )
         account.queue_capacity = queue.queue_size
         self._waiting: deque[Waiting] = deque()
-        self._most_known = most_known
-        self._last_known = 0
-        self._newest = sums.id
-        self._new: list[_New] = []
-        self._writing = asyncio.Lock()
-        self._taking = asyncio.Lock()
+        self._max_cached = most_known
+        self._last_cached_id = 0
+        self._newest_id = sums.id
+        self._pending_writes: list[_PendingWrite] = []
+        self._write_lock = asyncio.Lock()
+        self._dequeue_lock = asyncio.Lock()
         self._changed = asyncio.Event()
         self._problem = ""
         self._is_full = False
         self._partly_taken = PartlyTaken()
 
     async def consume(self, spans: Batch) -> None:
-        """See `Consumer.consume`."""
-        with self._partly_taken.taking(spans.encode()) as taken:
-            for number, part in enumerate(_parts(spans, self._settings.batch)):
-                if number not in taken:
-                    await self._take(part)
-                    taken.add(number)
+        with self._partly_taken.taking(spans.encode()) as delivered:
+            for index, part in enumerate(_split(spans, self._settings.batch)):
+                if index not in delivered:
+                    await self._enqueue(part)
+                    delivered.add(index)
 
-    async def _take(self, spans: Batch) -> None:
-        new = _New(len(spans), spans.encode())
-        size = Waiting(0, new.span_count, len(new.body))
-        while self._settings.block_on_overflow and not self._has_room(size):
-            await self._change()
-        if not self._has_room(size):
+    async def _enqueue(self, spans: Batch) -> None:
+        pending = _PendingWrite(len(spans), spans.encode())
+        size = Waiting(0, pending.span_count, len(pending.body))
+        while self._settings.block_on_overflow and not self._has_capacity(size):
+            await self._wait_for_change()
+        if not self._has_capacity(size):
             self._drop(spans)
             return
-        self._occupy(size)
+        self._reserve(size)
         try:
-            await self._keep(new)
+            await self._persist(pending)
         except BaseException:
-            self._vacate(size)
-            self._account.refused += new.span_count
+            self._release(size)
+            self._account.refused += pending.span_count
             raise
 
     async def run(self) -> None:
-        """See `Running.run`."""
+        """Run ``num_consumers`` send loops until cancelled."""
         try:
             async with asyncio.TaskGroup() as tasks:
                 for _ in range(self._settings.num_consumers):
-                    tasks.create_task(self._send_for_ever())
+                    tasks.create_task(self._send_loop())
         finally:
             await self._sender.aclose()
             self._file.close()
@@ -137,18 +136,18 @@ class QueuedExporter:
     def _size(self, request: Waiting) -> int:
         return size_by(self._settings.sizer, request)
 
-    def _has_room(self, request: Waiting) -> bool:
+    def _has_capacity(self, request: Waiting) -> bool:
         size = self._account.queue_size + self._size(request)
         return size <= self._settings.queue_size and (
             self._settings.sizer == "bytes"
             or self._queue_bytes + request.size_bytes <= MAX_QUEUE_BYTES
         )
 
-    def _occupy(self, request: Waiting) -> None:
+    def _reserve(self, request: Waiting) -> None:
         self._account.queue_size += self._size(request)
         self._queue_bytes += request.size_bytes
 
-    def _vacate(self, request: Waiting) -> None:
+    def _release(self, request: Waiting) -> None:
         self._account.queue_size -= self._size(request)
         self._queue_bytes -= request.size_bytes
         self._is_full = self._is_full and self._queue_bytes > 0
@@ -158,157 +157,158 @@ class QueuedExporter:
         self._account.lose(QUEUE_FULL, spans)
         if not self._is_full:
             _log.warning(
-                "exporter %s: its queue is full; %s are lost until there is room",
+                "exporter %s: sending queue is full; dropping %s until it drains",
                 self._account.id,
                 ITEM_NAMES[spans.signal],
             )
         self._is_full = True
 
-    async def _change(self) -> None:
+    async def _wait_for_change(self) -> None:
         self._changed.clear()
         await self._changed.wait()
 
-    async def _keep(self, new: _New) -> None:
-        """Return once a request is on disk, together with those that came meanwhile."""
-        self._new.append(new)
-        async with self._writing:
-            if new in self._new:
-                group, self._new = self._new, []
-                rows = [(one.span_count, one.body) for one in group]
+    async def _persist(self, pending: _PendingWrite) -> None:
+        """Write a request to disk, group-committing it with concurrent ones."""
+        self._pending_writes.append(pending)
+        async with self._write_lock:
+            if pending in self._pending_writes:
+                group, self._pending_writes = self._pending_writes, []
+                rows = [(entry.span_count, entry.body) for entry in group]
                 try:
                     added = await asyncio.to_thread(self._file.add, rows)
                 except StoreError as error:
                     raise StoreUnavailableError(str(error)) from error
-                for one, kept in zip(group, added, strict=True):
-                    one.is_kept = True
-                    self._enter(kept)
-        if not new.is_kept:
-            raise StoreUnavailableError("the exporter's queue cannot be written")
+                for entry, queued in zip(group, added, strict=True):
+                    entry.is_written = True
+                    self._on_persisted(queued)
+        if not pending.is_written:
+            raise StoreUnavailableError("cannot write the exporter's sending queue")
 
-    def _enter(self, request: Waiting) -> None:
+    def _on_persisted(self, request: Waiting) -> None:
         self._account.queued += request.span_count
-        if self._last_known == self._newest and len(self._waiting) < self._most_known:
+        if (
+            self._last_cached_id == self._newest_id
+            and len(self._waiting) < self._max_cached
+        ):
             self._waiting.append(request)
-            self._last_known = request.id
-        self._newest = request.id
+            self._last_cached_id = request.id
+        self._newest_id = request.id
         self._changed.set()
 
-    async def _send_for_ever(self) -> None:
+    async def _send_loop(self) -> None:
         while True:
-            requests = await self._next()
+            requests = await self._dequeue()
             try:
                 await self._deliver(requests)
-            except Exception:  # noqa: BLE001  # a task's top: the stack goes on
+            except Exception:  # noqa: BLE001  # the send loop must survive unexpected errors
                 _log.exception("exporter %s: cannot send", self._account.id)
-                await asyncio.sleep(_AFTER_A_BUG_S)
+                await asyncio.sleep(_ERROR_BACKOFF_S)
                 self._waiting.extendleft(reversed(requests))
 
-    async def _next(self) -> list[Waiting]:
-        """Return what is sent next, as one."""
-        async with self._taking:
+    async def _dequeue(self) -> list[Waiting]:
+        """Wait for queued requests and return the next group to send as one."""
+        async with self._dequeue_lock:
             while not self._waiting:
-                if self._last_known == self._newest:
-                    await self._change()
+                if self._last_cached_id == self._newest_id:
+                    await self._wait_for_change()
                 else:
-                    await self._learn()
+                    await self._refill_cache()
             batch = self._settings.batch
             if batch:
                 with suppress(TimeoutError):
                     async with asyncio.timeout(batch.flush_timeout / NS_PER_S):
-                        while self._sum_waiting(batch) < batch.min_size:
-                            await self._change()
-            sizer, most = ("bytes", MAX_JOINED_BYTES)
+                        while self._waiting_size(batch) < batch.min_size:
+                            await self._wait_for_change()
+            sizer, max_size = ("bytes", MAX_JOINED_BYTES)
             if batch and batch.max_size:
-                sizer, most = batch.sizer, batch.max_size
-            taken = [self._waiting.popleft()]
-            size = size_by(sizer, taken[0])
+                sizer, max_size = batch.sizer, batch.max_size
+            group = [self._waiting.popleft()]
+            size = size_by(sizer, group[0])
             while self._waiting:
                 size += size_by(sizer, self._waiting[0])
-                if size > most:
+                if size > max_size:
                     break
-                taken.append(self._waiting.popleft())
-            return taken
+                group.append(self._waiting.popleft())
+            return group
 
-    async def _learn(self) -> None:
-        """Read of the next requests from the file."""
-        known = self._last_known, self._most_known
-        found = await asyncio.to_thread(self._file.waiting, *known)
-        self._waiting.extend(found)
-        self._last_known = found[-1].id if found else self._newest
+    async def _refill_cache(self) -> None:
+        """Load the metadata of the next requests from the queue file."""
+        window = self._last_cached_id, self._max_cached
+        requests = await asyncio.to_thread(self._file.waiting, *window)
+        self._waiting.extend(requests)
+        self._last_cached_id = requests[-1].id if requests else self._newest_id
 
-    def _sum_waiting(self, batch: BatchSettings) -> int:
-        return sum(size_by(batch.sizer, one) for one in self._waiting)
+    def _waiting_size(self, batch: BatchSettings) -> int:
+        return sum(size_by(batch.sizer, request) for request in self._waiting)
 
     async def _deliver(self, requests: Sequence[Waiting]) -> None:
         bodies = await asyncio.to_thread(self._file.bodies, requests)
-        # Requests in protobuf, one after the other, are one request with all they have.
+        # Concatenated protobuf requests form one valid request.
         request = b"".join(bodies)
-        span_count = sum(one.span_count for one in requests)
+        span_count = sum(queued.span_count for queued in requests)
         try:
             rejected = await self._send(request)
         except RejectedError as error:
             if len(requests) > 1:
-                # Perhaps not all of them.
-                for one in requests:
-                    await self._deliver([one])
+                # Retry individually, because only some of them may be invalid.
+                for queued in requests:
+                    await self._deliver([queued])
                 return
-            self._lose(REJECTED, request, str(error))
+            self._discard(REJECTED, request, str(error))
         except TryAgainError as error:
-            self._lose(NOT_REACHED, request, str(error))
+            self._discard(NOT_REACHED, request, str(error))
         else:
             self._account.sent += span_count - rejected
             if rejected:
                 self._account.dropped[REJECTED] += rejected
-            self._tell("")
+            self._report("")
         self._account.queued -= span_count
         try:
             await asyncio.to_thread(self._file.remove, requests)
         except StoreError as error:
             _log.warning("exporter %s: %s", self._account.id, error)
-        for one in requests:
-            self._vacate(one)
+        for queued in requests:
+            self._release(queued)
 
     async def _send(self, request: bytes) -> int:
-        """Send a request as often as the settings say; see `Sender.send`."""
-        clock = asyncio.get_running_loop()
-        began_s = clock.time()
-        most_s = self._retry.max_elapsed_time / NS_PER_S
-        pauses_s = self._retry.pauses_s()
+        """Send a request with retries and backoff, and return the rejected item count."""
+        loop = asyncio.get_running_loop()
+        started_s = loop.time()
+        max_elapsed_s = self._retry.max_elapsed_time / NS_PER_S
+        delays_s = self._retry.pauses_s()
         while True:
             try:
                 return await self._sender.send(request)
             except TryAgainError as error:
-                pause_s = max(next(pauses_s), error.after_s)
-                elapsed_s = clock.time() - began_s + pause_s
-                if not self._retry.enabled or 0 < most_s < elapsed_s:
+                delay_s = max(next(delays_s), error.after_s)
+                elapsed_s = loop.time() - started_s + delay_s
+                if not self._retry.enabled or 0 < max_elapsed_s < elapsed_s:
                     raise
-                self._tell(f"{error}; trying again")
-                await asyncio.sleep(pause_s)
+                self._report(f"{error}; retrying")
+                await asyncio.sleep(delay_s)
 
-    def _lose(self, reason: str, request: bytes, problem: str) -> None:
+    def _discard(self, reason: str, request: bytes, problem: str) -> None:
         spans, _ = decode_batch(request, self._account.signal)
         if spans is not None:
             self._account.lose(reason, spans)
-        self._tell(f"{problem}; {ITEM_NAMES[self._account.signal]} are lost")
+        self._report(f"{problem}; dropping {ITEM_NAMES[self._account.signal]}")
 
-    def _tell(self, problem: str) -> None:
-        """Log what is wrong when it begins, and when it is over."""
+    def _report(self, problem: str) -> None:
+        """Log changes of state only. An empty `problem` means that the exporter recovered."""
         if problem != self._problem:
-            _log.warning("exporter %s: %s", self._account.id, problem or "works again")
+            _log.warning("exporter %s: %s", self._account.id, problem or "recovered")
             self._problem = problem
 
 
 @final
 class DirectExporter:
-    """Sends what it is given while the sender waits."""
+    """Exporter without a queue, which sends synchronously while the client waits."""
 
     def __init__(self, sender: Sender, account: ExporterAccount) -> None:
-        """Send by `sender`."""
         self._sender = sender
         self._account = account
 
     async def consume(self, spans: Batch) -> None:
-        """See `Consumer.consume`."""
         try:
             rejected = await self._sender.send(spans.encode())
         except TryAgainError as error:
@@ -317,7 +317,7 @@ class DirectExporter:
         except RejectedError as error:
             self._account.lose(REJECTED, spans)
             _log.warning(
-                "exporter %s: %s; %s are lost",
+                "exporter %s: %s; dropping %s",
                 self._account.id,
                 error,
                 ITEM_NAMES[spans.signal],
@@ -327,7 +327,7 @@ class DirectExporter:
         self._account.dropped[REJECTED] += rejected
 
     async def run(self) -> None:
-        """See `Running.run`."""
+        """Close the sender when cancelled."""
         try:
             await asyncio.Event().wait()
         finally:
@@ -335,7 +335,7 @@ class DirectExporter:
 
 
 def size_by(sizer: str, request: Waiting) -> int:
-    """Return the size of a request, as one of the settings named ``sizer`` measures it."""
+    """Return the size of a request in the unit of a ``sizer`` setting."""
     match sizer:
         case "bytes":
             return request.size_bytes
@@ -345,13 +345,13 @@ def size_by(sizer: str, request: Waiting) -> int:
             return 1
 
 
-def _parts(spans: Batch, batch: BatchSettings | None) -> Iterator[Batch]:
-    """Yield `spans` in parts that are short enough for the settings."""
-    most = batch.max_size if batch else 0
+def _split(spans: Batch, batch: BatchSettings | None) -> Iterator[Batch]:
+    """Split `spans` into parts that do not exceed the batch ``max_size``."""
+    max_size = batch.max_size if batch else 0
     size = len(spans) if batch and batch.sizer == "items" else len(spans.encode())
-    if not most or size <= most or len(spans) == 1:
+    if not max_size or size <= max_size or len(spans) == 1:
         yield spans
         return
     middle = len(spans) // 2
-    yield from _parts(spans[:middle], batch)
-    yield from _parts(spans[middle:], batch)
+    yield from _split(spans[:middle], batch)
+    yield from _split(spans[middle:], batch)

@@ -1,4 +1,4 @@
-"""What exporters that send to other hosts have in common: settings, and what may fail."""
+"""Retry, batch and queue settings, and the errors shared by the OTLP exporters."""
 
 import random
 from collections.abc import Iterator
@@ -8,21 +8,21 @@ from typing import Final, Literal, Protocol
 from zerostate.stack.pipelines.settings import Duration
 from zerostate.units import NS_PER_S
 
-_FIRST_PAUSE: Final = Duration(5 * NS_PER_S)
-_LONGEST_PAUSE: Final = Duration(30 * NS_PER_S)
-_PATIENCE: Final = Duration(300 * NS_PER_S)
+_INITIAL_INTERVAL: Final = Duration(5 * NS_PER_S)
+_MAX_INTERVAL: Final = Duration(30 * NS_PER_S)
+_MAX_ELAPSED_TIME: Final = Duration(300 * NS_PER_S)
 _FLUSH_TIMEOUT: Final = Duration(NS_PER_S // 5)
 
 
 class Sender(Protocol):
-    """Sends requests to one destination."""
+    """Transport for export requests to one destination."""
 
     async def send(self, request: bytes) -> int:
-        """Send an ``ExportTraceServiceRequest``; return how many spans were not taken.
+        """Send a serialized export request and return the number of rejected items.
 
         Raises:
-            TryAgainError: It may succeed later.
-            RejectedError: It will not.
+            TryAgainError: The request failed and can be retried.
+            RejectedError: The request failed permanently.
         """
 
     async def aclose(self) -> None:
@@ -30,57 +30,55 @@ class Sender(Protocol):
 
 
 class RejectedError(Exception):
-    """A destination does not want a request."""
+    """A permanent export failure."""
 
 
 class TryAgainError(Exception):
-    """A destination cannot take a request now."""
+    """A transient export failure. Wait at least `after_s` before retrying."""
 
     def __init__(self, problem: str, after_s: float = 0) -> None:
-        """Say what is wrong, and for how long to wait at least."""
         super().__init__(problem)
         self.after_s = after_s
 
 
 @dataclass(frozen=True, slots=True)
 class RetrySettings:
-    """``retry_on_failure``: how long to try.
+    """The ``retry_on_failure`` settings: exponential backoff with jitter.
 
     Attributes:
-        enabled: Whether to try more than once.
-        initial_interval: The first pause.
-        randomization_factor: By which part a pause is longer or shorter, so that not all
-            who wait come at once.
-        multiplier: How much longer the next one is.
-        max_interval: The longest.
-        max_elapsed_time: When to give up; 0 for never.
+        enabled: Whether to retry.
+        initial_interval: Delay after the first failure.
+        randomization_factor: Relative jitter applied to each delay.
+        multiplier: Growth factor of the delay.
+        max_interval: Maximum delay before jitter.
+        max_elapsed_time: Time after which a request is dropped; 0 retries forever.
     """
 
     enabled: bool = True
-    initial_interval: Duration = _FIRST_PAUSE
+    initial_interval: Duration = _INITIAL_INTERVAL
     randomization_factor: float = 0.5
     multiplier: float = 1.5
-    max_interval: Duration = _LONGEST_PAUSE
-    max_elapsed_time: Duration = _PATIENCE
+    max_interval: Duration = _MAX_INTERVAL
+    max_elapsed_time: Duration = _MAX_ELAPSED_TIME
 
     def pauses_s(self) -> Iterator[float]:
-        """Yield how long to wait after each failure."""
-        pause_s = self.initial_interval / NS_PER_S
+        """Yield the backoff delay after each consecutive failure."""
+        delay_s = self.initial_interval / NS_PER_S
         while True:
-            spread = random.uniform(-1, 1) * self.randomization_factor  # noqa: S311  # no secret
-            yield pause_s * (1 + spread)
-            pause_s = min(pause_s * self.multiplier, self.max_interval / NS_PER_S)
+            jitter = random.uniform(-1, 1) * self.randomization_factor  # noqa: S311  # not cryptographic
+            yield delay_s * (1 + jitter)
+            delay_s = min(delay_s * self.multiplier, self.max_interval / NS_PER_S)
 
 
 @dataclass(frozen=True, slots=True)
 class BatchSettings:
-    """``batch``: how requests are joined.
+    """The ``batch`` settings, which control how queued requests are merged.
 
     Attributes:
-        flush_timeout: How long to wait for more.
-        min_size: What is worth sending before.
-        max_size: The most to send at once; 0 for no limit.
-        sizer: What both count.
+        flush_timeout: Maximum time to wait for `min_size`.
+        min_size: Size at which a batch is sent immediately.
+        max_size: Maximum batch size; 0 for no limit.
+        sizer: Unit of `min_size` and `max_size`.
     """
 
     flush_timeout: Duration = _FLUSH_TIMEOUT
@@ -91,16 +89,16 @@ class BatchSettings:
 
 @dataclass(frozen=True, slots=True)
 class QueueSettings:
-    """``sending_queue``: what may wait, and where.
+    """The ``sending_queue`` settings.
 
     Attributes:
-        enabled: Whether anything may.
-        num_consumers: How many requests are sent at the same time.
-        queue_size: How much may wait.
-        sizer: What this counts: requests, spans or bytes.
-        block_on_overflow: Whether senders wait when there is no room.
-        storage: The extension that has the directory; empty for the stack's own.
-        batch: How requests are joined.
+        enabled: Whether to queue requests instead of sending them synchronously.
+        num_consumers: Number of concurrent sends.
+        queue_size: Capacity of the queue.
+        sizer: Unit of `queue_size`.
+        block_on_overflow: Whether to block instead of dropping when the queue is full.
+        storage: Id of the storage extension; empty for the stack's data directory.
+        batch: Batching settings.
     """
 
     enabled: bool = True
@@ -112,7 +110,6 @@ class QueueSettings:
     batch: BatchSettings | None = None
 
     def __post_init__(self) -> None:
-        """Refuse what cannot work."""
         for name in ("num_consumers", "queue_size"):
             if getattr(self, name) < 1:
                 raise ValueError(f"sending_queue.{name}: expected 1 or more")

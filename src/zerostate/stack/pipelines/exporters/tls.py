@@ -1,4 +1,4 @@
-"""``tls`` of an exporter: how it knows its destination, and makes itself known."""
+"""Client TLS settings for exporters."""
 
 import ssl
 from collections.abc import Iterator
@@ -15,17 +15,17 @@ _VERSIONS: Final = {"1.2": ssl.TLSVersion.TLSv1_2, "1.3": ssl.TLSVersion.TLSv1_3
 
 @dataclass(frozen=True, slots=True)
 class ClientTlsSettings:
-    """Encryption. The files are read at the start.
+    """The ``tls`` settings of an exporter. The files are read once, at startup.
 
     Attributes:
-        insecure: Whether to do without, over gRPC; over HTTP the address says so.
-        insecure_skip_verify: Whether anybody may answer in the destination's name.
-        server_name_override: The name in its certificate, if that is not its address.
-        ca_file: Who signed it; the system's authorities by default.
-        include_system_ca_certs_pool: Whether these count besides `ca_file`.
-        cert_file: The exporter's own certificate, for destinations that ask for one.
-        key_file: Its key.
-        min_version: The lowest version of TLS.
+        insecure: Disable TLS for gRPC. For HTTP, the URL scheme decides.
+        insecure_skip_verify: Do not verify the server's certificate.
+        server_name_override: Expected name in the certificate, if not the endpoint's host.
+        ca_file: Trusted CA certificates; the system's by default.
+        include_system_ca_certs_pool: Trust the system's CAs in addition to `ca_file`.
+        cert_file: Client certificate for mutual TLS.
+        key_file: Private key for `cert_file`.
+        min_version: Minimum TLS version.
     """
 
     insecure: bool = False
@@ -38,9 +38,8 @@ class ClientTlsSettings:
     min_version: TlsVersion = "1.2"
 
     def __post_init__(self) -> None:
-        """Refuse half of a certificate."""
         if bool(self.cert_file) != bool(self.key_file):
-            raise ValueError("tls: cert_file and key_file need each other")
+            raise ValueError("tls: cert_file and key_file must be set together")
 
     def check_encryption(self, *, is_encrypted: bool) -> None:
         """Raise ValueError if certificates are set for an unencrypted connection."""
@@ -58,7 +57,7 @@ class ClientTlsSettings:
             yield "tls", "the connection is not encrypted"
 
     def root_certificates(self) -> bytes | None:
-        """Return the trusted authorities in PEM; None for gRPC's own.
+        """Return the trusted CA certificates in PEM, or None to use gRPC's defaults.
 
         Raises:
             ConfigError: A file cannot be read.
@@ -71,10 +70,10 @@ class ClientTlsSettings:
         return b"\n".join(map(read_file, paths))
 
     def context(self) -> ssl.SSLContext:
-        """Return the same for HTTP.
+        """Build an `ssl.SSLContext` from these settings.
 
         Raises:
-            ConfigError: A file cannot be used.
+            ConfigError: A file is unreadable or invalid.
         """
         for path in filter(None, (self.ca_file, self.cert_file, self.key_file)):
             read_file(path)
@@ -86,7 +85,7 @@ class ClientTlsSettings:
                 context.load_cert_chain(self.cert_file, self.key_file)
         except ssl.SSLError as error:
             raise ConfigError(
-                f"tls: the certificates cannot be used: {error.reason or error}"
+                f"tls: invalid certificate or key: {error.reason or error}"
             ) from error
         context.minimum_version = _VERSIONS[self.min_version]
         if self.insecure_skip_verify:
@@ -96,12 +95,8 @@ class ClientTlsSettings:
 
 
 def read_file(path: str) -> bytes:
-    """Return what is in a file with a certificate or a key.
-
-    Raises:
-        ConfigError: It cannot be read.
-    """
+    """Read a certificate or key file, raising ConfigError on failure."""
     try:
         return Path(path).read_bytes()
     except OSError as error:
-        raise ConfigError(f"tls: {path} cannot be read: {error.strerror}") from error
+        raise ConfigError(f"tls: cannot read {path}: {error.strerror}") from error

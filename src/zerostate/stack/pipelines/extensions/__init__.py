@@ -1,1 +1,1 @@
-"""Extensions of the OpenTelemetry Collector that serve receivers."""
+"""Supported OpenTelemetry Collector extensions."""

@@ -1,4 +1,4 @@
-"""``bearertokenauth``: receivers that let in who shows one of some tokens."""
+"""The ``bearertokenauth`` extension, which authenticates clients by static tokens."""
 
 import hashlib
 import logging
@@ -14,15 +14,13 @@ from zerostate.stack.access.file_watcher import ChangedFiles
 from zerostate.stack.access.ingest_auth import UNAUTHENTICATED, Denial
 from zerostate.stack.access.tokens import MAX_SECRET_CHARS
 
-_DENIAL: Final = Denial(
-    *UNAUTHENTICATED, "the request has no token that this receiver knows"
-)
+_DENIAL: Final = Denial(*UNAUTHENTICATED, "missing or invalid bearer token")
 _log: Final = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
 class BearerTokenSettings:
-    """Which tokens there are, and where requests have them."""
+    """The accepted tokens and the header that carries them."""
 
     header: str = "Authorization"
     scheme: str = "Bearer"
@@ -31,11 +29,10 @@ class BearerTokenSettings:
     filename: str = ""
 
     def __post_init__(self) -> None:
-        """Refuse settings that would let nobody in, or everybody."""
         if self.token and self.tokens:
-            raise ValueError("has token and tokens; leave one out")
+            raise ValueError("token and tokens are both set; remove one")
         if not (self.filename or self.token or any(self.tokens)):
-            raise ValueError("needs token, tokens or filename")
+            raise ValueError("token, tokens or filename is required")
 
     def ineffective(self) -> Iterator[tuple[str, str]]:
         """Yield each setting that the others override, with the reason."""
@@ -45,15 +42,15 @@ class BearerTokenSettings:
 
 @final
 class BearerTokens:
-    """A `Gate` for the tokens of one extension; its file is read again when it changes."""
+    """A `Gate` for one extension's tokens. The token file is reloaded when it changes."""
 
     def __init__(
         self, settings: BearerTokenSettings, clock: Clock | None = None
     ) -> None:
-        """Read the file, if there is one.
+        """Load the tokens.
 
         Raises:
-            ConfigError: It cannot be read, or has no token.
+            ConfigError: The token file is unreadable or contains no token.
         """
         self._settings = settings
         self._header = settings.header.lower()
@@ -61,18 +58,20 @@ class BearerTokens:
         self._files = ChangedFiles(*filter(None, [self._path]), clock=clock)
         self._expected = self._read()
         if not self._expected:
-            raise ConfigError(f"{self._path}: has no token")
+            raise ConfigError(f"{self._path}: contains no token")
 
     def deny(self, headers: Mapping[str, str]) -> Denial | None:
-        """See `Gate.deny`."""
         if self._files.have_changed():
             try:
                 self._expected = self._read()
             except ConfigError as error:
-                _log.error("the former tokens stay in force: %s", error)
-        shown = headers.get(self._header, "")
-        is_known = len(shown) <= MAX_SECRET_CHARS and _digest(shown) in self._expected
-        return None if is_known else _DENIAL
+                _log.error("cannot reload tokens; keeping the previous ones: %s", error)
+        credentials = headers.get(self._header, "")
+        is_valid = (
+            len(credentials) <= MAX_SECRET_CHARS
+            and _digest(credentials) in self._expected
+        )
+        return None if is_valid else _DENIAL
 
     def _read(self) -> frozenset[bytes]:
         settings = self._settings
@@ -84,12 +83,12 @@ class BearerTokens:
             # An empty file may be in the middle of being rewritten, whereas commenting
             # out the last token revokes it.
             if not words:
-                raise ConfigError(f"{self._path}: has no token")
+                raise ConfigError(f"{self._path}: contains no token")
             tokens = [word for word in words if not word.startswith(("#", "//"))]
         scheme = f"{settings.scheme} " if settings.scheme else ""
         # Comparing digests keeps the timing independent of the tokens.
         return frozenset(_digest(scheme + token) for token in tokens if token)
 
 
-def _digest(shown: str) -> bytes:
-    return hashlib.sha256(shown.encode()).digest()
+def _digest(credentials: str) -> bytes:
+    return hashlib.sha256(credentials.encode()).digest()

@@ -1,4 +1,4 @@
-"""``file_storage``: where exporters keep what waits to be sent."""
+"""The ``file_storage`` extension, which sets the directory for exporter queues."""
 
 import re
 from collections.abc import Mapping
@@ -15,7 +15,7 @@ _TIMEOUT: Final = Duration(NS_PER_S)
 
 @dataclass(frozen=True, slots=True)
 class FileStorageSettings:
-    """The directory for exporter queues."""
+    """Settings of the ``file_storage`` extension."""
 
     directory: str = "/var/lib/otelcol/file_storage"
     create_directory: bool = True
@@ -28,7 +28,6 @@ class FileStorageSettings:
     recreate: Annotated[bool, NoEffect("a damaged queue is never discarded")] = False
 
     def __post_init__(self) -> None:
-        """Reject permissions that are not octal."""
         if not re.fullmatch(r"(0?[0-7]{3})?", self.directory_permissions):
             raise ValueError(
                 "directory_permissions: expected an octal mode such as 0750, found "
@@ -36,10 +35,10 @@ class FileStorageSettings:
             )
 
     def prepare(self) -> Path:
-        """Return the directory, created if it is missing and the settings allow it.
+        """Return the directory, creating it if the settings allow.
 
         Raises:
-            ConfigError: It is missing and is not, or cannot be, created.
+            ConfigError: The directory is missing, and creating it is disabled or fails.
         """
         path = Path(self.directory)
         try:

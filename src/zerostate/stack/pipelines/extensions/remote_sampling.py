@@ -1,4 +1,4 @@
-"""``remote_sampling``: tells services how much to sample, as in Jaeger."""
+"""The ``remote_sampling`` extension, which serves Jaeger sampling strategies."""
 
 from dataclasses import dataclass, field
 from typing import Annotated, Final
@@ -12,14 +12,14 @@ _MINUTE: Final = Duration(60 * NS_PER_S)
 
 @dataclass(frozen=True, slots=True)
 class AdaptiveSettings:
-    """How many traces to keep.
+    """Settings for adaptive sampling.
 
     Attributes:
-        target_samples_per_second: Of each operation.
-        initial_sampling_probability: Of operations that nothing is known of.
-        min_sampling_probability: However many traces there are.
-        min_samples_per_second: However few.
-        calculation_interval: The time that rates are computed from.
+        target_samples_per_second: Target rate of sampled traces per operation.
+        initial_sampling_probability: Probability for operations not yet observed.
+        min_sampling_probability: Lower limit of the probability.
+        min_samples_per_second: Guaranteed rate of sampled traces per operation.
+        calculation_interval: Time window for estimating rates.
     """
 
     target_samples_per_second: float = 1.0
@@ -30,7 +30,6 @@ class AdaptiveSettings:
     sampling_store: Annotated[str, NoEffect("rates are kept in memory")] = ""
 
     def __post_init__(self) -> None:
-        """Refuse what cannot work."""
         for name in ("initial_sampling_probability", "min_sampling_probability"):
             if not 0 <= getattr(self, name) <= 1:
                 raise ValueError(f"{name}: expected a number from 0 to 1")
@@ -44,25 +43,23 @@ class AdaptiveSettings:
 
 @dataclass(frozen=True, slots=True)
 class SamplingHttpSettings:
-    """Where services ask."""
+    """The HTTP endpoint that serves sampling strategies."""
 
     endpoint: str = "localhost:5778"
 
     def __post_init__(self) -> None:
-        """Refuse what is no address."""
         parse_endpoint(self.endpoint)
 
     @property
     def address(self) -> tuple[str, int]:
-        """Host and port."""
-        found = parse_endpoint(self.endpoint or "localhost:5778")
-        assert found  # noqa: S101  # it is not empty
-        return found
+        address = parse_endpoint(self.endpoint or "localhost:5778")
+        assert address  # noqa: S101  # the endpoint is not empty
+        return address
 
 
 @dataclass(frozen=True, slots=True)
 class RemoteSamplingSettings:
-    """The extension."""
+    """Settings of the ``remote_sampling`` extension."""
 
     adaptive: AdaptiveSettings = field(default_factory=AdaptiveSettings)
     http: SamplingHttpSettings = field(default_factory=SamplingHttpSettings)

@@ -1,1 +1,1 @@
-"""What changes or leaves out spans, named as in the OpenTelemetry Collector."""
+"""Processors that edit, filter or sample data, under their OpenTelemetry Collector names."""

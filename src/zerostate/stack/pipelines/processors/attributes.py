@@ -1,4 +1,4 @@
-"""``attributes`` and ``resource``: add, change and remove attributes."""
+"""The ``attributes`` and ``resource`` processors, which add, edit and remove attributes."""
 
 import asyncio
 import hashlib
@@ -18,23 +18,23 @@ from zerostate.stack.pipelines.log_batch import Batch, LogBatch, decode_batch
 from zerostate.stack.pipelines.patterns import compile_patterns, matches_any
 from zerostate.stack.pipelines.processors.matching import MatchSettings, SpanMatcher
 
-_NEED_A_VALUE: Final = frozenset({"insert", "update", "upsert"})
-_REMOVE_DATA: Final = frozenset({"delete", "hash"})
+_VALUE_ACTIONS: Final = frozenset({"insert", "update", "upsert"})
+_REMOVING_ACTIONS: Final = frozenset({"delete", "hash"})
 
 _MAX_CACHED_KEY_CHARS: Final = 200
 
-_ACTIONS_OF_SETTING: Final = {
-    "value": _NEED_A_VALUE,
-    "from_attribute": _NEED_A_VALUE,
-    "default_value": _NEED_A_VALUE,
-    "pattern": _REMOVE_DATA | {"extract"},
+_ACTIONS_BY_SETTING: Final = {
+    "value": _VALUE_ACTIONS,
+    "from_attribute": _VALUE_ACTIONS,
+    "default_value": _VALUE_ACTIONS,
+    "pattern": _REMOVING_ACTIONS | {"extract"},
     "converted_type": frozenset({"convert"}),
 }
 
 
 @dataclass(frozen=True, slots=True)
 class Action:
-    """One change."""
+    """One attribute action."""
 
     action: Literal[
         "insert", "update", "upsert", "delete", "hash", "extract", "convert"
@@ -47,27 +47,28 @@ class Action:
     converted_type: Literal["int", "double", "string", ""] = ""
 
     def __post_init__(self) -> None:
-        """Refuse what lacks something, or has too much."""
-        if not self.key and not (self.pattern and self.action in _REMOVE_DATA):
+        if not self.key and not (self.pattern and self.action in _REMOVING_ACTIONS):
             raise ValueError("key is missing")
         sources = (self.value, self.from_attribute or None, self.default_value)
-        if self.action in _NEED_A_VALUE and not any(one is not None for one in sources):
+        if self.action in _VALUE_ACTIONS and not any(
+            source is not None for source in sources
+        ):
             raise ValueError("value, from_attribute or default_value is missing")
-        for name, actions in _ACTIONS_OF_SETTING.items():
+        for name, actions in _ACTIONS_BY_SETTING.items():
             if self.action not in actions and getattr(self, name) not in {None, ""}:
                 raise ValueError(f"{name} does not apply to {self.action}; remove it")
         if self.value is not None and self.from_attribute:
             raise ValueError("value and from_attribute are both set; remove one")
         pattern = _pattern(self)
         if self.action == "extract" and not (pattern and pattern.groupindex):
-            raise ValueError("pattern: expected a group with a name, (?P<name>…)")
+            raise ValueError("pattern: expected a named group such as (?P<name>…)")
         if self.action == "convert" and not self.converted_type:
             raise ValueError("converted_type is missing")
 
 
 @dataclass(frozen=True, slots=True)
 class AttributesSettings:
-    """What to do, in this order, with the spans that meet `include` and not `exclude`."""
+    """Actions to apply, in order, to items that match `include` and not `exclude`."""
 
     actions: tuple[Action, ...]
     include: MatchSettings | None = None
@@ -81,7 +82,7 @@ class AttributesSettings:
     @property
     def removes_data(self) -> bool:
         """Whether an action deletes or hashes attributes."""
-        return any(action.action in _REMOVE_DATA for action in self.actions)
+        return any(action.action in _REMOVING_ACTIONS for action in self.actions)
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,12 +94,12 @@ class ResourceSettings:
     @property
     def removes_data(self) -> bool:
         """Whether an action deletes or hashes attributes."""
-        return any(action.action in _REMOVE_DATA for action in self.attributes)
+        return any(action.action in _REMOVING_ACTIONS for action in self.attributes)
 
 
 @final
 class AttributeActions:
-    """Edits the attributes of spans and log records.
+    """Processor that edits the attributes of spans and log records.
 
     ``delete`` and ``hash`` also apply to events and links, where a secret would otherwise
     survive.
@@ -111,23 +112,23 @@ class AttributeActions:
         following: Consumer[Batch],
         _books: Books,
     ) -> None:
-        """Edit what goes to `following`."""
         self._following = following
         self._edit = _Edit(settings.actions)
-        removals = [step for step in settings.actions if step.action in _REMOVE_DATA]
+        removals = [
+            step for step in settings.actions if step.action in _REMOVING_ACTIONS
+        ]
         self._edit_nested = _Edit(removals) if removals else None
         self._include = settings.include and SpanMatcher(settings.include)
         self._exclude = settings.exclude and SpanMatcher(settings.exclude)
 
     async def consume(self, batch: Batch) -> None:
-        """See `Consumer.consume`."""
         if batch.signal == "logs":
-            edited = await asyncio.to_thread(self._edited, batch)
+            edited = await asyncio.to_thread(self._process, batch)
         else:
-            edited = self._edited(batch)
+            edited = self._process(batch)
         await self._following.consume(edited)
 
-    def _edited(self, batch: Batch) -> Batch:
+    def _process(self, batch: Batch) -> Batch:
         is_selected = np.ones(len(batch), bool)
         if self._include:
             is_selected &= self._include.matches(batch)
@@ -140,7 +141,7 @@ class AttributeActions:
 
 @final
 class ResourceActions:
-    """Edits the resource attributes of spans and log records."""
+    """Processor that edits the resource attributes of spans and log records."""
 
     def __init__(
         self,
@@ -149,17 +150,15 @@ class ResourceActions:
         following: Consumer[Batch],
         _books: Books,
     ) -> None:
-        """Edit what goes to `following`."""
         self._following = following
         self._edit = _Edit(settings.attributes)
 
     async def consume(self, batch: Batch) -> None:
-        """See `Consumer.consume`."""
-        edited = await asyncio.to_thread(self._edited, batch)
+        edited = await asyncio.to_thread(self._process, batch)
         if edited is not None:
             await self._following.consume(edited)
 
-    def _edited(self, batch: Batch) -> Batch | None:
+    def _process(self, batch: Batch) -> Batch | None:
         request = edit_resources(batch.encode(), batch.signal, self._edit)
         return decode_batch(request, batch.signal)[0]
 
@@ -194,55 +193,61 @@ def _matches_key(pattern: Pattern, key: str) -> bool:
     return matches_any([pattern], key)
 
 
-def _apply(action: Action, pattern: Pattern | None, found: dict[str, AnyValue]) -> None:
+def _apply(
+    action: Action, pattern: Pattern | None, attributes: dict[str, AnyValue]
+) -> None:
     match action.action:
         case "delete":
-            for key in list(_keys(action, pattern, found)):
-                del found[key]
+            for key in list(_keys(action, pattern, attributes)):
+                del attributes[key]
         case "hash":
-            for key in _keys(action, pattern, found):
-                found[key] = _hashed(found[key])
+            for key in _keys(action, pattern, attributes):
+                attributes[key] = _hash(attributes[key])
         case "extract":
-            value = found.get(action.key)
+            value = attributes.get(action.key)
             if pattern and isinstance(value, str) and (parts := pattern.search(value)):
-                found |= {k: v for k, v in parts.groupdict().items() if v is not None}
+                attributes |= {
+                    k: v for k, v in parts.groupdict().items() if v is not None
+                }
         case "convert":
-            if action.key in found:
-                found[action.key] = _converted(found[action.key], action.converted_type)
+            if action.key in attributes:
+                attributes[action.key] = _convert(
+                    attributes[action.key], action.converted_type
+                )
         case _:
-            _set(action, found)
+            _set(action, attributes)
 
 
-def _set(action: Action, found: dict[str, AnyValue]) -> None:
-    is_wanted = {
-        "insert": action.key not in found,
-        "update": action.key in found,
+def _set(action: Action, attributes: dict[str, AnyValue]) -> None:
+    applies = {
+        "insert": action.key not in attributes,
+        "update": action.key in attributes,
         "upsert": True,
     }
-    if is_wanted[action.action] and (value := _value(action, found)) is not None:
-        found[action.key] = value
+    if applies[action.action] and (value := _value(action, attributes)) is not None:
+        attributes[action.key] = value
 
 
 def _keys(
-    action: Action, pattern: Pattern | None, found: dict[str, AnyValue]
+    action: Action, pattern: Pattern | None, attributes: dict[str, AnyValue]
 ) -> Iterator[str]:
     return (
         key
-        for key in found
+        for key in attributes
         if key == action.key or (pattern is not None and _matches_key(pattern, key))
     )
 
 
-def _value(action: Action, found: dict[str, AnyValue]) -> AnyValue:
-    given = action.value
-    if given is None and action.from_attribute:
-        given = found.get(action.from_attribute)
-    if given is None:
-        given = action.default_value
-    return given  # type: ignore[return-value]  # one of the types of YAML
+def _value(action: Action, attributes: dict[str, AnyValue]) -> AnyValue:
+    value = action.value
+    if value is None and action.from_attribute:
+        value = attributes.get(action.from_attribute)
+    if value is None:
+        value = action.default_value
+    return value  # type: ignore[return-value]  # a YAML scalar
 
 
-def _hashed(value: AnyValue) -> AnyValue:
+def _hash(value: AnyValue) -> AnyValue:
     """Return the Collector's SHA-256 of a value; empty for arrays, maps and bytes."""
     match value:
         case bool():
@@ -258,8 +263,8 @@ def _hashed(value: AnyValue) -> AnyValue:
     return hashlib.sha256(data).hexdigest()
 
 
-def _converted(value: AnyValue, kind: str) -> AnyValue:
-    """Return `value` as another type, or as it is where that makes no sense."""
+def _convert(value: AnyValue, kind: str) -> AnyValue:
+    """Convert `value` to `kind`, or return it unchanged if it cannot be converted."""
     if not isinstance(value, str | int | float):
         return value
     try:
@@ -269,11 +274,11 @@ def _converted(value: AnyValue, kind: str) -> AnyValue:
         return (
             int(value)
             if kind == "int" and isinstance(value, str)
-            else _as(kind, number)
+            else _cast_number(kind, number)
         )
     except (ValueError, OverflowError):
         return value
 
 
-def _as(kind: str, number: float) -> AnyValue:
+def _cast_number(kind: str, number: float) -> AnyValue:
     return int(number) if kind == "int" else number

@@ -1,4 +1,4 @@
-"""``filter``: drop the spans or log records that meet a condition."""
+"""The ``filter`` processor, which drops spans or log records that match a condition."""
 
 import asyncio
 from dataclasses import dataclass, field
@@ -18,21 +18,21 @@ _SIGNALS: Final[tuple[PipelineSignal, ...]] = ("traces", "logs")
 
 @dataclass(frozen=True, slots=True)
 class TraceConditions:
-    """Conditions by what they are about."""
+    """OTTL conditions on spans."""
 
     span: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class LogConditions:
-    """Conditions on log records."""
+    """OTTL conditions on log records."""
 
     log_record: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class FilterSettings:
-    """Which spans and log records to drop."""
+    """Settings of the ``filter`` processor."""
 
     error_mode: ErrorMode = "propagate"
     traces: TraceConditions = field(default_factory=TraceConditions)
@@ -50,7 +50,6 @@ class FilterSettings:
                     raise ValueError(f"{text}: {error}") from error
 
     def conditions(self, signal: PipelineSignal) -> tuple[str, ...]:
-        """Return the conditions for `signal`."""
         if signal == "logs":
             return (*self.logs.log_record, *self.log_conditions)
         return (*self.traces.span, *self.trace_conditions)
@@ -63,7 +62,7 @@ class FilterSettings:
 
 @final
 class Filter:
-    """Forwards the spans or log records that meet none of its conditions."""
+    """Processor that forwards the items that match none of its conditions."""
 
     def __init__(
         self,
@@ -72,7 +71,6 @@ class Filter:
         following: Consumer[Batch],
         books: Books,
     ) -> None:
-        """Filter what goes to `following`."""
         self._name = name
         self._following = following
         self._books = books
@@ -84,19 +82,18 @@ class Filter:
         }
 
     async def consume(self, batch: Batch) -> None:
-        """See `Consumer.consume`."""
         if batch.signal == "logs":
             # Log records are evaluated row by row, which would stall the event loop.
-            is_met = await asyncio.to_thread(self._evaluate, batch)
+            is_match = await asyncio.to_thread(self._evaluate, batch)
         else:
-            is_met = self._evaluate(batch)
-        if is_met.any():
-            self._books.sample_out(self._name, batch.where(is_met))
-        if not is_met.all():
-            await self._following.consume(batch.where(~is_met))
+            is_match = self._evaluate(batch)
+        if is_match.any():
+            self._books.sample_out(self._name, batch.where(is_match))
+        if not is_match.all():
+            await self._following.consume(batch.where(~is_match))
 
     def _evaluate(self, batch: Batch) -> Numbers:
-        is_met = np.zeros(len(batch), bool)
+        is_match = np.zeros(len(batch), bool)
         for condition in self._conditions[batch.signal]:
-            is_met |= condition(batch)
-        return is_met
+            is_match |= condition(batch)
+        return is_match

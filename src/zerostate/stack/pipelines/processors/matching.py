@@ -1,4 +1,4 @@
-"""``include`` and ``exclude``: which spans or log records a processor is for."""
+"""The ``include`` and ``exclude`` matchers, which select the items that a processor edits."""
 
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
@@ -14,11 +14,11 @@ from zerostate.stack.pipelines.patterns import compile_patterns, matches_any
 from zerostate.stack.pipelines.span_batch import SpanBatch
 from zerostate.stack.pipelines.span_values import SpanValues
 
-_Test: TypeAlias = tuple[Callable[[Any], SpanValues], Callable[[AnyValue], bool]]
-"""A value of each span, and whether it is one that is asked for."""
+_Predicate: TypeAlias = tuple[Callable[[Any], SpanValues], Callable[[AnyValue], bool]]
+"""A value extractor and a predicate on the extracted value."""
 
 
-_KINDS: Final = {int(one): f"SPAN_KIND_{one.name}" for one in SpanKind}
+_KINDS: Final = {int(kind): f"SPAN_KIND_{kind.name}" for kind in SpanKind}
 
 _ONLY_FOR: Final = {
     "span_names": "traces",
@@ -30,7 +30,7 @@ _ONLY_FOR: Final = {
 
 @dataclass(frozen=True, slots=True)
 class AttributeMatch:
-    """An attribute, with any value unless one is given."""
+    """An attribute to match. Without `value`, any value matches."""
 
     key: str
     value: object = None
@@ -38,7 +38,7 @@ class AttributeMatch:
 
 @dataclass(frozen=True, slots=True)
 class LibraryMatch:
-    """An instrumentation, in any version unless one is given."""
+    """An instrumentation scope to match. Without `version`, any version matches."""
 
     name: str
     version: str | None = None
@@ -46,9 +46,9 @@ class LibraryMatch:
 
 @dataclass(frozen=True, slots=True)
 class MatchSettings:
-    """What spans must have: one of the texts of each list, and all of the rest.
+    """Match properties. An item must match any entry of each string list, and all the rest.
 
-    With ``match_type: regexp``, texts are patterns, found anywhere in a value.
+    With ``match_type: regexp``, the strings are unanchored patterns.
     """
 
     match_type: Literal["strict", "regexp"]
@@ -74,27 +74,26 @@ class MatchSettings:
             if kind not in _KINDS.values():
                 expected = ", ".join(_KINDS.values())
                 raise ValueError(f"span_kinds: expected {expected}, found {kind!r}")
-        if not matcher.tests:
-            raise ValueError("name at least one property of spans")
+        if not matcher.predicates:
+            raise ValueError("at least one property to match is required")
 
 
 @final
 class SpanMatcher:
-    """Finds spans that meet all conditions of `MatchSettings`."""
+    """Vectorised matcher for `MatchSettings`."""
 
     def __init__(self, settings: MatchSettings) -> None:
-        """Prepare to look for what `settings` say."""
         self._is_strict = settings.match_type == "strict"
-        self.tests: Final = list(self._tests(settings))
+        self.predicates: Final = list(self._predicates(settings))
 
     def matches(self, spans: Batch) -> Numbers:
-        """Return for each span whether it does."""
-        found = np.ones(len(spans), bool)
-        for values, holds in self.tests:
-            found &= values(spans).where(holds)
-        return found
+        """Return whether each item matches all properties."""
+        is_match = np.ones(len(spans), bool)
+        for values, predicate in self.predicates:
+            is_match &= values(spans).where(predicate)
+        return is_match
 
-    def _tests(self, settings: MatchSettings) -> Iterator[_Test]:
+    def _predicates(self, settings: MatchSettings) -> Iterator[_Predicate]:
         if settings.services:
             yield _service, self._is_one_of(settings.services)
         if settings.span_names:
@@ -106,10 +105,10 @@ class SpanMatcher:
             yield _body, lambda body: isinstance(body, str) and is_listed(body)
         if settings.log_severity_texts:
             yield _severity_text, self._is_one_of(settings.log_severity_texts)
-        for one in settings.attributes:
-            yield _attribute(one.key), self._is_like(one)
-        for one in settings.resources:
-            yield _of_resource(one.key), self._is_like(one)
+        for attribute in settings.attributes:
+            yield _attribute(attribute.key), self._attribute_predicate(attribute)
+        for attribute in settings.resources:
+            yield _of_resource(attribute.key), self._attribute_predicate(attribute)
         for library in settings.libraries:
             yield _scope_name, self._is_one_of([library.name])
             if library.version is not None:
@@ -121,14 +120,16 @@ class SpanMatcher:
         patterns = compile_patterns("match_type regexp", texts)
         return lambda value: matches_any(patterns, _text(value))
 
-    def _is_like(self, wanted: AttributeMatch) -> Callable[[AnyValue], bool]:
-        value = wanted.value
+    def _attribute_predicate(
+        self, expected: AttributeMatch
+    ) -> Callable[[AnyValue], bool]:
+        value = expected.value
         if value is None:
-            return lambda found: found is not None
+            return lambda actual: actual is not None
         if self._is_strict:
-            return lambda found: type(found) is type(value) and found == value
-        is_found = self._is_one_of([_text(value)])
-        return lambda found: isinstance(found, str | int | float) and is_found(found)
+            return lambda actual: type(actual) is type(value) and actual == value
+        is_match = self._is_one_of([_text(value)])
+        return lambda actual: isinstance(actual, str | int | float) and is_match(actual)
 
 
 def _text(value: object) -> str:
@@ -149,7 +150,7 @@ def _service(spans: Batch) -> SpanValues:
 
 def _kind(spans: SpanBatch) -> SpanValues:
     distinct, numbers = np.unique(spans.spans.kind, return_inverse=True)
-    return SpanValues(numbers, [_KINDS.get(one, "") for one in distinct.tolist()])
+    return SpanValues(numbers, [_KINDS.get(kind, "") for kind in distinct.tolist()])
 
 
 def _scope_name(spans: Batch) -> SpanValues:

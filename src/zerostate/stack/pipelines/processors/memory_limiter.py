@@ -1,4 +1,4 @@
-"""``memory_limiter``: refuse spans while the process has too much memory."""
+"""The ``memory_limiter`` processor, which applies backpressure when memory usage is high."""
 
 import asyncio
 import logging
@@ -16,37 +16,36 @@ from zerostate.units import NS_PER_S
 _MIB: Final = 1 << 20
 _ALL_PERCENT: Final = 100
 
-_SPIKE_SHARE: Final = 5
-"""Unless told otherwise, spans are refused above the limit less this part of it: a fifth."""
+_DEFAULT_SPIKE_DIVISOR: Final = 5
+"""The default spike limit is one fifth of the limit."""
 
-_RELEASE_EVERY_S: Final = 10.0
-"""Making room takes time that is missing elsewhere, so it is not tried at each look."""
+_RELEASE_INTERVAL_S: Final = 10.0
+"""Minimum interval between attempts to release memory, which are expensive."""
 
-_NEVER: Final = Duration(0)
+_UNSET: Final = Duration(0)
 
 _log: Final = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
 class MemoryLimiterSettings:
-    """How much is too much.
+    """Settings of the ``memory_limiter`` processor.
 
     Attributes:
-        check_interval: How often to look.
-        limit_mib: The most that the process may have.
-        spike_limit_mib: How much may be added between two looks.
-        limit_percentage: The same, of all memory there is.
-        spike_limit_percentage: Likewise.
+        check_interval: Time between memory checks.
+        limit_mib: Hard limit for the process's memory.
+        spike_limit_mib: Maximum expected growth between two checks.
+        limit_percentage: Hard limit as a percentage of total memory.
+        spike_limit_percentage: Spike limit as a percentage of total memory.
     """
 
-    check_interval: Duration = _NEVER
+    check_interval: Duration = _UNSET
     limit_mib: int = 0
     spike_limit_mib: int = 0
     limit_percentage: int = 0
     spike_limit_percentage: int = 0
 
     def __post_init__(self) -> None:
-        """Refuse what cannot work, as the Collector does."""
         if self.check_interval <= 0:
             raise ValueError("check_interval: expected more than 0, such as 1s")
         for unit in ("mib", "percentage"):
@@ -64,17 +63,17 @@ class MemoryLimiterSettings:
                 yield name, f"limit_{unit} is set"
 
     def refusing_from(self, total: int) -> int:
-        """Return with how many bytes spans are refused, if there are `total`."""
+        """Return the soft limit in bytes, given the `total` memory: the limit minus the spike."""
         limit, spike, unit = self.limit_mib, self.spike_limit_mib, _MIB
         if not limit:
             limit, spike = self.limit_percentage, self.spike_limit_percentage
             unit = total // _ALL_PERCENT
-        return limit * unit - (spike * unit or limit * unit // _SPIKE_SHARE)
+        return limit * unit - (spike * unit or limit * unit // _DEFAULT_SPIKE_DIVISOR)
 
 
 @final
 class MemoryLimiter:
-    """Hands on spans while there is room; their senders keep those that it refuses."""
+    """Processor that rejects batches with a retryable error while above the soft limit."""
 
     def __init__(
         self,
@@ -84,50 +83,49 @@ class MemoryLimiter:
         _books: Books,
         used: Callable[[], int] = used_bytes,
     ) -> None:
-        """Stand between the receivers and `following`; `used` tells the process's bytes.
+        """Create the limiter. `used` returns the process's memory usage in bytes.
 
         Raises:
-            ConfigError: The stack has more already, so that it would take no span.
+            ConfigError: Usage already exceeds the soft limit, so no data would be accepted.
         """
         self._name = name
         self._following = following
         self._used = used
         self._interval_s = settings.check_interval / NS_PER_S
-        self._most = settings.refusing_from(total_bytes())
+        self._soft_limit_bytes = settings.refusing_from(total_bytes())
         self._is_refusing = False
         self._next_release_s = 0.0
-        if used() >= self._most:
+        if used() >= self._soft_limit_bytes:
             raise ConfigError(
-                f"processors.{name}: spans are refused from {self._most // _MIB} MiB, and "
-                f"the stack has {used() // _MIB} MiB before the first; raise the limit"
+                f"processors.{name}: the stack uses {used() // _MIB} MiB at startup, but "
+                f"the soft limit is {self._soft_limit_bytes // _MIB} MiB; raise the limit"
             )
 
     async def consume(self, spans: Batch) -> None:
-        """See `Consumer.consume`."""
         if self._is_refusing:
             raise StoreUnavailableError(
-                f"{self._name}: the stack has more memory than its limit; try again later"
+                f"{self._name}: memory usage is above the limit; retry later"
             )
         await self._following.consume(spans)
 
     async def run(self) -> None:
-        """See `Running.run`."""
+        """Check memory usage periodically until cancelled."""
         while True:
             await asyncio.sleep(self._interval_s)
             await self.look()
 
     async def look(self) -> None:
-        """Find out whether there is room, and make some if not."""
+        """Check memory usage, first trying to release memory if it is above the soft limit."""
         now_s = asyncio.get_running_loop().time()
-        if self._used() >= self._most and now_s >= self._next_release_s:
-            self._next_release_s = now_s + _RELEASE_EVERY_S
+        if self._used() >= self._soft_limit_bytes and now_s >= self._next_release_s:
+            self._next_release_s = now_s + _RELEASE_INTERVAL_S
             await asyncio.to_thread(release_unused)
-        is_refusing = self._used() >= self._most
+        is_refusing = self._used() >= self._soft_limit_bytes
         if is_refusing != self._is_refusing:
             _log.warning(
-                "%s: %d MiB in use, spans are %s",
+                "%s: %d MiB in use, %s",
                 self._name,
                 self._used() // _MIB,
-                "refused" if is_refusing else "taken again",
+                "refusing data" if is_refusing else "accepting data again",
             )
         self._is_refusing = is_refusing

@@ -1,4 +1,4 @@
-"""``probabilistic_sampler``: keep a share of all traces."""
+"""The ``probabilistic_sampler`` processor, which samples a percentage of traces."""
 
 from dataclasses import dataclass
 from typing import Final, final
@@ -8,32 +8,32 @@ from zerostate.stack.pipelines.consumer import Books, Consumer
 from zerostate.stack.pipelines.span_batch import SpanBatch
 
 _PRIORITY: Final = "sampling.priority"
-"""An attribute that decides by itself: none of the spans with 0, all with another number."""
+"""Attribute that overrides the decision: 0 drops the span and any other number keeps it."""
 
 _RANDOM_BYTES: Final = 7
-"""Of a trace id, the last 56 bits are random (W3C Trace Context level 2, section 3.2)."""
+"""The last 56 bits of a trace id are random (W3C Trace Context level 2, section 3.2)."""
 
 _ALL_PERCENT: Final = 100
 
 
 @dataclass(frozen=True, slots=True)
 class ProbabilisticSamplerSettings:
-    """How many traces to keep."""
+    """Settings of the ``probabilistic_sampler`` processor."""
 
     sampling_percentage: float
 
     def __post_init__(self) -> None:
-        """Refuse what is no share."""
         if self.sampling_percentage < 0:
             raise ValueError("sampling_percentage: expected 0 or more")
 
 
 @final
 class ProbabilisticSampler:
-    """Hands on the spans of some traces, the same in every process with this percentage.
+    """Consistent probability sampler.
 
-    Whoever samples more keeps these traces, too: the threshold is compared with the random
-    part of the trace id, as OpenTelemetry's samplers do.
+    Like OpenTelemetry's samplers, it compares a threshold with the random part of the
+    trace id. Processes with the same percentage keep the same traces, and a higher
+    percentage keeps a superset.
     """
 
     def __init__(
@@ -43,18 +43,16 @@ class ProbabilisticSampler:
         following: Consumer,
         books: Books,
     ) -> None:
-        """Sample between the receivers and `following`."""
         self._name = name
         self._following = following
         self._books = books
-        share = min(settings.sampling_percentage / _ALL_PERCENT, 1.0)
-        self._first_kept = round((1 - share) * 2 ** (8 * _RANDOM_BYTES))
+        probability = min(settings.sampling_percentage / _ALL_PERCENT, 1.0)
+        self._threshold = round((1 - probability) * 2 ** (8 * _RANDOM_BYTES))
 
     async def consume(self, spans: SpanBatch) -> None:
-        """See `Consumer.consume`."""
-        random = spans.trace_id_tails(_RANDOM_BYTES)
+        randomness = spans.trace_id_tails(_RANDOM_BYTES)
         priority = spans.attribute(_PRIORITY)
-        is_kept = random >= self._first_kept
+        is_kept = randomness >= self._threshold
         is_kept |= priority.where(lambda value: _is_number(value) and value != 0)
         is_kept &= ~priority.where(lambda value: _is_number(value) and value == 0)
         if not is_kept.all():

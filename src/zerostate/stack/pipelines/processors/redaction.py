@@ -1,4 +1,4 @@
-"""``redaction``: remove and mask secrets in spans and log records."""
+"""The ``redaction`` processor, which removes and masks secrets in spans and log records."""
 
 import asyncio
 import base64
@@ -37,7 +37,7 @@ class RedactionSettings:
         allow_all_keys: Whether to keep attributes that are not in `allowed_keys`.
         allowed_keys: Attributes to keep.
         ignored_keys: Attributes to keep unchanged, whatever they contain.
-        ignored_key_patterns: The same, by pattern.
+        ignored_key_patterns: Patterns of keys to keep unchanged.
         blocked_key_patterns: Keys whose whole value is masked.
         blocked_values: Patterns to mask in all text.
         allowed_values: Patterns of values that are exempt from masking.
@@ -45,7 +45,7 @@ class RedactionSettings:
         hash_function: Replaces a match with its hash instead of `masking_string`.
         hmac_key: The key for the HMAC functions.
         summary: Whether to add attributes that count, or also list, the affected keys.
-        masking_string: What replaces a match; four asterisks by default.
+        masking_string: Replacement for a match; four asterisks by default.
     """
 
     allow_all_keys: bool = False
@@ -70,7 +70,7 @@ class RedactionSettings:
                     "remove it, or set the variable that it refers to"
                 )
         if self.hash_function in _KEYED_HASHES and not self.hmac_key:
-            raise ValueError(f"hmac_key is missing, for {self.hash_function}")
+            raise ValueError(f"hmac_key is required for {self.hash_function}")
         if self.hmac_key and self.hash_function in _HASHES:
             raise ValueError(
                 f"hmac_key: {self.hash_function} uses no key; use hmac-sha256, or "
@@ -90,7 +90,7 @@ class RedactionSettings:
 
 @final
 class Redaction:
-    """Redacts every text position of spans and log records."""
+    """Processor that redacts every string in spans and log records."""
 
     def __init__(
         self,
@@ -99,12 +99,10 @@ class Redaction:
         following: Consumer[Batch],
         _books: Books,
     ) -> None:
-        """Redact the input of `following`."""
         self._following = following
         self._rewriter = RequestRewriter(RedactionRules(settings))
 
     async def consume(self, batch: Batch) -> None:
-        """See `Consumer.consume`."""
         # Matching every string of a large request would stall the event loop.
         redacted = await asyncio.to_thread(self._redact, batch)
         if redacted is not None:
@@ -117,7 +115,7 @@ class Redaction:
 
 @final
 class RedactionRules:
-    """Implements `RewriteRules`. Unchanged values are returned as the same object."""
+    """The `RewriteRules` for redaction. Unchanged values are returned as the same object."""
 
     def __init__(self, settings: RedactionSettings) -> None:
         """Compile the patterns; raises ValueError for an invalid one."""
@@ -148,7 +146,6 @@ class RedactionRules:
         return text if masked is data else masked.decode(errors="replace")
 
     def attribute(self, attribute: KeyValue) -> tuple[str, KeyValue | None]:
-        """See `RewriteRules.attribute`."""
         if not self._is_kept(attribute[0]):
             return "redacted", None
         mark, result = self._entry(attribute, None)
@@ -165,7 +162,6 @@ class RedactionRules:
         return mark, result
 
     def body(self, body: AnyValue) -> tuple[Marks, AnyValue]:
-        """See `RewriteRules.body`."""
         marks: list[tuple[str, str]] = []
         result = self._value(body, marks)
         if result is not body and not isinstance(body, ValueMap):
@@ -173,7 +169,6 @@ class RedactionRules:
         return [(f"body.{mark}", key) for mark, key in marks], result
 
     def summary(self, marks: Marks) -> Attributes:
-        """See `RewriteRules.summary`."""
         if self._settings.summary not in {"info", "debug"}:
             return ()
         summary: dict[str, AnyValue] = {}

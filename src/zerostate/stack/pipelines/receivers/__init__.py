@@ -1,1 +1,1 @@
-"""Settings of the receivers, under the names of the OpenTelemetry Collector."""
+"""Receiver settings, under their OpenTelemetry Collector names."""

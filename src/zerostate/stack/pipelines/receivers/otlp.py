@@ -1,4 +1,4 @@
-"""``otlp``: where spans come in over gRPC and HTTP, and from whom."""
+"""Settings of the ``otlp`` receiver: endpoints, TLS, authentication and CORS."""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -10,18 +10,16 @@ from zerostate.stack.server.cors import origin_problems
 from zerostate.units import NS_PER_S
 
 MAX_PORT: Final = 65_535
-"""Highest TCP port."""
 
 MAX_REQUEST_BYTES: Final = 64 << 20
-"""Most that may be asked for as the longest request, in bytes: half of what all requests
-together may hold in memory."""
+"""Highest configurable request size: half of the memory budget for all requests."""
 
 _MIB: Final = 1 << 20
 
 
 @dataclass(frozen=True, slots=True)
 class TlsSettings:
-    """Encryption. The files are read again when they change, with or without an interval."""
+    """Server TLS settings. Changed files are reloaded even without `reload_interval`."""
 
     cert_file: str = ""
     key_file: str = ""
@@ -33,12 +31,10 @@ class TlsSettings:
     reload_interval: Duration | None = None
 
     def __post_init__(self) -> None:
-        """Refuse half of a certificate."""
         if not (self.cert_file and self.key_file):
-            raise ValueError("needs cert_file and key_file")
+            raise ValueError("cert_file and key_file are required")
 
     def files(self) -> TlsFiles:
-        """Return the files, and how they are used."""
         return TlsFiles(
             cert_file=Path(self.cert_file),
             key_file=Path(self.key_file),
@@ -54,28 +50,27 @@ class TlsSettings:
 
 @dataclass(frozen=True, slots=True)
 class AuthSettings:
-    """Which extension decides who may send."""
+    """Reference to the extension that authenticates clients."""
 
     authenticator: str
 
 
 @dataclass(frozen=True, slots=True)
 class CorsSettings:
-    """Which web pages may send."""
+    """CORS settings for browser clients."""
 
     allowed_origins: tuple[str, ...] = ()
     allowed_headers: tuple[str, ...] = ("X-Requested-With",)
     max_age: int = 0
 
     def __post_init__(self) -> None:
-        """Refuse what is no origin."""
         if problems := origin_problems(self.allowed_origins):
             raise ValueError("; ".join(problems))
 
 
 @dataclass(frozen=True, slots=True)
 class GrpcSettings:
-    """OTLP over gRPC."""
+    """Settings of the OTLP/gRPC server."""
 
     endpoint: str = ""
     transport: Literal["tcp"] = "tcp"
@@ -89,29 +84,28 @@ class GrpcSettings:
     write_buffer_size: Unneeded | None = None
 
     def __post_init__(self) -> None:
-        """Refuse what cannot work."""
         parse_endpoint(self.endpoint)
         if self.tls and self.tls.min_version != "1.2":
             raise ValueError(
-                "tls.min_version: for gRPC only 1.2 can be the lowest version, which "
-                "takes 1.3 from clients that have it"
+                "tls.min_version: gRPC supports only 1.2 as the minimum version; "
+                "clients can still negotiate 1.3"
             )
         _check_size("max_recv_msg_size_mib", self.max_recv_msg_size_mib, _MIB)
 
     @property
     def address(self) -> tuple[str, int] | None:
-        """Host and port; None if the file does not say."""
+        """Host and port, or None if `endpoint` is not set."""
         return parse_endpoint(self.endpoint)
 
     @property
     def max_bytes(self) -> int:
-        """Longest message, in bytes."""
+        """Maximum message size."""
         return (self.max_recv_msg_size_mib or 4) * _MIB
 
 
 @dataclass(frozen=True, slots=True)
 class HttpSettings:
-    """OTLP over HTTP."""
+    """Settings of the OTLP/HTTP server."""
 
     endpoint: str = ""
     tls: TlsSettings | None = None
@@ -126,46 +120,44 @@ class HttpSettings:
     write_timeout: Unneeded | None = None
 
     def __post_init__(self) -> None:
-        """Refuse what cannot work."""
         parse_endpoint(self.endpoint)
         _check_size("max_request_body_size", self.max_request_body_size, 1)
 
     @property
     def address(self) -> tuple[str, int] | None:
-        """Host and port; None if the file does not say."""
+        """Host and port, or None if `endpoint` is not set."""
         return parse_endpoint(self.endpoint)
 
     @property
     def max_bytes(self) -> int:
-        """Longest body, as sent and unpacked, in bytes."""
+        """Maximum body size, both before and after decompression."""
         return self.max_request_body_size or 20 * _MIB
 
 
 @dataclass(frozen=True, slots=True)
 class Protocols:
-    """The protocols that are served: those that are named."""
+    """The enabled protocols. A protocol is enabled if its key is present."""
 
     grpc: GrpcSettings | None = None
     http: HttpSettings | None = None
 
     def __post_init__(self) -> None:
-        """Refuse a receiver that receives nothing."""
         if self.grpc is None and self.http is None:
-            raise ValueError("name grpc, http or both")
+            raise ValueError("at least one of grpc and http is required")
 
 
 @dataclass(frozen=True, slots=True)
 class OtlpSettings:
-    """The receiver. Without `protocols`, both are served as ``zerostate up`` says."""
+    """Receiver settings. Without `protocols`, the ``zerostate up`` options apply to both."""
 
     protocols: Protocols | None = None
 
 
 def parse_endpoint(endpoint: str) -> tuple[str, int] | None:
-    """Return host and port of an endpoint. No host stands for every address, as in Go.
+    """Split an endpoint into host and port. As in Go, an empty host means all interfaces.
 
     Raises:
-        ValueError: It is none.
+        ValueError: The endpoint is malformed.
     """
     if not endpoint:
         return None
@@ -182,5 +174,5 @@ def parse_endpoint(endpoint: str) -> tuple[str, int] | None:
 def _check_size(name: str, size: int, unit_bytes: int) -> None:
     if not 0 <= size * unit_bytes <= MAX_REQUEST_BYTES:
         raise ValueError(
-            f"{name}: must be at most {MAX_REQUEST_BYTES // unit_bytes}, is {size}"
+            f"{name}: must be at most {MAX_REQUEST_BYTES // unit_bytes}, got {size}"
         )

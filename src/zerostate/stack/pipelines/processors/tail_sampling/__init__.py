@@ -1,4 +1,4 @@
-"""``tail_sampling``: keep whole traces or none of them, once they are complete."""
+"""The ``tail_sampling`` processor, which keeps or drops traces once they are complete."""
 
 from zerostate.stack.pipelines.processors.tail_sampling.processor import (
     TailSampling as TailSampling,

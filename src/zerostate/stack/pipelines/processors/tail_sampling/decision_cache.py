@@ -1,4 +1,4 @@
-"""What was decided about traces, for spans that come late."""
+"""Cache of sampling decisions, for spans that arrive late."""
 
 from collections.abc import Iterable
 from itertools import islice
@@ -7,27 +7,25 @@ from typing import Final, final
 
 @final
 class RememberedIds:
-    """The last ids that were added or found: `most` of them, and up to twice as many."""
+    """Approximate LRU set of trace ids that holds between `capacity` and twice as many."""
 
-    def __init__(self, most: int) -> None:
-        """Remember nothing yet."""
-        self._most: Final = most
+    def __init__(self, capacity: int) -> None:
+        self._capacity: Final = capacity
         self._new: set[bytes] = set()
         self._old: set[bytes] = set()
 
     def add(self, ids: Iterable[bytes]) -> None:
-        """Remember some ids."""
-        rest = iter(ids)
-        while some := set(islice(rest, self._most - len(self._new))):
-            self._new |= some
-            if len(self._new) >= self._most:
-                # One by one they could not be forgotten in the order in which they came.
+        remaining = iter(ids)
+        while chunk := set(islice(remaining, self._capacity - len(self._new))):
+            self._new |= chunk
+            if len(self._new) >= self._capacity:
+                # Sets are unordered, so evict a whole generation at a time.
                 self._old, self._new = self._new, set()
 
     def among(self, ids: Iterable[bytes]) -> set[bytes]:
-        """Return those of some ids that are known, and remember them for longer."""
-        asked = set(ids)
-        older = (asked & self._old) - self._new
-        known = (asked & self._new) | older
+        """Return the cached subset of `ids` and mark it as recently used."""
+        requested = set(ids)
+        older = (requested & self._old) - self._new
+        cached = (requested & self._new) | older
         self.add(older)
-        return known
+        return cached

@@ -1,4 +1,4 @@
-"""Policies: which of some traces to keep, decided for all of them at once."""
+"""Vectorised evaluation of tail sampling policies."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -22,26 +22,26 @@ from zerostate.stack.pipelines.processors.tail_sampling.span_predicates import (
 from zerostate.units import NS_PER_MS, NS_PER_S
 
 _DEFAULT_SALT: Final = b"default-hash-seed"
-"""The Collector's, so that both keep the same traces."""
+"""The Collector's default salt, so that both sample the same traces."""
 
 _FNV_BASIS: Final = 0xCBF29CE484222325
 _FNV_PRIME: Final = 0x100000001B3
-_HASHES: Final = 2**64
+_HASH_RANGE: Final = 2**64
 
 _ALL_PERCENT: Final = 100
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Traces:
-    """What policies know of some traces, a row each.
+    """Per-trace aggregates for policy evaluation, one row per trace.
 
     Attributes:
-        ids: Their ids, a byte a column.
-        first_start_ns: When the first span started.
-        last_end_ns: When the last one ended.
-        span_count: How many spans there are.
-        size_bytes: Their length in OTLP.
-        is_met: Whether one of the spans meets each of `Policies.tests`, a column each.
+        ids: Trace ids, one byte per column.
+        first_start_ns: Earliest span start.
+        last_end_ns: Latest span end.
+        span_count: Number of spans.
+        size_bytes: Size in OTLP protobuf.
+        is_met: One column per entry of `Policies.tests`: whether any span matches it.
     """
 
     ids: Numbers
@@ -66,42 +66,42 @@ class Traces:
 
 
 _Rule: TypeAlias = Callable[[Traces, int], Numbers]
-"""Tells for each trace whether it is sampled, at a time in nanoseconds."""
+"""Function of traces and the current time in nanoseconds that returns which are sampled."""
 
 
 @final
 class Policies:
-    """Decides about traces as the Collector does.
+    """Policy evaluator with the Collector's semantics.
 
-    A trace is kept if one policy samples it and no ``drop`` policy does.
+    A trace is kept if any policy samples it and no ``drop`` policy matches it.
 
     Attributes:
-        tests: What must be known of each span.
+        tests: The predicates to evaluate on each span.
     """
 
     def __init__(
         self, policies: Sequence[Policy], *, stops_at_first: bool = False
     ) -> None:
-        """Prepare `policies`; with `stops_at_first`, none is asked after one has sampled."""
+        """Compile `policies`. With `stops_at_first`, evaluation ends at the first match."""
         self.tests: Final[list[SpanTest]] = []
         self._stops_at_first = stops_at_first
         self._drops: list[_Rule] = []
         self._samples: list[_Rule] = []
-        for one in policies:
-            kind = self._drops if one.type == "drop" else self._samples
-            kind.append(self._rule(one))
+        for policy in policies:
+            rules = self._drops if policy.type == "drop" else self._samples
+            rules.append(self._rule(policy))
 
     def decide(self, traces: Traces, now_ns: int) -> Numbers:
-        """Return for each trace whether it is kept."""
+        """Return whether each trace is kept."""
         is_dropped = np.zeros(len(traces), bool)
         for rule in self._drops:
             is_dropped |= rule(traces, now_ns)
         is_kept = np.zeros(len(traces), bool)
         for rule in self._samples:
-            asked = (
+            candidates = (
                 ~(is_dropped | is_kept) if self._stops_at_first else ~is_dropped
             ).nonzero()[0]
-            is_kept[asked] |= rule(traces[asked], now_ns)
+            is_kept[candidates] |= rule(traces[candidates], now_ns)
         return is_kept
 
     def _rule(self, policy: Policy) -> _Rule:
@@ -121,40 +121,43 @@ class Policies:
         return self._simple(policy)
 
     def _all_of(self, policies: Sequence[SimplePolicy]) -> _Rule:
-        rules = [self._simple(one) for one in policies]
+        rules = [self._simple(policy) for policy in policies]
 
         def rule(traces: Traces, now_ns: int) -> Numbers:
             rows = np.arange(len(traces))
-            for one in rules:
-                # A limit is only used up by what gets so far.
-                rows = rows[one(traces[rows], now_ns)]
-            return _at(rows, len(traces))
+            for sub_rule in rules:
+                # Short-circuit, so that rate limits are charged only for surviving
+                # traces.
+                rows = rows[sub_rule(traces[rows], now_ns)]
+            return _mask_of(rows, len(traces))
 
         return rule
 
     def _composite(self, settings: Composite) -> _Rule:
         total = settings.max_total_spans_per_second
-        by_name = {one.name: one for one in settings.composite_sub_policy}
+        by_name = {entry.name: entry for entry in settings.composite_sub_policy}
         # As in the Collector, a policy that the order omits is still evaluated.
         order = dict.fromkeys((*settings.policy_order, *by_name))
-        percents = {one.policy: one.percent for one in settings.rate_allocation}
+        percents = {entry.policy: entry.percent for entry in settings.rate_allocation}
         rules = []
         for name in order:
-            equal = total / len(by_name)
+            equal_share = total / len(by_name)
             percent = percents.get(name, 0)
-            rate = total * percent / _ALL_PERCENT if percent > 0 else equal
+            rate = total * percent / _ALL_PERCENT if percent > 0 else equal_share
             rules.append(
-                (self._sub_rule(by_name[name]), _SecondLimit(min(rate, total)))
+                (self._sub_rule(by_name[name]), _FixedWindowLimit(min(rate, total)))
             )
 
         def rule(traces: Traces, now_ns: int) -> Numbers:
             is_kept = np.zeros(len(traces), bool)
             rows = np.arange(len(traces))
-            for one, limit in rules:
-                is_sampled = one(traces[rows], now_ns)
-                mine = rows[is_sampled]
-                is_kept[mine] = limit.take(traces.span_count[mine], now_ns)
-                # The first that samples a trace has the last word on it.
+            for sub_rule, limit in rules:
+                is_sampled = sub_rule(traces[rows], now_ns)
+                sampled_rows = rows[is_sampled]
+                is_kept[sampled_rows] = limit.take(
+                    traces.span_count[sampled_rows], now_ns
+                )
+                # The first sub-policy that samples a trace decides its outcome.
                 rows = rows[~is_sampled]
             return is_kept
 
@@ -162,118 +165,125 @@ class Policies:
 
     def _simple(self, policy: SimplePolicy) -> _Rule:
         if test := span_test(policy):
-            place = len(self.tests)
+            column = len(self.tests)
             self.tests.append(test)
             settings = getattr(policy, policy.type, None)
-            is_wanted = not getattr(settings, "invert_match", False)
-            return lambda traces, _: traces.is_met[:, place] == is_wanted
+            expected = not getattr(settings, "invert_match", False)
+            return lambda traces, _: traces.is_met[:, column] == expected
         return _trace_rule(policy)
 
 
 def _trace_rule(policy: SimplePolicy) -> _Rule:
-    """Return a rule that needs to know nothing of single spans."""
+    """Return a rule that depends only on trace-level aggregates."""
     rule: _Rule = lambda traces, _: np.ones(len(traces), bool)  # noqa: E731  # always_sample
     match policy.type:
         case "latency":
             latency = policy.latency
-            rule = partial(_lasts, latency.threshold_ms, latency.upper_threshold_ms)
+            rule = partial(
+                _matches_latency, latency.threshold_ms, latency.upper_threshold_ms
+            )
         case "probabilistic":
             salt = policy.probabilistic.hash_salt.encode() or _DEFAULT_SALT
-            share = policy.probabilistic.sampling_percentage / _ALL_PERCENT
-            rule = partial(_is_in_share, salt, share)
+            probability = policy.probabilistic.sampling_percentage / _ALL_PERCENT
+            rule = partial(_matches_hash, salt, probability)
         case "span_count":
-            rule = partial(_has_count, policy.span_count)
+            rule = partial(_matches_span_count, policy.span_count)
         case "rate_limiting":
             limit = policy.rate_limiting
-            rule = _Bucket(limit.spans_per_second, limit.burst_capacity).take_spans
+            rule = _TokenBucket(limit.spans_per_second, limit.burst_capacity).take_spans
         case "bytes_limiting":
             size = policy.bytes_limiting
-            rule = _Bucket(size.bytes_per_second, size.burst_capacity).take_bytes
+            rule = _TokenBucket(size.bytes_per_second, size.burst_capacity).take_bytes
     return rule
 
 
 @final
-class _Bucket:
-    """So much a second, and twice as much at once unless another burst is given."""
+class _TokenBucket:
+    """Token bucket. The burst capacity defaults to twice the rate."""
 
     def __init__(self, per_second: int, burst: int) -> None:
         self._per_second = per_second
         self._burst = burst or 2 * per_second
-        self._left = float(self._burst)
-        self._at_ns = 0
+        self._tokens = float(self._burst)
+        self._refilled_ns = 0
 
     def take_spans(self, traces: Traces, now_ns: int) -> Numbers:
-        """Return which traces, in order, there is still room for, by their spans."""
+        """Admit traces in order while tokens remain, charging their span counts."""
         return self._take(traces.span_count, now_ns)
 
     def take_bytes(self, traces: Traces, now_ns: int) -> Numbers:
-        """Return the same by their size."""
+        """Admit traces in order while tokens remain, charging their sizes."""
         return self._take(traces.size_bytes, now_ns)
 
     def _take(self, amounts: Numbers, now_ns: int) -> Numbers:
-        new = self._per_second * (now_ns - self._at_ns) / NS_PER_S
-        self._left, self._at_ns = min(self._burst, self._left + new), now_ns
-        is_taken = np.zeros(len(amounts), bool)
-        for place, amount in enumerate(amounts.tolist()):
-            if amount <= self._left:
-                self._left -= amount
-                is_taken[place] = True
-        return is_taken
+        refill = self._per_second * (now_ns - self._refilled_ns) / NS_PER_S
+        self._tokens, self._refilled_ns = (
+            min(self._burst, self._tokens + refill),
+            now_ns,
+        )
+        is_admitted = np.zeros(len(amounts), bool)
+        for index, amount in enumerate(amounts.tolist()):
+            if amount <= self._tokens:
+                self._tokens -= amount
+                is_admitted[index] = True
+        return is_admitted
 
 
 @final
-class _SecondLimit:
-    """So many spans in each second of the clock."""
+class _FixedWindowLimit:
+    """Fixed-window limit on spans per second."""
 
-    def __init__(self, most: float) -> None:
-        self._most = int(most)
+    def __init__(self, limit: float) -> None:
+        self._limit = int(limit)
         self._used = 0
         self._second = 0
 
     def take(self, counts: Numbers, now_ns: int) -> Numbers:
-        """Return which of `counts`, in order, can still be taken, and take them."""
+        """Admit `counts` in order while the window has capacity, and return which were admitted."""
         if now_ns // NS_PER_S != self._second:
             self._second, self._used = now_ns // NS_PER_S, 0
-        is_taken = np.zeros(len(counts), bool)
-        for place, count in enumerate(counts.tolist()):
-            if self._used + count <= self._most:
+        is_admitted = np.zeros(len(counts), bool)
+        for index, count in enumerate(counts.tolist()):
+            if self._used + count <= self._limit:
                 self._used += count
-                is_taken[place] = True
-        return is_taken
+                is_admitted[index] = True
+        return is_admitted
 
 
-def _lasts(least_ms: int, most_ms: int, traces: Traces, _now_ns: int) -> Numbers:
-    took_ns = traces.last_end_ns.astype(np.int64) - traces.first_start_ns.astype(
+def _matches_latency(min_ms: int, max_ms: int, traces: Traces, _now_ns: int) -> Numbers:
+    duration_ns = traces.last_end_ns.astype(np.int64) - traces.first_start_ns.astype(
         np.int64
     )
-    took_ms = took_ns // NS_PER_MS
-    if most_ms:
-        return (least_ms < took_ms) & (took_ms <= most_ms)
-    found: Numbers = took_ms >= least_ms
-    return found
+    duration_ms = duration_ns // NS_PER_MS
+    if max_ms:
+        return (min_ms < duration_ms) & (duration_ms <= max_ms)
+    is_match: Numbers = duration_ms >= min_ms
+    return is_match
 
 
-def _has_count(settings: SpanCount, traces: Traces, _now_ns: int) -> Numbers:
-    found: Numbers = traces.span_count >= settings.min_spans
+def _matches_span_count(settings: SpanCount, traces: Traces, _now_ns: int) -> Numbers:
+    is_match: Numbers = traces.span_count >= settings.min_spans
     if settings.max_spans:
-        found &= traces.span_count <= settings.max_spans
-    return found
+        is_match &= traces.span_count <= settings.max_spans
+    return is_match
 
 
-def _is_in_share(salt: bytes, share: float, traces: Traces, _now_ns: int) -> Numbers:
+def _matches_hash(
+    salt: bytes, probability: float, traces: Traces, _now_ns: int
+) -> Numbers:
     """Compare the FNV-1a hash of salt and trace id, as the Collector does."""
     basis = _FNV_BASIS
     for byte in salt:
-        basis = (basis ^ byte) * _FNV_PRIME % _HASHES
+        basis = (basis ^ byte) * _FNV_PRIME % _HASH_RANGE
     hashes = np.full(len(traces), basis, np.uint64)
     for column in traces.ids.T:
         hashes = (hashes ^ column) * np.uint64(_FNV_PRIME)
-    most = min(int((_HASHES - 1) * share), _HASHES - 1)
-    found: Numbers = hashes <= np.uint64(most)
-    return found
+    threshold = min(int((_HASH_RANGE - 1) * probability), _HASH_RANGE - 1)
+    is_sampled: Numbers = hashes <= np.uint64(threshold)
+    return is_sampled
 
 
-def _at(rows: Numbers, count: int) -> Numbers:
-    found = np.zeros(count, bool)
-    found[rows] = True
-    return found
+def _mask_of(rows: Numbers, count: int) -> Numbers:
+    mask = np.zeros(count, bool)
+    mask[rows] = True
+    return mask

@@ -1,4 +1,4 @@
-"""``tail_sampling``: takes requests, and hands on the traces that are kept."""
+"""The ``tail_sampling`` consumer, which spools requests and forwards the sampled traces."""
 
 import asyncio
 import logging
@@ -27,26 +27,26 @@ from zerostate.stack.store.group_commit import GroupedWrites
 from zerostate.stack.store.request_dedup import KnownRequests
 
 ROUND_S: Final = 1.0
-"""Between decisions, as in the Collector."""
+"""Interval between decision rounds, as in the Collector."""
 
 _GROUP_BYTES: Final = 2 * 1024 * 1024
-"""Requests read and written in one go: some 20 ms of work."""
+"""Size of a group of requests that is decoded and written together: about 20 ms of work."""
 
-_GATHERING_S: Final = 0.02
-"""How long busy senders wait for each other: to read many requests at once takes half as
-long."""
+_GROUP_COMMIT_DELAY_S: Final = 0.02
+"""Group commit delay under load. Decoding requests in bulk takes half the time."""
 
-_HANDED_ON_BYTES: Final = 1024 * 1024
-"""Size from which kept spans are handed on, however many more there are."""
+_FORWARD_BATCH_BYTES: Final = 1024 * 1024
+"""Size at which a batch of sampled spans is forwarded."""
 
 _log: Final = logging.getLogger(__name__)
 
 
 @final
 class TailSampling:
-    """Holds spans on disk until their trace is decided about.
+    """Processor that spools spans on disk until their trace has a sampling decision.
 
-    One thread reads requests and decides; another takes kept spans out of the spool.
+    One thread decodes requests and makes decisions; another reads sampled spans from
+    the spool.
     """
 
     def __init__(
@@ -59,7 +59,7 @@ class TailSampling:
         *,
         clock: Clock | None = None,
     ) -> None:
-        """Take up what the spool at `path` holds."""
+        """Open the spool at `path` and recover its pending traces."""
         self._name = name
         self._following = following
         self._books = books
@@ -67,65 +67,65 @@ class TailSampling:
         self._sampler = Sampler(settings, self._spool, clock or SystemClock())
         known = KnownRequests()
         held, self._unfinished = self._sampler.restore(known)
-        if left := self._unfinished:
-            left = replace(left, kept=left.kept.after(left.decision.handed_on))
-            held += left.dropped_spans + sum(
-                len(one) for one, _ in self._spans(left.kept)
+        if unfinished := self._unfinished:
+            unfinished = replace(
+                unfinished, kept=unfinished.kept.after(unfinished.decision.handed_on)
             )
-            self._unfinished = left
+            held += unfinished.dropped_spans + sum(
+                len(batch) for batch, _ in self._spans(unfinished.kept)
+            )
+            self._unfinished = unfinished
         books.restore(held)
         self._writes = GroupedWrites(
             self._sampler.take,
             group_bytes=_GROUP_BYTES,
             at_once=1,
             known=known,
-            gathering_s=_GATHERING_S,
+            gathering_s=_GROUP_COMMIT_DELAY_S,
         )
-        self._trouble = Trouble("sampling traces")
-        self._is_crowded = asyncio.Event()
-        self._most_traces = settings.num_traces
+        self._failures = Trouble("sampling traces")
+        self._overflow = asyncio.Event()
+        self._max_traces = settings.num_traces
         self._has_warned = False
 
     async def consume(self, spans: SpanBatch) -> None:
-        """See `Consumer.consume`."""
-        _, enter = await self.consume_request(spans.encode())
-        enter()
+        _, record = await self.consume_request(spans.encode())
+        record()
 
     async def consume_request(self, body: bytes) -> tuple[Accepted, Callable[[], None]]:
-        """See `RequestConsumer.consume_request`."""
         accepted = await self._writes.write(body)
         if self._sampler.is_crowded:
-            self._is_crowded.set()
+            self._overflow.set()
             if not self._has_warned:
                 self._has_warned = True
                 _log.warning(
-                    "%s: more than %d traces wait, so that the oldest are decided about "
-                    "before decision_wait is over; raise num_traces",
+                    "%s: more than %d traces are pending, so the oldest are decided "
+                    "before decision_wait expires; raise num_traces",
                     self._name,
-                    self._most_traces,
+                    self._max_traces,
                 )
-        return accepted, partial(self._enter, body, accepted)
+        return accepted, partial(self._record, body, accepted)
 
     async def run(self) -> None:
-        """Decide until cancelled. What is not decided by then waits for the next start."""
+        """Run decision rounds until cancelled. Pending traces stay spooled until the next start."""
         try:
             while True:
                 try:
                     await self.decide()
-                except Exception:  # noqa: BLE001 - a task's top: the next round may do better
-                    _log.exception("%s: cannot decide", self._name)
+                except Exception:  # noqa: BLE001 - retried in the next round
+                    _log.exception("%s: sampling round failed", self._name)
                 try:
                     async with asyncio.timeout(ROUND_S):
-                        await self._is_crowded.wait()
+                        await self._overflow.wait()
                 except TimeoutError:
                     pass
-                self._is_crowded.clear()
+                self._overflow.clear()
         finally:
             await self._writes.aclose()
             self._spool.close()
 
     async def decide(self) -> None:
-        """Decide about the traces whose time has come, and hand on those that are kept."""
+        """Decide the traces that are due and forward the sampled ones."""
         try:
             if self._unfinished is None:
                 tasks = await self._writes.run(self._sampler.with_evidence)
@@ -134,73 +134,76 @@ class TailSampling:
                     partial(self._sampler.decide, failing)
                 )
             if self._unfinished is not None:
-                await self._leave_out(self._unfinished)
-                await self._hand_on(self._unfinished)
+                await self._record_dropped(self._unfinished)
+                await self._forward(self._unfinished)
                 await self._writes.run(self._sampler.finish)
                 self._unfinished = None
         except StoreError as error:
-            # Nothing is lost: the next round goes on from here.
-            self._trouble.met(error)
+            # No data is lost: the next round resumes from here.
+            self._failures.met(error)
         else:
-            self._trouble.over()
+            self._failures.over()
 
-    async def _leave_out(self, decided: Decided) -> None:
+    async def _record_dropped(self, decided: Decided) -> None:
         if count := decided.dropped_spans:
             last = decided.dropped.after(int(decided.dropped.requests[-1]) - 1)
-            shown = (await asyncio.to_thread(list, self._spans(last)))[0][0]
+            examples = (await asyncio.to_thread(list, self._spans(last)))[0][0]
             self._books.release(count)
-            self._books.sample_out(self._name, shown, count - len(shown))
+            self._books.sample_out(self._name, examples, count - len(examples))
             self._unfinished = replace(decided, dropped_spans=0)
 
-    async def _hand_on(self, decided: Decided) -> None:
-        """Hand on kept spans, and write down each time how far it came."""
+    async def _forward(self, decided: Decided) -> None:
+        """Forward the sampled spans, checkpointing progress after each batch."""
         batches = self._spans(decided.kept)
-        while found := await asyncio.to_thread(next, batches, None):
-            spans, last = found
+        while batch := await asyncio.to_thread(next, batches, None):
+            spans, last = batch
             self._books.release(len(spans))
             try:
                 await self._following.consume(spans)
             except OtlpDecodeError:
-                # They were read when they came, so that this is a bug; others must not wait.
-                _log.exception("%s: spans are refused", self._name)
+                # The spans were validated on receipt, so this is a bug. Do not block
+                # the rest.
+                _log.exception(
+                    "%s: the next consumer rejected sampled spans", self._name
+                )
                 self._books.drop("malformed", spans)
             except BaseException:
                 self._books.hold(len(spans))
                 raise
-            # First, or they would be handed on again if this cannot be written down.
+            # Update memory first, so that a failed checkpoint does not cause a resend.
             self._unfinished = replace(
                 decided, kept=decided.kept.after(last), dropped_spans=0
             )
             await asyncio.to_thread(self._spool.hand_on, last)
 
     def _spans(self, pieces: Pieces) -> Iterator[tuple[SpanBatch, int]]:
-        """Yield some spans of traces in the spool, and the last request they are from.
+        """Yield batches of the spooled spans in `pieces`, each with its last request id.
 
-        The same pieces give the same bytes, by which a store knows what it has already.
+        The output is deterministic, so the store can deduplicate a batch that is resent.
         """
         parts: list[SpanBatch] = []
         size = 0
         for request, traces in pieces.by_request():
             parts.append(self._spool.request(request).spans_of(traces))
             size += len(parts[-1].encode())
-            if size >= _HANDED_ON_BYTES or request == pieces.requests[-1]:
+            if size >= _FORWARD_BATCH_BYTES or request == pieces.requests[-1]:
                 yield SpanBatch.join(parts), request
                 parts, size = [], 0
 
     def _failing(self, tasks: Pieces) -> frozenset[bytes]:
-        """Return the traces among some tasks that fail verification."""
+        """Return the ids of the task traces that fail verification."""
         requests = b"".join(spans.encode() for spans, _ in self._spans(tasks))
         return frozenset(failing_traces(requests))
 
-    def _enter(self, body: bytes, accepted: Accepted) -> None:
+    def _record(self, body: bytes, accepted: Accepted) -> None:
         if not accepted.span_count:
             return
         if accepted.is_repeated:
-            # The same request again, whose sender had seen no answer.
+            # A retry of a request that is already spooled.
             spans = SpanBatch(body, np.arange(accepted.span_count))
             self._books.sample_out(self._name, spans)
             return
-        late = self._sampler.new.pop(id(accepted))
+        late = self._sampler.late_drops.pop(id(accepted))
         if late:
             self._books.sample_out(self._name, late)
         self._books.hold(accepted.span_count - (len(late) if late else 0))

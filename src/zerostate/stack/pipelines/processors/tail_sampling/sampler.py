@@ -1,4 +1,4 @@
-"""Holds traces until their time has come, and decides which are kept."""
+"""Tail sampling state: pending traces, decisions and recovery from the spool."""
 
 from collections import deque
 from collections.abc import Collection, Iterable, Sequence
@@ -41,21 +41,21 @@ from zerostate.stack.pipelines.span_batch import SpanBatch
 from zerostate.stack.store import Accepted
 from zerostate.stack.store.request_dedup import KnownRequests
 
-MAX_MORE_TRACES: Final = 50_000
-"""Traces above `num_traces` that may wait until there was time to decide: some 15 MB."""
+MAX_OVERFLOW_TRACES: Final = 50_000
+"""Number of traces allowed above `num_traces` until the next decision round: about 15 MB."""
 
-_REPLAYED_AT_ONCE: Final = 4
+_REPLAY_BATCH_SIZE: Final = 4
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Decided:
-    """What shall become of some traces.
+    """A persisted decision with the spool locations of its traces.
 
     Attributes:
-        decision: The decision, which is on disk.
-        kept: Where the spans of the kept ones are.
-        dropped: Where those of the others are.
-        dropped_spans: How many spans the latter have.
+        decision: The decision.
+        kept: Locations of the sampled traces.
+        dropped: Locations of the other traces.
+        dropped_spans: Number of spans in `dropped`.
     """
 
     decision: Decision
@@ -66,117 +66,119 @@ class Decided:
 
 @final
 class Sampler:
-    """The state of ``tail_sampling``. For one thread at a time.
+    """The state of ``tail_sampling``. Not thread-safe.
 
     Attributes:
-        new: For each request that was taken and not asked about yet, by the identity of
-            its `Accepted`, the spans of traces that had been dropped before; None if
-            there are none.
+        late_drops: For each accepted request, keyed by the `id` of its `Accepted`, the
+            spans of already dropped traces, or None. The caller pops each entry.
     """
 
     def __init__(
         self, settings: TailSamplingSettings, spool: Spool, clock: Clock
     ) -> None:
-        """Hold nothing yet; `restore` takes up what the spool has."""
+        """Create an empty sampler. Call `restore` to recover the spool's content."""
         self._settings = settings
         self._spool = spool
         self._clock = clock
         self._policies = Policies(
             settings.policies, stops_at_first=settings.sample_on_first_match
         )
-        self._tests = (*self._policies.tests, has_evidence)
-        self._held = HeldTraces(len(self._tests))
-        most, cache = settings.num_traces, settings.decision_cache
-        self._kept = RememberedIds(cache.sampled_cache_size or most)
-        self._dropped = RememberedIds(cache.non_sampled_cache_size or most)
-        self._remembered = max(
-            most, cache.sampled_cache_size, cache.non_sampled_cache_size
+        self._predicates = (*self._policies.tests, has_evidence)
+        self._held = HeldTraces(len(self._predicates))
+        max_traces, cache = settings.num_traces, settings.decision_cache
+        self._kept = RememberedIds(cache.sampled_cache_size or max_traces)
+        self._dropped = RememberedIds(cache.non_sampled_cache_size or max_traces)
+        self._cache_size = max(
+            max_traces, cache.sampled_cache_size, cache.non_sampled_cache_size
         )
-        self._links = LinkedTraces(most)
+        self._links = LinkedTraces(max_traces)
         self._last_request = spool.last_request()
-        self._decision_numbers = count(1)
+        self._decision_ids = count(1)
         self._decisions: deque[tuple[int, int]] = deque()
-        """Numbers of remembered decisions, and how many traces each is about."""
-        self.new: dict[int, SpanBatch | None] = {}
+        """Id and trace count of each cached decision."""
+        self.late_drops: dict[int, SpanBatch | None] = {}
 
     @property
     def is_crowded(self) -> bool:
-        """Whether there are more traces than shall wait."""
+        """Whether more than ``num_traces`` traces are pending."""
         return len(self._held) > self._settings.num_traces
 
     def restore(self, known: KnownRequests) -> tuple[int, Decided | None]:
-        """Take up what the spool has; what is in it waits for as long again.
+        """Recover the pending traces from the spool and restart their ``decision_wait``.
 
         Args:
-            known: Hears of the requests.
+            known: Receives the recovered requests, so that retries are deduplicated.
 
         Returns:
-            How many spans are held, and what was decided and not carried out.
+            The number of pending spans, and the decision that was not fully applied, if
+                any.
         """
-        at, unfinished = 0, None
+        position, unfinished = 0, None
         for decision in self._spool.decisions():
-            at = self._replay(at, decision.last_request, known)
+            position = self._replay(position, decision.last_request, known)
             ids = id_texts(decision.traces)
             rows = np.fromiter(map(self._held.row, ids), np.int64, len(ids))
-            is_here = rows != NOWHERE
-            decided = self._carry_out(
-                decision, rows[is_here], decision.is_kept[is_here]
+            is_pending = rows != NOWHERE
+            decided = self._apply(
+                decision, rows[is_pending], decision.is_kept[is_pending]
             )
             if not decision.is_done:
                 unfinished = decided
-        self._replay(at, self._last_request, known)
+        self._replay(position, self._last_request, known)
         return self._held.span_count, unfinished
 
     def take(self, bodies: Sequence[bytes]) -> list[Accepted | OtlpDecodeError]:
-        """Hold the spans of requests, and say what became of each.
+        """Spool the spans of `bodies` and return an outcome per request.
 
         Raises:
-            StoreUnavailableError: There is no room on the disk, or too many traces wait.
+            StoreUnavailableError: The disk is full, or too many traces are pending.
         """
-        more = 0 if self._settings.block_on_overflow else MAX_MORE_TRACES
-        if len(self._held) > self._settings.num_traces + more:
+        overflow = 0 if self._settings.block_on_overflow else MAX_OVERFLOW_TRACES
+        if len(self._held) > self._settings.num_traces + overflow:
             raise StoreUnavailableError(
-                f"{len(self._held)} traces wait for tail_sampling, whose num_traces is "
-                f"{self._settings.num_traces}; try again later"
+                f"tail_sampling has {len(self._held)} pending traces, but num_traces is "
+                f"{self._settings.num_traces}; retry later"
             )
         columns, outcomes = decode_requests(bodies)
         accepted = [
-            one if isinstance(one, OtlpDecodeError) else Accepted(*one)
-            for one in outcomes
+            outcome if isinstance(outcome, OtlpDecodeError) else Accepted(*outcome)
+            for outcome in outcomes
         ]
-        taken = [
-            (_without_rejected(body, one), one)
-            for body, one in zip(bodies, accepted, strict=True)
-            if isinstance(one, Accepted) and one.span_count
+        valid = [
+            (_without_rejected(body, outcome), outcome)
+            for body, outcome in zip(bodies, accepted, strict=True)
+            if isinstance(outcome, Accepted) and outcome.span_count
         ]
-        if taken:
-            of_each = [one.span_count for _, one in taken]
+        if valid:
+            span_counts = [outcome.span_count for _, outcome in valid]
             spans = Columns.join(columns)
-            held = _as_held([one for one, _ in taken], columns)
-            numbers = self._spool.append(held)
-            self._last_request = numbers[-1]
-            counts = of_each if len(held) > 1 else [len(spans)]
-            is_late = self._hold(spans, np.repeat(numbers, counts))
-            ends = np.cumsum(of_each)
-            for (_, one), end in zip(taken, ends.tolist(), strict=True):
-                rows = np.arange(end - one.span_count, end)
+            spooled = _spool_entries([body for body, _ in valid], columns)
+            request_ids = self._spool.append(spooled)
+            self._last_request = request_ids[-1]
+            counts = span_counts if len(spooled) > 1 else [len(spans)]
+            is_late = self._hold(spans, np.repeat(request_ids, counts))
+            ends = np.cumsum(span_counts)
+            for (_, outcome), end in zip(valid, ends.tolist(), strict=True):
+                rows = np.arange(end - outcome.span_count, end)
                 late = rows[is_late[rows]]
-                self.new[id(one)] = SpanBatch(spans, late) if len(late) else None
+                self.late_drops[id(outcome)] = (
+                    SpanBatch(spans, late) if len(late) else None
+                )
         return accepted
 
     def with_evidence(self) -> Pieces:
-        """Return where the spans of those tasks are that are decided about next."""
+        """Return the locations of the due traces that contain verifiable task evidence."""
         rows = self._due(self._clock.monotonic_ns())
         return self._held.pieces(rows[self._held.traces(rows).is_met[:, -1]])
 
     def decide(self, failing: Collection[bytes]) -> Decided | None:
-        """Decide about the traces whose time has come; None if there is none.
+        """Decide the traces that are due, or return None if there are none.
 
         Args:
-            failing: Traces that are kept in any case.
+            failing: Ids of traces to keep regardless of the policies.
 
         Raises:
-            StoreUnavailableError: It cannot be written down; nothing was decided.
+            StoreUnavailableError: The decision cannot be persisted. No trace was decided.
         """
         now_ns = self._clock.monotonic_ns()
         rows = self._due(now_ns)
@@ -186,82 +188,88 @@ class Sampler:
         ids = id_texts(traces.ids)
         is_kept = self._held.is_kept[rows]
         if failing:
-            is_kept |= np.fromiter((one in failing for one in ids), bool, len(ids))
-        asked = (~is_kept).nonzero()[0]
-        if most := self._settings.maximum_trace_size_bytes:
-            asked = asked[traces.size_bytes[asked] <= most]
-        of_tests = traces[asked]
-        is_kept[asked] = self._policies.decide(of_tests, now_ns)
+            is_kept |= np.fromiter(
+                (trace_id in failing for trace_id in ids), bool, len(ids)
+            )
+        candidates = (~is_kept).nonzero()[0]
+        if max_bytes := self._settings.maximum_trace_size_bytes:
+            candidates = candidates[traces.size_bytes[candidates] <= max_bytes]
+        candidate_traces = traces[candidates]
+        is_kept[candidates] = self._policies.decide(candidate_traces, now_ns)
         linked = self._keep_linked(ids, is_kept) if self._links else []
         decision = Decision(
-            next(self._decision_numbers), self._last_request, traces.ids, is_kept
+            next(self._decision_ids), self._last_request, traces.ids, is_kept
         )
         self._spool.decide(decision)
-        # Only now: without room on the disk, all of this is decided anew.
+        # Change state only after persisting, so that a failed write can be retried.
         self._held.is_kept[linked] = True
-        for one in ids if self._links else ():
-            self._links.forget(one)
-        return self._carry_out(decision, rows, is_kept)
+        for trace_id in ids if self._links else ():
+            self._links.forget(trace_id)
+        return self._apply(decision, rows, is_kept)
 
     def finish(self) -> None:
-        """Note that all kept spans of the last decision have been handed on."""
+        """Mark the last decision as fully forwarded and trim the spool."""
         first = self._held.first_request()
-        remembered = sum(traces for _, traces in self._decisions)
-        while remembered - self._decisions[0][1] > self._remembered:
-            remembered -= self._decisions.popleft()[1]
+        cached = sum(traces for _, traces in self._decisions)
+        while cached - self._decisions[0][1] > self._cache_size:
+            cached -= self._decisions.popleft()[1]
         self._spool.finish(
             self._last_request + 1 if first is None else first,
             self._decisions[0][0],
         )
 
     def _due(self, now_ns: int) -> Numbers:
-        """Return the rows to decide about now."""
-        most = self._settings.num_traces
+        """Return the rows that are due, postponing traces that link to pending ones."""
+        max_pending = self._settings.num_traces
         if self.is_crowded:
-            # A tenth more, or the next request would make another round necessary.
-            most -= most // 10
-        rows = self._held.due(now_ns, most)
+            # Evict an extra 10%, or the next request would trigger another round.
+            max_pending -= max_pending // 10
+        rows = self._held.due(now_ns, max_pending)
         if not self._links or self.is_crowded:
             return rows
         is_due = np.ones(len(rows), bool)
-        for place, (row, trace) in enumerate(
+        for index, (row, trace) in enumerate(
             zip(rows.tolist(), id_texts(self._held.ids[rows]), strict=True)
         ):
-            others = [self._held.row(one) for one in self._links.of(trace)]
-            due_ns = [int(self._held.due_ns[one]) for one in others if one != NOWHERE]
-            # For as long again at most: each may be linked with another, and so on.
+            others = [self._held.row(linked_id) for linked_id in self._links.of(trace)]
+            due_ns = [
+                int(self._held.due_ns[other]) for other in others if other != NOWHERE
+            ]
+            # Cap the extension at one more decision_wait, since links can form chains.
             last_ns = int(self._held.arrival_ns[row]) + 2 * self._settings.decision_wait
             later_ns = min(max(due_ns, default=0), last_ns)
             if later_ns > now_ns:
                 self._held.due_ns[row] = later_ns
-                is_due[place] = False
+                is_due[index] = False
         return rows[is_due]
 
     def _keep_linked(self, ids: list[bytes], is_kept: Numbers) -> list[int]:
-        """Keep all that is linked with what is kept.
+        """Extend `is_kept` to all traces that are transitively linked to a kept one.
 
         Returns:
-            The rows of those that are to be kept when their time comes.
+            The rows of linked traces that are not yet due and must be kept later.
         """
-        places = {one: place for place, one in enumerate(ids) if self._links.of(one)}
-        for one, place in places.items():
-            is_kept[place] |= bool(self._kept.among(self._links.of(one)))
-        kept = [one for one, place in places.items() if is_kept[place]]
+        indices = {
+            trace_id: index
+            for index, trace_id in enumerate(ids)
+            if self._links.of(trace_id)
+        }
+        for trace_id, index in indices.items():
+            is_kept[index] |= bool(self._kept.among(self._links.of(trace_id)))
+        kept = [trace_id for trace_id, index in indices.items() if is_kept[index]]
         later: list[int] = []
         while kept:
             for other in self._links.of(kept.pop()):
-                if other not in places:
+                if other not in indices:
                     if (row := self._held.row(other)) != NOWHERE:
                         later.append(row)
-                elif not is_kept[places[other]]:
-                    is_kept[places[other]] = True
+                elif not is_kept[indices[other]]:
+                    is_kept[indices[other]] = True
                     kept.append(other)
         return later
 
-    def _carry_out(
-        self, decision: Decision, rows: Numbers, is_kept: Numbers
-    ) -> Decided:
-        """Hold traces no longer that were decided about, and remember it."""
+    def _apply(self, decision: Decision, rows: Numbers, is_kept: Numbers) -> Decided:
+        """Remove decided traces from the pending table and cache their decisions."""
         held = self._held
         decided = Decided(
             decision,
@@ -273,49 +281,49 @@ class Sampler:
         self._kept.add(id_texts(decision.traces[decision.is_kept]))
         self._dropped.add(id_texts(decision.traces[~decision.is_kept]))
         self._decisions.append((decision.id, len(decision.traces)))
-        self._decision_numbers = count(decision.id + 1)
+        self._decision_ids = count(decision.id + 1)
         return decided
 
     def _replay(self, after: int, last: int, known: KnownRequests) -> int:
-        """Hold the spans of requests in the spool; return the number of the last."""
-        while requests := self._spool.requests(after, last, _REPLAYED_AT_ONCE):
-            numbers, bodies = zip(
+        """Reload the spooled requests in (`after`, `last`] and return the last request id."""
+        while requests := self._spool.requests(after, last, _REPLAY_BATCH_SIZE):
+            request_ids, bodies = zip(
                 *(
-                    (number, one)
-                    for number, held in requests
-                    for one in held.requests()
+                    (request_id, body)
+                    for request_id, spooled in requests
+                    for body in spooled.requests()
                 ),
                 strict=True,
             )
             columns, outcomes = decode_requests(bodies)
             counts = []
-            for body, one in zip(bodies, outcomes, strict=True):
-                counts.append(0 if isinstance(one, OtlpDecodeError) else one[0])
-                if not isinstance(one, OtlpDecodeError):
-                    known.add(body, Accepted(*one))
+            for body, outcome in zip(bodies, outcomes, strict=True):
+                counts.append(0 if isinstance(outcome, OtlpDecodeError) else outcome[0])
+                if not isinstance(outcome, OtlpDecodeError):
+                    known.add(body, Accepted(*outcome))
             if columns:
-                self._hold(Columns.join(columns), np.repeat(numbers, counts))
-            after = numbers[-1]
+                self._hold(Columns.join(columns), np.repeat(request_ids, counts))
+            after = request_ids[-1]
         return max(after, last)
 
     def _hold(self, columns: Columns, requests: Numbers) -> Numbers:
-        """Add spans to their traces; return which belong to traces that were dropped."""
+        """Add spans to their traces and return which belong to already dropped traces."""
         now_ns = self._clock.monotonic_ns()
         due_ns = now_ns + self._settings.decision_wait
 
-        def wanted(new: list[bytes]) -> list[bytes]:
+        def admit(new: list[bytes]) -> list[bytes]:
             if dropped := self._dropped.among(new):
-                new = [one for one in new if one not in dropped]
+                new = [trace_id for trace_id in new if trace_id not in dropped]
             late.extend(self._kept.among(new))
             return new
 
         late: list[bytes] = []
         spans = SpanBatch(columns, np.arange(len(columns)))
-        is_met = (test(spans) for test in self._tests)
+        is_met = (test(spans) for test in self._predicates)
         rows = self._held.add(
-            columns, requests, is_met, wanted, now_ns=now_ns, due_ns=due_ns
+            columns, requests, is_met, admit, now_ns=now_ns, due_ns=due_ns
         )
-        late_rows = [self._held.row(one) for one in late]
+        late_rows = [self._held.row(trace_id) for trace_id in late]
         self._held.is_kept[late_rows] = True
         self._held.due_ns[late_rows] = now_ns
         if wait_ns := self._settings.decision_wait_after_root_received:
@@ -330,15 +338,18 @@ class Sampler:
 
 def _links(columns: Columns) -> Iterable[tuple[bytes, bytes]]:
     spans, links = Spans(*columns.spans), Links(*columns.links)
-    own = np.repeat(spans.trace_id, spans.links)
+    sources = np.repeat(spans.trace_id, spans.links)
     return zip(
-        *(columns.values(one, "V16").tolist() for one in (own, links.trace_id)),
+        *(
+            columns.values(offsets, "V16").tolist()
+            for offsets in (sources, links.trace_id)
+        ),
         strict=True,
     )
 
 
-def _as_held(bodies: list[bytes], columns: list[Columns]) -> list[Held]:
-    """Return requests as one, with what was read of them, if they can be read as they are."""
+def _spool_entries(bodies: list[bytes], columns: list[Columns]) -> list[Held]:
+    """Merge requests into one spool entry with cached columns, if all used the fast path."""
     sizes = tuple(map(len, bodies))
     if len(columns) > 1 or columns[0].zeros != sum(sizes):
         return list(map(Held, bodies))

@@ -1,4 +1,4 @@
-"""The settings of ``tail_sampling``, as the OpenTelemetry Collector has them."""
+"""Settings of the ``tail_sampling`` processor, compatible with the OpenTelemetry Collector."""
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
@@ -14,9 +14,9 @@ from zerostate.stack.pipelines.settings import Duration, NoEffect
 from zerostate.units import NS_PER_S
 
 _DEFAULT_WAIT: Final = Duration(30 * NS_PER_S)
-_AT_ONCE: Final = Duration(0)
-_LONGEST_WAIT_NS: Final = 3600 * NS_PER_S
-"""What is waited for takes room on the disk."""
+_DISABLED: Final = Duration(0)
+_MAX_WAIT_NS: Final = 3600 * NS_PER_S
+"""Limits the disk space used by pending traces."""
 
 SimpleType = Literal[
     "always_sample",
@@ -37,7 +37,7 @@ SimpleType = Literal[
 
 @dataclass(frozen=True, slots=True)
 class Latency:
-    """How long the trace takes, from its first start to its last end."""
+    """Range of trace durations, from the earliest start to the latest end."""
 
     threshold_ms: int = 0
     upper_threshold_ms: int = 0
@@ -45,7 +45,7 @@ class Latency:
 
 @dataclass(frozen=True, slots=True)
 class NumericAttribute:
-    """An integer between two others; 0 stands for no bound."""
+    """Inclusive range for an integer attribute. A limit of 0 means unbounded."""
 
     key: str = ""
     min_value: int = 0
@@ -55,7 +55,7 @@ class NumericAttribute:
 
 @dataclass(frozen=True, slots=True)
 class StringAttribute:
-    """A text, or one that a regular expression finds something in."""
+    """Exact values or unanchored regular expressions for a string attribute."""
 
     key: str = ""
     values: tuple[str, ...] = ()
@@ -64,14 +64,13 @@ class StringAttribute:
     invert_match: bool = False
 
     def __post_init__(self) -> None:
-        """Refuse what is no regular expression."""
         if self.enabled_regex_matching:
             compile_patterns("values", self.values)
 
 
 @dataclass(frozen=True, slots=True)
 class BooleanAttribute:
-    """A truth value."""
+    """Expected value of a boolean attribute."""
 
     key: str = ""
     value: bool = False
@@ -80,14 +79,14 @@ class BooleanAttribute:
 
 @dataclass(frozen=True, slots=True)
 class StatusCode:
-    """The status of a span."""
+    """Span status codes to sample."""
 
     status_codes: tuple[Literal["OK", "ERROR", "UNSET"], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class TraceState:
-    """A member of the tracestate."""
+    """Expected values of a tracestate entry."""
 
     key: str = ""
     values: tuple[str, ...] = ()
@@ -95,7 +94,7 @@ class TraceState:
 
 @dataclass(frozen=True, slots=True)
 class Probabilistic:
-    """A share of all traces."""
+    """Percentage of traces to sample, by trace id hash."""
 
     sampling_percentage: float = 0.0
     hash_salt: str = ""
@@ -103,7 +102,7 @@ class Probabilistic:
 
 @dataclass(frozen=True, slots=True)
 class RateLimiting:
-    """Spans per second."""
+    """Token bucket limit in spans."""
 
     spans_per_second: int = 0
     burst_capacity: int = 0
@@ -111,7 +110,7 @@ class RateLimiting:
 
 @dataclass(frozen=True, slots=True)
 class BytesLimiting:
-    """Bytes per second."""
+    """Token bucket limit in bytes."""
 
     bytes_per_second: int = 0
     burst_capacity: int = 0
@@ -119,7 +118,7 @@ class BytesLimiting:
 
 @dataclass(frozen=True, slots=True)
 class SpanCount:
-    """How many spans the trace has; 0 stands for no bound."""
+    """Inclusive range for a trace's span count. A limit of 0 means unbounded."""
 
     min_spans: int = 0
     max_spans: int = 0
@@ -127,13 +126,12 @@ class SpanCount:
 
 @dataclass(frozen=True, slots=True)
 class OttlCondition:
-    """Conditions that one span must meet one of."""
+    """OTTL conditions. A trace is sampled if any span matches any of them."""
 
     error_mode: ErrorMode = "propagate"
     span: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
-        """Refuse conditions that cannot be read."""
         for text in self.span:
             try:
                 parse_condition(text)
@@ -143,7 +141,7 @@ class OttlCondition:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SimplePolicy:
-    """A policy that needs no others. Of its settings, those named like `type` count."""
+    """A policy without sub-policies. Only the section named by `type` applies."""
 
     name: str
     type: SimpleType
@@ -160,7 +158,6 @@ class SimplePolicy:
     trace_state: TraceState = field(default_factory=TraceState)
 
     def __post_init__(self) -> None:
-        """Refuse what lacks something."""
         for kind, key in (
             ("boolean_attribute", "key"),
             ("numeric_attribute", "key"),
@@ -182,21 +179,21 @@ class SimplePolicy:
 
 @dataclass(frozen=True, slots=True)
 class And:
-    """Policies that must all sample a trace."""
+    """Sub-policies that must all match."""
 
     and_sub_policy: tuple[SimplePolicy, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class Drop:
-    """Policies; a trace that all of them sample is dropped, whatever others say."""
+    """Sub-policies that drop a trace if all of them match, overriding other policies."""
 
     drop_sub_policy: tuple[SimplePolicy, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class Not:
-    """A policy that must not sample a trace."""
+    """A sub-policy whose result is inverted."""
 
     not_sub_policy: SimplePolicy
 
@@ -205,13 +202,13 @@ class Not:
 class CompositeSubPolicy(SimplePolicy):
     """A policy within `Composite`."""
 
-    type: Literal[SimpleType, "and"]  # type: ignore[assignment]  # has one more
+    type: Literal[SimpleType, "and"]  # type: ignore[assignment]  # widens the base type
     and_: And = field(default_factory=And)
 
 
 @dataclass(frozen=True, slots=True)
 class RateAllocation:
-    """Which part of the rate a policy gets."""
+    """A sub-policy's percentage of the total rate."""
 
     policy: str
     percent: int = 0
@@ -219,7 +216,7 @@ class RateAllocation:
 
 @dataclass(frozen=True, slots=True)
 class Composite:
-    """Policies in order, each of which may use a part of a rate."""
+    """Ordered sub-policies that share a rate limit."""
 
     max_total_spans_per_second: int = 0
     policy_order: tuple[str, ...] = ()
@@ -227,25 +224,26 @@ class Composite:
     rate_allocation: tuple[RateAllocation, ...] = ()
 
     def __post_init__(self) -> None:
-        """Refuse an order of policies that are not there."""
-        known = {one.name for one in self.composite_sub_policy}
-        for name in (*self.policy_order, *(one.policy for one in self.rate_allocation)):
+        known = {policy.name for policy in self.composite_sub_policy}
+        for name in (
+            *self.policy_order,
+            *(allocation.policy for allocation in self.rate_allocation),
+        ):
             if name not in known:
-                raise ValueError(f"{name} is not among the composite_sub_policy")
+                raise ValueError(f"{name} is not defined in composite_sub_policy")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Policy(CompositeSubPolicy):
-    """One of the policies that decide about a trace."""
+    """A top-level sampling policy."""
 
-    type: Literal[SimpleType, "and", "composite", "drop", "not"]  # type: ignore[assignment]  # has more
+    type: Literal[SimpleType, "and", "composite", "drop", "not"]  # type: ignore[assignment]  # widens the base type
     composite: Composite = field(default_factory=Composite)
     drop: Drop = field(default_factory=Drop)
     not_: Not | None = None
 
     @override
     def __post_init__(self) -> None:
-        """Refuse what lacks something."""
         SimplePolicy.__post_init__(self)
         for is_missing, key in (
             (self.type == "and" and not self.and_.and_sub_policy, "and.and_sub_policy"),
@@ -265,7 +263,7 @@ class Policy(CompositeSubPolicy):
 
 @dataclass(frozen=True, slots=True)
 class DecisionCache:
-    """How many decisions are remembered; 0: as many as `num_traces`."""
+    """Sizes of the decision caches. A size of 0 defaults to `num_traces`."""
 
     sampled_cache_size: int = 0
     non_sampled_cache_size: int = 0
@@ -273,11 +271,11 @@ class DecisionCache:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TailSamplingSettings:
-    """Which traces to keep, decided when they are complete."""
+    """Settings of the ``tail_sampling`` processor."""
 
     policies: tuple[Policy, ...]
     decision_wait: Duration = _DEFAULT_WAIT
-    decision_wait_after_root_received: Duration = _AT_ONCE
+    decision_wait_after_root_received: Duration = _DISABLED
     num_traces: int = 50_000
     block_on_overflow: bool = False
     decision_cache: DecisionCache = field(default_factory=DecisionCache)
@@ -291,16 +289,15 @@ class TailSamplingSettings:
     ] = False
 
     def __post_init__(self) -> None:
-        """Refuse what cannot work."""
         if not self.policies:
             raise ValueError("policies: expected at least one")
-        if again := _repeated(one.name for one in self.policies):
-            raise ValueError(f"policies: {again} is there twice")
-        if not 0 < self.decision_wait <= _LONGEST_WAIT_NS:
-            raise ValueError("decision_wait: expected more than 0s, and 1h at most")
+        if duplicate := _first_duplicate(policy.name for policy in self.policies):
+            raise ValueError(f"policies: duplicate name {duplicate}")
+        if not 0 < self.decision_wait <= _MAX_WAIT_NS:
+            raise ValueError("decision_wait: expected more than 0s and at most 1h")
         if self.num_traces < 1:
             raise ValueError("num_traces: expected 1 or more")
 
 
-def _repeated(names: Iterable[str]) -> str:
+def _first_duplicate(names: Iterable[str]) -> str:
     return next((name for name, count in Counter(names).items() if count > 1), "")

@@ -1,4 +1,4 @@
-"""What policies ask of single spans; a trace meets it if one of its spans does."""
+"""Span-level predicates for sampling policies. A trace matches if any of its spans does."""
 
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -26,7 +26,7 @@ from zerostate.stack.pipelines.span_batch import SpanBatch
 from zerostate.stack.pipelines.span_values import SpanValues
 
 SpanTest: TypeAlias = Callable[[SpanBatch], Numbers]
-"""Tells for each span whether it meets it."""
+"""Function that returns whether each span matches."""
 
 _SAMPLED: Final = 1
 """The sampled flag of a traceparent."""
@@ -37,48 +37,48 @@ _VERIFIED: Final = (attr.RECEIPT_VERIFIED, attr.PAYMENT_VERIFIED)
 
 
 def span_test(policy: SimplePolicy) -> SpanTest | None:
-    """Return what a policy asks of spans; None if it is about the whole trace."""
-    make = _TESTS.get(policy.type)
-    return make and make(getattr(policy, policy.type, None))
+    """Return the span predicate of a policy, or None for a trace-level policy."""
+    factory = _FACTORIES.get(policy.type)
+    return factory and factory(getattr(policy, policy.type, None))
 
 
 def has_evidence(spans: SpanBatch) -> Numbers:
-    """Tell which spans have a receipt or a payment that can be verified, or was."""
-    found = np.zeros(len(spans), bool)
-    # Only peers have any: looking for their attribute costs next to nothing.
-    if not any(_PEER_ID in one for one in spans.columns.resources):
-        return found
+    """Return which spans carry a receipt, a payment or a verification result."""
+    is_match = np.zeros(len(spans), bool)
+    # Only peers emit evidence, and checking the resources for a peer id is cheap.
+    if not any(_PEER_ID in resource for resource in spans.columns.resources):
+        return is_match
     for key in _VERIFIED:
-        found |= spans.attribute(key).where(lambda value: value is not None)
+        is_match |= spans.attribute(key).where(lambda value: value is not None)
     columns = spans.columns
     events = Events(*columns.events)
     if len(events.name):
         names = columns.texts(events.name, events.name_end)
         is_evidence = np.array(
-            [one in _EVIDENCE for one in names.dictionary.to_pylist()], bool
+            [name in _EVIDENCE for name in names.dictionary.to_pylist()], bool
         )[names.indices.to_numpy()]
         owners = np.repeat(np.arange(len(columns)), Spans(*columns.spans).events)
-        has = np.zeros(len(columns), bool)
-        has[owners[is_evidence]] = True
-        found |= has[spans.rows]
-    return found
+        span_has_evidence = np.zeros(len(columns), bool)
+        span_has_evidence[owners[is_evidence]] = True
+        is_match |= span_has_evidence[spans.rows]
+    return is_match
 
 
 def _attribute(
     key: str, matches: Callable[[SpanValues], Numbers], spans: SpanBatch
 ) -> Numbers:
-    """Look at the attribute of a span, and at that of its resource."""
-    of_resource = spans.of_resource(lambda one: dict(one.attributes).get(key))
+    """Match the attribute `key` on each span and on its resource."""
+    of_resource = spans.of_resource(lambda resource: dict(resource.attributes).get(key))
     return matches(spans.attribute(key)) | matches(of_resource)
 
 
 def _numeric(settings: NumericAttribute) -> SpanTest:
-    least = settings.min_value or -(2**63)
-    most = settings.max_value or 2**63
+    minimum = settings.min_value or -(2**63)
+    maximum = settings.max_value or 2**63
 
     def is_between(value: AnyValue) -> bool:
         is_integer = isinstance(value, int) and not isinstance(value, bool)
-        return is_integer and least <= value <= most  # type: ignore[operator]  # an integer
+        return is_integer and minimum <= value <= maximum  # type: ignore[operator]  # an integer
 
     return partial(_attribute, settings.key, lambda values: values.where(is_between))
 
@@ -87,75 +87,79 @@ def _boolean(settings: BooleanAttribute) -> SpanTest:
     return partial(
         _attribute,
         settings.key,
-        lambda values: values.where(lambda one: one is settings.value),
+        lambda values: values.where(lambda value: value is settings.value),
     )
 
 
 def _string(settings: StringAttribute) -> SpanTest:
-    wanted = frozenset(settings.values) - {""}
+    expected = frozenset(settings.values) - {""}
     if not settings.enabled_regex_matching:
         return partial(
             _attribute,
             settings.key,
             lambda values: values.where(
-                lambda one: isinstance(one, str) and one in wanted
+                lambda value: isinstance(value, str) and value in expected
             ),
         )
-    pattern = "|".join(f"(?:{one})" for one in settings.values)
+    pattern = "|".join(f"(?:{value})" for value in settings.values)
 
     def matches(values: SpanValues) -> Numbers:
-        texts = values.each(lambda one: one if isinstance(one, str) else None)
-        return is_match(texts, pattern).where(lambda found: found is True)
+        texts = values.each(lambda value: value if isinstance(value, str) else None)
+        return is_match(texts, pattern).where(lambda result: result is True)
 
     return partial(_attribute, settings.key, matches)
 
 
 def _status(settings: StatusCodeSettings) -> SpanTest:
-    wanted = {StatusCode[one].value for one in settings.status_codes}
+    codes = {StatusCode[name].value for name in settings.status_codes}
 
-    def test(spans: SpanBatch) -> Numbers:
+    def predicate(spans: SpanBatch) -> Numbers:
         numbers, statuses = spans.columns.statuses()
-        is_wanted = np.array([one.code in wanted for one in statuses], bool)
-        found: Numbers = is_wanted[numbers[spans.rows]]
-        return found
+        is_listed = np.array([status.code in codes for status in statuses], bool)
+        is_match: Numbers = is_listed[numbers[spans.rows]]
+        return is_match
 
-    return test
+    return predicate
 
 
 def _trace_state(settings: TraceState) -> SpanTest:
     members = {f"{settings.key}={value}" for value in settings.values}
 
-    def test(spans: SpanBatch) -> Numbers:
+    def predicate(spans: SpanBatch) -> Numbers:
         if not (spans.spans.trace_state_end > spans.spans.trace_state).any():
             return np.zeros(len(spans), bool)
         states = spans.texts("trace_state", "trace_state_end")
         return states.where(
-            lambda state: any(one.strip() in members for one in str(state).split(","))
+            lambda state: any(
+                member.strip() in members for member in str(state).split(",")
+            )
         )
 
-    return test
+    return predicate
 
 
 def _condition(settings: OttlCondition) -> SpanTest:
-    conditions = [parse_condition(one) for one in settings.span]
+    conditions = [parse_condition(text) for text in settings.span]
 
-    def test(spans: SpanBatch) -> Numbers:
-        found: Numbers = np.logical_or.reduce([one(spans) for one in conditions])
-        return found
+    def predicate(spans: SpanBatch) -> Numbers:
+        is_match: Numbers = np.logical_or.reduce(
+            [condition(spans) for condition in conditions]
+        )
+        return is_match
 
-    return test
+    return predicate
 
 
 def _flags(_: None) -> SpanTest:
-    def test(spans: SpanBatch) -> Numbers:
+    def predicate(spans: SpanBatch) -> Numbers:
         flags = spans.columns.values(spans.spans.flags, "<u4")
         is_sampled: Numbers = flags & _SAMPLED == _SAMPLED
         return is_sampled
 
-    return test
+    return predicate
 
 
-_TESTS: Final[Mapping[str, Callable[[Any], SpanTest]]] = {
+_FACTORIES: Final[Mapping[str, Callable[[Any], SpanTest]]] = {
     "boolean_attribute": _boolean,
     "numeric_attribute": _numeric,
     "ottl_condition": _condition,

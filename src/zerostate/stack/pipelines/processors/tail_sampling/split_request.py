@@ -1,4 +1,4 @@
-"""Spans of some traces, taken out of the bytes of a request."""
+"""Extraction of selected traces from a serialized request."""
 
 from collections.abc import Set as AbstractSet
 from itertools import pairwise
@@ -12,51 +12,56 @@ from zerostate.stack.pipelines.request_bytes import SpanPlaces, encode_places
 from zerostate.stack.pipelines.span_batch import SpanBatch
 
 _TRACE_ID: Final = (0x0A, 0x10)
-"""Stand before the trace id, with which a span begins."""
+"""Tag and length of the trace id, which is the first field of a span."""
 
 _ID_BYTES: Final = 16
 
 
 def cut(body: bytes, traces: AbstractSet[bytes]) -> tuple[bytes, int]:
-    """Return a request with the spans of `traces` only, and how many these are.
+    """Return a request with only the spans of `traces`, and its span count.
 
-    They stay as they stand in `body`.
+    The spans are copied without re-encoding.
     """
     try:
-        return _cut(body, traces)
+        return _extract_fast(body, traces)
     except UnusualError:
         spans, _ = SpanBatch.decode(body)
         if spans is None:
             return b"", 0
-        wanted = spans.where(are_among(traces, spans.trace_ids()))
-        return wanted.encode(), len(wanted)
+        selected = spans.where(are_among(traces, spans.trace_ids()))
+        return selected.encode(), len(selected)
 
 
-def _cut(body: bytes, traces: AbstractSet[bytes]) -> tuple[bytes, int]:
-    found = SpanExtents()
-    found.add(body, 0)
-    if not found.begins:
+def _extract_fast(body: bytes, traces: AbstractSet[bytes]) -> tuple[bytes, int]:
+    extents = SpanExtents()
+    extents.add(body, 0)
+    if not extents.begins:
         return b"", 0
     data = np.frombuffer(body, np.uint8)
     begin, stop = (
-        np.fromiter(one, np.int64, len(one)) for one in (found.begins, found.ends)
+        np.fromiter(offsets, np.int64, len(offsets))
+        for offsets in (extents.begins, extents.ends)
     )
     if (stop - begin < len(_TRACE_ID) + _ID_BYTES).any() or any(
-        (data[begin + at] != byte).any() for at, byte in enumerate(_TRACE_ID)
+        (data[begin + position] != byte).any()
+        for position, byte in enumerate(_TRACE_ID)
     ):
         raise UnusualError
-    every = np.ndarray((len(data) - _ID_BYTES + 1,), "V16", data, strides=(1,))
-    row = are_among(traces, every[begin + len(_TRACE_ID)].tolist()).nonzero()[0]
+    id_view = np.ndarray((len(data) - _ID_BYTES + 1,), "V16", data, strides=(1,))
+    row = are_among(traces, id_view[begin + len(_TRACE_ID)].tolist()).nonzero()[0]
     if len(row) == len(begin):
         return body, len(row)
     resource, scope = (
-        np.repeat(np.arange(len(ends)), [end - at for at, end in pairwise([0, *ends])])
-        for ends in (found.resource_ends, found.scope_ends)
+        np.repeat(
+            np.arange(len(ends)),
+            [end - position for position, end in pairwise([0, *ends])],
+        )
+        for ends in (extents.resource_ends, extents.scope_ends)
     )
     places = SpanPlaces(row, begin[row], stop[row], resource[row], scope[row])
-    return encode_places(body, places, found.resources, found.scopes, {}), len(row)
+    return encode_places(body, places, extents.resources, extents.scopes, {}), len(row)
 
 
 def are_among(traces: AbstractSet[bytes], ids: list[bytes]) -> Numbers:
-    """Return for each id whether it is one of `traces`."""
-    return np.fromiter((one in traces for one in ids), bool, len(ids))
+    """Return whether each id is in `traces`."""
+    return np.fromiter((trace_id in traces for trace_id in ids), bool, len(ids))

@@ -1,4 +1,4 @@
-"""Where held spans are on disk: their requests as they came, and what was decided."""
+"""SQLite spool for pending requests and sampling decisions."""
 
 import sqlite3
 from collections.abc import Iterator, Sequence
@@ -22,7 +22,7 @@ from zerostate.stack.pipelines.request_file import RequestFile
 from zerostate.stack.pipelines.span_batch import SpanBatch
 
 FORMAT: Final = 2
-"""The version of the file's format."""
+"""File format version."""
 
 _SCHEMA: Final = """
 create table request(
@@ -49,12 +49,12 @@ _SIZE: Final = np.dtype("<u4")
 
 @dataclass(frozen=True, slots=True)
 class Held:
-    """A request on disk: as one sender sent it, or several as one.
+    """A spool entry: one request, or several concatenated ones.
 
     Attributes:
-        body: Its bytes.
-        sizes: The lengths of the requests that it is made of.
-        columns: What `pack_columns` made of its spans; empty if that is not known.
+        body: The serialized requests.
+        sizes: The size of each original request.
+        columns: The output of `pack_columns`, or empty if unavailable.
     """
 
     body: bytes
@@ -62,12 +62,12 @@ class Held:
     columns: bytes = b""
 
     def requests(self) -> Iterator[bytes]:
-        """Yield the requests that it is made of."""
+        """Yield the original requests."""
         for begin, end in pairwise((0, *accumulate(self.sizes or (len(self.body),)))):
             yield self.body[begin:end]
 
     def spans_of(self, traces: AbstractSet[bytes] | None) -> SpanBatch:
-        """Return the spans of some traces that it has, or of all if these are None."""
+        """Return the spans of `traces`, or all spans if it is None."""
         columns = unpack_columns(self.columns, self.body) if self.columns else None
         if columns is not None:
             spans = SpanBatch(columns, np.arange(len(columns)), self.body)
@@ -82,16 +82,15 @@ class Held:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Decision:
-    """What was decided about some traces at one time.
+    """The sampling decisions of one round.
 
     Attributes:
-        id: Its number.
-        last_request: The last request that had come. Spans of these traces in later ones
-            were not part of it.
-        traces: The traces' ids, a byte a column.
-        is_kept: For each, whether it is kept.
-        handed_on: The last request whose kept spans have been handed on.
-        is_done: Whether all have.
+        id: Sequence number.
+        last_request: Id of the newest request at the time. Later spans are not covered.
+        traces: Trace ids, one byte per column.
+        is_kept: Whether each trace is sampled.
+        handed_on: Id of the last request whose sampled spans were forwarded.
+        is_done: Whether all sampled spans were forwarded.
     """
 
     id: int
@@ -104,22 +103,22 @@ class Decision:
 
 @final
 class Spool:
-    """The file. Safe for threads."""
+    """Thread-safe access to the spool file."""
 
     def __init__(self, path: Path, free: FreeBytes = free_bytes) -> None:
-        """Open the spool at `path`, or create it.
+        """Open or create the spool at `path`.
 
         Raises:
-            StoreCorruptError: It is none, or one of a newer version.
-            StoreUnavailableError: It cannot be read or written.
+            StoreCorruptError: The file is not a spool, or has a newer format version.
+            StoreUnavailableError: The file cannot be read or written.
         """
         self._file = RequestFile(path, _SCHEMA, FORMAT, free=free, upgrade=_UPGRADE)
 
     def append(self, requests: Sequence[Held]) -> range:
-        """Keep requests, all or none, and return their numbers once they are on disk."""
+        """Append requests atomically and durably, and return their ids."""
         rows = [
-            (one.body, np.array(one.sizes, _SIZE).tobytes(), one.columns)
-            for one in requests
+            (request.body, np.array(request.sizes, _SIZE).tobytes(), request.columns)
+            for request in requests
         ]
 
         def insert(db: sqlite3.Connection) -> range:
@@ -127,31 +126,30 @@ class Spool:
             end: int = db.execute("select max(id) from request").fetchone()[0] + 1
             return range(end - len(rows), end)
 
-        size = sum(len(one.body) + len(one.columns) for one in requests)
+        size = sum(len(request.body) + len(request.columns) for request in requests)
         return self._file.write(insert, added_bytes=size)
 
     def requests(self, after: int, last: int, limit: int) -> list[tuple[int, Held]]:
-        """Return the first requests with numbers above `after`, up to `last`."""
+        """Return up to `limit` requests with ids in (`after`, `last`]."""
         query = (
             "select id, body, sizes, columns from request where id > ? and id <= ? "
             "order by id limit ?"
         )
         rows = self._read(query, (after, last, limit))
-        return [(number, _held(*row)) for number, *row in rows]
+        return [(request_id, _entry_from_row(*row)) for request_id, *row in rows]
 
-    def request(self, number: int) -> Held:
-        """Return a request."""
+    def request(self, request_id: int) -> Held:
         query = "select body, sizes, columns from request where id=?"
-        [row] = self._read(query, (number,))
-        return _held(*row)
+        [row] = self._read(query, (request_id,))
+        return _entry_from_row(*row)
 
     def last_request(self) -> int:
-        """Return the number of the last request that ever came."""
+        """Return the highest request id ever assigned."""
         rows = self._read("select seq from sqlite_sequence where name='request'", ())
         return int(rows[0][0]) if rows else 0
 
     def decide(self, decision: Decision) -> None:
-        """Keep what was decided; it is on disk afterwards."""
+        """Persist a decision durably."""
         row = (
             decision.id,
             decision.last_request,
@@ -166,7 +164,7 @@ class Spool:
         self._file.write(insert)
 
     def decisions(self) -> list[Decision]:
-        """Return what was decided, in order."""
+        """Return the stored decisions in order."""
         [(current, handed_on)] = self._read("select * from progress", ())
         return [
             Decision(
@@ -183,19 +181,19 @@ class Spool:
         ]
 
     def hand_on(self, request: int) -> None:
-        """Note that the kept spans of the last decision up to a request are handed on."""
-        # If the machine dies, it may not be on disk, and they are handed on again.
+        """Record that the last decision's sampled spans were forwarded up to `request`."""
+        # Not synced: after a power failure, the spans may be forwarded again.
         self._file.write(
             lambda db: db.execute("update progress set handed_on=?", (request,)),
             is_flushed=False,
         )
 
     def finish(self, first_request: int, first_decision: int) -> None:
-        """Note that the last decision was carried out, and forget what is needed no more.
+        """Mark the last decision as done and delete obsolete rows.
 
         Args:
-            first_request: The first request that is still needed.
-            first_decision: The first decision that shall be remembered.
+            first_request: Id of the oldest request to retain.
+            first_decision: Id of the oldest decision to retain.
         """
 
         def change(db: sqlite3.Connection) -> None:
@@ -209,14 +207,13 @@ class Spool:
         self._file.write(change, is_flushed=False)
 
     def close(self) -> None:
-        """Close the file."""
         self._file.close()
 
     def _read(self, query: str, values: tuple[int, ...]) -> list[Any]:
         return self._file.read(lambda db: db.execute(query, values).fetchall())
 
 
-def _held(body: bytes, sizes: bytes | None, columns: bytes | None) -> Held:
-    # Earlier versions had neither.
+def _entry_from_row(body: bytes, sizes: bytes | None, columns: bytes | None) -> Held:
+    # Rows from format 1 have neither sizes nor columns.
     lengths = tuple(np.frombuffer(sizes or b"", _SIZE).tolist())
     return Held(body, lengths, columns or b"")

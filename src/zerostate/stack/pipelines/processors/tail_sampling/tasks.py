@@ -1,4 +1,4 @@
-"""Tasks of the peer network whose receipt or payment is not what it should be."""
+"""Detection of peer network tasks whose receipt or payment fails verification."""
 
 from collections.abc import Iterator
 from typing import Final
@@ -9,13 +9,14 @@ from zerostate.stack.store import Trace
 from zerostate.stack.store.index import traces_of
 
 _VERIFIED: Final = frozenset(("receipt_verified", "payment_verified"))
-"""What spans say of a verification, as `zerostate.verification` names it."""
+"""Names of the verification results in `zerostate.verification`."""
 
 
 def failing_traces(request: bytes) -> Iterator[bytes]:
-    """Yield the ids of traces in a request that fail verification.
+    """Yield the ids of the traces in a request that fail verification.
 
-    Either signed evidence contradicts what their spans say, or a peer found it wrong.
+    A trace fails if signed evidence contradicts its spans, or if a peer reported a
+    failed check.
     """
     try:
         batch = decode_protobuf(request).batch
@@ -27,7 +28,8 @@ def failing_traces(request: bytes) -> Iterator[bytes]:
 
 
 def _fails(trace: Trace) -> bool:
-    # Most stacks never see a task, and checking signatures needs libraries of its own.
+    # Import lazily: most stacks never see a task, and signature checks need extra
+    # libraries.
     from zerostate.stack.analysis.tasks.convert import read_trace  # noqa: PLC0415 - above
     from zerostate.verification.figures import judgement_of  # noqa: PLC0415 - above
     from zerostate.verification.related_traces import (  # noqa: PLC0415 - above
@@ -36,10 +38,10 @@ def _fails(trace: Trace) -> bool:
     )
 
     try:
-        found = judge_story(StoredStory(read_trace(trace)))
+        report = judge_story(StoredStory(read_trace(trace)))
     except QueryError:
-        # It has more evidence than can be looked at.
+        # The trace has too much evidence to verify.
         return True
-    return judgement_of(found) == "contradicts" or any(
-        row.name in _VERIFIED and "false" in row.claimed for row in found.rows
+    return judgement_of(report) == "contradicts" or any(
+        row.name in _VERIFIED and "false" in row.claimed for row in report.rows
     )
