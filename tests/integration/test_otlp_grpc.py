@@ -19,8 +19,8 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
 
 from kit.stack.spans import batch, of_service, span
 from zerostate.stack.collector import GrpcReceiver, Ingest, Ledger, otlp_http_app
-from zerostate.stack.collector.memory_budget import HeldBytes
-from zerostate.stack.collector.receive_slots import Places
+from zerostate.stack.collector.memory_budget import MemoryBudget
+from zerostate.stack.collector.receive_slots import ReceiveSlots
 from zerostate.stack.store import MemoryStore
 
 _EXPORT = "/opentelemetry.proto.collector.trace.v1.TraceService/Export"
@@ -45,7 +45,7 @@ class _SlowStore:
 def test_memory_budget_is_shared_by_http_and_grpc_receivers():
     async def run():
         store, ledger = _SlowStore(), Ledger()
-        budget = HeldBytes(2 * len(_BODY) - 1)
+        budget = MemoryBudget(2 * len(_BODY) - 1)
         ingest = Ingest(store, ledger, budget)
         receiver = GrpcReceiver(ingest)
         port = await receiver.start("127.0.0.1", 0)
@@ -138,7 +138,7 @@ def test_idle_calls_do_not_block_other_clients():
 
     async def run():
         ledger = Ledger()
-        places = Places(2, haste_s=0.01)
+        places = ReceiveSlots(2, contended_timeout_s=0.01)
         async with _receiving(Ingest(MemoryStore(), ledger), places=places) as channel:
             idle_calls = [asyncio.create_task(idle_call(channel)) for _ in range(9)]
             for number in (1, 2, 3):

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from kit.plain_modules import plain_modules
 from kit.processes.requirements import cannot_run
-from kit.stack.otlp_bytes import damaged, unusual, usual
+from kit.stack.otlp_bytes import canonical, damaged, non_canonical
 from zerostate.compiled.finder import why_plain
 from zerostate.errors import OtlpDecodeError
 from zerostate.stack.otlp import (
@@ -91,17 +91,17 @@ def _check(bodies: list[bytes]) -> None:
     assert _reprs(_through_table(decoded)) == _reprs(expected)
 
 
-@given(usual)
+@given(canonical)
 def test_canonical_requests_match_library(body: bytes) -> None:
     _check([body])
 
 
-@given(unusual)
+@given(non_canonical)
 def test_unknown_reordered_and_duplicate_fields_match_library(body: bytes) -> None:
     _check([body])
 
 
-@given(st.lists(usual | unusual | damaged, min_size=1, max_size=4))
+@given(st.lists(canonical | non_canonical | damaged, min_size=1, max_size=4))
 def test_malformed_request_does_not_affect_others_in_batch(bodies: list[bytes]) -> None:
     _check(bodies)
 
@@ -122,7 +122,7 @@ def _extents(kind: type[SpanExtents], body: bytes) -> object:
     )
 
 
-@given(usual | unusual | damaged)
+@given(canonical | non_canonical | damaged)
 def test_compiled_span_extents_match_interpreted(body: bytes) -> None:
     if reason := why_plain():
         cannot_run("compiled", f"not compiled, because {reason}")

@@ -6,17 +6,17 @@ import numpy as np
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kit.stack.otlp_bytes import usual
+from kit.stack.otlp_bytes import canonical
 from zerostate.stack.otlp.column_decoder import decode_requests
 from zerostate.stack.otlp.columns import Columns
 from zerostate.stack.otlp.decode_cache import (
-    ReadRequest,
+    PredecodedRequest,
     pack_columns,
     unpack_columns,
 )
 
 
-@given(st.lists(usual, min_size=1, max_size=3))
+@given(st.lists(canonical, min_size=1, max_size=3))
 def test_packed_columns_round_trip(bodies: list[bytes]) -> None:
     columns, _ = decode_requests(bodies)
     for part in columns:
@@ -27,11 +27,11 @@ def test_packed_columns_round_trip(bodies: list[bytes]) -> None:
             assert np.array_equal(before, after), field.name
 
 
-@given(usual, usual)
+@given(canonical, canonical)
 def test_predecoded_request_is_not_decoded_again(first: bytes, second: bytes) -> None:
     [*cached], _ = decode_requests([first])
     if cached:
-        read = ReadRequest.of(b"its bytes do not matter", cached[0])
+        read = PredecodedRequest.of(b"its bytes do not matter", cached[0])
         columns, outcomes = decode_requests([second, read, second])
         assert any(part is cached[0] for part in columns)
         assert outcomes[1] == (len(cached[0]), 0, "")

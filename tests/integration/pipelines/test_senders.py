@@ -23,7 +23,7 @@ from zerostate.stack.otlp import Span
 from zerostate.stack.otlp.json_decode import decode_json
 from zerostate.stack.pipelines.exporters.otlp_grpc import GrpcSender, OtlpGrpcSettings
 from zerostate.stack.pipelines.exporters.otlp_http import HttpSender, OtlpHttpSettings
-from zerostate.stack.pipelines.exporters.sending import RejectedError, TryAgainError
+from zerostate.stack.pipelines.exporters.sending import PermanentError, RetryableError
 from zerostate.stack.pipelines.settings import SettingsReader
 
 BODY = request(Span(b"\1" * 16, b"\2" * 8, name="a"))
@@ -54,7 +54,7 @@ async def outcomes(kind, config, times: int) -> list[object]:
     for _ in range(times):
         try:
             results.append(await sender.send(BODY))
-        except (RejectedError, TryAgainError) as error:
+        except (PermanentError, RetryableError) as error:
             results.append(error)
     await sender.aclose()
     return results
@@ -90,12 +90,12 @@ def test_http_sender_classifies_responses_as_retryable_or_permanent() -> None:
         config = {"traces_endpoint": receiver.url, "compression": "none"}
         busy, down, rejected, partial, broken = over_http(config, times=5)
         assert receiver.requests[0].body == BODY
-    assert (type(busy), busy.after_s) == (TryAgainError, 7)
-    assert (type(down), down.after_s) == (TryAgainError, 0)
-    assert isinstance(rejected, RejectedError)
+    assert (type(busy), busy.after_s) == (RetryableError, 7)
+    assert (type(down), down.after_s) == (RetryableError, 0)
+    assert isinstance(rejected, PermanentError)
     assert str(rejected).endswith("responded with 400: no such tenant")
     assert partial == 1
-    assert isinstance(broken, TryAgainError)
+    assert isinstance(broken, RetryableError)
 
 
 def test_http_sender_rejects_untrusted_server_certificate(files) -> None:
@@ -130,10 +130,10 @@ def test_grpc_sender_classifies_statuses_as_retryable_or_permanent() -> None:
         succeeded, down, busy, full, unknown = over_grpc(config, times=5)
     assert succeeded == 0
     assert (service.bodies[0], service.metadata[0]["api-key"]) == (BODY, "k")
-    assert (type(down), down.after_s) == (TryAgainError, 0)
-    assert (type(busy), busy.after_s) == (TryAgainError, 7)
-    assert isinstance(full, RejectedError)
-    assert isinstance(unknown, RejectedError)
+    assert (type(down), down.after_s) == (RetryableError, 0)
+    assert (type(busy), busy.after_s) == (RetryableError, 7)
+    assert isinstance(full, PermanentError)
+    assert isinstance(unknown, PermanentError)
 
 
 def test_grpc_sender_uses_tls_by_default(files) -> None:
@@ -152,7 +152,7 @@ def test_grpc_sender_uses_tls_by_default(files) -> None:
         endpoint = url.removeprefix("https://")
         assert over_grpc({"endpoint": endpoint, "tls": tls}) == [0]
     [error] = over_grpc({"endpoint": NOBODY, "tls": {"insecure": True}})
-    assert isinstance(error, TryAgainError)
+    assert isinstance(error, RetryableError)
 
 
 @pytest.mark.parametrize(

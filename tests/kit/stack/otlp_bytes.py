@@ -14,7 +14,7 @@ from zerostate.stack.otlp import encode_protobuf
 _Message = list["bytes | tuple[int, _Message]"]
 """Fields in wire order: raw bytes, or the tag and fields of a nested message."""
 
-usual = requests.map(encode_protobuf)
+canonical = requests.map(encode_protobuf)
 """Canonically encoded requests."""
 
 
@@ -103,9 +103,9 @@ def _with_more_fields(
     return _serialize(root)
 
 
-unusual = st.builds(
+non_canonical = st.builds(
     _with_more_fields,
-    usual,
+    canonical,
     st.lists(
         st.tuples(_index, _index, _unknown | st.tuples(_index, _index)),
         min_size=1,
@@ -125,13 +125,13 @@ def _mutate(body: bytes, edits: list[tuple[float, int, bytes]]) -> bytes:
 _fraction = st.floats(0, 1, exclude_max=True)
 damaged = st.builds(
     _mutate,
-    usual | unusual,
+    canonical | non_canonical,
     st.lists(
         st.tuples(_fraction, st.integers(0, 4), st.binary(max_size=4)),
         min_size=1,
         max_size=3,
     ),
 ) | st.builds(
-    lambda body, fraction: body[: int(fraction * len(body))], usual, _fraction
+    lambda body, fraction: body[: int(fraction * len(body))], canonical, _fraction
 )
 """Requests with mutated bytes, and truncated requests."""

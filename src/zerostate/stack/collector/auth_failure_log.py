@@ -5,23 +5,23 @@ import logging
 from typing import Final, final
 from urllib.parse import unquote
 
-MAX_TOLD: Final = 100
+MAX_LOGGED_HOSTS: Final = 100
 """Maximum number of addresses to log, so that clients cannot flood the server log."""
 
 _log: Final = logging.getLogger(__name__)
 
 
 @final
-class RefusedSenders:
+class AuthFailureLog:
     """Log of authentication failures, deduplicated by address and shared by all receivers."""
 
     def __init__(self) -> None:
         self._logged_hosts: set[str] = set()
 
-    def tell(self, address: str, reason: str) -> None:
+    def record(self, address: str, reason: str) -> None:
         """Log the first rejected request from `address`, an IP address or a gRPC peer string."""
         host = _host(address)
-        if host in self._logged_hosts or len(self._logged_hosts) >= MAX_TOLD:
+        if host in self._logged_hosts or len(self._logged_hosts) >= MAX_LOGGED_HOSTS:
             return
         self._logged_hosts.add(host)
         _log.warning(

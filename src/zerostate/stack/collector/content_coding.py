@@ -33,7 +33,7 @@ class MalformedBodyError(Exception):
     """The body does not match its content coding. Internal to the collector."""
 
 
-def longest_decoded_bytes(body: bytes, coding: str, max_bytes: int) -> int:
+def max_decoded_bytes(body: bytes, coding: str, max_bytes: int) -> int:
     """Return an upper bound on the decompressed size without inspecting `body`."""
     return min(max_bytes, len(body) * _MAX_EXPANSION[coding])
 

@@ -13,7 +13,7 @@ from zerostate.stack.collector.content_coding import (
 )
 from zerostate.stack.collector.ingest import Ingest
 from zerostate.stack.collector.ledger import RefusalReason
-from zerostate.stack.collector.memory_budget import BodyShare
+from zerostate.stack.collector.memory_budget import Reservation
 
 MAX_BODY_BYTES: Final = 8 * 1024 * 1024
 """Maximum body size on the wire. A full SDK batch is below 1 MiB."""
@@ -35,10 +35,10 @@ class BodyBounds:
     decoded: int = MAX_DECODED_BYTES
 
 
-USUAL_BOUNDS: Final = BodyBounds()
+DEFAULT_BODY_LIMITS: Final = BodyBounds()
 
 
-class RefusedError(Exception):
+class RequestRejectedError(Exception):
     """A request rejection with its ledger reason and response status. Internal to the collector.
 
     OTLP repeats the HTTP status in the response body as the gRPC code `rpc_code`.
@@ -56,20 +56,20 @@ class RefusedError(Exception):
 async def read_body(
     request: Request,
     ingest: Ingest,
-    share: BodyShare,
+    share: Reservation,
     timeout_s: float,
-    bounds: BodyBounds = USUAL_BOUNDS,
+    bounds: BodyBounds = DEFAULT_BODY_LIMITS,
 ) -> bytes:
     """Read and decompress the request body, charging its size to `share`.
 
     Raises:
         BusyError: The memory budget is exhausted.
-        RefusedError: The body is too large, malformed, in an unsupported coding, or not
+        RequestRejectedError: The body is too large, malformed, in an unsupported coding, or not
             received within `timeout_s`.
     """
     coding = request.headers.get("content-encoding", "identity").strip().lower()
     if coding not in CODINGS:
-        raise RefusedError(
+        raise RequestRejectedError(
             "unsupported_media_type",
             415,
             INVALID_ARGUMENT,
@@ -79,7 +79,7 @@ async def read_body(
         async with asyncio.timeout(timeout_s):
             raw = await _raw_body(request, share, bounds.as_sent)
     except TimeoutError as error:
-        raise RefusedError(
+        raise RequestRejectedError(
             "too_slow",
             # Clients do not retry after a 408.
             503,
@@ -91,10 +91,12 @@ async def read_body(
     except TooLargeError as error:
         raise _too_large(bounds.decoded, "after decompression") from error
     except MalformedBodyError as error:
-        raise RefusedError("malformed", 400, INVALID_ARGUMENT, str(error)) from error
+        raise RequestRejectedError(
+            "malformed", 400, INVALID_ARGUMENT, str(error)
+        ) from error
 
 
-async def _raw_body(request: Request, share: BodyShare, max_bytes: int) -> bytes:
+async def _raw_body(request: Request, share: Reservation, max_bytes: int) -> bytes:
     content_length = request.headers.get("content-length", "0")
     if content_length.isdecimal() and int(content_length) > max_bytes:
         raise _too_large(max_bytes, "as sent")
@@ -106,14 +108,14 @@ async def _raw_body(request: Request, share: BodyShare, max_bytes: int) -> bytes
             if share.count_bytes > max_bytes:
                 raise _too_large(max_bytes, "as sent")
     except ClientDisconnect as error:
-        raise RefusedError(
+        raise RequestRejectedError(
             "disconnected", 400, INVALID_ARGUMENT, "request body is truncated"
         ) from error
     return b"".join(parts)
 
 
-def _too_large(limit_bytes: int, stage: str) -> RefusedError:
-    return RefusedError(
+def _too_large(limit_bytes: int, stage: str) -> RequestRejectedError:
+    return RequestRejectedError(
         "too_large",
         413,
         RESOURCE_EXHAUSTED,

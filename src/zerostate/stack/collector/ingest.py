@@ -7,15 +7,15 @@ from functools import partial
 from typing import Final, TypeVar, final
 
 from zerostate.errors import OtlpDecodeError, StoreUnavailableError
-from zerostate.stack.collector.auth_failure_log import RefusedSenders
+from zerostate.stack.collector.auth_failure_log import AuthFailureLog
 from zerostate.stack.collector.content_coding import (
     decode_body,
-    longest_decoded_bytes,
+    max_decoded_bytes,
 )
 from zerostate.stack.collector.ledger import DropReason, Ledger, Transport
-from zerostate.stack.collector.loop_scheduler import ShortWork
-from zerostate.stack.collector.memory_budget import BodyShare, HeldBytes
-from zerostate.stack.collector.serial_executor import OneAtATime
+from zerostate.stack.collector.loop_scheduler import LoopScheduler
+from zerostate.stack.collector.memory_budget import MemoryBudget, Reservation
+from zerostate.stack.collector.serial_executor import SerialExecutor
 from zerostate.stack.otlp import DecodedRequest, count_spans, decode_protobuf
 from zerostate.stack.store import Accepted, ProtobufWriter, Writer
 from zerostate.stack.store.request_dedup import KnownRequests
@@ -38,15 +38,15 @@ class Ingest:
     """
 
     def __init__(
-        self, writer: Writer, ledger: Ledger, held: HeldBytes | None = None
+        self, writer: Writer, ledger: Ledger, held: MemoryBudget | None = None
     ) -> None:
         """Write spans to `writer`; `held` is the memory budget for request bodies."""
         self.ledger: Final = ledger
-        self.held: Final = held or HeldBytes()
-        self.inflating: Final = OneAtATime()
-        self.decoding: Final = OneAtATime()
-        self.refused_senders: Final = RefusedSenders()
-        self._inline_decoding = ShortWork()
+        self.held: Final = held or MemoryBudget()
+        self.inflating: Final = SerialExecutor()
+        self.decoding: Final = SerialExecutor()
+        self.auth_failures: Final = AuthFailureLog()
+        self._inline_decoding = LoopScheduler()
         self._writer = writer
         self._receiver = "otlp"
         self._recent_requests = KnownRequests()
@@ -64,7 +64,7 @@ class Ingest:
         return other
 
     async def inflate(
-        self, body: bytes, coding: str, max_bytes: int, share: BodyShare
+        self, body: bytes, coding: str, max_bytes: int, share: Reservation
     ) -> bytes:
         """Decompress `body` and resize `share` to the size of the result.
 
@@ -80,7 +80,7 @@ class Ingest:
             return decode_body(body, coding, max_bytes)
         # Reserve the worst-case size only when decompression starts. Reserving it for
         # every queued request would exhaust the budget under normal load.
-        worst_case_bytes = len(body) + longest_decoded_bytes(body, coding, max_bytes)
+        worst_case_bytes = len(body) + max_decoded_bytes(body, coding, max_bytes)
         decoded = await self.inflating.run(
             partial(decode_body, body, coding, max_bytes),
             first=partial(share.hold, worst_case_bytes),

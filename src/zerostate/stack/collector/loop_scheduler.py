@@ -19,7 +19,7 @@ _Result = TypeVar("_Result")
 
 
 @final
-class ShortWork:
+class LoopScheduler:
     """FIFO queue of short jobs that run on the event loop.
 
     In each loop iteration, jobs get as much CPU time as other callbacks used since the

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final, final
 
-MAX_HELD_BYTES: Final = 128 * 1024 * 1024
+MAX_BUFFERED_BYTES: Final = 128 * 1024 * 1024
 """Total size of the bodies, compressed or not, that both receivers may buffer: eight of
 the maximum size.
 """
@@ -15,17 +15,17 @@ class BusyError(Exception):
 
 
 @final
-class HeldBytes:
+class MemoryBudget:
     """Byte budget shared by all requests on one event loop."""
 
-    def __init__(self, max_bytes: int = MAX_HELD_BYTES) -> None:
+    def __init__(self, max_bytes: int = MAX_BUFFERED_BYTES) -> None:
         self.total_bytes = 0
         self._max_bytes = max_bytes
 
     @contextmanager
-    def share(self) -> Iterator["BodyShare"]:
+    def share(self) -> Iterator["Reservation"]:
         """Yield a reservation for one request and release it on exit."""
-        share = BodyShare(self)
+        share = Reservation(self)
         try:
             yield share
         finally:
@@ -43,10 +43,10 @@ class HeldBytes:
 
 
 @final
-class BodyShare:
+class Reservation:
     """One request's part of the budget: its compressed body, its decoded body, or briefly both."""
 
-    def __init__(self, budget: HeldBytes) -> None:
+    def __init__(self, budget: MemoryBudget) -> None:
         self.count_bytes = 0
         self._budget = budget
 

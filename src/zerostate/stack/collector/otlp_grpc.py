@@ -25,7 +25,7 @@ from zerostate.stack.collector.ingest import Ingest
 from zerostate.stack.collector.memory_budget import BusyError
 from zerostate.stack.collector.other_signals import OtherSignals
 from zerostate.stack.collector.otlp_http import RETRY_AFTER_S
-from zerostate.stack.collector.receive_slots import PATIENCE_S, Places
+from zerostate.stack.collector.receive_slots import SLOT_TIMEOUT_S, ReceiveSlots
 from zerostate.stack.otlp import (
     OTHER_SIGNALS,
     Signal,
@@ -43,7 +43,7 @@ MAX_CONCURRENT_READS: Final = 32
 """Maximum number of messages read concurrently. Other calls wait under flow control.
 
 grpcio buffers and decompresses a message before it can be charged to the memory budget,
-so usage can briefly exceed `MAX_HELD_BYTES` by this many messages (256 MiB).
+so usage can briefly exceed `MAX_BUFFERED_BYTES` by this many messages (256 MiB).
 """
 
 MAX_CALLS: Final = 4096
@@ -74,7 +74,7 @@ class GrpcReceiver:
         ingest: Ingest,
         *,
         others: OtherSignals | None = None,
-        places: Places | None = None,
+        places: ReceiveSlots | None = None,
         max_calls: int = MAX_CALLS,
         max_connections: int | None = None,
         max_message_bytes: int = MAX_MESSAGE_BYTES,
@@ -93,7 +93,7 @@ class GrpcReceiver:
         """
         self._ingest = ingest
         self._others = others or OtherSignals(ingest)
-        self._slots = places or Places(MAX_CONCURRENT_READS)
+        self._slots = places or ReceiveSlots(MAX_CONCURRENT_READS)
         self._calls = 0
         self._max_calls = max_calls
         self._gate = gate
@@ -169,7 +169,7 @@ class GrpcReceiver:
         ledger = self._ingest.ledger
         if denial := self._gate and self._gate.deny(_headers(context)):
             ledger.refuse("unauthorized")
-            self._ingest.refused_senders.tell(context.peer(), denial.message)
+            self._ingest.auth_failures.record(context.peer(), denial.message)
             await _abort(context, _STATUSES[denial.rpc_code], denial.message)
         try:
             with self._ingest.held.share() as share:
@@ -234,7 +234,7 @@ def _options(
         ("grpc.max_receive_message_length", max_message_bytes),
         # Two stacks that shared a port would each receive half of the spans.
         ("grpc.so_reuseport", 0),
-        ("grpc.server_handshake_timeout_ms", int(PATIENCE_S * 1000)),
+        ("grpc.server_handshake_timeout_ms", int(SLOT_TIMEOUT_S * 1000)),
         ("grpc.max_connection_idle_ms", CONNECTION_IDLE_S * 1000),
         ("grpc.keepalive_time_ms", KEEPALIVE_S * 1000),
         # By default, gRPC disconnects clients that send keepalive pings while idle.

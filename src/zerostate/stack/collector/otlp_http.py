@@ -15,13 +15,13 @@ from zerostate.errors import OtlpDecodeError, StoreUnavailableError
 from zerostate.stack.access.ingest_auth import UNAUTHENTICATED, Gate
 from zerostate.stack.collector.health import health_route, readiness_route
 from zerostate.stack.collector.http_body import (
+    DEFAULT_BODY_LIMITS,
     INVALID_ARGUMENT,
     MAX_BODY_BYTES,
     MAX_DECODED_BYTES,
     UNAVAILABLE,
-    USUAL_BOUNDS,
     BodyBounds,
-    RefusedError,
+    RequestRejectedError,
     read_body,
 )
 from zerostate.stack.collector.ingest import Ingest
@@ -90,7 +90,7 @@ def otlp_http_app(
     others: OtherSignals | None = None,
     problem: Callable[[], str] = str,
     gate: Gate | None = None,
-    bounds: BodyBounds = USUAL_BOUNDS,
+    bounds: BodyBounds = DEFAULT_BODY_LIMITS,
 ) -> Starlette:
     """Return the receiver's ASGI application.
 
@@ -221,7 +221,7 @@ class _Receiver:
         except BusyError as error:
             self._ingest.ledger.refuse("busy")
             return encoding.error_response(503, UNAVAILABLE, str(error))
-        except RefusedError as rejection:
+        except RequestRejectedError as rejection:
             self._ingest.ledger.refuse(rejection.reason)
             return encoding.error_response(
                 rejection.http_status, rejection.rpc_code, str(rejection)
@@ -235,7 +235,7 @@ class _Receiver:
     def _authenticate(self, request: Request) -> None:
         if denial := self._gate and self._gate.deny(request.headers):
             address = request.client.host if request.client else ""
-            self._ingest.refused_senders.tell(address, denial.message)
-            raise RefusedError(
+            self._ingest.auth_failures.record(address, denial.message)
+            raise RequestRejectedError(
                 "unauthorized", denial.http_status, denial.rpc_code, denial.message
             )

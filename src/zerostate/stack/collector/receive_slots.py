@@ -8,10 +8,10 @@ from typing import Final, final
 from zerostate.stack.collector.memory_budget import BusyError
 from zerostate.stack.collector.serial_executor import MAX_WAIT_S
 
-PATIENCE_S: Final = 30.0
+SLOT_TIMEOUT_S: Final = 30.0
 """Timeout for reading a message while no other call is waiting."""
 
-HASTE_S: Final = 1.0
+CONTENDED_TIMEOUT_S: Final = 1.0
 """Timeout for reading a message while other calls are waiting.
 
 Most messages arrive together with the call headers.
@@ -19,7 +19,7 @@ Most messages arrive together with the call headers.
 
 
 @final
-class Places:
+class ReceiveSlots:
     """Fixed number of read slots, for use on one event loop.
 
     A call that finds no free slot waits and shortens the timeout of the oldest holder.
@@ -30,7 +30,11 @@ class Places:
     """
 
     def __init__(
-        self, count: int, *, haste_s: float = HASTE_S, max_wait_s: float = MAX_WAIT_S
+        self,
+        count: int,
+        *,
+        contended_timeout_s: float = CONTENDED_TIMEOUT_S,
+        max_wait_s: float = MAX_WAIT_S,
     ) -> None:
         """Create `count` slots.
 
@@ -42,7 +46,7 @@ class Places:
         self._free = count
         self._waiting: list[asyncio.Future[None]] = []
         self._held_since_s: dict[asyncio.Timeout, float] = {}
-        self._contended_timeout_s = haste_s
+        self._contended_timeout_s = contended_timeout_s
         self._max_wait_s = max_wait_s
 
     @asynccontextmanager
@@ -55,7 +59,7 @@ class Places:
         """
         await self._wait()
         try:
-            timeout_s = self._contended_timeout_s if self._waiting else PATIENCE_S
+            timeout_s = self._contended_timeout_s if self._waiting else SLOT_TIMEOUT_S
             async with asyncio.timeout(timeout_s) as deadline:
                 self._held_since_s[deadline] = asyncio.get_running_loop().time()
                 try:

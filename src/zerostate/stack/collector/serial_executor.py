@@ -25,7 +25,7 @@ def _noop() -> None:
 
 
 @final
-class OneAtATime:
+class SerialExecutor:
     """FIFO executor with a concurrency of one.
 
     Because of the GIL, more threads would not decode faster, and they would multiply

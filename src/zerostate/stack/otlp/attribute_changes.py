@@ -16,7 +16,7 @@ from opentelemetry.proto.trace.v1 import trace_pb2
 from zerostate.stack.otlp.model import AnyValue, Attributes, KeyValue
 from zerostate.stack.otlp.protobuf_decode import attribute_of, value_of
 from zerostate.stack.otlp.protobuf_encode import encode_attributes, encode_value
-from zerostate.stack.otlp.protobuf_text import with_valid_text
+from zerostate.stack.otlp.protobuf_text import repair_utf8
 
 PipelineSignal: TypeAlias = Literal["traces", "logs"]
 
@@ -155,7 +155,7 @@ def parse_request(request: bytes, signal: PipelineSignal) -> Any:  # noqa: ANN40
     try:
         return kind.FromString(request)
     except DecodeError:
-        return kind.FromString(with_valid_text(request, kind.DESCRIPTOR.full_name))
+        return kind.FromString(repair_utf8(request, kind.DESCRIPTOR.full_name))
 
 
 def edit_attributes(owner: Any, edit: AttributeEdit) -> None:  # noqa: ANN401  # any message with attributes

@@ -7,7 +7,7 @@ import pyarrow as pa
 from opentelemetry.proto.common.v1 import common_pb2
 
 from zerostate.stack.otlp.columns import byte_strings, valid_texts, values_at
-from zerostate.stack.otlp.fields import MARGIN, Numbers, read_numbers
+from zerostate.stack.otlp.fields import PADDING, Numbers, read_varints
 from zerostate.stack.otlp.model import KeyValue
 from zerostate.stack.otlp.protobuf_decode import attribute_of
 
@@ -35,15 +35,15 @@ class Pairs:
     """
 
     def __init__(self, data: Numbers, begins: Numbers, ends: Numbers) -> None:
-        """Parse the messages at ``data[begins:ends]``. `data` must end with `MARGIN`.
+        """Parse the messages at ``data[begins:ends]``. `data` must end with `PADDING`.
 
         Raises:
-            UnusualError: A message is malformed.
+            FastPathError: A message is malformed.
         """
         self.data = data
         self.begins = begins
         self.ends = ends
-        zeros = len(data) - len(MARGIN)
+        zeros = len(data) - len(PADDING)
         key_sizes = data.take(begins + 1)
         self.key_begins = begins + 2
         self.key_ends = self.key_begins + key_sizes
@@ -53,14 +53,14 @@ class Pairs:
             & (self.key_ends < ends)
             & (data.take(self.key_ends) == _VALUE)
         )
-        sizes, offsets = read_numbers(
+        sizes, offsets = read_varints(
             data, np.where(canonical, self.key_ends + 1, zeros)
         )
         canonical &= (sizes > 0) & (offsets + sizes == ends)
         offsets = np.where(canonical, offsets, zeros)
         kinds = data.take(offsets)
         is_text = kinds == TEXT
-        self.numbers, after = read_numbers(
+        self.numbers, after = read_varints(
             data, np.where(is_text | (kinds == INT), offsets + 1, zeros)
         )
         self.value_begins = np.where(is_text, after, offsets + 1)
@@ -83,7 +83,7 @@ class Pairs:
         if count:
             boundaries = np.frombuffer(offsets, np.int32, count + 1).astype(np.int64)
         distinct_data = np.frombuffer(
-            (strings or pa.py_buffer(b"")).to_pybytes() + MARGIN, np.uint8
+            (strings or pa.py_buffer(b"")).to_pybytes() + PADDING, np.uint8
         )
         return encoded.indices.to_numpy(), cls(
             distinct_data, boundaries[:-1], boundaries[1:]

@@ -14,18 +14,18 @@ from opentelemetry.proto.trace.v1 import trace_pb2
 from zerostate.errors import OtlpDecodeError
 from zerostate.stack.otlp.attribute_offsets import Pairs
 from zerostate.stack.otlp.columns import Columns, Events, Extents, Links, Spans
-from zerostate.stack.otlp.decode_cache import ReadRequest
-from zerostate.stack.otlp.fields import MARGIN, Fields, Numbers
+from zerostate.stack.otlp.decode_cache import PredecodedRequest
+from zerostate.stack.otlp.fields import PADDING, FieldReader, Numbers
 from zerostate.stack.otlp.groups import (
     Counts,
     decode_in_groups,
     find_items,
-    numbered,
+    group_indices,
 )
 from zerostate.stack.otlp.model import SPAN_ID_BYTES, TRACE_ID_BYTES
 from zerostate.stack.otlp.protobuf_decode import decode_protobuf
 from zerostate.stack.otlp.protobuf_encode import encode_protobuf
-from zerostate.stack.otlp.span_extents import SpanExtents, UnusualError
+from zerostate.stack.otlp.span_extents import FastPathError, SpanExtents
 
 # Protobuf tags (field number and wire type).
 _TRACE_ID: Final = 0x0A
@@ -70,10 +70,14 @@ def decode_requests(
     """
     columns: list[Columns] = []
     outcomes: list[Counts | OtlpDecodeError] = []
-    # A `ReadRequest` already has its columns. Grouping by runs preserves the order.
-    for is_cached, group in groupby(bodies, lambda body: isinstance(body, ReadRequest)):
+    # A `PredecodedRequest` already has its columns. Grouping by runs preserves the order.
+    for is_cached, group in groupby(
+        bodies, lambda body: isinstance(body, PredecodedRequest)
+    ):
         if is_cached:
-            cached = [body.columns for body in group if isinstance(body, ReadRequest)]
+            cached = [
+                body.columns for body in group if isinstance(body, PredecodedRequest)
+            ]
             columns += cached
             outcomes += [(len(part), 0, "") for part in cached]
         else:
@@ -97,7 +101,7 @@ def _decode_fast(bodies: Sequence[bytes]) -> tuple[Columns, list[int]]:
     """Decode requests on the fast path and return the columns and each request's span count.
 
     Raises:
-        UnusualError: The input is malformed or not canonical. Such input may also raise
+        FastPathError: The input is malformed or not canonical. Such input may also raise
             `IndexError`, `DecodeError` or `OtlpDecodeError`.
     """
     extents, data, counts = find_items(bodies)
@@ -112,7 +116,7 @@ def _columns(data: Numbers, extents: SpanExtents) -> Columns:
         np.fromiter(offsets, np.int64, len(offsets))
         for offsets in (extents.begins, extents.ends)
     )
-    fields = Fields(data, begins, ends)
+    fields = FieldReader(data, begins, ends)
     trace_id = fields.fixed(_TRACE_ID, TRACE_ID_BYTES, TRACE_ID_BYTES)
     span_id = fields.fixed(_SPAN_ID, SPAN_ID_BYTES, SPAN_ID_BYTES)
     trace_state = fields.extent(_TRACE_STATE)
@@ -145,7 +149,7 @@ def _columns(data: Numbers, extents: SpanExtents) -> Columns:
                 parent_id=parent_id,
                 start=start,
                 end=end,
-                flags=np.where(flags == len(data) - len(MARGIN), early_flags, flags),
+                flags=np.where(flags == len(data) - len(PADDING), early_flags, flags),
                 name=name[0],
                 name_end=name[1],
                 trace_state=trace_state[0],
@@ -159,8 +163,8 @@ def _columns(data: Numbers, extents: SpanExtents) -> Columns:
                 attributes=attributes,
                 events=events,
                 links=links,
-                resource=numbered(extents.resource_ends),
-                scope=numbered(extents.scope_ends),
+                resource=group_indices(extents.resource_ends),
+                scope=group_indices(extents.scope_ends),
             )
         ),
         events=event_columns,
@@ -176,7 +180,7 @@ def _columns(data: Numbers, extents: SpanExtents) -> Columns:
 def _events(data: Numbers, extents: list[Numbers]) -> tuple[Numbers, Numbers]:
     if not extents[0].size:
         return _NO_EVENTS, _NO_EXTENTS
-    fields = Fields(data, *extents)
+    fields = FieldReader(data, *extents)
     time = fields.fixed(_EVENT_TIME, 8)
     name = fields.extent(_EVENT_NAME)
     # The .NET exporter writes the time after the name.
@@ -184,7 +188,7 @@ def _events(data: Numbers, extents: list[Numbers]) -> tuple[Numbers, Numbers]:
     attributes, *attribute_extents = fields.repeated(_EVENT_ATTRIBUTE)
     dropped = fields.number(_EVENT_DROPPED_ATTRIBUTES) & _UINT32
     fields.finish()
-    time = np.where(late_time == len(data) - len(MARGIN), time, late_time)
+    time = np.where(late_time == len(data) - len(PADDING), time, late_time)
     return np.stack(Events(time, *name, dropped, attributes)), np.stack(
         attribute_extents
     )
@@ -193,7 +197,7 @@ def _events(data: Numbers, extents: list[Numbers]) -> tuple[Numbers, Numbers]:
 def _links(data: Numbers, extents: list[Numbers]) -> tuple[Numbers, Numbers]:
     if not extents[0].size:
         return _NO_LINKS, _NO_EXTENTS
-    fields = Fields(data, *extents)
+    fields = FieldReader(data, *extents)
     trace_id = fields.fixed(_TRACE_ID, TRACE_ID_BYTES, TRACE_ID_BYTES)
     span_id = fields.fixed(_SPAN_ID, SPAN_ID_BYTES, SPAN_ID_BYTES)
     trace_state = fields.extent(_TRACE_STATE)
@@ -220,7 +224,7 @@ def _validate(columns: Columns) -> None:
                 | columns.values(ids.trace_id + 8, "<u8")
             ).all()
         ):
-            raise UnusualError
+            raise FastPathError
     for extents in (
         columns.attributes,
         columns.event_attributes,

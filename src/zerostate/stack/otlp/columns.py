@@ -12,7 +12,7 @@ import numpy as np
 import pyarrow as pa
 from opentelemetry.proto.trace.v1 import trace_pb2
 
-from zerostate.stack.otlp.fields import MARGIN, Numbers
+from zerostate.stack.otlp.fields import PADDING, Numbers
 from zerostate.stack.otlp.model import ResourceSpans, ScopeSpans, Status
 from zerostate.stack.otlp.protobuf_decode import resource_of, scope_of
 
@@ -85,7 +85,7 @@ class Requests:
     """Serialized export requests, with their resources and scopes.
 
     Attributes:
-        data: The concatenated requests, followed by `MARGIN`.
+        data: The concatenated requests, followed by `PADDING`.
         resources: Each ``ResourceSpans`` or ``ResourceLogs`` message without its items.
         scopes: Each ``ScopeSpans`` or ``ScopeLogs`` message without its items.
     """
@@ -97,7 +97,7 @@ class Requests:
     @property
     def zeros(self) -> int:
         """Offset of the zero padding, which is longer than any fixed-width value."""
-        return len(self.data) - len(MARGIN)
+        return len(self.data) - len(PADDING)
 
     def values(self, offsets: Numbers, kind: str) -> Numbers:
         """Return the fixed-width values of NumPy dtype `kind` at `offsets`."""
@@ -199,7 +199,7 @@ class Columns(Requests):
         """Concatenate `parts`."""
         if len(parts) == 1:
             return parts[0]
-        joined = Joined(parts)
+        joined = Concatenation(parts)
         return cls(
             data=joined.data,
             spans=joined.items([part.spans for part in parts], _OFFSET_COLUMNS[Spans]),
@@ -216,7 +216,7 @@ class Columns(Requests):
 
 
 @final
-class Joined:
+class Concatenation:
     """Concatenation of several `Requests` that rebases their offsets and indices."""
 
     def __init__(self, parts: Sequence[Requests]) -> None:
@@ -249,7 +249,9 @@ class Joined:
 def values_at(data: Numbers, offsets: Numbers, kind: str) -> Numbers:
     """Return the fixed-width values of NumPy dtype `kind` at `offsets` in `data`."""
     # A zero-copy view with one overlapping element per byte offset.
-    view: Numbers = np.ndarray((len(data) - len(MARGIN) + 1,), kind, data, strides=(1,))
+    view: Numbers = np.ndarray(
+        (len(data) - len(PADDING) + 1,), kind, data, strides=(1,)
+    )
     return view[offsets]
 
 

@@ -6,7 +6,7 @@ from typing import Final, final
 import numpy as np
 
 from zerostate.stack.otlp.columns import Columns, Events, Extents, Links, Spans
-from zerostate.stack.otlp.fields import MARGIN, Numbers
+from zerostate.stack.otlp.fields import PADDING, Numbers
 
 _FORMAT_VERSION: Final = 1
 """Version of the packed format. Increment it when the columns change."""
@@ -26,7 +26,7 @@ _ROWS: Final = {
 
 
 @final
-class ReadRequest(bytes):
+class PredecodedRequest(bytes):
     """A serialized ``ExportTraceServiceRequest`` with its decoded columns.
 
     Attributes:
@@ -36,7 +36,7 @@ class ReadRequest(bytes):
     columns: Columns
 
     @classmethod
-    def of(cls, body: bytes, columns: Columns) -> "ReadRequest":
+    def of(cls, body: bytes, columns: Columns) -> "PredecodedRequest":
         request = cls(body)
         request.columns = columns
         return request
@@ -64,7 +64,7 @@ def unpack_columns(packed: bytes, body: bytes) -> Columns | None:
     ends = [rows.offset, *(rows.offset + sizes.cumsum()).tolist()]
     parts = tuple(packed[begin:end] for begin, end in pairwise(ends))
     return Columns(
-        data=np.frombuffer(body + MARGIN, np.uint8),
+        data=np.frombuffer(body + PADDING, np.uint8),
         resources=parts[:resource_count],
         scopes=parts[resource_count:],
         **arrays,

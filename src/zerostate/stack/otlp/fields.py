@@ -10,11 +10,11 @@ from typing import Any, Final, TypeAlias
 import numpy as np
 import numpy.typing as npt
 
-from zerostate.stack.otlp.span_extents import UnusualError
+from zerostate.stack.otlp.span_extents import FastPathError
 
 Numbers: TypeAlias = npt.NDArray[Any]
 
-MARGIN: Final = bytes(512)
+PADDING: Final = bytes(512)
 """Zero padding after the messages, which makes reads past the end safe.
 
 It is longer than an attribute key plus all fixed-width fields of a span.
@@ -25,7 +25,7 @@ _MAX_VARINT_BYTES: Final = 10
 """A 64-bit value needs ten 7-bit groups."""
 
 
-class Fields:
+class FieldReader:
     """Cursor over the fields of many messages, one message per row.
 
     Fields must be read in the order in which exporters write them. An absent field
@@ -35,7 +35,7 @@ class Fields:
     def __init__(self, data: Numbers, begins: Numbers, ends: Numbers) -> None:
         self._data = data
         self._ends = ends
-        self._zeros = len(data) - len(MARGIN)
+        self._zeros = len(data) - len(PADDING)
         self._seek(begins)
 
     def fixed(self, tag: int, size: int, second: int | None = None) -> Numbers:
@@ -56,7 +56,7 @@ class Fields:
                 np.count_nonzero(present & (self._data.take(offsets) == second))
                 != count
             ):
-                raise UnusualError
+                raise FastPathError
             offsets += 1
         if count == len(present):
             self._seek(offsets + size)
@@ -69,7 +69,7 @@ class Fields:
         present = self._tags == tag
         if not np.count_nonzero(present):
             return np.zeros(len(present), np.int64)
-        values, after = read_numbers(
+        values, after = read_varints(
             self._data, np.where(present, self._offsets + 1, self._zeros)
         )
         self._seek(np.where(present, after, self._offsets))
@@ -80,13 +80,13 @@ class Fields:
         present = self._tags == tag
         if not np.count_nonzero(present):
             return self._offsets, self._offsets
-        sizes, begins = read_numbers(
+        sizes, begins = read_varints(
             self._data, np.where(present, self._offsets + 1, self._zeros)
         )
         begins = np.where(present, begins, self._offsets)
         ends = begins + sizes
         if np.count_nonzero((ends < begins) | (ends > self._ends)):
-            raise UnusualError
+            raise FastPathError
         self._seek(ends)
         return begins, ends
 
@@ -99,11 +99,11 @@ class Fields:
         passes = []
         offsets = self._offsets.copy()
         while len(rows):
-            sizes, begins = read_numbers(self._data, offsets[rows] + 1)
+            sizes, begins = read_varints(self._data, offsets[rows] + 1)
             ends = begins + sizes
             stops = self._ends[rows]
             if np.count_nonzero((ends < begins) | (ends > stops)):
-                raise UnusualError
+                raise FastPathError
             passes.append((rows, begins, ends))
             counts[rows] += 1
             offsets[rows] = ends
@@ -118,9 +118,9 @@ class Fields:
         return counts, all_begins, all_ends
 
     def finish(self) -> None:
-        """Raise `UnusualError` unless every message was fully consumed."""
+        """Raise `FastPathError` unless every message was fully consumed."""
         if np.count_nonzero(self._offsets != self._ends):
-            raise UnusualError
+            raise FastPathError
 
     def _seek(self, offsets: Numbers) -> None:
         self._offsets = offsets
@@ -128,11 +128,11 @@ class Fields:
         self._tags = self._data.take(offsets) * (offsets < self._ends)
 
 
-def read_numbers(data: Numbers, offsets: Numbers) -> tuple[Numbers, Numbers]:
+def read_varints(data: Numbers, offsets: Numbers) -> tuple[Numbers, Numbers]:
     """Decode the varints at `offsets` and return their values and end offsets.
 
     Raises:
-        UnusualError: A varint exceeds 64 bits.
+        FastPathError: A varint exceeds 64 bits.
     """
     byte = data.take(offsets)
     offsets = offsets + 1
@@ -150,5 +150,5 @@ def read_numbers(data: Numbers, offsets: Numbers) -> tuple[Numbers, Numbers]:
             break
         more = more[~last]
     if index == _MAX_VARINT_BYTES - 1 and (byte > 1).any():
-        raise UnusualError
+        raise FastPathError
     return values, offsets

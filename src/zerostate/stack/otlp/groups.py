@@ -12,9 +12,9 @@ from google.protobuf.message import DecodeError
 from opentelemetry.proto.trace.v1 import trace_pb2
 
 from zerostate.errors import OtlpDecodeError
-from zerostate.stack.otlp.fields import MARGIN, Numbers
+from zerostate.stack.otlp.fields import PADDING, Numbers
 from zerostate.stack.otlp.protobuf_decode import resource_of, scope_of
-from zerostate.stack.otlp.span_extents import SpanExtents, UnusualError
+from zerostate.stack.otlp.span_extents import FastPathError, SpanExtents
 
 Counts: TypeAlias = tuple[int, int, str]
 """Accepted items, items rejected for malformed ids, and a message for the client (the
@@ -44,7 +44,7 @@ def decode_in_groups(
         decoded, counts = decode_fast(bodies)
         if counts and all(counts):
             return [decoded], [(count, 0, "") for count in counts]
-    except (UnusualError, IndexError, DecodeError, OtlpDecodeError):
+    except (FastPathError, IndexError, DecodeError, OtlpDecodeError):
         pass
     if len(bodies) <= 1:
         return _decode_individually(bodies, decode_slow)
@@ -76,7 +76,7 @@ def find_items(bodies: Sequence[bytes]) -> tuple[SpanExtents, Numbers, list[int]
     """Return the item extents, the concatenated bytes, and each request's item count.
 
     Raises:
-        UnusualError: There are no items, or the input is malformed or not canonical.
+        FastPathError: There are no items, or the input is malformed or not canonical.
             Such input may also raise `IndexError`, `DecodeError` or `OtlpDecodeError`.
     """
     extents = SpanExtents()
@@ -87,16 +87,16 @@ def find_items(bodies: Sequence[bytes]) -> tuple[SpanExtents, Numbers, list[int]
         base += len(body)
         ends.append(len(extents.begins))
     if not extents.begins:
-        raise UnusualError
+        raise FastPathError
     for resource in set(extents.resources):
         resource_of(trace_pb2.ResourceSpans.FromString(resource))
     for scope in set(extents.scopes):
         scope_of(trace_pb2.ScopeSpans.FromString(scope))
-    data = np.frombuffer(b"".join(chain(bodies, [MARGIN])), np.uint8)
+    data = np.frombuffer(b"".join(chain(bodies, [PADDING])), np.uint8)
     return extents, data, _counts(ends)
 
 
-def numbered(ends: list[int]) -> Numbers:
+def group_indices(ends: list[int]) -> Numbers:
     """Return each item's resource or scope index, given the cumulative item counts."""
     return np.repeat(np.arange(len(ends)), _counts(ends))
 

@@ -47,11 +47,11 @@ from zerostate.stack.otlp.model import (
 )
 from zerostate.stack.otlp.protobuf_encode import encode_protobuf
 from zerostate.stack.otlp.validation import (
-    Tally,
+    SpanValidator,
     dropped_links,
+    is_valid_link,
     parent_id,
     span_times,
-    takes_link,
 )
 
 _KINDS: Final = {
@@ -66,7 +66,7 @@ _CODES: Final = {
 
 @dataclass(slots=True)
 class _Decoder:
-    tally: Tally = dataclass_field(default_factory=Tally)
+    validator: SpanValidator = dataclass_field(default_factory=SpanValidator)
 
     def resource_spans(self, raw: object) -> ResourceSpans:
         owner = as_object(raw, "resourceSpans")
@@ -89,7 +89,7 @@ class _Decoder:
         owner = as_object(raw, "spans")
         trace_id, span_id = as_id(owner, "traceId"), as_id(owner, "spanId")
         parent = as_id(owner, "parentSpanId")
-        if not self.tally.takes_span(trace_id, span_id, parent):
+        if not self.validator.accept_span(trace_id, span_id, parent):
             return None
         start_ns, end_ns = span_times(
             as_int(owner, "startTimeUnixNano", 0, UINT64_MAX),
@@ -140,15 +140,15 @@ def decode_json_objects(objects: Iterable[JsonObject]) -> DecodedRequest:
     """Decode already parsed JSON objects; see `decode_json`."""
     decoder = _Decoder()
     resource_spans: list[ResourceSpans] = []
-    sent_anything = False
+    has_content = False
     for document in objects:
-        sent_anything = sent_anything or bool(document)
+        has_content = has_content or bool(document)
         result = document.get("result")
         request = document if result is None else as_object(result, "result")
         resource_spans += map(decoder.resource_spans, as_list(request, "resourceSpans"))
     groups = tuple(resource_spans)
-    return decoder.tally.request(
-        groups, encode_protobuf(groups), sent_anything=sent_anything
+    return decoder.validator.request(
+        groups, encode_protobuf(groups), has_content=has_content
     )
 
 
@@ -186,7 +186,7 @@ def _event(raw: object) -> Event:
 def _link(raw: object) -> Link | None:
     owner = as_object(raw, "links")
     trace_id, span_id = as_id(owner, "traceId"), as_id(owner, "spanId")
-    if not takes_link(trace_id, span_id):
+    if not is_valid_link(trace_id, span_id):
         return None
     return Link(
         trace_id,

@@ -8,8 +8,8 @@ import numpy as np
 from opentelemetry.proto.common.v1 import common_pb2
 
 from zerostate.stack.otlp.attribute_offsets import TEXT
-from zerostate.stack.otlp.columns import Joined, Requests
-from zerostate.stack.otlp.fields import Numbers, read_numbers
+from zerostate.stack.otlp.columns import Concatenation, Requests
+from zerostate.stack.otlp.fields import Numbers, read_varints
 from zerostate.stack.otlp.model import AnyValue
 from zerostate.stack.otlp.protobuf_decode import value_of
 
@@ -69,7 +69,7 @@ class LogColumns(Requests):
         records = Records(*self.records)
         present = records.body_end > records.body
         is_text = present & (self.data.take(records.body) == TEXT)
-        sizes, begins = read_numbers(
+        sizes, begins = read_varints(
             self.data, np.where(is_text, records.body + 1, self.zeros)
         )
         is_text &= begins + sizes == records.body_end
@@ -95,7 +95,7 @@ class LogColumns(Requests):
         """Concatenate `parts`."""
         if len(parts) == 1:
             return parts[0]
-        joined = Joined(parts)
+        joined = Concatenation(parts)
         return cls(
             data=joined.data,
             records=joined.items([part.records for part in parts], _OFFSET_COLUMNS),

@@ -13,17 +13,17 @@ from opentelemetry.proto.logs.v1 import logs_pb2
 
 from zerostate.errors import OtlpDecodeError
 from zerostate.stack.otlp.attribute_offsets import Pairs
-from zerostate.stack.otlp.fields import MARGIN, Fields, Numbers
+from zerostate.stack.otlp.fields import PADDING, FieldReader, Numbers
 from zerostate.stack.otlp.groups import (
     Counts,
     decode_in_groups,
     find_items,
-    numbered,
+    group_indices,
 )
 from zerostate.stack.otlp.log_columns import LogColumns, Records
 from zerostate.stack.otlp.model import SPAN_ID_BYTES, TRACE_ID_BYTES
-from zerostate.stack.otlp.protobuf_text import with_valid_text
-from zerostate.stack.otlp.span_extents import SpanExtents, UnusualError
+from zerostate.stack.otlp.protobuf_text import repair_utf8
+from zerostate.stack.otlp.span_extents import FastPathError, SpanExtents
 
 NO_LOGS: Final = "request has no log records; expected them in resourceLogs[].scopeLogs[].logRecords[]"
 """Warning for a non-empty request without log records."""
@@ -62,7 +62,7 @@ def with_arrival_time(body: bytes, arrival_ns: int) -> bytes:
     The time is written into the request so that it survives a replay of the write-ahead
     log. A request that needs no change, or is malformed, is returned as it is.
     """
-    with suppress(UnusualError, IndexError, DecodeError, OtlpDecodeError):
+    with suppress(FastPathError, IndexError, DecodeError, OtlpDecodeError):
         # Exporters write the time first, so most requests need not be parsed.
         extents = SpanExtents()
         extents.add(body, 0)
@@ -123,7 +123,7 @@ def _parse_request(body: bytes) -> ExportLogsServiceRequest:
         pass
     try:
         return ExportLogsServiceRequest.FromString(
-            with_valid_text(body, ExportLogsServiceRequest.DESCRIPTOR.full_name)
+            repair_utf8(body, ExportLogsServiceRequest.DESCRIPTOR.full_name)
         )
     except DecodeError as error:
         raise OtlpDecodeError("invalid protobuf ExportLogsServiceRequest") from error
@@ -141,7 +141,7 @@ def _columns(data: Numbers, extents: SpanExtents) -> LogColumns:
         np.fromiter(offsets, np.int64, len(offsets))
         for offsets in (extents.begins, extents.ends)
     )
-    fields = Fields(data, begins, ends)
+    fields = FieldReader(data, begins, ends)
     time = fields.fixed(_TIME, 8)
     # The Java exporter writes the observed time before the severity.
     early_observed = fields.fixed(_OBSERVED, 8)
@@ -162,7 +162,7 @@ def _columns(data: Numbers, extents: SpanExtents) -> LogColumns:
             Records(
                 time=time,
                 observed=np.where(
-                    observed == len(data) - len(MARGIN), early_observed, observed
+                    observed == len(data) - len(PADDING), early_observed, observed
                 ),
                 trace_id=trace_id,
                 span_id=span_id,
@@ -176,8 +176,8 @@ def _columns(data: Numbers, extents: SpanExtents) -> LogColumns:
                 severity=severity,
                 dropped_attributes=dropped_attributes,
                 attributes=attributes,
-                resource=numbered(extents.resource_ends),
-                scope=numbered(extents.scope_ends),
+                resource=group_indices(extents.resource_ends),
+                scope=group_indices(extents.scope_ends),
             )
         ),
         attributes=np.stack(attribute_extents),

@@ -29,13 +29,13 @@ from zerostate.stack.otlp.model import (
     ValueMap,
 )
 from zerostate.stack.otlp.protobuf_encode import encode_protobuf
-from zerostate.stack.otlp.protobuf_text import with_valid_text
+from zerostate.stack.otlp.protobuf_text import repair_utf8
 from zerostate.stack.otlp.validation import (
-    Tally,
+    SpanValidator,
     dropped_links,
+    is_valid_link,
     parent_id,
     span_times,
-    takes_link,
 )
 
 _NO_STATUS = Status()
@@ -43,7 +43,7 @@ _NO_STATUS = Status()
 
 @dataclass(slots=True)
 class _Decoder:
-    tally: Tally = field(default_factory=Tally)
+    validator: SpanValidator = field(default_factory=SpanValidator)
 
     def resource_spans(self, message: trace_pb2.ResourceSpans) -> ResourceSpans:
         return ResourceSpans(
@@ -73,7 +73,7 @@ class _Decoder:
     def span(self, message: trace_pb2.Span) -> Span | None:
         trace_id, span_id = message.trace_id, message.span_id
         parent = message.parent_span_id
-        if not self.tally.takes_span(trace_id, span_id, parent):
+        if not self.validator.accept_span(trace_id, span_id, parent):
             return None
         start_ns, end_ns = span_times(
             message.start_time_unix_nano, message.end_time_unix_nano
@@ -115,11 +115,11 @@ def decode_protobuf(body: bytes) -> DecodedRequest:
     try:
         request = ExportTraceServiceRequest.FromString(body)
     except DecodeError:
-        body, request = _with_valid_text(body)
+        body, request = _parse_repaired(body)
     decoder = _Decoder()
     resource_spans = tuple(map(decoder.resource_spans, request.resource_spans))
-    payload = encode_protobuf(resource_spans) if decoder.tally.rejected else body
-    return decoder.tally.request(resource_spans, payload, sent_anything=bool(body))
+    payload = encode_protobuf(resource_spans) if decoder.validator.rejected else body
+    return decoder.validator.request(resource_spans, payload, has_content=bool(body))
 
 
 def count_spans(body: bytes) -> int:
@@ -135,9 +135,9 @@ def count_spans(body: bytes) -> int:
     )
 
 
-def _with_valid_text(body: bytes) -> tuple[bytes, ExportTraceServiceRequest]:
+def _parse_repaired(body: bytes) -> tuple[bytes, ExportTraceServiceRequest]:
     try:
-        valid = with_valid_text(body, ExportTraceServiceRequest.DESCRIPTOR.full_name)
+        valid = repair_utf8(body, ExportTraceServiceRequest.DESCRIPTOR.full_name)
         return valid, ExportTraceServiceRequest.FromString(valid)
     except DecodeError as error:
         raise OtlpDecodeError("invalid protobuf ExportTraceServiceRequest") from error
@@ -178,7 +178,7 @@ def event_of(message: trace_pb2.Span.Event) -> Event:
 
 def _links(messages: Iterable[trace_pb2.Span.Link]) -> Iterable[Link]:
     for message in messages:
-        if takes_link(message.trace_id, message.span_id):
+        if is_valid_link(message.trace_id, message.span_id):
             yield Link(
                 message.trace_id,
                 message.span_id,

@@ -14,7 +14,7 @@ from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
 
-def with_valid_text(body: bytes, request: str) -> bytes:
+def repair_utf8(body: bytes, request: str) -> bytes:
     """Return `body` with invalid UTF-8 replaced by U+FFFD.
 
     Args:

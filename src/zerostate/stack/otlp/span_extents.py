@@ -12,7 +12,7 @@ _CONTINUATION_BIT: Final = 0x80
 """Set in every byte of a varint except the last."""
 
 
-class UnusualError(ValueError):
+class FastPathError(ValueError):
     """The fast path cannot decode the input, which is malformed or not canonical."""
 
 
@@ -34,14 +34,14 @@ class SpanExtents:
         """Add the spans of a request that starts at offset `base`.
 
         Raises:
-            UnusualError: The request is malformed or not canonical. Some of its spans
+            FastPathError: The request is malformed or not canonical. Some of its spans
                 may already have been added.
         """
         offset = 0
         size = len(body)
         while offset < size:
             if body[offset] != _RESOURCE_SPANS:
-                raise UnusualError
+                raise FastPathError
             begin, offset = _extent(body, offset + 1, size)
             self.resources.append(self._resource_spans(body, begin, offset, base))
             self.resource_ends.append(len(self.begins))
@@ -58,7 +58,7 @@ class SpanExtents:
             elif tag < _CONTINUATION_BIT and tag & _WIRE_TYPE == _LENGTH_DELIMITED:
                 rest += body[first:offset]
             else:
-                raise UnusualError
+                raise FastPathError
         return rest
 
     def _scope_spans(self, body: bytes, offset: int, stop: int, base: int) -> bytes:
@@ -86,9 +86,9 @@ class SpanExtents:
                 _, offset = _extent(body, offset + 1, stop)
                 rest += body[first:offset]
             else:
-                raise UnusualError
+                raise FastPathError
         if offset != stop:
-            raise UnusualError
+            raise FastPathError
         return rest
 
 
@@ -105,4 +105,4 @@ def _extent(data: bytes, offset: int, stop: int) -> tuple[int, int]:
             if offset + size > stop:
                 break
             return offset, offset + size
-    raise UnusualError
+    raise FastPathError

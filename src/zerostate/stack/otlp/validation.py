@@ -48,7 +48,7 @@ def parent_id(sent: bytes) -> bytes:
     return sent if any(sent) else b""
 
 
-def takes_link(trace_id: bytes, span_id: bytes) -> bool:
+def is_valid_link(trace_id: bytes, span_id: bytes) -> bool:
     return is_valid_id(trace_id, TRACE_ID_BYTES) and is_valid_id(span_id, SPAN_ID_BYTES)
 
 
@@ -58,23 +58,23 @@ def dropped_links(sent_count: int, invalid_count: int) -> int:
 
 
 @dataclass(slots=True)
-class Tally:
+class SpanValidator:
     """Counts of the accepted and rejected spans of one request."""
 
     accepted: int = 0
     rejected: int = 0
     reason: str = ""
 
-    def takes_span(self, trace_id: bytes, span_id: bytes, parent: bytes) -> bool:
+    def accept_span(self, trace_id: bytes, span_id: bytes, parent: bytes) -> bool:
         """Validate a span's ids, count the span, and return whether it is accepted."""
         problem = id_problem(trace_id, span_id, parent)
         if not problem:
             self.accepted += 1
             return True
-        self.leave_out(problem)
+        self.reject(problem)
         return False
 
-    def leave_out(self, problem: str) -> None:
+    def reject(self, problem: str) -> None:
         """Count a rejected span. Only the first reason is reported."""
         self.rejected += 1
         self.reason = self.reason or problem
@@ -84,7 +84,7 @@ class Tally:
         resource_spans: tuple[ResourceSpans, ...],
         payload: bytes,
         *,
-        sent_anything: bool,
+        has_content: bool,
     ) -> DecodedRequest:
         """Build the decoded request.
 
@@ -94,7 +94,7 @@ class Tally:
             sent_anything: Whether the body was non-empty. A non-empty body without
                 spans is probably a mistake, so the client gets a warning.
         """
-        if sent_anything and not self.accepted and not self.rejected:
+        if has_content and not self.accepted and not self.rejected:
             self.reason = NO_SPANS
         return DecodedRequest(
             TraceBatch(resource_spans, payload, self.accepted),

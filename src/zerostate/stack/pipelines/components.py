@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from zerostate.stack.otlp.attribute_changes import PipelineSignal
-from zerostate.stack.pipelines.consumer import Books, Consumer
+from zerostate.stack.pipelines.consumer import Consumer, SpanAccounting
 from zerostate.stack.pipelines.exporters import (
     debug_exporter,
     file_exporter,
@@ -59,9 +59,11 @@ class Kind:
     """
 
     settings: type[object]
-    processor: Callable[[str, Any, Consumer[Any], Books], Consumer[Any]] | None = None
+    processor: (
+        Callable[[str, Any, Consumer[Any], SpanAccounting], Consumer[Any]] | None
+    ) = None
     spooling_processor: (
-        Callable[[str, Any, Consumer[Any], Books, Path], Consumer[Any]] | None
+        Callable[[str, Any, Consumer[Any], SpanAccounting, Path], Consumer[Any]] | None
     ) = None
     exporter: (
         Callable[[Any, ExporterAccount, Callable[[str], Path]], Consumer[Any]] | None
@@ -143,10 +145,10 @@ KINDS: Final[Mapping[str, Mapping[str, Kind]]] = {
 }
 """Component types by configuration section and type name."""
 
-UNNEEDED: Final = frozenset({"adaptive_sampling", "batch"})
+BUILT_IN_PROCESSORS: Final = frozenset({"adaptive_sampling", "batch"})
 """Processors whose function is built into the stack."""
 
-METRICS: Final = frozenset(
+METRICS_CONNECTORS: Final = frozenset(
     {"servicegraph", "service_graph", "spanmetrics", "span_metrics"}
 )
 """Connectors whose metrics the stack already derives from the stored spans."""
@@ -154,7 +156,7 @@ METRICS: Final = frozenset(
 SENDERS: Final = (_OTLP_GRPC, _OTLP_HTTP)
 """Exporters that send to remote endpoints."""
 
-HERE: Final = "zerostate"
+LOCAL_EXPORTER_NAME: Final = "zerostate"
 """Exporter name that refers to this stack, as in ``otlp/zerostate``.
 
 A standard Collector, which lacks `STORE`, can use the same file to send spans here.

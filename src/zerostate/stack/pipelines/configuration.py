@@ -13,13 +13,13 @@ from zerostate.errors import ConfigError
 from zerostate.stack.config.yaml_reader import YamlText
 from zerostate.stack.otlp.attribute_changes import PipelineSignal
 from zerostate.stack.pipelines.components import (
-    HERE,
+    BUILT_IN_PROCESSORS,
     KINDS,
-    METRICS,
+    LOCAL_EXPORTER_NAME,
+    METRICS_CONNECTORS,
     OTLP,
     SENDERS,
     STORE,
-    UNNEEDED,
     Component,
     NoSettings,
     Pipeline,
@@ -243,7 +243,8 @@ class _ConfigParser:
             for item in self._source.items(entries["exporters"], "exporters")
         ]
         return bool(names) and all(
-            name in self._sections["connectors"] and name.partition("/")[0] in METRICS
+            name in self._sections["connectors"]
+            and name.partition("/")[0] in METRICS_CONNECTORS
             for name in names
         )
 
@@ -298,7 +299,7 @@ class _ConfigParser:
         except ConfigError as error:
             self._problems += error.problems
             return None
-        if kind in SENDERS and name.partition("/")[2] == HERE:
+        if kind in SENDERS and name.partition("/")[2] == LOCAL_EXPORTER_NAME:
             self._warnings.append(
                 f"{section}.{name}: stores spans in this stack instead of sending them"
             )
@@ -306,14 +307,14 @@ class _ConfigParser:
         return Component(name, kind, settings)
 
     def _skip_unsupported(self, section: str, name: str, reference: yaml.Node) -> None:
-        if name.partition("/")[0] in UNNEEDED and section == "processors":
+        if name.partition("/")[0] in BUILT_IN_PROCESSORS and section == "processors":
             if self._sections[section][name] is not None:
                 self._warnings.append(
                     f"{section}.{name}: its settings have no effect, because this "
                     "function is built into the stack"
                 )
             return
-        if section == "connectors" and name.partition("/")[0] in METRICS:
+        if section == "connectors" and name.partition("/")[0] in METRICS_CONNECTORS:
             self._warnings.append(
                 f"{section}.{name}: its settings have no effect; /metrics on the UI port "
                 "serves these metrics for the stored spans"

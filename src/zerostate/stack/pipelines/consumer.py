@@ -42,7 +42,7 @@ class RequestConsumer(Consumer, Protocol):
 
 
 @runtime_checkable
-class Running(Protocol):
+class BackgroundConsumer(Protocol):
     """A consumer with a background task."""
 
     async def run(self) -> None:
@@ -53,7 +53,7 @@ class Running(Protocol):
         """
 
 
-class Books(Protocol):
+class SpanAccounting(Protocol):
     """Accounting for spans that a processor buffers or drops instead of forwarding."""
 
     def sample_out(self, component: str, spans: Batch, unread: int = 0) -> None:

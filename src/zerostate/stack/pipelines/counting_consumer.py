@@ -8,23 +8,23 @@ from zerostate.stack.pipelines.log_batch import Batch
 from zerostate.stack.store import Accepted
 
 
-class Passage:
+class CountingConsumer:
     """Wrapper that counts the items accepted by the next consumer."""
 
-    def __init__(self, following: Consumer[Any]) -> None:
+    def __init__(self, next_consumer: Consumer[Any]) -> None:
         self.span_count = 0
-        self._following = following
+        self._next_consumer = next_consumer
 
     async def consume(self, spans: Batch) -> None:
-        await self._following.consume(spans)
+        await self._next_consumer.consume(spans)
         self.span_count += len(spans)
 
 
 @final
-class _CountingRequestConsumer(Passage):
-    def __init__(self, following: RequestConsumer) -> None:
-        super().__init__(following)
-        self._request_consumer = following
+class _CountingRequestConsumer(CountingConsumer):
+    def __init__(self, next_consumer: RequestConsumer) -> None:
+        super().__init__(next_consumer)
+        self._request_consumer = next_consumer
 
     async def consume_request(self, body: bytes) -> tuple[Accepted, Callable[[], None]]:
         accepted, record = await self._request_consumer.consume_request(body)
@@ -32,8 +32,8 @@ class _CountingRequestConsumer(Passage):
         return accepted, record
 
 
-def passage_to(following: Consumer[Any]) -> Passage:
-    """Wrap `following`, preserving its support for `RequestConsumer`."""
-    if isinstance(following, RequestConsumer):
-        return _CountingRequestConsumer(following)
-    return Passage(following)
+def with_counter(next_consumer: Consumer[Any]) -> CountingConsumer:
+    """Wrap `next_consumer`, preserving its support for `RequestConsumer`."""
+    if isinstance(next_consumer, RequestConsumer):
+        return _CountingRequestConsumer(next_consumer)
+    return CountingConsumer(next_consumer)

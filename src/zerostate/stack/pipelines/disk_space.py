@@ -27,7 +27,7 @@ def free_bytes(directory: Path) -> int:
 
 
 @final
-class DiskRoom:
+class DiskSpaceGuard:
     """Free-space guard for one database. Callers must hold the lock on its connection."""
 
     def __init__(self, path: Path, db: sqlite3.Connection, free: FreeBytes) -> None:

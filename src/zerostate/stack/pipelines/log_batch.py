@@ -86,7 +86,7 @@ class LogBatch:
         """Return an ``ExportLogsServiceRequest`` with these records."""
         return self._request
 
-    encode_read = encode
+    encode_with_columns = encode
 
     @cached_property
     def _request(self) -> bytes:

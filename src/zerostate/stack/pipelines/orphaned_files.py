@@ -7,7 +7,7 @@ from pathlib import Path
 from urllib.parse import unquote
 
 
-def left_over(directory: Path, used: Collection[Path]) -> Iterator[str]:
+def orphan_warnings(directory: Path, used: Collection[Path]) -> Iterator[str]:
     """Yield a warning for each non-empty file in `directory` that is not in `used`."""
     for path in sorted(directory.glob("*.db")):
         if path not in used and (count := _count_requests(path)):

@@ -10,7 +10,7 @@ MAX_TRACKED: Final = 10_000
 
 
 @final
-class PartlyTaken:
+class DeliveryTracker:
     """Tracker of which consumers in a fan-out have accepted a request.
 
     If one consumer fails, the client retries the whole request. The consumers that
@@ -22,7 +22,7 @@ class PartlyTaken:
         self._delivered: OrderedDict[int, set[int]] = OrderedDict()
 
     @contextmanager
-    def taking(self, request: bytes) -> Iterator[set[int]]:
+    def track(self, request: bytes) -> Iterator[set[int]]:
         """Yield the indices of the consumers that have `request`, for the caller to extend.
 
         If the block raises, the set is retained for the retry.

@@ -26,7 +26,7 @@ _VARINT_MAXIMA: Final = np.array(
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class SpanPlaces:
+class SpanLocations:
     """Locations of serialized spans, in columnar form.
 
     Attributes:
@@ -44,9 +44,9 @@ class SpanPlaces:
     scope: Numbers
 
 
-def encode_places(
+def encode_spans(
     data: bytes,
-    locations: SpanPlaces,
+    locations: SpanLocations,
     resources: Sequence[bytes],
     scopes: Sequence[bytes],
     replaced: Mapping[int, bytes],
@@ -76,7 +76,9 @@ def encode_places(
     return b"".join(request)
 
 
-def _runs(locations: SpanPlaces, replaced: Mapping[int, bytes]) -> tuple[Numbers, ...]:
+def _runs(
+    locations: SpanLocations, replaced: Mapping[int, bytes]
+) -> tuple[Numbers, ...]:
     """Merge adjacent spans into runs, each with the size of its first span."""
     row, begin, stop = locations.row, locations.begin, locations.stop
     size = stop - begin

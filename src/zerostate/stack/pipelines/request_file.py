@@ -10,7 +10,7 @@ from typing import Final, TypeVar, final
 from zerostate._base.files import touch_private
 from zerostate._base.sqlite import transaction
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
-from zerostate.stack.pipelines.disk_space import DiskRoom, FreeBytes
+from zerostate.stack.pipelines.disk_space import DiskSpaceGuard, FreeBytes
 
 _PAGE_BYTES: Final = 65_536
 """Large pages suit the large request blobs."""
@@ -34,7 +34,7 @@ class RequestFile:
         *,
         free: FreeBytes,
         upgrade: str = "",
-        is_shrinking: bool = False,
+        auto_vacuum: bool = False,
     ) -> None:
         """Open or create the database.
 
@@ -44,7 +44,7 @@ class RequestFile:
             version: The schema version.
             free: Returns the free disk space.
             upgrade: SQL that migrates any earlier schema to `version`.
-            is_shrinking: Whether to auto-vacuum after deletions.
+            auto_vacuum: Whether to auto-vacuum after deletions.
 
         Raises:
             StoreCorruptError: The file is not a database, or has a newer format version.
@@ -64,7 +64,7 @@ class RequestFile:
                 path, isolation_level=None, check_same_thread=False
             )
             self._db.execute(f"pragma page_size={_PAGE_BYTES}")
-            if is_shrinking:
+            if auto_vacuum:
                 self._db.execute("pragma auto_vacuum=full")
             [stored_version] = self._db.execute("pragma user_version").fetchone()
             if stored_version > version:
@@ -75,7 +75,7 @@ class RequestFile:
                 )
             self._db.execute("pragma journal_mode=wal")
             self._db.execute("pragma secure_delete=fast")
-            self._disk_space = DiskRoom(path, self._db, free)
+            self._disk_space = DiskSpaceGuard(path, self._db, free)
             if stored_version < version:
                 script = upgrade if stored_version else schema
                 self._db.executescript(
@@ -92,20 +92,20 @@ class RequestFile:
         work: Callable[[sqlite3.Connection], _Result],
         *,
         added_bytes: int = 0,
-        is_flushed: bool = True,
+        sync: bool = True,
     ) -> _Result:
         """Run `work` in a transaction and return its result.
 
         Args:
             work: Modifies the database.
             added_bytes: Approximate growth, which is checked against the free disk space.
-            is_flushed: Whether to sync the commit. An unsynced commit survives a
+            sync: Whether to sync the commit. An unsynced commit survives a
                 process crash but not a power failure.
         """
         with self._lock, self._translate_errors():
             if added_bytes:
                 self._disk_space.require(added_bytes)
-            self._db.execute(f"pragma synchronous={'full' if is_flushed else 'normal'}")
+            self._db.execute(f"pragma synchronous={'full' if sync else 'normal'}")
             with transaction(self._db):
                 return work(self._db)
 

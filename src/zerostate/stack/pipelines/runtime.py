@@ -14,17 +14,17 @@ from zerostate.stack.otlp.attribute_changes import PipelineSignal
 from zerostate.stack.otlp.log_decoder import decode_logs
 from zerostate.stack.pipelines.components import Component, Pipeline
 from zerostate.stack.pipelines.consumer import (
+    BackgroundConsumer,
     Consumer,
     RequestConsumer,
-    Running,
 )
-from zerostate.stack.pipelines.counting_consumer import Passage, passage_to
+from zerostate.stack.pipelines.counting_consumer import CountingConsumer, with_counter
 from zerostate.stack.pipelines.dropped_spans import DroppedSpans
 from zerostate.stack.pipelines.exporters.file import FileExporter
 from zerostate.stack.pipelines.extensions.file_storage import FileStorageSettings
 from zerostate.stack.pipelines.log_batch import Batch, LogBatch
-from zerostate.stack.pipelines.orphaned_files import left_over
-from zerostate.stack.pipelines.partial_delivery import PartlyTaken
+from zerostate.stack.pipelines.orphaned_files import orphan_warnings
+from zerostate.stack.pipelines.partial_delivery import DeliveryTracker
 from zerostate.stack.pipelines.secret_checks import name_redactor
 from zerostate.stack.pipelines.span_batch import SpanBatch
 from zerostate.stack.pipelines.stats import (
@@ -79,9 +79,13 @@ class Pipelines:
             StoreError: A queue or spool cannot be read.
         """
         self.accounts: Final[list[PipelineAccount]] = []
-        self.processors: Final[list[tuple[str, Passage, Passage]]] = []
+        self.processors: Final[
+            list[tuple[str, CountingConsumer, CountingConsumer]]
+        ] = []
         self.exporters: Final[dict[str, ExporterAccount]] = {}
-        self.log_processors: Final[list[tuple[str, Passage, Passage]]] = []
+        self.log_processors: Final[
+            list[tuple[str, CountingConsumer, CountingConsumer]]
+        ] = []
         self.log_exporters: Final[dict[str, ExporterAccount]] = {}
         self.redact_name: Final = name_redactor((*pipelines, *log_pipelines))
         self.dropped_spans: Final = DroppedSpans(redact=self.redact_name)
@@ -103,7 +107,7 @@ class Pipelines:
         ]
         self._all = Entry(start for _, start in self._starts[: len(pipelines)])
         used = {directory / _queue_name(*key) for key in self._exporters} | self._files
-        for warning in left_over(directory, used):
+        for warning in orphan_warnings(directory, used):
             _log.warning(warning)
 
     def entry(self, receiver: str) -> "Entry":
@@ -129,7 +133,7 @@ class Pipelines:
         tasks = [
             asyncio.create_task(component.run())
             for component in components
-            if isinstance(component, Running)
+            if isinstance(component, BackgroundConsumer)
         ]
         if not tasks:
             return
@@ -162,14 +166,14 @@ class Pipelines:
         )
         if not is_logs:
             self.accounts.append(account)
-        following = passage_to(
+        next_consumer = with_counter(
             _StoreOnlySink(exporters[0], account)
             if len(exporters) == 1 and isinstance(exporters[0], _StoreExporter)
             else _FanOutSink(exporters, account)
         )
         processors = []
         for component in reversed(pipeline.processors):
-            args = (component.id, component.settings, following, account)
+            args = (component.id, component.settings, next_consumer, account)
             if spooling_factory := component.kind.spooling_processor:
                 name = quote(f"{pipeline.id} {component.id}", safe=" ")
                 path = self._directory / f"{name}.db"
@@ -180,12 +184,12 @@ class Pipelines:
                 assert factory is not None, component.id  # noqa: S101  # checked by the parser
                 processor = factory(*args)
             processors.append(processor)
-            counted = passage_to(processor)
-            counters.append((component.id, counted, following))
-            following = counted
+            counted = with_counter(processor)
+            counters.append((component.id, counted, next_consumer))
+            next_consumer = counted
         # Stop each processor before the consumers that it feeds.
         self._running += reversed(processors)
-        return account, following
+        return account, next_consumer
 
     def _exporter(self, component: Component, signal: PipelineSignal) -> Consumer[Any]:
         if (component.id, signal) not in self._exporters:
@@ -246,7 +250,7 @@ class Entry:
         match self._starts:
             case [(account, RequestConsumer() as start)]:
                 self._request_consumer = account, start
-        self._partly_taken = PartlyTaken()
+        self._deliveries = DeliveryTracker()
 
     async def write(self, batch: TraceBatch) -> None:
         await self.write_protobuf(batch.payload)
@@ -266,7 +270,7 @@ class Entry:
         else:
             spans, accepted = SpanBatch.decode(body)
         if spans is not None:
-            with self._partly_taken.taking(body) as delivered:
+            with self._deliveries.track(body) as delivered:
                 for index, (account, start) in enumerate(self._starts):
                     if index not in delivered:
                         with account.request(len(spans)):
@@ -290,7 +294,7 @@ class _StoreExporter:
         self._account = account
 
     async def consume(self, spans: Batch) -> None:
-        await self.write(spans.encode_read(), len(spans))
+        await self.write(spans.encode_with_columns(), len(spans))
 
     async def write(self, body: bytes, span_count: int = 0) -> Accepted:
         """Store a request. Pass `span_count` if known, to avoid recounting after a failure."""
@@ -340,7 +344,7 @@ class _FanOutSink:
     ) -> None:
         self._exporters = exporters
         self._account = account
-        self._partly_taken = PartlyTaken()
+        self._deliveries = DeliveryTracker()
 
     async def consume(self, spans: Batch) -> None:
 
@@ -349,7 +353,7 @@ class _FanOutSink:
                 await exporter.consume(spans)
                 delivered.add(index)
 
-        with self._partly_taken.taking(spans.encode()) as delivered:
+        with self._deliveries.track(spans.encode()) as delivered:
             # Export concurrently, because each exporter waits for disk I/O.
             exports = (export(*entry) for entry in enumerate(self._exporters))
             for outcome in await asyncio.gather(*exports, return_exceptions=True):

@@ -33,7 +33,7 @@ from zerostate.stack.config.yaml_reader import YamlText
 Duration = NewType("Duration", int)
 """A duration in nanoseconds, written in Go syntax such as ``1m30s``."""
 
-Unneeded = NewType("Unneeded", object)
+Ignored = NewType("Ignored", object)
 """A connection setting of any form, accepted with a warning."""
 
 
@@ -161,8 +161,8 @@ class SettingsReader:
                 argument for argument in arguments if argument is not types.NoneType
             ]
             return self._value(kind, node, what)
-        if kind is Unneeded or kind is yaml.Node:
-            return None if kind is Unneeded else node
+        if kind is Ignored or kind is yaml.Node:
+            return None if kind is Ignored else node
         if is_dataclass(kind) and kind not in self._parsers:
             return self.read(cast("type[object]", kind), node, what)
         assert node is not None, what  # noqa: S101  # only sections may be empty
@@ -225,7 +225,7 @@ def without_effect(kind: type[object]) -> dict[str, str]:
         for argument in get_args(hint):
             if isinstance(argument, NoEffect):
                 reasons[name] = argument.reason
-            elif argument is Unneeded:
+            elif argument is Ignored:
                 reasons[name] = "the stack manages its connections itself"
     return reasons
 

@@ -12,10 +12,10 @@ from zerostate.stack.otlp.attribute_changes import AttributeEdit, edit_span
 from zerostate.stack.otlp.attribute_offsets import Pairs
 from zerostate.stack.otlp.column_decoder import decode_requests
 from zerostate.stack.otlp.columns import Columns, Spans
-from zerostate.stack.otlp.decode_cache import ReadRequest
+from zerostate.stack.otlp.decode_cache import PredecodedRequest
 from zerostate.stack.otlp.fields import Numbers
 from zerostate.stack.otlp.model import KeyValue
-from zerostate.stack.pipelines.request_bytes import SpanPlaces, encode_places
+from zerostate.stack.pipelines.request_bytes import SpanLocations, encode_spans
 from zerostate.stack.pipelines.span_values import SpanValues
 from zerostate.stack.store import Accepted
 
@@ -76,7 +76,7 @@ class SpanBatch:
             return parts[0]
         # Concatenated protobuf requests form one valid request.
         request = b"".join(part.encode() for part in parts)
-        decoded = [part.read_columns for part in parts]
+        decoded = [part.decoded_columns for part in parts]
         available = [columns for columns in decoded if columns is not None]
         source = Columns.join(available) if len(available) == len(parts) else request
         return cls(source, np.arange(sum(map(len, parts))), request)
@@ -92,7 +92,7 @@ class SpanBatch:
         return self if is_kept.all() else SpanBatch(self.columns, self.rows[is_kept])
 
     @property
-    def read_columns(self) -> Columns | None:
+    def decoded_columns(self) -> Columns | None:
         """The columns of exactly these spans, or None if that would require decoding."""
         if isinstance(self._source, Columns) and len(self._source) == len(self.rows):
             return self._source
@@ -210,10 +210,12 @@ class SpanBatch:
             self._request = self._encode_with({})
         return self._request
 
-    def encode_read(self) -> bytes:
+    def encode_with_columns(self) -> bytes:
         """Like `encode`, but attach the decoded columns so that the store can reuse them."""
-        columns = self.read_columns
-        return ReadRequest.of(self.encode(), columns) if columns else self.encode()
+        columns = self.decoded_columns
+        return (
+            PredecodedRequest.of(self.encode(), columns) if columns else self.encode()
+        )
 
     @cached_property
     def _pairs(self) -> tuple[Numbers, Pairs, Numbers]:
@@ -266,10 +268,10 @@ class SpanBatch:
 
     def _encode_with(self, replaced: Mapping[int, bytes]) -> bytes:
         spans, columns = self.spans, self.columns
-        places = SpanPlaces(
+        places = SpanLocations(
             self.rows, spans.begin, spans.stop, spans.resource, spans.scope
         )
-        return encode_places(
+        return encode_spans(
             columns.data.tobytes(), places, columns.resources, columns.scopes, replaced
         )
 

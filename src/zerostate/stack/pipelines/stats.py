@@ -39,7 +39,7 @@ _REQUEST: Final[ContextVar[_RequestCounts | None]] = ContextVar("request", defau
 
 @final
 class PipelineAccount:
-    """Span counters of one pipeline, which processors update through `Books`.
+    """Span counters of one pipeline, which processors update through `SpanAccounting`.
 
     The counts always satisfy ``received = sampled out + dropped + queued + passed``. A
     request is counted when it succeeds. A failed request will be retried, so only its
@@ -101,7 +101,7 @@ class PipelineAccount:
             request.passed += span_count - earlier
 
     def sample_out(self, component: str, spans: Batch, unread: int = 0) -> None:
-        """Count spans that `component` dropped deliberately; see `Books.sample_out`."""
+        """Count spans that `component` dropped deliberately; see `SpanAccounting.sample_out`."""
         if unread:
             self.sampled_out[component] += self._settle(unread)
         self._remove(component, SAMPLED_OUT, spans)
@@ -124,7 +124,7 @@ class PipelineAccount:
         self._held += count
 
     def release(self, count: int) -> None:
-        """Count spans that left a processor's buffer; see `Books.release`."""
+        """Count spans that left a processor's buffer; see `SpanAccounting.release`."""
         self._held -= count
         self._released += count
         if request := _current():

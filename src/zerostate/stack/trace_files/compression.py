@@ -17,7 +17,7 @@ MAX_WINDOW_BYTES: Final = 1 << 27
 """Maximum zstd window size, equal to the default limit of the ``zstd`` command."""
 
 
-def looked_into(stream: IO[bytes], count: int) -> tuple[bytes, IO[bytes]]:
+def peek(stream: IO[bytes], count: int) -> tuple[bytes, IO[bytes]]:
     """Return up to `count` leading bytes and a stream that still includes them.
 
     Works on non-seekable streams such as pipes.
@@ -30,7 +30,7 @@ def looked_into(stream: IO[bytes], count: int) -> tuple[bytes, IO[bytes]]:
 
 def unpacked(stream: IO[bytes]) -> IO[bytes]:
     """Wrap `stream` in a decompressor if it starts with a gzip or zstd header."""
-    head, stream = looked_into(stream, len(ZSTD_MAGIC))
+    head, stream = peek(stream, len(ZSTD_MAGIC))
     if head.startswith(GZIP_MAGIC):
         return io.BufferedReader(gzip.GzipFile(fileobj=stream))
     if head == ZSTD_MAGIC:

@@ -42,7 +42,7 @@ from zerostate.stack.otlp.json_fields import (
     to_int,
     to_text,
 )
-from zerostate.stack.otlp.validation import Tally, takes_link
+from zerostate.stack.otlp.validation import SpanValidator, is_valid_link
 from zerostate.stack.trace_files.hex_ids import span_id, trace_id
 from zerostate.stack.trace_files.scope_tags import SCOPE_KEYS, scope_of
 from zerostate.units import NS_PER_US
@@ -73,7 +73,7 @@ def decode_jaeger(trace: JsonObject) -> DecodedRequest:
     Raises:
         OtlpDecodeError: ``spans`` is not an array, or ``processes`` is malformed.
     """
-    tally = Tally()
+    validator = SpanValidator()
     processes = {
         key: _resource(as_object(process, "processes"))
         for key, process in as_object(field(trace, "processes"), "processes").items()
@@ -89,9 +89,9 @@ def decode_jaeger(trace: JsonObject) -> DecodedRequest:
             tags = _tags(owner, "tags")
             span = _span(owner, tags)
         except OtlpDecodeError as error:
-            tally.leave_out(str(error))
+            validator.reject(str(error))
             continue
-        if tally.takes_span(span.trace_id, span.span_id, span.parent_span_id):
+        if validator.accept_span(span.trace_id, span.span_id, span.parent_span_id):
             spans[resource][scope_of(dict(tags))].append(span)
     resource_spans = tuple(
         ResourceSpans(
@@ -102,8 +102,8 @@ def decode_jaeger(trace: JsonObject) -> DecodedRequest:
         )
         for resource, scopes in spans.items()
     )
-    return tally.request(
-        resource_spans, encode_protobuf(resource_spans), sent_anything=True
+    return validator.request(
+        resource_spans, encode_protobuf(resource_spans), has_content=True
     )
 
 
@@ -188,7 +188,7 @@ def _links(references: list[tuple[bool, bytes, bytes]]) -> tuple[Link, ...]:
             attributes=((_REF_TYPE_KEY, "child_of" if is_child else "follows_from"),),
         )
         for is_child, trace, span in references
-        if takes_link(trace, span)
+        if is_valid_link(trace, span)
     )
 
 

@@ -15,7 +15,7 @@ from zstandard import ZstdError
 
 from zerostate.errors import OtlpDecodeError, TraceFileError
 from zerostate.stack.otlp import decode_protobuf
-from zerostate.stack.trace_files.compression import ZSTD_MAGIC, looked_into, unpacked
+from zerostate.stack.trace_files.compression import ZSTD_MAGIC, peek, unpacked
 from zerostate.stack.trace_files.documents import (
     NO_SPANS,
     OTLP_JSON,
@@ -24,7 +24,7 @@ from zerostate.stack.trace_files.documents import (
     read_document,
 )
 
-MAX_PIECE_BYTES: Final = 256 << 20
+MAX_DOCUMENT_BYTES: Final = 256 << 20
 """Maximum size of a JSON document or protobuf message, in characters or bytes: about 400,000 spans.
 
 Decoding needs seven times as much memory.
@@ -64,10 +64,10 @@ def read_trace_file(stream: IO[bytes]) -> Iterator[Portion]:
 
     Raises:
         TraceFileError: The format is unknown, the file is truncated, or a document
-            exceeds `MAX_PIECE_BYTES`. Preceding batches have already been yielded.
+            exceeds `MAX_DOCUMENT_BYTES`. Preceding batches have already been yielded.
     """
     try:
-        head, stream = looked_into(unpacked(stream), _HEAD_BYTES)
+        head, stream = peek(unpacked(stream), _HEAD_BYTES)
         if (encoding := _text_encoding(head)) is not None:
             yield from _read_text(io.TextIOWrapper(stream, encoding, "replace", "\n"))
         elif _is_length_prefixed(head):
@@ -113,7 +113,7 @@ def _read_text(text: IO[str]) -> Iterator[Portion]:
             yield _skipped_line(number, str(error))
         except (ValueError, RecursionError):
             if is_first:
-                content = line + text.read(MAX_PIECE_BYTES + 1 - len(line))
+                content = line + text.read(MAX_DOCUMENT_BYTES + 1 - len(line))
                 _check_length(len(content))
                 yield from _read_concatenated(content)
                 return
@@ -122,7 +122,7 @@ def _read_text(text: IO[str]) -> Iterator[Portion]:
 
 
 def _lines(text: IO[str]) -> Iterator[str]:
-    while line := text.readline(MAX_PIECE_BYTES + 1):
+    while line := text.readline(MAX_DOCUMENT_BYTES + 1):
         _check_length(len(line))
         yield line
 
@@ -156,7 +156,7 @@ def _is_length_prefixed(head: bytes) -> bool:
     length = int.from_bytes(head[:_LENGTH_BYTES], "big")
     message = head[_LENGTH_BYTES:]
     return (
-        0 < length <= MAX_PIECE_BYTES
+        0 < length <= MAX_DOCUMENT_BYTES
         and not head.startswith(_RESOURCE_SPANS)
         and message.startswith((_RESOURCE_SPANS, ZSTD_MAGIC, b"{"))
     )
@@ -173,7 +173,7 @@ def _read_prefixed(stream: IO[bytes]) -> Iterator[Portion]:
         message = _read_exactly(stream, length)
         if message.startswith(ZSTD_MAGIC):
             with unpacked(io.BytesIO(message)) as content:
-                message = content.read(MAX_PIECE_BYTES + 1)
+                message = content.read(MAX_DOCUMENT_BYTES + 1)
             _check_length(len(message))
         if message.startswith(b"{"):
             yield from _read_concatenated(message.decode(errors="replace"))
@@ -234,8 +234,8 @@ def _read_exactly(stream: IO[bytes], length: int) -> bytes:
 
 
 def _check_length(length: int) -> None:
-    if length > MAX_PIECE_BYTES:
-        limit = f"{MAX_PIECE_BYTES >> 20} MiB"
+    if length > MAX_DOCUMENT_BYTES:
+        limit = f"{MAX_DOCUMENT_BYTES >> 20} MiB"
         raise TraceFileError(
             f"JSON document or protobuf message exceeds {limit}; export fewer traces"
             " per file, or write one request per line"

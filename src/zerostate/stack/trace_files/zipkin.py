@@ -32,7 +32,7 @@ from zerostate.stack.otlp.json_fields import (
     as_text,
     field,
 )
-from zerostate.stack.otlp.validation import Tally
+from zerostate.stack.otlp.validation import SpanValidator
 from zerostate.stack.trace_files.hex_ids import span_id, trace_id
 from zerostate.stack.trace_files.scope_tags import SCOPE_KEYS, scope_of
 from zerostate.units import NS_PER_US
@@ -46,7 +46,7 @@ _FIELD_KEYS: Final = {"error", "otel.status_code", *SCOPE_KEYS}
 
 def decode_zipkin(raw_spans: Iterable[object]) -> DecodedRequest:
     """Decode Zipkin spans of any number of traces, skipping and counting malformed ones."""
-    tally = Tally()
+    validator = SpanValidator()
     spans: defaultdict[tuple[str, Scope], list[Span]] = defaultdict(list)
     for raw in raw_spans:
         try:
@@ -55,9 +55,9 @@ def decode_zipkin(raw_spans: Iterable[object]) -> DecodedRequest:
             tags = _tags(owner)
             span = _span(owner, tags)
         except OtlpDecodeError as error:
-            tally.leave_out(str(error))
+            validator.reject(str(error))
             continue
-        if tally.takes_span(span.trace_id, span.span_id, span.parent_span_id):
+        if validator.accept_span(span.trace_id, span.span_id, span.parent_span_id):
             spans[service, scope_of(tags)].append(span)
     resource_spans = tuple(
         ResourceSpans(
@@ -66,8 +66,8 @@ def decode_zipkin(raw_spans: Iterable[object]) -> DecodedRequest:
         )
         for (service, scope), members in spans.items()
     )
-    return tally.request(
-        resource_spans, encode_protobuf(resource_spans), sent_anything=True
+    return validator.request(
+        resource_spans, encode_protobuf(resource_spans), has_content=True
     )
 
 

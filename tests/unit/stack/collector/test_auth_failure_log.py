@@ -6,7 +6,7 @@ from kit.stack.client import AppClient
 from zerostate.stack.access.ingest_auth import TokenGate
 from zerostate.stack.access.tokens import Tokens
 from zerostate.stack.collector import Ingest, Ledger, otlp_http_app
-from zerostate.stack.collector.auth_failure_log import MAX_TOLD, RefusedSenders
+from zerostate.stack.collector.auth_failure_log import MAX_LOGGED_HOSTS, AuthFailureLog
 from zerostate.stack.store import MemoryStore
 
 
@@ -32,12 +32,12 @@ def test_unauthenticated_client_is_logged_once(tmp_path, caplog) -> None:
     ],
 )
 def test_host_is_extracted_from_grpc_peer(caplog, peer: str, host: str) -> None:
-    RefusedSenders().tell(peer, "no token")
+    AuthFailureLog().record(peer, "no token")
     assert caplog.messages[0].startswith(f"rejected export from {host} (")
 
 
 def test_number_of_logged_hosts_is_limited(caplog) -> None:
-    failures = RefusedSenders()
-    for number in range(2 * MAX_TOLD):
-        failures.tell(f"192.0.2.{number % 256}", "no token")
-    assert len(caplog.messages) == MAX_TOLD
+    failures = AuthFailureLog()
+    for number in range(2 * MAX_LOGGED_HOSTS):
+        failures.record(f"192.0.2.{number % 256}", "no token")
+    assert len(caplog.messages) == MAX_LOGGED_HOSTS

@@ -10,7 +10,7 @@ from zerostate.stack.collector.content_coding import (
     MalformedBodyError,
     TooLargeError,
     decode_body,
-    longest_decoded_bytes,
+    max_decoded_bytes,
 )
 
 _TEXT = b"spans " * 1000
@@ -75,8 +75,8 @@ def test_decoded_size_bound_holds_and_is_capped(coding, compress):
     text = bytes(5_000_000)
     body = compress(text)
 
-    assert len(text) <= longest_decoded_bytes(body, coding, 10**9)
-    assert longest_decoded_bytes(body, coding, 1_000) == 1_000
+    assert len(text) <= max_decoded_bytes(body, coding, 10**9)
+    assert max_decoded_bytes(body, coding, 1_000) == 1_000
 
 
 @_each_coding

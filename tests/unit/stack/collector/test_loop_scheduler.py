@@ -9,7 +9,7 @@ from kit.stack.virtual_time import run_jumping
 from zerostate.stack.collector.loop_scheduler import (
     MAX_SLICE_S,
     MIN_SLICE_S,
-    ShortWork,
+    LoopScheduler,
 )
 from zerostate.stack.collector.memory_budget import BusyError
 
@@ -23,7 +23,7 @@ class _Loop:
     def __init__(self):
         self.cpu_s = 0.0
         self.done = []
-        self.scheduler = ShortWork(cpu_s=lambda: self.cpu_s)
+        self.scheduler = LoopScheduler(cpu_s=lambda: self.cpu_s)
 
     def _job(self, number):
         self.cpu_s += _JOB_S
@@ -76,7 +76,7 @@ def test_time_slice_is_capped():
 
 def test_results_and_exceptions_propagate():
     async def run():
-        scheduler = ShortWork()
+        scheduler = LoopScheduler()
         failing = scheduler.run([].pop)
         fine = scheduler.run(lambda: 7)
         return await asyncio.gather(failing, fine, return_exceptions=True)
@@ -88,7 +88,7 @@ def test_results_and_exceptions_propagate():
 
 def test_cancelled_job_never_runs():
     async def run():
-        scheduler, started = ShortWork(), []
+        scheduler, started = LoopScheduler(), []
         cancelled = asyncio.create_task(scheduler.run(lambda: started.append(1)))
         following = asyncio.create_task(scheduler.run(lambda: 7))
         await asyncio.sleep(0)
@@ -101,7 +101,7 @@ def test_cancelled_job_never_runs():
 
 def test_queue_timeout_and_overflow_raise_busy_error():
     async def run():
-        scheduler = ShortWork(max_wait_s=5, max_waiting=2)
+        scheduler = LoopScheduler(max_wait_s=5, max_waiting=2)
         loop = asyncio.get_running_loop()
 
         def stall():

@@ -9,8 +9,8 @@ import httpx
 import pytest
 
 from zerostate.stack.collector import Ingest, Ledger, otlp_http_app
-from zerostate.stack.collector.content_coding import decode_body, longest_decoded_bytes
-from zerostate.stack.collector.memory_budget import BusyError, HeldBytes
+from zerostate.stack.collector.content_coding import decode_body, max_decoded_bytes
+from zerostate.stack.collector.memory_budget import BusyError, MemoryBudget
 from zerostate.stack.otlp import decode_json
 from zerostate.stack.store import MemoryStore
 
@@ -51,7 +51,7 @@ async def _first_responses(tasks, count):
 def test_decompressed_size_is_charged_and_excess_gets_503():
     async def run():
         store, ledger = _SlowStore(), Ledger()
-        budget = HeldBytes(4 * _DECODED_BYTES + _DECODED_BYTES // 2)
+        budget = MemoryBudget(4 * _DECODED_BYTES + _DECODED_BYTES // 2)
         ingest = Ingest(store, ledger, budget)
         async with _client(ingest) as client:
             posts = [_post(client, _BOMB, _GZIPPED) for _ in range(20)]
@@ -80,10 +80,10 @@ def test_decompressed_size_is_charged_and_excess_gets_503():
 def test_queued_bodies_are_not_charged_worst_case_size():
     # Each could expand 1032-fold. If all were charged for that, only two would fit.
     body = gzip.compress(b'{"resourceSpans":[]}')
-    longest_bytes = longest_decoded_bytes(body, "gzip", _DECODED_BYTES)
+    longest_bytes = max_decoded_bytes(body, "gzip", _DECODED_BYTES)
 
     async def run():
-        budget = HeldBytes(2 * longest_bytes + 20 * len(body))
+        budget = MemoryBudget(2 * longest_bytes + 20 * len(body))
         async with _client(Ingest(MemoryStore(), Ledger(), budget)) as client:
             posts = [_post(client, body, _GZIPPED) for _ in range(20)]
             return await asyncio.gather(*posts)
@@ -95,7 +95,7 @@ def test_body_is_rejected_if_worst_case_size_exceeds_budget():
     body = gzip.compress(b"{}")
 
     async def run():
-        budget = HeldBytes(longest_decoded_bytes(body, "gzip", _DECODED_BYTES))
+        budget = MemoryBudget(max_decoded_bytes(body, "gzip", _DECODED_BYTES))
         async with _client(Ingest(MemoryStore(), Ledger(), budget)) as client:
             return await _post(client, body, _GZIPPED)
 
@@ -105,7 +105,7 @@ def test_body_is_rejected_if_worst_case_size_exceeds_budget():
 def test_body_is_charged_while_it_is_received():
     async def run():
         ledger = Ledger()
-        async with _client(Ingest(MemoryStore(), ledger, HeldBytes(100))) as client:
+        async with _client(Ingest(MemoryStore(), ledger, MemoryBudget(100))) as client:
             reply = await _post(client, b"{}".ljust(101), _JSON)
         assert reply.status_code == 503
         assert ledger.refused_requests == {"busy": 1}
@@ -170,7 +170,7 @@ def test_small_bodies_yield_to_event_loop_between_decodes():
 
 
 def test_reservations_are_released_on_error():
-    budget = HeldBytes(10)
+    budget = MemoryBudget(10)
     with pytest.raises(BusyError):
         with budget.share() as first, budget.share() as second:
             first.hold(6)
@@ -184,4 +184,4 @@ def test_reservations_are_released_on_error():
 def test_decoded_size_never_exceeds_reserved_size(text):
     body = gzip.compress(text, 9)
     decoded = decode_body(body, "gzip", 10**7)
-    assert len(decoded) <= longest_decoded_bytes(body, "gzip", 10**7) <= 10**7
+    assert len(decoded) <= max_decoded_bytes(body, "gzip", 10**7) <= 10**7

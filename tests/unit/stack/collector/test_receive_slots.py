@@ -4,7 +4,11 @@ import pytest
 
 from kit.stack.virtual_time import run_jumping
 from zerostate.stack.collector.memory_budget import BusyError
-from zerostate.stack.collector.receive_slots import HASTE_S, PATIENCE_S, Places
+from zerostate.stack.collector.receive_slots import (
+    CONTENDED_TIMEOUT_S,
+    SLOT_TIMEOUT_S,
+    ReceiveSlots,
+)
 
 
 async def _hold(slots, seconds=None):
@@ -30,21 +34,21 @@ def _elapsed_s(started_s):
 def test_holder_gets_full_timeout_without_contention():
     async def run():
         started_s = asyncio.get_running_loop().time()
-        slots = Places(2)
+        slots = ReceiveSlots(2)
         (idle,) = await _start(_hold(slots))
-        await _hold(slots, PATIENCE_S / 2)
+        await _hold(slots, SLOT_TIMEOUT_S / 2)
         with pytest.raises(TimeoutError):
             await idle
         return _elapsed_s(started_s)
 
-    assert run_jumping(run()) == pytest.approx(PATIENCE_S, abs=0.1)
+    assert run_jumping(run()) == pytest.approx(SLOT_TIMEOUT_S, abs=0.1)
 
 
 def test_many_idle_holders_delay_new_call_only_briefly():
     async def run():
-        slots = Places(4)
+        slots = ReceiveSlots(4)
         idle = await _start(*(_hold(slots) for _ in range(40)))
-        await asyncio.sleep(HASTE_S / 2)
+        await asyncio.sleep(CONTENDED_TIMEOUT_S / 2)
         started_s = asyncio.get_running_loop().time()
         await _hold(slots, 0.01)
         waited_s = _elapsed_s(started_s)
@@ -52,13 +56,13 @@ def test_many_idle_holders_delay_new_call_only_briefly():
         return waited_s, {type(task.exception()) for task in idle}
 
     waited_s, error_types = run_jumping(run())
-    assert waited_s < HASTE_S
+    assert waited_s < CONTENDED_TIMEOUT_S
     assert error_types == {TimeoutError, BusyError}
 
 
 def test_later_idle_calls_delay_waiter_only_briefly():
     async def run():
-        slots = Places(2)
+        slots = ReceiveSlots(2)
         holders = [_hold(slots) for _ in range(2)]
         *idle, active = await _start(*holders, _hold(slots, 0.01))
         idle += await _start(*(_hold(slots) for _ in range(4)))
@@ -68,25 +72,29 @@ def test_later_idle_calls_delay_waiter_only_briefly():
         await asyncio.wait(idle)
         return waited_s
 
-    assert run_jumping(run()) == pytest.approx(3 * HASTE_S, abs=0.1)
+    assert run_jumping(run()) == pytest.approx(3 * CONTENDED_TIMEOUT_S, abs=0.1)
 
 
 def test_each_waiter_evicts_only_one_holder():
     async def run():
-        slots = Places(2)
+        slots = ReceiveSlots(2)
         started_s = asyncio.get_running_loop().time()
-        first, second = await _start(_hold(slots), _hold(slots, PATIENCE_S - HASTE_S))
+        first, second = await _start(
+            _hold(slots), _hold(slots, SLOT_TIMEOUT_S - CONTENDED_TIMEOUT_S)
+        )
         await _hold(slots, 0.01)
         assert isinstance(first.exception(), TimeoutError)
         return await second - started_s
 
-    assert run_jumping(run()) == pytest.approx(PATIENCE_S - HASTE_S, abs=0.1)
+    assert run_jumping(run()) == pytest.approx(
+        SLOT_TIMEOUT_S - CONTENDED_TIMEOUT_S, abs=0.1
+    )
 
 
 def test_wait_timeout_raises_busy_error():
     async def run():
-        slots = Places(1, max_wait_s=HASTE_S / 2)
-        (holder,) = await _start(_hold(slots, HASTE_S * 0.9))
+        slots = ReceiveSlots(1, max_wait_s=CONTENDED_TIMEOUT_S / 2)
+        (holder,) = await _start(_hold(slots, CONTENDED_TIMEOUT_S * 0.9))
         with pytest.raises(BusyError, match="retry later"):
             await _hold(slots, 1)
         await holder
@@ -98,7 +106,7 @@ def test_wait_timeout_raises_busy_error():
 @pytest.mark.parametrize("given", [False, True], ids=["waiting", "just given a place"])
 def test_cancelled_waiter_does_not_leak_slot(given):
     async def run():
-        slots = Places(1)
+        slots = ReceiveSlots(1)
         holder, waiting = await _start(_hold(slots), _hold(slots))
         if given:
             holder.cancel()

@@ -4,7 +4,7 @@ import threading
 import pytest
 
 from zerostate.stack.collector.memory_budget import BusyError
-from zerostate.stack.collector.serial_executor import OneAtATime
+from zerostate.stack.collector.serial_executor import SerialExecutor
 
 _TIMEOUT_S = 30.0
 
@@ -28,7 +28,7 @@ class _Job:
 
 def test_jobs_run_serially_in_worker_thread():
     async def run():
-        executor = OneAtATime()
+        executor = SerialExecutor()
         first, second = _Job(), _Job()
         tasks = [asyncio.create_task(executor.run(work)) for work in (first, second)]
         await first.started.wait()
@@ -44,7 +44,7 @@ def test_jobs_run_serially_in_worker_thread():
 
 def test_running_job_blocks_next_after_caller_is_cancelled():
     async def run():
-        executor = OneAtATime()
+        executor = SerialExecutor()
         first, second = _Job(), _Job()
         starts = []
         cancelled = asyncio.create_task(executor.run(first))
@@ -67,7 +67,7 @@ def test_running_job_blocks_next_after_caller_is_cancelled():
 
 def test_cancelled_queued_job_never_runs():
     async def run():
-        executor = OneAtATime()
+        executor = SerialExecutor()
         first, started = _Job(), []
         running = asyncio.create_task(executor.run(first))
         await first.started.wait()
@@ -87,7 +87,7 @@ def test_exceptions_propagate_and_release_executor():
         raise LookupError("failed")
 
     async def run():
-        executor = OneAtATime()
+        executor = SerialExecutor()
         started = []
         with pytest.raises(LookupError):
             await executor.run(lambda: started.append(1), first=fail)
@@ -101,7 +101,7 @@ def test_exceptions_propagate_and_release_executor():
 
 def test_queue_timeout_raises_busy_error():
     async def run():
-        executor = OneAtATime(max_wait_s=0.01)
+        executor = SerialExecutor(max_wait_s=0.01)
         first = _Job()
         running = asyncio.create_task(executor.run(first))
         await first.started.wait()
@@ -116,7 +116,7 @@ def test_queue_timeout_raises_busy_error():
 
 def test_full_queue_raises_busy_error_immediately():
     async def run():
-        executor = OneAtATime(max_waiting=1)
+        executor = SerialExecutor(max_waiting=1)
         first = _Job()
         running = asyncio.create_task(executor.run(first))
         await first.started.wait()

@@ -117,10 +117,8 @@ def test_metrics_connectors_are_skipped_with_pointer_to_metrics() -> None:
     [pipeline] = configuration.pipelines
     assert [component.id for component in pipeline.exporters] == ["zerostate"]
     spans, graph, _ = configuration.left_out
-    assert (
-        spans.startswith("connectors.spanmetrics: ")
-        and "/metrics on the UI port" in spans
-    )
+    assert spans.startswith("connectors.spanmetrics: ")
+    assert "/metrics on the UI port" in spans
     assert graph.startswith("connectors.servicegraph: ")
 
 

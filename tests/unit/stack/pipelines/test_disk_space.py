@@ -8,7 +8,7 @@ from kit.stack.stores import files_at_most
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.pipelines.disk_space import RESERVE_BYTES
 from zerostate.stack.pipelines.exporters.queue_file import QueueFile
-from zerostate.stack.pipelines.processors.tail_sampling.spool import Held, Spool
+from zerostate.stack.pipelines.processors.tail_sampling.spool import Spool, SpoolEntry
 
 MIB = 1 << 20
 
@@ -17,15 +17,18 @@ def test_writes_fail_when_only_reserve_is_free(tmp_path: Path) -> None:
     free_bytes = RESERVE_BYTES + MIB
     spool = Spool(tmp_path / "spool.db", lambda _directory: free_bytes)
     queue = QueueFile(tmp_path / "queue.db", lambda _directory: free_bytes)
-    spool.append([Held(bytes(MIB))])
+    spool.append([SpoolEntry(bytes(MIB))])
     queue.add([(1, bytes(MIB))])
     free_bytes = RESERVE_BYTES
-    for add in (lambda: spool.append([Held(b"a")]), lambda: queue.add([(1, b"a")])):
+    for add in (
+        lambda: spool.append([SpoolEntry(b"a")]),
+        lambda: queue.add([(1, b"a")]),
+    ):
         with pytest.raises(StoreUnavailableError, match="less than 64 MiB free"):
             add()
     # Free database pages count as available space.
     spool.finish(first_request=2, first_decision=1)
-    spool.append([Held(b"a")])
+    spool.append([SpoolEntry(b"a")])
     spool.close()
     queue.close()
 

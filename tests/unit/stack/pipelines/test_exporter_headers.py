@@ -2,7 +2,7 @@
 
 import pytest
 
-from zerostate.stack.pipelines.exporters.headers import usable_headers
+from zerostate.stack.pipelines.exporters.headers import validate_headers
 from zerostate.stack.pipelines.exporters.otlp_grpc import OtlpGrpcSettings
 from zerostate.stack.pipelines.exporters.otlp_http import OtlpHttpSettings
 
@@ -10,7 +10,7 @@ from zerostate.stack.pipelines.exporters.otlp_http import OtlpHttpSettings
 def test_header_values_are_stripped_and_may_be_empty() -> None:
     headers = {"Authorization": "Bearer hush\r\n", "api-key": " ", "X-Other": "Bearer "}
 
-    assert usable_headers(headers) == {
+    assert validate_headers(headers) == {
         "Authorization": "Bearer hush",
         "api-key": "",
         "X-Other": "Bearer",
@@ -27,4 +27,4 @@ def test_invalid_header_value_is_rejected_without_echoing_it(settings, value) ->
 
 def test_header_name_with_space_is_rejected() -> None:
     with pytest.raises(ValueError, match="'api key' is not a valid header name"):
-        usable_headers({"api key": "x"})
+        validate_headers({"api key": "x"})

@@ -35,7 +35,7 @@ def test_batches_are_rejected_above_soft_limit() -> None:
             lambda: used_mib * MIB,
         )
         for used_mib, accepted in ((799, 1), (800, 1), (1200, 1), (700, 2)):
-            await limiter.look()
+            await limiter.check()
             try:
                 await limiter.consume(SPANS)
             except StoreUnavailableError:
@@ -56,7 +56,7 @@ def test_batches_are_rejected_above_soft_limit() -> None:
 )
 def test_soft_limit_matches_collector(settings, expected) -> None:
     limits = MemoryLimiterSettings(check_interval=1, **settings)
-    assert limits.refusing_from(100_000) == expected
+    assert limits.soft_limit_bytes(100_000) == expected
 
 
 def test_limit_below_startup_usage_is_rejected() -> None:

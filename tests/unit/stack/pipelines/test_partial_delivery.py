@@ -20,7 +20,7 @@ from zerostate.stack.otlp import (
 )
 from zerostate.stack.pipelines import Pipelines, parse_configuration
 from zerostate.stack.pipelines.components import KINDS, Kind, NoSettings
-from zerostate.stack.pipelines.partial_delivery import PartlyTaken
+from zerostate.stack.pipelines.partial_delivery import DeliveryTracker
 from zerostate.stack.pipelines.span_batch import SpanBatch
 from zerostate.stack.pipelines.stats import ExporterAccount
 from zerostate.stack.store import Accepted, DurableStore
@@ -142,16 +142,16 @@ def test_retried_json_request_is_counted_once() -> None:
 
 
 def test_tracker_evicts_oldest_request() -> None:
-    tracker = PartlyTaken(max_size=2)
+    tracker = DeliveryTracker(max_size=2)
     for request_ in (b"1", b"2", b"3"):
         with (
             pytest.raises(StoreUnavailableError),
-            tracker.taking(request_) as delivered,
+            tracker.track(request_) as delivered,
         ):
             delivered.add(0)
             raise StoreUnavailableError
     tracked = []
     for request_ in (b"1", b"2", b"3", b"3"):
-        with tracker.taking(request_) as delivered:
+        with tracker.track(request_) as delivered:
             tracked.append(set(delivered))
     assert tracked == [set(), {0}, {0}, set()]

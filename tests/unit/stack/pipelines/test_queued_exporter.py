@@ -14,10 +14,10 @@ from zerostate.stack.pipelines.dropped_spans import DroppedSpans
 from zerostate.stack.pipelines.exporters.queued import DirectExporter, QueuedExporter
 from zerostate.stack.pipelines.exporters.sending import (
     BatchSettings,
+    PermanentError,
     QueueSettings,
-    RejectedError,
+    RetryableError,
     RetrySettings,
-    TryAgainError,
 )
 from zerostate.stack.pipelines.stats import ExporterAccount
 
@@ -51,7 +51,7 @@ class Destination:
 class Exporter:
     """A `QueuedExporter` with a single consumer, and its counters."""
 
-    def __init__(self, path, destination, most_known=99, **queue) -> None:
+    def __init__(self, path, destination, max_cached=99, **queue) -> None:
         self.dropped_spans = DroppedSpans()
         self.account = ExporterAccount("otlp", self.dropped_spans)
         settings = QueueSettings(num_consumers=1, **queue)
@@ -61,7 +61,7 @@ class Exporter:
             RetrySettings(),
             self.account,
             path / "q.db",
-            most_known=most_known,
+            max_cached=max_cached,
         )
 
     async def enqueue(self, *names: str) -> None:
@@ -78,7 +78,7 @@ class Exporter:
 
 def test_transient_failures_are_retried(tmp_path) -> None:
     async def run() -> None:
-        destination = Destination(TryAgainError("busy"), TryAgainError("busy", 60))
+        destination = Destination(RetryableError("busy"), RetryableError("busy", 60))
         exporter = Exporter(tmp_path, destination)
         await exporter.enqueue("a", "b")
         assert (exporter.account.queued, exporter.account.sent) == (2, 0)
@@ -133,7 +133,7 @@ def test_long_queue_is_sent_in_order_with_bounded_memory(
         for _ in range(2):
             # The second exporter also finds the first one's backlog.
             destination = Destination()
-            exporter = Exporter(tmp_path, destination, most_known=2)
+            exporter = Exporter(tmp_path, destination, max_cached=2)
             for name in names:
                 await exporter.enqueue(name)
             assert len(exporter.exporter._waiting) <= 2
@@ -146,7 +146,7 @@ def test_long_queue_is_sent_in_order_with_bounded_memory(
 
 def test_rejected_request_does_not_drop_merged_requests(tmp_path) -> None:
     async def run() -> None:
-        rejection = RejectedError("400")
+        rejection = PermanentError("400")
         destination = Destination(rejection, rejection)
         exporter = Exporter(tmp_path, destination)
         await exporter.enqueue("bad")
@@ -163,7 +163,7 @@ def test_rejected_request_does_not_drop_merged_requests(tmp_path) -> None:
 
 def test_spans_are_dropped_after_max_elapsed_time(tmp_path) -> None:
     async def run() -> None:
-        destination = Destination(*[TryAgainError("busy")] * 100)
+        destination = Destination(*[RetryableError("busy")] * 100)
         exporter = Exporter(tmp_path, destination)
         await exporter.enqueue("a")
         await exporter.send_all()
@@ -243,7 +243,7 @@ def test_unreadable_queue_error_names_the_file(tmp_path, is_newer) -> None:
 def test_direct_exporter_propagates_retryable_errors_and_counts_drops() -> None:
     async def run() -> None:
         account = ExporterAccount("otlp", DroppedSpans())
-        destination = Destination(TryAgainError("busy"), RejectedError("400"), 1)
+        destination = Destination(RetryableError("busy"), PermanentError("400"), 1)
         exporter = DirectExporter(destination, account)
         spans = batch(Span(b"\1" * 16, b"\1" * 8), Span(b"\1" * 16, b"\2" * 8))
         with pytest.raises(StoreUnavailableError, match="busy"):

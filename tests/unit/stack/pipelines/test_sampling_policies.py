@@ -8,7 +8,7 @@ from kit.stack.tail_sampling import read_settings, span, trace_id
 from zerostate.errors import ConfigError
 from zerostate.stack.otlp import Resource, Span, Status, StatusCode
 from zerostate.stack.pipelines import parse_configuration
-from zerostate.stack.pipelines.processors.tail_sampling.held_traces import HeldTraces
+from zerostate.stack.pipelines.processors.tail_sampling.held_traces import PendingTraces
 from zerostate.stack.pipelines.processors.tail_sampling.policies import Policies
 from zerostate.units import NS_PER_MS, NS_PER_S
 
@@ -41,13 +41,13 @@ class Decisions:
 
     def kept(self, *spans: Span, at_s: float = 1000) -> list[int]:
         """Return the numbers of the sampled traces."""
-        held = HeldTraces(len(self._policies.tests))
+        held = PendingTraces(len(self._policies.predicates))
 
         span_batch = batch(*spans, resource=RESOURCE)
         held.add(
             span_batch.columns,
             np.ones(len(span_batch), int),
-            [test(span_batch) for test in self._policies.tests],
+            [predicate(span_batch) for predicate in self._policies.predicates],
             list,
             now_ns=1,
             due_ns=1,

@@ -28,9 +28,11 @@ from zerostate.stack.otlp import (
     encode_protobuf,
 )
 from zerostate.stack.otlp.column_decoder import decode_requests
-from zerostate.stack.otlp.decode_cache import ReadRequest
-from zerostate.stack.pipelines.orphaned_files import left_over
-from zerostate.stack.pipelines.processors.tail_sampling.split_request import cut
+from zerostate.stack.otlp.decode_cache import PredecodedRequest
+from zerostate.stack.pipelines.orphaned_files import orphan_warnings
+from zerostate.stack.pipelines.processors.tail_sampling.split_request import (
+    extract_traces,
+)
 from zerostate.stack.pipelines.span_batch import SpanBatch
 
 ERROR = Status("", StatusCode.ERROR)
@@ -214,8 +216,8 @@ def test_fully_sampled_requests_reuse_decoded_columns(sampling: Make) -> None:
         harness.send(span(number), span(9))
     harness.decide()
     [spans] = batches
-    read = spans.encode_read()
-    assert isinstance(read, ReadRequest)
+    read = spans.encode_with_columns()
+    assert isinstance(read, PredecodedRequest)
     assert len(read.columns) == 4
     [again], _ = decode_requests([bytes(read)])
     assert again.starts().tolist() == read.columns.starts().tolist()
@@ -229,9 +231,9 @@ async def _record(batches: list[SpanBatch], consume: Consume, spans: SpanBatch) 
 def test_orphaned_spool_produces_warning(sampling: Make, tmp_path) -> None:
     sampling().send(span(1), span(2))
     path = tmp_path / "spool.db"
-    [problem] = left_over(tmp_path, ())
+    [problem] = orphan_warnings(tmp_path, ())
     assert problem.startswith(f"{path} holds 1 requests for “spool”")
-    assert list(left_over(tmp_path, {path})) == []
+    assert list(orphan_warnings(tmp_path, {path})) == []
 
 
 @given(requests, st.randoms(use_true_random=False))
@@ -242,7 +244,7 @@ def test_extracted_traces_match_batch_selection(
     spans, _ = SpanBatch.decode(body)
     ids = spans.trace_ids() if spans else []
     traces = {candidate for candidate in ids if random.random() < 0.5}
-    extracted, count = cut(body, traces)
+    extracted, count = extract_traces(body, traces)
     is_selected = np.array([candidate in traces for candidate in ids], bool)
     assert count == is_selected.sum()
     if spans and count:

@@ -8,7 +8,7 @@ _NAME: Final = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII)
 _VALUE: Final = re.compile(r"[\t -~]*")
 
 
-def usable_headers(headers: Mapping[str, str]) -> dict[str, str]:
+def validate_headers(headers: Mapping[str, str]) -> dict[str, str]:
     """Validate `headers` and strip the whitespace around their values.
 
     Raises:

@@ -15,12 +15,12 @@ from google.rpc.status_pb2 import (  # type: ignore[import-untyped]  # likewise
 
 from zerostate.stack.otlp import read_export_response
 from zerostate.stack.otlp.attribute_changes import PipelineSignal
-from zerostate.stack.pipelines.exporters.headers import usable_headers
+from zerostate.stack.pipelines.exporters.headers import validate_headers
 from zerostate.stack.pipelines.exporters.sending import (
+    PermanentError,
     QueueSettings,
-    RejectedError,
+    RetryableError,
     RetrySettings,
-    TryAgainError,
     ineffective_retries,
 )
 from zerostate.stack.pipelines.exporters.tls import ClientTlsSettings, read_file
@@ -65,7 +65,7 @@ class OtlpGrpcSettings:
     retry_on_failure: RetrySettings = field(default_factory=RetrySettings)
 
     def __post_init__(self) -> None:
-        usable_headers(self.headers)
+        validate_headers(self.headers)
         if not self.target:
             raise ValueError("endpoint: expected an address such as example.com:4317")
         if self.tls.insecure_skip_verify:
@@ -133,7 +133,7 @@ class GrpcSender:
         self._export = self._channel.unary_unary(_METHODS[signal])
         self._metadata = tuple(
             (name.lower(), text)
-            for name, text in usable_headers(settings.headers).items()
+            for name, text in validate_headers(settings.headers).items()
         )
 
     async def send(self, request: bytes) -> int:
@@ -152,8 +152,8 @@ class GrpcSender:
             if code in _RETRYABLE_CODES or (
                 code is grpc.StatusCode.RESOURCE_EXHAUSTED and delay_s is not None
             ):
-                raise TryAgainError(problem, delay_s or 0) from error
-            raise RejectedError(problem) from error
+                raise RetryableError(problem, delay_s or 0) from error
+            raise PermanentError(problem) from error
         return read_export_response(response)[0]
 
     async def aclose(self) -> None:

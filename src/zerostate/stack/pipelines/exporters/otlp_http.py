@@ -15,12 +15,12 @@ from zerostate.stack.pipelines.exporters.encoding import (
     Compression,
     json_request,
 )
-from zerostate.stack.pipelines.exporters.headers import usable_headers
+from zerostate.stack.pipelines.exporters.headers import validate_headers
 from zerostate.stack.pipelines.exporters.sending import (
+    PermanentError,
     QueueSettings,
-    RejectedError,
+    RetryableError,
     RetrySettings,
-    TryAgainError,
     ineffective_retries,
 )
 from zerostate.stack.pipelines.exporters.tls import ClientTlsSettings
@@ -58,7 +58,7 @@ class OtlpHttpSettings:
     logs_endpoint: str = ""
 
     def __post_init__(self) -> None:
-        usable_headers(self.headers)
+        validate_headers(self.headers)
         if not self.urls:
             raise ValueError("endpoint is missing")
         for address in self.urls.values():
@@ -118,7 +118,7 @@ class HttpSender:
             "Content-Type": _CONTENT_TYPES[settings.encoding],
             "User-Agent": f"zerostate/{version('zerostate')}",
             **({"Content-Encoding": compression} if self._compress else {}),
-            **usable_headers(settings.headers),
+            **validate_headers(settings.headers),
         }
         url = urlsplit(self._url)
         self._origin = f"{url.scheme}://{url.netloc.rpartition('@')[2]}"
@@ -149,12 +149,12 @@ class HttpSender:
                     if len(body) > _MAX_RESPONSE_BYTES:
                         break
         except TimeoutError as error:
-            raise TryAgainError(f"request to {self._origin} timed out") from error
+            raise RetryableError(f"request to {self._origin} timed out") from error
         except self._http_error as error:
             cause = str(error) or type(error).__name__
             if "CERTIFICATE_VERIFY_FAILED" in cause:
                 cause += "; set tls.ca_file to the CA certificate that signed it"
-            raise TryAgainError(f"cannot reach {self._origin}: {cause}") from error
+            raise RetryableError(f"cannot reach {self._origin}: {cause}") from error
         if response.is_success:
             return read_export_response(body)[0] if body else 0
         problem = f"{self._origin} responded with {response.status_code}"
@@ -162,8 +162,8 @@ class HttpSender:
             problem += f": {detail}"
         if response.status_code in _RETRYABLE_STATUSES:
             delay_s = parse_retry_after(response.headers.get("Retry-After", ""))
-            raise TryAgainError(problem, delay_s or 0)
-        raise RejectedError(problem)
+            raise RetryableError(problem, delay_s or 0)
+        raise PermanentError(problem)
 
     async def aclose(self) -> None:
         await self._client.aclose()

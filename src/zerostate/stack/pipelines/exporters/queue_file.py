@@ -25,7 +25,7 @@ _INSERT: Final = "insert into request(span_count, body) values(?, ?)"
 
 
 @dataclass(frozen=True, slots=True)
-class Waiting:
+class QueuedRequest:
     """Metadata of a queued request."""
 
     id: int
@@ -49,11 +49,11 @@ class QueueFile:
             StoreUnavailableError: The file cannot be read or written.
         """
         # Shrink the file after a backlog drains.
-        self._file = RequestFile(path, _SCHEMA, FORMAT, free=free, is_shrinking=True)
+        self._file = RequestFile(path, _SCHEMA, FORMAT, free=free, auto_vacuum=True)
         self._pending_deletes: set[int] = set()
         """Ids of requests whose deletion is pending or has failed."""
 
-    def totals(self) -> tuple[int, Waiting]:
+    def totals(self) -> tuple[int, QueuedRequest]:
         """Return the request count, and the highest id with the total spans and bytes."""
         count, *sums = self._file.read(
             lambda db: db.execute(
@@ -61,9 +61,9 @@ class QueueFile:
                 "ifnull(sum(length(body)), 0) from request"
             ).fetchone()
         )
-        return count, Waiting(*sums)
+        return count, QueuedRequest(*sums)
 
-    def waiting(self, after: int, limit: int) -> list[Waiting]:
+    def waiting(self, after: int, limit: int) -> list[QueuedRequest]:
         """Return up to `limit` requests with ids above `after`, in order."""
         rows = self._file.read(
             lambda db: db.execute(
@@ -72,13 +72,13 @@ class QueueFile:
                 (after, limit),
             ).fetchall()
         )
-        return [Waiting(*row) for row in rows]
+        return [QueuedRequest(*row) for row in rows]
 
-    def add(self, requests: Sequence[tuple[int, bytes]]) -> list[Waiting]:
+    def add(self, requests: Sequence[tuple[int, bytes]]) -> list[QueuedRequest]:
         """Atomically append ``(span_count, body)`` pairs."""
         return self._file.write(
             lambda db: [
-                Waiting(
+                QueuedRequest(
                     int(db.execute(_INSERT, request).lastrowid or 0),
                     request[0],
                     len(request[1]),
@@ -88,7 +88,7 @@ class QueueFile:
             added_bytes=sum(len(body) for _, body in requests),
         )
 
-    def bodies(self, requests: Sequence[Waiting]) -> list[bytes]:
+    def bodies(self, requests: Sequence[QueuedRequest]) -> list[bytes]:
         query = "select body from request where id=?"
         return self._file.read(
             lambda db: [
@@ -96,14 +96,14 @@ class QueueFile:
             ]
         )
 
-    def remove(self, requests: Sequence[Waiting]) -> None:
+    def remove(self, requests: Sequence[QueuedRequest]) -> None:
         """Delete `requests` and retry earlier failed deletions."""
         self._pending_deletes.update([request.id for request in requests])
         # One transaction each, because a full disk may have no space for a larger WAL.
         for request_id in tuple(self._pending_deletes):
             self._file.write(
                 partial(_delete, request_id=request_id),
-                is_flushed=False,
+                sync=False,
             )
             self._pending_deletes.discard(request_id)
 

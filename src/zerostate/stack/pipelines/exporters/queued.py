@@ -10,24 +10,24 @@ from pathlib import Path
 from typing import Final, final
 
 from zerostate.errors import StoreError, StoreUnavailableError
-from zerostate.stack.pipelines.exporters.queue_file import QueueFile, Waiting
+from zerostate.stack.pipelines.exporters.queue_file import QueuedRequest, QueueFile
 from zerostate.stack.pipelines.exporters.sending import (
     BatchSettings,
+    PermanentError,
     QueueSettings,
-    RejectedError,
+    RetryableError,
     RetrySettings,
     Sender,
-    TryAgainError,
 )
 from zerostate.stack.pipelines.log_batch import ITEM_NAMES, Batch, decode_batch
-from zerostate.stack.pipelines.partial_delivery import PartlyTaken
+from zerostate.stack.pipelines.partial_delivery import DeliveryTracker
 from zerostate.stack.pipelines.stats import QUEUE_FULL, ExporterAccount
 from zerostate.units import NS_PER_S
 
 MAX_QUEUE_BYTES: Final = 1 << 30
 """Maximum queue size on disk, unless ``sizer: bytes`` sets a different limit."""
 
-MAX_JOINED_BYTES: Final = 1_000_000
+MAX_MERGED_BYTES: Final = 1_000_000
 """Queued requests are merged up to this size, which all known receivers accept."""
 
 REJECTED: Final = "rejected"
@@ -36,7 +36,7 @@ REJECTED: Final = "rejected"
 NOT_REACHED: Final = "not_reached"
 """Drop reason for spans whose retries were exhausted."""
 
-MAX_KNOWN: Final = 10_000
+MAX_CACHED_REQUESTS: Final = 10_000
 """Maximum number of queued requests whose metadata is cached in memory."""
 
 _ERROR_BACKOFF_S: Final = 60.0
@@ -69,7 +69,7 @@ class QueuedExporter:
         account: ExporterAccount,
         path: Path,
         *,
-        most_known: int = MAX_KNOWN,
+        max_cached: int = MAX_CACHED_REQUESTS,
     ) -> None:
         """Open the queue at `path` and resume any requests left in it.
 
@@ -88,8 +88,8 @@ class QueuedExporter:
             queue.sizer, sums.size_bytes
         )
         account.queue_capacity = queue.queue_size
-        self._waiting: deque[Waiting] = deque()
-        self._max_cached = most_known
+        self._waiting: deque[QueuedRequest] = deque()
+        self._max_cached = max_cached
         self._last_cached_id = 0
         self._newest_id = sums.id
         self._pending_writes: list[_PendingWrite] = []
@@ -98,10 +98,10 @@ class QueuedExporter:
         self._changed = asyncio.Event()
         self._problem = ""
         self._is_full = False
-        self._partly_taken = PartlyTaken()
+        self._deliveries = DeliveryTracker()
 
     async def consume(self, spans: Batch) -> None:
-        with self._partly_taken.taking(spans.encode()) as delivered:
+        with self._deliveries.track(spans.encode()) as delivered:
             for index, part in enumerate(_split(spans, self._settings.batch)):
                 if index not in delivered:
                     await self._enqueue(part)
@@ -109,7 +109,7 @@ class QueuedExporter:
 
     async def _enqueue(self, spans: Batch) -> None:
         pending = _PendingWrite(len(spans), spans.encode())
-        size = Waiting(0, pending.span_count, len(pending.body))
+        size = QueuedRequest(0, pending.span_count, len(pending.body))
         while self._settings.block_on_overflow and not self._has_capacity(size):
             await self._wait_for_change()
         if not self._has_capacity(size):
@@ -133,21 +133,21 @@ class QueuedExporter:
             await self._sender.aclose()
             self._file.close()
 
-    def _size(self, request: Waiting) -> int:
+    def _size(self, request: QueuedRequest) -> int:
         return size_by(self._settings.sizer, request)
 
-    def _has_capacity(self, request: Waiting) -> bool:
+    def _has_capacity(self, request: QueuedRequest) -> bool:
         size = self._account.queue_size + self._size(request)
         return size <= self._settings.queue_size and (
             self._settings.sizer == "bytes"
             or self._queue_bytes + request.size_bytes <= MAX_QUEUE_BYTES
         )
 
-    def _reserve(self, request: Waiting) -> None:
+    def _reserve(self, request: QueuedRequest) -> None:
         self._account.queue_size += self._size(request)
         self._queue_bytes += request.size_bytes
 
-    def _release(self, request: Waiting) -> None:
+    def _release(self, request: QueuedRequest) -> None:
         self._account.queue_size -= self._size(request)
         self._queue_bytes -= request.size_bytes
         self._is_full = self._is_full and self._queue_bytes > 0
@@ -184,7 +184,7 @@ class QueuedExporter:
         if not pending.is_written:
             raise StoreUnavailableError("cannot write the exporter's sending queue")
 
-    def _on_persisted(self, request: Waiting) -> None:
+    def _on_persisted(self, request: QueuedRequest) -> None:
         self._account.queued += request.span_count
         if (
             self._last_cached_id == self._newest_id
@@ -205,7 +205,7 @@ class QueuedExporter:
                 await asyncio.sleep(_ERROR_BACKOFF_S)
                 self._waiting.extendleft(reversed(requests))
 
-    async def _dequeue(self) -> list[Waiting]:
+    async def _dequeue(self) -> list[QueuedRequest]:
         """Wait for queued requests and return the next group to send as one."""
         async with self._dequeue_lock:
             while not self._waiting:
@@ -219,7 +219,7 @@ class QueuedExporter:
                     async with asyncio.timeout(batch.flush_timeout / NS_PER_S):
                         while self._waiting_size(batch) < batch.min_size:
                             await self._wait_for_change()
-            sizer, max_size = ("bytes", MAX_JOINED_BYTES)
+            sizer, max_size = ("bytes", MAX_MERGED_BYTES)
             if batch and batch.max_size:
                 sizer, max_size = batch.sizer, batch.max_size
             group = [self._waiting.popleft()]
@@ -241,21 +241,21 @@ class QueuedExporter:
     def _waiting_size(self, batch: BatchSettings) -> int:
         return sum(size_by(batch.sizer, request) for request in self._waiting)
 
-    async def _deliver(self, requests: Sequence[Waiting]) -> None:
+    async def _deliver(self, requests: Sequence[QueuedRequest]) -> None:
         bodies = await asyncio.to_thread(self._file.bodies, requests)
         # Concatenated protobuf requests form one valid request.
         request = b"".join(bodies)
         span_count = sum(queued.span_count for queued in requests)
         try:
             rejected = await self._send(request)
-        except RejectedError as error:
+        except PermanentError as error:
             if len(requests) > 1:
                 # Retry individually, because only some of them may be invalid.
                 for queued in requests:
                     await self._deliver([queued])
                 return
             self._discard(REJECTED, request, str(error))
-        except TryAgainError as error:
+        except RetryableError as error:
             self._discard(NOT_REACHED, request, str(error))
         else:
             self._account.sent += span_count - rejected
@@ -275,11 +275,11 @@ class QueuedExporter:
         loop = asyncio.get_running_loop()
         started_s = loop.time()
         max_elapsed_s = self._retry.max_elapsed_time / NS_PER_S
-        delays_s = self._retry.pauses_s()
+        delays_s = self._retry.delays_s()
         while True:
             try:
                 return await self._sender.send(request)
-            except TryAgainError as error:
+            except RetryableError as error:
                 delay_s = max(next(delays_s), error.after_s)
                 elapsed_s = loop.time() - started_s + delay_s
                 if not self._retry.enabled or 0 < max_elapsed_s < elapsed_s:
@@ -311,10 +311,10 @@ class DirectExporter:
     async def consume(self, spans: Batch) -> None:
         try:
             rejected = await self._sender.send(spans.encode())
-        except TryAgainError as error:
+        except RetryableError as error:
             self._account.refused += len(spans)
             raise StoreUnavailableError(str(error)) from error
-        except RejectedError as error:
+        except PermanentError as error:
             self._account.lose(REJECTED, spans)
             _log.warning(
                 "exporter %s: %s; dropping %s",
@@ -334,7 +334,7 @@ class DirectExporter:
             await self._sender.aclose()
 
 
-def size_by(sizer: str, request: Waiting) -> int:
+def size_by(sizer: str, request: QueuedRequest) -> int:
     """Return the size of a request in the unit of a ``sizer`` setting."""
     match sizer:
         case "bytes":

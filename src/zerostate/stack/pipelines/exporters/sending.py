@@ -21,19 +21,19 @@ class Sender(Protocol):
         """Send a serialized export request and return the number of rejected items.
 
         Raises:
-            TryAgainError: The request failed and can be retried.
-            RejectedError: The request failed permanently.
+            RetryableError: The request failed and can be retried.
+            PermanentError: The request failed permanently.
         """
 
     async def aclose(self) -> None:
         """Close connections."""
 
 
-class RejectedError(Exception):
+class PermanentError(Exception):
     """A permanent export failure."""
 
 
-class TryAgainError(Exception):
+class RetryableError(Exception):
     """A transient export failure. Wait at least `after_s` before retrying."""
 
     def __init__(self, problem: str, after_s: float = 0) -> None:
@@ -61,7 +61,7 @@ class RetrySettings:
     max_interval: Duration = _MAX_INTERVAL
     max_elapsed_time: Duration = _MAX_ELAPSED_TIME
 
-    def pauses_s(self) -> Iterator[float]:
+    def delays_s(self) -> Iterator[float]:
         """Yield the backoff delay after each consecutive failure."""
         delay_s = self.initial_interval / NS_PER_S
         while True:

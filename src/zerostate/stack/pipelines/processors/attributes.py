@@ -13,7 +13,7 @@ import numpy as np
 from zerostate.stack.otlp import AnyValue, Attributes
 from zerostate.stack.otlp.attribute_changes import PipelineSignal, edit_resources
 from zerostate.stack.patterns import Pattern
-from zerostate.stack.pipelines.consumer import Books, Consumer
+from zerostate.stack.pipelines.consumer import Consumer, SpanAccounting
 from zerostate.stack.pipelines.log_batch import Batch, LogBatch, decode_batch
 from zerostate.stack.pipelines.patterns import compile_patterns, matches_any
 from zerostate.stack.pipelines.processors.matching import MatchSettings, SpanMatcher
@@ -109,10 +109,10 @@ class AttributeActions:
         self,
         _name: str,
         settings: AttributesSettings,
-        following: Consumer[Batch],
-        _books: Books,
+        next_consumer: Consumer[Batch],
+        _accounting: SpanAccounting,
     ) -> None:
-        self._following = following
+        self._next_consumer = next_consumer
         self._edit = _Edit(settings.actions)
         removals = [
             step for step in settings.actions if step.action in _REMOVING_ACTIONS
@@ -126,7 +126,7 @@ class AttributeActions:
             edited = await asyncio.to_thread(self._process, batch)
         else:
             edited = self._process(batch)
-        await self._following.consume(edited)
+        await self._next_consumer.consume(edited)
 
     def _process(self, batch: Batch) -> Batch:
         is_selected = np.ones(len(batch), bool)
@@ -147,16 +147,16 @@ class ResourceActions:
         self,
         _name: str,
         settings: ResourceSettings,
-        following: Consumer[Batch],
-        _books: Books,
+        next_consumer: Consumer[Batch],
+        _accounting: SpanAccounting,
     ) -> None:
-        self._following = following
+        self._next_consumer = next_consumer
         self._edit = _Edit(settings.attributes)
 
     async def consume(self, batch: Batch) -> None:
         edited = await asyncio.to_thread(self._process, batch)
         if edited is not None:
-            await self._following.consume(edited)
+            await self._next_consumer.consume(edited)
 
     def _process(self, batch: Batch) -> Batch | None:
         request = edit_resources(batch.encode(), batch.signal, self._edit)

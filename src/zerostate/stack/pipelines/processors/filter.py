@@ -9,7 +9,7 @@ import numpy as np
 from zerostate.errors import QuerySyntaxError
 from zerostate.stack.otlp.attribute_changes import PipelineSignal
 from zerostate.stack.otlp.fields import Numbers
-from zerostate.stack.pipelines.consumer import Books, Consumer
+from zerostate.stack.pipelines.consumer import Consumer, SpanAccounting
 from zerostate.stack.pipelines.log_batch import Batch
 from zerostate.stack.pipelines.ottl import ErrorMode, parse_condition
 
@@ -68,12 +68,12 @@ class Filter:
         self,
         name: str,
         settings: FilterSettings,
-        following: Consumer[Batch],
-        books: Books,
+        next_consumer: Consumer[Batch],
+        accounting: SpanAccounting,
     ) -> None:
         self._name = name
-        self._following = following
-        self._books = books
+        self._next_consumer = next_consumer
+        self._accounting = accounting
         self._conditions = {
             signal: [
                 parse_condition(text, signal) for text in settings.conditions(signal)
@@ -88,9 +88,9 @@ class Filter:
         else:
             is_match = self._evaluate(batch)
         if is_match.any():
-            self._books.sample_out(self._name, batch.where(is_match))
+            self._accounting.sample_out(self._name, batch.where(is_match))
         if not is_match.all():
-            await self._following.consume(batch.where(~is_match))
+            await self._next_consumer.consume(batch.where(~is_match))
 
     def _evaluate(self, batch: Batch) -> Numbers:
         is_match = np.zeros(len(batch), bool)

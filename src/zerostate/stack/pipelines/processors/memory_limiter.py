@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Final, final
 
 from zerostate.errors import ConfigError, StoreUnavailableError
-from zerostate.stack.pipelines.consumer import Books, Consumer
+from zerostate.stack.pipelines.consumer import Consumer, SpanAccounting
 from zerostate.stack.pipelines.log_batch import Batch
 from zerostate.stack.pipelines.settings import Duration
 from zerostate.stack.server.memory_use import release_unused, total_bytes, used_bytes
@@ -62,7 +62,7 @@ class MemoryLimiterSettings:
             if getattr(self, name):
                 yield name, f"limit_{unit} is set"
 
-    def refusing_from(self, total: int) -> int:
+    def soft_limit_bytes(self, total: int) -> int:
         """Return the soft limit in bytes, given the `total` memory: the limit minus the spike."""
         limit, spike, unit = self.limit_mib, self.spike_limit_mib, _MIB
         if not limit:
@@ -79,8 +79,8 @@ class MemoryLimiter:
         self,
         name: str,
         settings: MemoryLimiterSettings,
-        following: Consumer[Batch],
-        _books: Books,
+        next_consumer: Consumer[Batch],
+        _accounting: SpanAccounting,
         used: Callable[[], int] = used_bytes,
     ) -> None:
         """Create the limiter. `used` returns the process's memory usage in bytes.
@@ -89,10 +89,10 @@ class MemoryLimiter:
             ConfigError: Usage already exceeds the soft limit, so no data would be accepted.
         """
         self._name = name
-        self._following = following
+        self._next_consumer = next_consumer
         self._used = used
         self._interval_s = settings.check_interval / NS_PER_S
-        self._soft_limit_bytes = settings.refusing_from(total_bytes())
+        self._soft_limit_bytes = settings.soft_limit_bytes(total_bytes())
         self._is_refusing = False
         self._next_release_s = 0.0
         if used() >= self._soft_limit_bytes:
@@ -106,15 +106,15 @@ class MemoryLimiter:
             raise StoreUnavailableError(
                 f"{self._name}: memory usage is above the limit; retry later"
             )
-        await self._following.consume(spans)
+        await self._next_consumer.consume(spans)
 
     async def run(self) -> None:
         """Check memory usage periodically until cancelled."""
         while True:
             await asyncio.sleep(self._interval_s)
-            await self.look()
+            await self.check()
 
-    async def look(self) -> None:
+    async def check(self) -> None:
         """Check memory usage, first trying to release memory if it is above the soft limit."""
         now_s = asyncio.get_running_loop().time()
         if self._used() >= self._soft_limit_bytes and now_s >= self._next_release_s:

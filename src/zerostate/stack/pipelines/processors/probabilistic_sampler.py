@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from typing import Final, final
 
 from zerostate.stack.otlp import AnyValue
-from zerostate.stack.pipelines.consumer import Books, Consumer
+from zerostate.stack.pipelines.consumer import Consumer, SpanAccounting
 from zerostate.stack.pipelines.span_batch import SpanBatch
 
 _PRIORITY: Final = "sampling.priority"
@@ -40,12 +40,12 @@ class ProbabilisticSampler:
         self,
         name: str,
         settings: ProbabilisticSamplerSettings,
-        following: Consumer,
-        books: Books,
+        next_consumer: Consumer,
+        accounting: SpanAccounting,
     ) -> None:
         self._name = name
-        self._following = following
-        self._books = books
+        self._next_consumer = next_consumer
+        self._accounting = accounting
         probability = min(settings.sampling_percentage / _ALL_PERCENT, 1.0)
         self._threshold = round((1 - probability) * 2 ** (8 * _RANDOM_BYTES))
 
@@ -56,9 +56,9 @@ class ProbabilisticSampler:
         is_kept |= priority.where(lambda value: _is_number(value) and value != 0)
         is_kept &= ~priority.where(lambda value: _is_number(value) and value == 0)
         if not is_kept.all():
-            self._books.sample_out(self._name, spans.where(~is_kept))
+            self._accounting.sample_out(self._name, spans.where(~is_kept))
         if is_kept.any():
-            await self._following.consume(spans.where(is_kept))
+            await self._next_consumer.consume(spans.where(is_kept))
 
 
 def _is_number(value: AnyValue) -> bool:

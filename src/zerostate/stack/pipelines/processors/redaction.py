@@ -13,7 +13,7 @@ from typing import Final, Literal, final
 from zerostate.stack.otlp import AnyValue, Attributes, ValueMap
 from zerostate.stack.otlp.attribute_changes import Marks, RequestRewriter
 from zerostate.stack.otlp.model import KeyValue
-from zerostate.stack.pipelines.consumer import Books, Consumer
+from zerostate.stack.pipelines.consumer import Consumer, SpanAccounting
 from zerostate.stack.pipelines.log_batch import Batch, decode_batch
 from zerostate.stack.pipelines.patterns import compile_patterns, matches_any
 
@@ -96,17 +96,17 @@ class Redaction:
         self,
         _name: str,
         settings: RedactionSettings,
-        following: Consumer[Batch],
-        _books: Books,
+        next_consumer: Consumer[Batch],
+        _accounting: SpanAccounting,
     ) -> None:
-        self._following = following
+        self._next_consumer = next_consumer
         self._rewriter = RequestRewriter(RedactionRules(settings))
 
     async def consume(self, batch: Batch) -> None:
         # Matching every string of a large request would stall the event loop.
         redacted = await asyncio.to_thread(self._redact, batch)
         if redacted is not None:
-            await self._following.consume(redacted)
+            await self._next_consumer.consume(redacted)
 
     def _redact(self, batch: Batch) -> Batch | None:
         request = self._rewriter.apply(batch.encode(), batch.signal)

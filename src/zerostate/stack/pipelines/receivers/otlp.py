@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Annotated, Final, Literal
 
 from zerostate.stack.access.tls_files import RENEWAL_LOOK_S, TlsFiles, TlsVersion
-from zerostate.stack.pipelines.settings import Duration, NoEffect, Unneeded
+from zerostate.stack.pipelines.settings import Duration, Ignored, NoEffect
 from zerostate.stack.server.cors import origin_problems
 from zerostate.units import NS_PER_S
 
@@ -77,11 +77,11 @@ class GrpcSettings:
     tls: TlsSettings | None = None
     auth: AuthSettings | None = None
     max_recv_msg_size_mib: int = 4
-    include_metadata: Unneeded | None = None
-    keepalive: Unneeded | None = None
-    max_concurrent_streams: Unneeded | None = None
-    read_buffer_size: Unneeded | None = None
-    write_buffer_size: Unneeded | None = None
+    include_metadata: Ignored | None = None
+    keepalive: Ignored | None = None
+    max_concurrent_streams: Ignored | None = None
+    read_buffer_size: Ignored | None = None
+    write_buffer_size: Ignored | None = None
 
     def __post_init__(self) -> None:
         parse_endpoint(self.endpoint)
@@ -112,12 +112,12 @@ class HttpSettings:
     auth: AuthSettings | None = None
     cors: CorsSettings | None = None
     max_request_body_size: int = 20 * _MIB
-    include_metadata: Unneeded | None = None
-    idle_timeout: Unneeded | None = None
-    keep_alives_enabled: Unneeded | None = None
-    read_header_timeout: Unneeded | None = None
-    read_timeout: Unneeded | None = None
-    write_timeout: Unneeded | None = None
+    include_metadata: Ignored | None = None
+    idle_timeout: Ignored | None = None
+    keep_alives_enabled: Ignored | None = None
+    read_header_timeout: Ignored | None = None
+    read_timeout: Ignored | None = None
+    write_timeout: Ignored | None = None
 
     def __post_init__(self) -> None:
         parse_endpoint(self.endpoint)

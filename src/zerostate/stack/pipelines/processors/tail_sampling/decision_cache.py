@@ -6,7 +6,7 @@ from typing import Final, final
 
 
 @final
-class RememberedIds:
+class DecisionIdCache:
     """Approximate LRU set of trace ids that holds between `capacity` and twice as many."""
 
     def __init__(self, capacity: int) -> None:
@@ -22,7 +22,7 @@ class RememberedIds:
                 # Sets are unordered, so evict a whole generation at a time.
                 self._old, self._new = self._new, set()
 
-    def among(self, ids: Iterable[bytes]) -> set[bytes]:
+    def lookup(self, ids: Iterable[bytes]) -> set[bytes]:
         """Return the cached subset of `ids` and mark it as recently used."""
         requested = set(ids)
         older = (requested & self._old) - self._new

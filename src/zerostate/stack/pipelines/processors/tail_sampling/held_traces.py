@@ -15,12 +15,12 @@ _INITIAL_CAPACITY: Final = 1024
 _ID_BYTES: Final = 16
 _MAX_TIMESTAMP_NS: Final = 2**64 - 1
 
-NOWHERE: Final = -1
+NO_ROW: Final = -1
 """Row number of a trace that is not pending."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Pieces:
+class SpoolLocations:
     """Locations of traces in the spool: one entry per run of a trace's spans in a request.
 
     Attributes:
@@ -38,10 +38,10 @@ class Pieces:
     def __len__(self) -> int:
         return len(self.requests)
 
-    def after(self, request: int) -> "Pieces":
+    def after(self, request: int) -> "SpoolLocations":
         """Return the entries with a request id above `request`."""
         later = slice(int(self.requests.searchsorted(request, "right")), None)
-        return Pieces(
+        return SpoolLocations(
             self.requests[later],
             self.traces[later],
             self.span_counts[later],
@@ -50,7 +50,7 @@ class Pieces:
 
     def by_request(self) -> Iterator[tuple[int, set[bytes] | None]]:
         """Yield each request id with its trace ids, or with None if all its spans are included."""
-        is_run_start = np.diff(self.requests, prepend=NOWHERE) != 0
+        is_run_start = np.diff(self.requests, prepend=NO_ROW) != 0
         firsts = is_run_start.nonzero()[0]
         if not len(firsts):
             return
@@ -58,12 +58,12 @@ class Pieces:
         is_complete = (counts == self.request_spans[firsts]).tolist()
         begins = [*firsts.tolist(), len(self)]
         for (begin, end), complete in zip(pairwise(begins), is_complete, strict=True):
-            traces = None if complete else set(id_texts(self.traces[begin:end]))
+            traces = None if complete else set(ids_as_bytes(self.traces[begin:end]))
             yield int(self.requests[begin]), traces
 
 
 @final
-class HeldTraces:
+class PendingTraces:
     """Columnar table with one row per pending trace. Not thread-safe."""
 
     def __init__(self, predicate_count: int) -> None:
@@ -80,7 +80,7 @@ class HeldTraces:
         self._last_end_ns = np.zeros(0, np.uint64)
         self._span_count = np.zeros(0, np.int64)
         self._size_bytes = np.zeros(0, np.int64)
-        self._is_met = np.zeros((0, predicate_count), bool)
+        self._matches = np.zeros((0, predicate_count), bool)
         self._locations = np.zeros((4, 0), np.int64)
         """Per run of spans: trace row, request id, run length and the request's span count."""
         self._new_locations: list[Numbers] = []
@@ -97,14 +97,14 @@ class HeldTraces:
         return int(self._span_count[rows].sum())
 
     def row(self, trace_id: bytes) -> int:
-        """Return the row of a trace, or `NOWHERE`."""
-        return self._rows.get(trace_id, NOWHERE)
+        """Return the row of a trace, or `NO_ROW`."""
+        return self._rows.get(trace_id, NO_ROW)
 
     def add(
         self,
         columns: Columns,
         requests: Numbers,
-        is_met: Iterable[Numbers],
+        matches: Iterable[Numbers],
         admit: Callable[[list[bytes]], list[bytes]],
         *,
         now_ns: int,
@@ -115,13 +115,13 @@ class HeldTraces:
         Args:
             columns: The spans.
             requests: The request id of each span, ascending.
-            is_met: For each span predicate, whether each span matches.
+            matches: For each span predicate, whether each span matches.
             admit: Given trace ids that are not pending, returns those to track.
             now_ns: The current time.
             due_ns: The decision deadline for new traces.
 
         Returns:
-            The trace row of each span, or `NOWHERE`.
+            The trace row of each span, or `NO_ROW`.
         """
         spans = Spans(*columns.spans)
         halves = [columns.values(spans.trace_id + offset, "<u8") for offset in (0, 8)]
@@ -136,9 +136,9 @@ class HeldTraces:
             trace_id for trace_id in dict.fromkeys(ids) if trace_id not in self._rows
         ]:
             self._insert(admit(new), now_ns, due_ns)
-        lookups = map(self._rows.get, ids, repeat(NOWHERE))
+        lookups = map(self._rows.get, ids, repeat(NO_ROW))
         run_rows = np.fromiter(lookups, np.int64, len(ids))
-        is_held = run_rows != NOWHERE
+        is_held = run_rows != NO_ROW
         counts = np.diff(firsts, append=len(columns))
         run_requests = requests[firsts]
         request_spans = requests.searchsorted(
@@ -158,9 +158,9 @@ class HeldTraces:
             reducer.at(total, targets, reducer.reduceat(values, firsts)[is_held])
         np.add.at(self._span_count, targets, counts[is_held])
         rows: Numbers = np.repeat(run_rows, counts)
-        for index, matches in enumerate(is_met):
-            matching_rows = rows[matches]
-            self._is_met[matching_rows[matching_rows != NOWHERE], index] = True
+        for index, mask in enumerate(matches):
+            matching_rows = rows[mask]
+            self._matches[matching_rows[matching_rows != NO_ROW], index] = True
         return rows
 
     def due(self, now_ns: int, max_pending: int) -> Numbers:
@@ -183,17 +183,17 @@ class HeldTraces:
             self._last_end_ns[rows],
             self._span_count[rows],
             self._size_bytes[rows],
-            self._is_met[rows],
+            self._matches[rows],
         )
 
-    def pieces(self, rows: Numbers) -> Pieces:
+    def spool_locations(self, rows: Numbers) -> SpoolLocations:
         """Return the spool locations of the traces in `rows`."""
         is_wanted = np.zeros(len(self.ids), bool)
         is_wanted[rows] = True
         locations = self._all_locations()
         locations = locations[:, is_wanted[locations[0]]]
         locations = locations[:, locations[1].argsort(kind="stable")]
-        return Pieces(locations[1], self.ids[locations[0]], *locations[2:])
+        return SpoolLocations(locations[1], self.ids[locations[0]], *locations[2:])
 
     def remove(self, rows: Numbers) -> None:
         is_gone = np.zeros(len(self.ids), bool)
@@ -201,7 +201,7 @@ class HeldTraces:
         locations = self._all_locations()
         self._locations = locations[:, ~is_gone[locations[0]]]
         self._is_held[rows] = False
-        for trace_id in id_texts(self.ids[rows]):
+        for trace_id in ids_as_bytes(self.ids[rows]):
             del self._rows[trace_id]
         self._free += rows.tolist()
 
@@ -229,7 +229,7 @@ class HeldTraces:
         self._is_held[new], self.is_kept[new] = True, False
         self._first_start_ns[new], self._last_end_ns[new] = _MAX_TIMESTAMP_NS, 0
         self._span_count[new] = self._size_bytes[new] = 0
-        self._is_met[new] = False
+        self._matches[new] = False
 
     def _grow(self) -> None:
         capacity = len(self.ids)
@@ -241,7 +241,7 @@ class HeldTraces:
         self._free += range(capacity + growth - 1, capacity - 1, -1)
 
 
-def id_texts(ids: Numbers) -> list[bytes]:
+def ids_as_bytes(ids: Numbers) -> list[bytes]:
     """Convert an array with one id per row to a list of byte strings."""
     raw_ids: list[bytes] = np.ascontiguousarray(ids).view("V16").ravel().tolist()
     return raw_ids

@@ -16,8 +16,8 @@ from zerostate.stack.pipelines.processors.tail_sampling.settings import (
     SpanCount,
 )
 from zerostate.stack.pipelines.processors.tail_sampling.span_predicates import (
-    SpanTest,
-    span_test,
+    SpanPredicate,
+    span_predicate,
 )
 from zerostate.units import NS_PER_MS, NS_PER_S
 
@@ -41,7 +41,7 @@ class Traces:
         last_end_ns: Latest span end.
         span_count: Number of spans.
         size_bytes: Size in OTLP protobuf.
-        is_met: One column per entry of `Policies.tests`: whether any span matches it.
+        matches: One column per entry of `Policies.predicates`: whether any span matches it.
     """
 
     ids: Numbers
@@ -49,7 +49,7 @@ class Traces:
     last_end_ns: Numbers
     span_count: Numbers
     size_bytes: Numbers
-    is_met: Numbers
+    matches: Numbers
 
     def __len__(self) -> int:
         return len(self.ids)
@@ -61,7 +61,7 @@ class Traces:
             self.last_end_ns[rows],
             self.span_count[rows],
             self.size_bytes[rows],
-            self.is_met[rows],
+            self.matches[rows],
         )
 
 
@@ -76,14 +76,14 @@ class Policies:
     A trace is kept if any policy samples it and no ``drop`` policy matches it.
 
     Attributes:
-        tests: The predicates to evaluate on each span.
+        predicates: The predicates to evaluate on each span.
     """
 
     def __init__(
         self, policies: Sequence[Policy], *, stops_at_first: bool = False
     ) -> None:
         """Compile `policies`. With `stops_at_first`, evaluation ends at the first match."""
-        self.tests: Final[list[SpanTest]] = []
+        self.predicates: Final[list[SpanPredicate]] = []
         self._stops_at_first = stops_at_first
         self._drops: list[_Rule] = []
         self._samples: list[_Rule] = []
@@ -164,12 +164,12 @@ class Policies:
         return rule
 
     def _simple(self, policy: SimplePolicy) -> _Rule:
-        if test := span_test(policy):
-            column = len(self.tests)
-            self.tests.append(test)
+        if predicate := span_predicate(policy):
+            column = len(self.predicates)
+            self.predicates.append(predicate)
             settings = getattr(policy, policy.type, None)
             expected = not getattr(settings, "invert_match", False)
-            return lambda traces, _: traces.is_met[:, column] == expected
+            return lambda traces, _: traces.matches[:, column] == expected
         return _trace_rule(policy)
 
 

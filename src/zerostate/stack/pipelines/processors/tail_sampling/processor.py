@@ -12,9 +12,14 @@ import numpy as np
 
 from zerostate.clock import Clock, SystemClock
 from zerostate.errors import OtlpDecodeError, StoreError
-from zerostate.stack.pipelines.consumer import Books, Consumer
-from zerostate.stack.pipelines.processors.tail_sampling.held_traces import Pieces
-from zerostate.stack.pipelines.processors.tail_sampling.sampler import Decided, Sampler
+from zerostate.stack.pipelines.consumer import Consumer, SpanAccounting
+from zerostate.stack.pipelines.processors.tail_sampling.held_traces import (
+    SpoolLocations,
+)
+from zerostate.stack.pipelines.processors.tail_sampling.sampler import (
+    DecisionResult,
+    Sampler,
+)
 from zerostate.stack.pipelines.processors.tail_sampling.settings import (
     TailSamplingSettings,
 )
@@ -54,22 +59,23 @@ class TailSampling:
         name: str,
         settings: TailSamplingSettings,
         following: Consumer,
-        books: Books,
+        books: SpanAccounting,
         path: Path,
         *,
         clock: Clock | None = None,
     ) -> None:
         """Open the spool at `path` and recover its pending traces."""
         self._name = name
-        self._following = following
-        self._books = books
+        self._next_consumer = following
+        self._accounting = books
         self._spool = Spool(path)
         self._sampler = Sampler(settings, self._spool, clock or SystemClock())
         known = KnownRequests()
         held, self._unfinished = self._sampler.restore(known)
         if unfinished := self._unfinished:
             unfinished = replace(
-                unfinished, kept=unfinished.kept.after(unfinished.decision.handed_on)
+                unfinished,
+                kept=unfinished.kept.after(unfinished.decision.forwarded_up_to),
             )
             held += unfinished.dropped_spans + sum(
                 len(batch) for batch, _ in self._spans(unfinished.kept)
@@ -94,7 +100,7 @@ class TailSampling:
 
     async def consume_request(self, body: bytes) -> tuple[Accepted, Callable[[], None]]:
         accepted = await self._writes.write(body)
-        if self._sampler.is_crowded:
+        if self._sampler.is_over_capacity:
             self._overflow.set()
             if not self._has_warned:
                 self._has_warned = True
@@ -144,53 +150,55 @@ class TailSampling:
         else:
             self._failures.over()
 
-    async def _record_dropped(self, decided: Decided) -> None:
+    async def _record_dropped(self, decided: DecisionResult) -> None:
         if count := decided.dropped_spans:
             last = decided.dropped.after(int(decided.dropped.requests[-1]) - 1)
             examples = (await asyncio.to_thread(list, self._spans(last)))[0][0]
-            self._books.release(count)
-            self._books.sample_out(self._name, examples, count - len(examples))
+            self._accounting.release(count)
+            self._accounting.sample_out(self._name, examples, count - len(examples))
             self._unfinished = replace(decided, dropped_spans=0)
 
-    async def _forward(self, decided: Decided) -> None:
+    async def _forward(self, decided: DecisionResult) -> None:
         """Forward the sampled spans, checkpointing progress after each batch."""
         batches = self._spans(decided.kept)
         while batch := await asyncio.to_thread(next, batches, None):
             spans, last = batch
-            self._books.release(len(spans))
+            self._accounting.release(len(spans))
             try:
-                await self._following.consume(spans)
+                await self._next_consumer.consume(spans)
             except OtlpDecodeError:
                 # The spans were validated on receipt, so this is a bug. Do not block
                 # the rest.
                 _log.exception(
                     "%s: the next consumer rejected sampled spans", self._name
                 )
-                self._books.drop("malformed", spans)
+                self._accounting.drop("malformed", spans)
             except BaseException:
-                self._books.hold(len(spans))
+                self._accounting.hold(len(spans))
                 raise
             # Update memory first, so that a failed checkpoint does not cause a resend.
             self._unfinished = replace(
                 decided, kept=decided.kept.after(last), dropped_spans=0
             )
-            await asyncio.to_thread(self._spool.hand_on, last)
+            await asyncio.to_thread(self._spool.mark_forwarded, last)
 
-    def _spans(self, pieces: Pieces) -> Iterator[tuple[SpanBatch, int]]:
-        """Yield batches of the spooled spans in `pieces`, each with its last request id.
+    def _spans(
+        self, spool_locations: SpoolLocations
+    ) -> Iterator[tuple[SpanBatch, int]]:
+        """Yield batches of the spooled spans in `spool_locations`, each with its last request id.
 
         The output is deterministic, so the store can deduplicate a batch that is resent.
         """
         parts: list[SpanBatch] = []
         size = 0
-        for request, traces in pieces.by_request():
+        for request, traces in spool_locations.by_request():
             parts.append(self._spool.request(request).spans_of(traces))
             size += len(parts[-1].encode())
-            if size >= _FORWARD_BATCH_BYTES or request == pieces.requests[-1]:
+            if size >= _FORWARD_BATCH_BYTES or request == spool_locations.requests[-1]:
                 yield SpanBatch.join(parts), request
                 parts, size = [], 0
 
-    def _failing(self, tasks: Pieces) -> frozenset[bytes]:
+    def _failing(self, tasks: SpoolLocations) -> frozenset[bytes]:
         """Return the ids of the task traces that fail verification."""
         requests = b"".join(spans.encode() for spans, _ in self._spans(tasks))
         return frozenset(failing_traces(requests))
@@ -201,9 +209,9 @@ class TailSampling:
         if accepted.is_repeated:
             # A retry of a request that is already spooled.
             spans = SpanBatch(body, np.arange(accepted.span_count))
-            self._books.sample_out(self._name, spans)
+            self._accounting.sample_out(self._name, spans)
             return
         late = self._sampler.late_drops.pop(id(accepted))
         if late:
-            self._books.sample_out(self._name, late)
-        self._books.hold(accepted.span_count - (len(late) if late else 0))
+            self._accounting.sample_out(self._name, late)
+        self._accounting.hold(accepted.span_count - (len(late) if late else 0))

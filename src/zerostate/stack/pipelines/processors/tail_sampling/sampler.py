@@ -16,13 +16,13 @@ from zerostate.stack.otlp.columns import Columns, Links, Spans
 from zerostate.stack.otlp.decode_cache import pack_columns
 from zerostate.stack.otlp.fields import Numbers
 from zerostate.stack.pipelines.processors.tail_sampling.decision_cache import (
-    RememberedIds,
+    DecisionIdCache,
 )
 from zerostate.stack.pipelines.processors.tail_sampling.held_traces import (
-    NOWHERE,
-    HeldTraces,
-    Pieces,
-    id_texts,
+    NO_ROW,
+    PendingTraces,
+    SpoolLocations,
+    ids_as_bytes,
 )
 from zerostate.stack.pipelines.processors.tail_sampling.linked import LinkedTraces
 from zerostate.stack.pipelines.processors.tail_sampling.policies import Policies
@@ -34,8 +34,8 @@ from zerostate.stack.pipelines.processors.tail_sampling.span_predicates import (
 )
 from zerostate.stack.pipelines.processors.tail_sampling.spool import (
     Decision,
-    Held,
     Spool,
+    SpoolEntry,
 )
 from zerostate.stack.pipelines.span_batch import SpanBatch
 from zerostate.stack.store import Accepted
@@ -48,7 +48,7 @@ _REPLAY_BATCH_SIZE: Final = 4
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Decided:
+class DecisionResult:
     """A persisted decision with the spool locations of its traces.
 
     Attributes:
@@ -59,8 +59,8 @@ class Decided:
     """
 
     decision: Decision
-    kept: Pieces
-    dropped: Pieces
+    kept: SpoolLocations
+    dropped: SpoolLocations
     dropped_spans: int
 
 
@@ -83,11 +83,11 @@ class Sampler:
         self._policies = Policies(
             settings.policies, stops_at_first=settings.sample_on_first_match
         )
-        self._predicates = (*self._policies.tests, has_evidence)
-        self._held = HeldTraces(len(self._predicates))
+        self._predicates = (*self._policies.predicates, has_evidence)
+        self._pending = PendingTraces(len(self._predicates))
         max_traces, cache = settings.num_traces, settings.decision_cache
-        self._kept = RememberedIds(cache.sampled_cache_size or max_traces)
-        self._dropped = RememberedIds(cache.non_sampled_cache_size or max_traces)
+        self._kept = DecisionIdCache(cache.sampled_cache_size or max_traces)
+        self._dropped = DecisionIdCache(cache.non_sampled_cache_size or max_traces)
         self._cache_size = max(
             max_traces, cache.sampled_cache_size, cache.non_sampled_cache_size
         )
@@ -99,11 +99,11 @@ class Sampler:
         self.late_drops: dict[int, SpanBatch | None] = {}
 
     @property
-    def is_crowded(self) -> bool:
+    def is_over_capacity(self) -> bool:
         """Whether more than ``num_traces`` traces are pending."""
-        return len(self._held) > self._settings.num_traces
+        return len(self._pending) > self._settings.num_traces
 
-    def restore(self, known: KnownRequests) -> tuple[int, Decided | None]:
+    def restore(self, known: KnownRequests) -> tuple[int, DecisionResult | None]:
         """Recover the pending traces from the spool and restart their ``decision_wait``.
 
         Args:
@@ -116,16 +116,16 @@ class Sampler:
         position, unfinished = 0, None
         for decision in self._spool.decisions():
             position = self._replay(position, decision.last_request, known)
-            ids = id_texts(decision.traces)
-            rows = np.fromiter(map(self._held.row, ids), np.int64, len(ids))
-            is_pending = rows != NOWHERE
+            ids = ids_as_bytes(decision.traces)
+            rows = np.fromiter(map(self._pending.row, ids), np.int64, len(ids))
+            is_pending = rows != NO_ROW
             decided = self._apply(
                 decision, rows[is_pending], decision.is_kept[is_pending]
             )
             if not decision.is_done:
                 unfinished = decided
         self._replay(position, self._last_request, known)
-        return self._held.span_count, unfinished
+        return self._pending.span_count, unfinished
 
     def take(self, bodies: Sequence[bytes]) -> list[Accepted | OtlpDecodeError]:
         """Spool the spans of `bodies` and return an outcome per request.
@@ -134,9 +134,9 @@ class Sampler:
             StoreUnavailableError: The disk is full, or too many traces are pending.
         """
         overflow = 0 if self._settings.block_on_overflow else MAX_OVERFLOW_TRACES
-        if len(self._held) > self._settings.num_traces + overflow:
+        if len(self._pending) > self._settings.num_traces + overflow:
             raise StoreUnavailableError(
-                f"tail_sampling has {len(self._held)} pending traces, but num_traces is "
+                f"tail_sampling has {len(self._pending)} pending traces, but num_traces is "
                 f"{self._settings.num_traces}; retry later"
             )
         columns, outcomes = decode_requests(bodies)
@@ -166,12 +166,14 @@ class Sampler:
                 )
         return accepted
 
-    def with_evidence(self) -> Pieces:
+    def with_evidence(self) -> SpoolLocations:
         """Return the locations of the due traces that contain verifiable task evidence."""
         rows = self._due(self._clock.monotonic_ns())
-        return self._held.pieces(rows[self._held.traces(rows).is_met[:, -1]])
+        return self._pending.spool_locations(
+            rows[self._pending.traces(rows).matches[:, -1]]
+        )
 
-    def decide(self, failing: Collection[bytes]) -> Decided | None:
+    def decide(self, failing: Collection[bytes]) -> DecisionResult | None:
         """Decide the traces that are due, or return None if there are none.
 
         Args:
@@ -184,9 +186,9 @@ class Sampler:
         rows = self._due(now_ns)
         if not len(rows):
             return None
-        traces = self._held.traces(rows)
-        ids = id_texts(traces.ids)
-        is_kept = self._held.is_kept[rows]
+        traces = self._pending.traces(rows)
+        ids = ids_as_bytes(traces.ids)
+        is_kept = self._pending.is_kept[rows]
         if failing:
             is_kept |= np.fromiter(
                 (trace_id in failing for trace_id in ids), bool, len(ids)
@@ -202,14 +204,14 @@ class Sampler:
         )
         self._spool.decide(decision)
         # Change state only after persisting, so that a failed write can be retried.
-        self._held.is_kept[linked] = True
+        self._pending.is_kept[linked] = True
         for trace_id in ids if self._links else ():
             self._links.forget(trace_id)
         return self._apply(decision, rows, is_kept)
 
     def finish(self) -> None:
         """Mark the last decision as fully forwarded and trim the spool."""
-        first = self._held.first_request()
+        first = self._pending.first_request()
         cached = sum(traces for _, traces in self._decisions)
         while cached - self._decisions[0][1] > self._cache_size:
             cached -= self._decisions.popleft()[1]
@@ -221,25 +223,29 @@ class Sampler:
     def _due(self, now_ns: int) -> Numbers:
         """Return the rows that are due, postponing traces that link to pending ones."""
         max_pending = self._settings.num_traces
-        if self.is_crowded:
+        if self.is_over_capacity:
             # Evict an extra 10%, or the next request would trigger another round.
             max_pending -= max_pending // 10
-        rows = self._held.due(now_ns, max_pending)
-        if not self._links or self.is_crowded:
+        rows = self._pending.due(now_ns, max_pending)
+        if not self._links or self.is_over_capacity:
             return rows
         is_due = np.ones(len(rows), bool)
         for index, (row, trace) in enumerate(
-            zip(rows.tolist(), id_texts(self._held.ids[rows]), strict=True)
+            zip(rows.tolist(), ids_as_bytes(self._pending.ids[rows]), strict=True)
         ):
-            others = [self._held.row(linked_id) for linked_id in self._links.of(trace)]
+            others = [
+                self._pending.row(linked_id) for linked_id in self._links.of(trace)
+            ]
             due_ns = [
-                int(self._held.due_ns[other]) for other in others if other != NOWHERE
+                int(self._pending.due_ns[other]) for other in others if other != NO_ROW
             ]
             # Cap the extension at one more decision_wait, since links can form chains.
-            last_ns = int(self._held.arrival_ns[row]) + 2 * self._settings.decision_wait
+            last_ns = (
+                int(self._pending.arrival_ns[row]) + 2 * self._settings.decision_wait
+            )
             later_ns = min(max(due_ns, default=0), last_ns)
             if later_ns > now_ns:
-                self._held.due_ns[row] = later_ns
+                self._pending.due_ns[row] = later_ns
                 is_due[index] = False
         return rows[is_due]
 
@@ -255,31 +261,33 @@ class Sampler:
             if self._links.of(trace_id)
         }
         for trace_id, index in indices.items():
-            is_kept[index] |= bool(self._kept.among(self._links.of(trace_id)))
+            is_kept[index] |= bool(self._kept.lookup(self._links.of(trace_id)))
         kept = [trace_id for trace_id, index in indices.items() if is_kept[index]]
         later: list[int] = []
         while kept:
             for other in self._links.of(kept.pop()):
                 if other not in indices:
-                    if (row := self._held.row(other)) != NOWHERE:
+                    if (row := self._pending.row(other)) != NO_ROW:
                         later.append(row)
                 elif not is_kept[indices[other]]:
                     is_kept[indices[other]] = True
                     kept.append(other)
         return later
 
-    def _apply(self, decision: Decision, rows: Numbers, is_kept: Numbers) -> Decided:
+    def _apply(
+        self, decision: Decision, rows: Numbers, is_kept: Numbers
+    ) -> DecisionResult:
         """Remove decided traces from the pending table and cache their decisions."""
-        held = self._held
-        decided = Decided(
+        held = self._pending
+        decided = DecisionResult(
             decision,
-            held.pieces(rows[is_kept]),
-            held.pieces(rows[~is_kept]),
+            held.spool_locations(rows[is_kept]),
+            held.spool_locations(rows[~is_kept]),
             held.span_count_of(rows[~is_kept]),
         )
         held.remove(rows)
-        self._kept.add(id_texts(decision.traces[decision.is_kept]))
-        self._dropped.add(id_texts(decision.traces[~decision.is_kept]))
+        self._kept.add(ids_as_bytes(decision.traces[decision.is_kept]))
+        self._dropped.add(ids_as_bytes(decision.traces[~decision.is_kept]))
         self._decisions.append((decision.id, len(decision.traces)))
         self._decision_ids = count(decision.id + 1)
         return decided
@@ -312,27 +320,27 @@ class Sampler:
         due_ns = now_ns + self._settings.decision_wait
 
         def admit(new: list[bytes]) -> list[bytes]:
-            if dropped := self._dropped.among(new):
+            if dropped := self._dropped.lookup(new):
                 new = [trace_id for trace_id in new if trace_id not in dropped]
-            late.extend(self._kept.among(new))
+            late.extend(self._kept.lookup(new))
             return new
 
         late: list[bytes] = []
         spans = SpanBatch(columns, np.arange(len(columns)))
-        is_met = (test(spans) for test in self._predicates)
-        rows = self._held.add(
-            columns, requests, is_met, admit, now_ns=now_ns, due_ns=due_ns
+        matches = (predicate(spans) for predicate in self._predicates)
+        rows = self._pending.add(
+            columns, requests, matches, admit, now_ns=now_ns, due_ns=due_ns
         )
-        late_rows = [self._held.row(trace_id) for trace_id in late]
-        self._held.is_kept[late_rows] = True
-        self._held.due_ns[late_rows] = now_ns
+        late_rows = [self._pending.row(trace_id) for trace_id in late]
+        self._pending.is_kept[late_rows] = True
+        self._pending.due_ns[late_rows] = now_ns
         if wait_ns := self._settings.decision_wait_after_root_received:
-            roots = rows[(spans.spans.parent_id == columns.zeros) & (rows != NOWHERE)]
-            sooner = np.minimum(self._held.due_ns[roots], now_ns + wait_ns)
-            self._held.due_ns[roots] = sooner
+            roots = rows[(spans.spans.parent_id == columns.zeros) & (rows != NO_ROW)]
+            sooner = np.minimum(self._pending.due_ns[roots], now_ns + wait_ns)
+            self._pending.due_ns[roots] = sooner
         if columns.links.size:
             self._links.add(_links(columns))
-        is_late: Numbers = rows == NOWHERE
+        is_late: Numbers = rows == NO_ROW
         return is_late
 
 
@@ -348,13 +356,13 @@ def _links(columns: Columns) -> Iterable[tuple[bytes, bytes]]:
     )
 
 
-def _spool_entries(bodies: list[bytes], columns: list[Columns]) -> list[Held]:
+def _spool_entries(bodies: list[bytes], columns: list[Columns]) -> list[SpoolEntry]:
     """Merge requests into one spool entry with cached columns, if all used the fast path."""
     sizes = tuple(map(len, bodies))
     if len(columns) > 1 or columns[0].zeros != sum(sizes):
-        return list(map(Held, bodies))
+        return list(map(SpoolEntry, bodies))
     body = columns[0].data[: sum(sizes)].tobytes()
-    return [Held(body, sizes, pack_columns(columns[0]))]
+    return [SpoolEntry(body, sizes, pack_columns(columns[0]))]
 
 
 def _without_rejected(body: bytes, accepted: Accepted) -> bytes:

@@ -25,7 +25,7 @@ from zerostate.stack.pipelines.processors.tail_sampling.settings import (
 from zerostate.stack.pipelines.span_batch import SpanBatch
 from zerostate.stack.pipelines.span_values import SpanValues
 
-SpanTest: TypeAlias = Callable[[SpanBatch], Numbers]
+SpanPredicate: TypeAlias = Callable[[SpanBatch], Numbers]
 """Function that returns whether each span matches."""
 
 _SAMPLED: Final = 1
@@ -36,7 +36,7 @@ _PEER_ID: Final = attr.PEER_ID.encode()
 _VERIFIED: Final = (attr.RECEIPT_VERIFIED, attr.PAYMENT_VERIFIED)
 
 
-def span_test(policy: SimplePolicy) -> SpanTest | None:
+def span_predicate(policy: SimplePolicy) -> SpanPredicate | None:
     """Return the span predicate of a policy, or None for a trace-level policy."""
     factory = _FACTORIES.get(policy.type)
     return factory and factory(getattr(policy, policy.type, None))
@@ -72,7 +72,7 @@ def _attribute(
     return matches(spans.attribute(key)) | matches(of_resource)
 
 
-def _numeric(settings: NumericAttribute) -> SpanTest:
+def _numeric(settings: NumericAttribute) -> SpanPredicate:
     minimum = settings.min_value or -(2**63)
     maximum = settings.max_value or 2**63
 
@@ -83,7 +83,7 @@ def _numeric(settings: NumericAttribute) -> SpanTest:
     return partial(_attribute, settings.key, lambda values: values.where(is_between))
 
 
-def _boolean(settings: BooleanAttribute) -> SpanTest:
+def _boolean(settings: BooleanAttribute) -> SpanPredicate:
     return partial(
         _attribute,
         settings.key,
@@ -91,7 +91,7 @@ def _boolean(settings: BooleanAttribute) -> SpanTest:
     )
 
 
-def _string(settings: StringAttribute) -> SpanTest:
+def _string(settings: StringAttribute) -> SpanPredicate:
     expected = frozenset(settings.values) - {""}
     if not settings.enabled_regex_matching:
         return partial(
@@ -110,7 +110,7 @@ def _string(settings: StringAttribute) -> SpanTest:
     return partial(_attribute, settings.key, matches)
 
 
-def _status(settings: StatusCodeSettings) -> SpanTest:
+def _status(settings: StatusCodeSettings) -> SpanPredicate:
     codes = {StatusCode[name].value for name in settings.status_codes}
 
     def predicate(spans: SpanBatch) -> Numbers:
@@ -122,7 +122,7 @@ def _status(settings: StatusCodeSettings) -> SpanTest:
     return predicate
 
 
-def _trace_state(settings: TraceState) -> SpanTest:
+def _trace_state(settings: TraceState) -> SpanPredicate:
     members = {f"{settings.key}={value}" for value in settings.values}
 
     def predicate(spans: SpanBatch) -> Numbers:
@@ -138,7 +138,7 @@ def _trace_state(settings: TraceState) -> SpanTest:
     return predicate
 
 
-def _condition(settings: OttlCondition) -> SpanTest:
+def _condition(settings: OttlCondition) -> SpanPredicate:
     conditions = [parse_condition(text) for text in settings.span]
 
     def predicate(spans: SpanBatch) -> Numbers:
@@ -150,7 +150,7 @@ def _condition(settings: OttlCondition) -> SpanTest:
     return predicate
 
 
-def _flags(_: None) -> SpanTest:
+def _flags(_: None) -> SpanPredicate:
     def predicate(spans: SpanBatch) -> Numbers:
         flags = spans.columns.values(spans.spans.flags, "<u4")
         is_sampled: Numbers = flags & _SAMPLED == _SAMPLED
@@ -159,7 +159,7 @@ def _flags(_: None) -> SpanTest:
     return predicate
 
 
-_FACTORIES: Final[Mapping[str, Callable[[Any], SpanTest]]] = {
+_FACTORIES: Final[Mapping[str, Callable[[Any], SpanPredicate]]] = {
     "boolean_attribute": _boolean,
     "numeric_attribute": _numeric,
     "ottl_condition": _condition,

@@ -7,8 +7,8 @@ from typing import Final
 import numpy as np
 
 from zerostate.stack.otlp.fields import Numbers
-from zerostate.stack.otlp.span_extents import SpanExtents, UnusualError
-from zerostate.stack.pipelines.request_bytes import SpanPlaces, encode_places
+from zerostate.stack.otlp.span_extents import FastPathError, SpanExtents
+from zerostate.stack.pipelines.request_bytes import SpanLocations, encode_spans
 from zerostate.stack.pipelines.span_batch import SpanBatch
 
 _TRACE_ID: Final = (0x0A, 0x10)
@@ -17,18 +17,18 @@ _TRACE_ID: Final = (0x0A, 0x10)
 _ID_BYTES: Final = 16
 
 
-def cut(body: bytes, traces: AbstractSet[bytes]) -> tuple[bytes, int]:
+def extract_traces(body: bytes, traces: AbstractSet[bytes]) -> tuple[bytes, int]:
     """Return a request with only the spans of `traces`, and its span count.
 
     The spans are copied without re-encoding.
     """
     try:
         return _extract_fast(body, traces)
-    except UnusualError:
+    except FastPathError:
         spans, _ = SpanBatch.decode(body)
         if spans is None:
             return b"", 0
-        selected = spans.where(are_among(traces, spans.trace_ids()))
+        selected = spans.where(membership_mask(traces, spans.trace_ids()))
         return selected.encode(), len(selected)
 
 
@@ -46,9 +46,9 @@ def _extract_fast(body: bytes, traces: AbstractSet[bytes]) -> tuple[bytes, int]:
         (data[begin + position] != byte).any()
         for position, byte in enumerate(_TRACE_ID)
     ):
-        raise UnusualError
+        raise FastPathError
     id_view = np.ndarray((len(data) - _ID_BYTES + 1,), "V16", data, strides=(1,))
-    row = are_among(traces, id_view[begin + len(_TRACE_ID)].tolist()).nonzero()[0]
+    row = membership_mask(traces, id_view[begin + len(_TRACE_ID)].tolist()).nonzero()[0]
     if len(row) == len(begin):
         return body, len(row)
     resource, scope = (
@@ -58,10 +58,10 @@ def _extract_fast(body: bytes, traces: AbstractSet[bytes]) -> tuple[bytes, int]:
         )
         for ends in (extents.resource_ends, extents.scope_ends)
     )
-    places = SpanPlaces(row, begin[row], stop[row], resource[row], scope[row])
-    return encode_places(body, places, extents.resources, extents.scopes, {}), len(row)
+    places = SpanLocations(row, begin[row], stop[row], resource[row], scope[row])
+    return encode_spans(body, places, extents.resources, extents.scopes, {}), len(row)
 
 
-def are_among(traces: AbstractSet[bytes], ids: list[bytes]) -> Numbers:
+def membership_mask(traces: AbstractSet[bytes], ids: list[bytes]) -> Numbers:
     """Return whether each id is in `traces`."""
     return np.fromiter((trace_id in traces for trace_id in ids), bool, len(ids))

@@ -15,8 +15,8 @@ from zerostate.stack.otlp.decode_cache import unpack_columns
 from zerostate.stack.otlp.fields import Numbers
 from zerostate.stack.pipelines.disk_space import FreeBytes, free_bytes
 from zerostate.stack.pipelines.processors.tail_sampling.split_request import (
-    are_among,
-    cut,
+    extract_traces,
+    membership_mask,
 )
 from zerostate.stack.pipelines.request_file import RequestFile
 from zerostate.stack.pipelines.span_batch import SpanBatch
@@ -48,7 +48,7 @@ _SIZE: Final = np.dtype("<u4")
 
 
 @dataclass(frozen=True, slots=True)
-class Held:
+class SpoolEntry:
     """A spool entry: one request, or several concatenated ones.
 
     Attributes:
@@ -73,10 +73,10 @@ class Held:
             spans = SpanBatch(columns, np.arange(len(columns)), self.body)
             if traces is None:
                 return spans
-            return spans.where(are_among(traces, spans.trace_ids()))
+            return spans.where(membership_mask(traces, spans.trace_ids()))
         if traces is None:
             return SpanBatch(self.body, np.arange(count_spans(self.body)))
-        body, count = cut(self.body, traces)
+        body, count = extract_traces(self.body, traces)
         return SpanBatch(body, np.arange(count))
 
 
@@ -89,7 +89,7 @@ class Decision:
         last_request: Id of the newest request at the time. Later spans are not covered.
         traces: Trace ids, one byte per column.
         is_kept: Whether each trace is sampled.
-        handed_on: Id of the last request whose sampled spans were forwarded.
+        forwarded_up_to: Id of the last request whose sampled spans were forwarded.
         is_done: Whether all sampled spans were forwarded.
     """
 
@@ -97,7 +97,7 @@ class Decision:
     last_request: int
     traces: Numbers
     is_kept: Numbers
-    handed_on: int = 0
+    forwarded_up_to: int = 0
     is_done: bool = False
 
 
@@ -114,7 +114,7 @@ class Spool:
         """
         self._file = RequestFile(path, _SCHEMA, FORMAT, free=free, upgrade=_UPGRADE)
 
-    def append(self, requests: Sequence[Held]) -> range:
+    def append(self, requests: Sequence[SpoolEntry]) -> range:
         """Append requests atomically and durably, and return their ids."""
         rows = [
             (request.body, np.array(request.sizes, _SIZE).tobytes(), request.columns)
@@ -129,7 +129,9 @@ class Spool:
         size = sum(len(request.body) + len(request.columns) for request in requests)
         return self._file.write(insert, added_bytes=size)
 
-    def requests(self, after: int, last: int, limit: int) -> list[tuple[int, Held]]:
+    def requests(
+        self, after: int, last: int, limit: int
+    ) -> list[tuple[int, SpoolEntry]]:
         """Return up to `limit` requests with ids in (`after`, `last`]."""
         query = (
             "select id, body, sizes, columns from request where id > ? and id <= ? "
@@ -138,7 +140,7 @@ class Spool:
         rows = self._read(query, (after, last, limit))
         return [(request_id, _entry_from_row(*row)) for request_id, *row in rows]
 
-    def request(self, request_id: int) -> Held:
+    def request(self, request_id: int) -> SpoolEntry:
         query = "select body, sizes, columns from request where id=?"
         [row] = self._read(query, (request_id,))
         return _entry_from_row(*row)
@@ -165,14 +167,14 @@ class Spool:
 
     def decisions(self) -> list[Decision]:
         """Return the stored decisions in order."""
-        [(current, handed_on)] = self._read("select * from progress", ())
+        [(current, forwarded_up_to)] = self._read("select * from progress", ())
         return [
             Decision(
                 id_,
                 last_request,
                 np.frombuffer(traces, np.uint8).reshape(-1, _ID_BYTES),
                 np.frombuffer(is_kept, bool),
-                handed_on if id_ == current else 0,
+                forwarded_up_to if id_ == current else 0,
                 is_done=id_ != current,
             )
             for id_, last_request, traces, is_kept in self._read(
@@ -180,12 +182,12 @@ class Spool:
             )
         ]
 
-    def hand_on(self, request: int) -> None:
+    def mark_forwarded(self, request: int) -> None:
         """Record that the last decision's sampled spans were forwarded up to `request`."""
         # Not synced: after a power failure, the spans may be forwarded again.
         self._file.write(
             lambda db: db.execute("update progress set handed_on=?", (request,)),
-            is_flushed=False,
+            sync=False,
         )
 
     def finish(self, first_request: int, first_decision: int) -> None:
@@ -204,7 +206,7 @@ class Spool:
                 (first_decision, first_request),
             )
 
-        self._file.write(change, is_flushed=False)
+        self._file.write(change, sync=False)
 
     def close(self) -> None:
         self._file.close()
@@ -213,7 +215,9 @@ class Spool:
         return self._file.read(lambda db: db.execute(query, values).fetchall())
 
 
-def _entry_from_row(body: bytes, sizes: bytes | None, columns: bytes | None) -> Held:
+def _entry_from_row(
+    body: bytes, sizes: bytes | None, columns: bytes | None
+) -> SpoolEntry:
     # Rows from format 1 have neither sizes nor columns.
     lengths = tuple(np.frombuffer(sizes or b"", _SIZE).tolist())
-    return Held(body, lengths, columns or b"")
+    return SpoolEntry(body, lengths, columns or b"")
