@@ -57,7 +57,7 @@ class RoundTrip:
                 for exporter in ("otlp_grpc", "file")
             )
 
-        wait_until(has_returned, f"{span_count} spans have come back")
+        wait_until(has_returned, f"{span_count} spans have returned")
 
     def returned_ids(self) -> list[str]:
         """Return the ids of the spans that the Collector received from the stack."""

@@ -1,4 +1,4 @@
-"""Whether spans can be stored now, for those who watch over a stack."""
+"""Health and readiness checks that report whether spans can be stored."""
 
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
@@ -15,16 +15,18 @@ from zerostate.stack.store import Accepted, ProtobufWriter
 from zerostate.units import NS_PER_S
 
 MIN_FREE_BYTES: Final = 1024 * 1024
-"""Free bytes below which a disk counts as full: a batch of an SDK must fit."""
+"""Free space below which the disk is reported as full. One SDK batch must fit."""
 
-FAILURE_COUNTS_S: Final = 60
-"""How long a failed write counts, in seconds, unless one succeeds. It must end by itself:
-who is told that a stack is unwell may send nothing more that could succeed."""
+FAILURE_TTL_S: Final = 60
+"""How long a failed write is reported if no later write succeeds.
+
+The failure must expire, because a load balancer stops sending writes to an unhealthy stack.
+"""
 
 
 @final
 class WatchedWriter:
-    """A `Writer` that remembers how its last write went."""
+    """A `Writer` wrapper that records the outcome of the last write for health checks."""
 
     def __init__(
         self,
@@ -32,13 +34,7 @@ class WatchedWriter:
         free_bytes: Callable[[], int],
         clock: Clock | None = None,
     ) -> None:
-        """Watch over a writer.
-
-        Args:
-            writer: Where the spans go.
-            free_bytes: Tells how much room its disk has.
-            clock: The time; None for the machine's.
-        """
+        """Wrap `writer`; `free_bytes` returns the free space on its disk."""
         self._writer = writer
         self._free_bytes = free_bytes
         self._clock = clock or SystemClock()
@@ -46,17 +42,17 @@ class WatchedWriter:
         self._failed_ns = 0
 
     async def write(self, batch: TraceBatch) -> None:
-        """See `Writer.write`."""
-        with self._watching():
+        """Write a decoded batch and record the outcome."""
+        with self._record_outcome():
             await self._writer.write(batch)
 
     async def write_protobuf(self, body: bytes) -> Accepted:
-        """See `ProtobufWriter.write_protobuf`."""
-        with self._watching():
+        """Write a serialized request and record the outcome."""
+        with self._record_outcome():
             return await self._writer.write_protobuf(body)
 
     @contextmanager
-    def _watching(self) -> Iterator[None]:
+    def _record_outcome(self) -> Iterator[None]:
         try:
             yield
         except StoreUnavailableError as error:
@@ -66,14 +62,14 @@ class WatchedWriter:
         self._failure = ""
 
     def problem(self) -> str:
-        """Return why spans cannot be stored, or nothing when they can."""
+        """Return the reason why spans cannot be stored, or an empty string."""
         try:
             if self._free_bytes() < MIN_FREE_BYTES:
                 return "the disk is full"
         except OSError as error:
-            return f"{error.filename}: {error.strerror}; start the stack again"
+            return f"{error.filename}: {error.strerror}; restart the stack"
         age_ns = self._clock.monotonic_ns() - self._failed_ns
-        if age_ns > FAILURE_COUNTS_S * NS_PER_S:
+        if age_ns > FAILURE_TTL_S * NS_PER_S:
             return ""
         return self._failure
 
@@ -83,19 +79,22 @@ def health_route(
     firing_alerts: Callable[[], int] | None = None,
     warnings: Callable[[], Mapping[str, str]] = dict,
 ) -> Route:
-    """Return ``GET /healthz``: 200, or 503 with what `problem` returns if anything.
+    """Return the ``GET /healthz`` route, which responds with 503 if `problem` reports one.
 
-    Either tells how many alerts are firing, if a stack has rules for them. These are about
-    other programs, so they do not make it unwell. With `warnings` about damaged files the
-    status is "degraded", still with 200: a restart repairs nothing.
+    The response includes the number of firing alerts if rules are configured. Alerts
+    concern other services and do not affect the status. With `warnings` about corrupt
+    files, the status is "degraded" but the code stays 200, because a restart would not
+    repair them.
     """
 
     async def healthz(_request: Request) -> Response:
         alerts = {"firingAlerts": firing_alerts()} if firing_alerts else {}
-        damage = {"warnings": list(texts.values())} if (texts := warnings()) else {}
-        if found := problem():
-            told = {"status": "unavailable", "problem": found, **alerts, **damage}
-            return JSONResponse(told, 503)
+        damage = (
+            {"warnings": list(messages.values())} if (messages := warnings()) else {}
+        )
+        if reason := problem():
+            body = {"status": "unavailable", "problem": reason, **alerts, **damage}
+            return JSONResponse(body, 503)
         return JSONResponse(
             {"status": "degraded" if damage else "ok", **alerts, **damage}
         )
@@ -104,11 +103,11 @@ def health_route(
 
 
 def readiness_route(problem: Callable[[], str]) -> Route:
-    """Return ``GET /readyz``: 200, or 503 with reasons, in the words of a peer's."""
+    """Return the ``GET /readyz`` route, whose response format matches a peer's."""
 
     async def readyz(_request: Request) -> Response:
-        if found := problem():
-            return JSONResponse({"status": "not ready", "reasons": [found]}, 503)
+        if reason := problem():
+            return JSONResponse({"status": "not ready", "reasons": [reason]}, 503)
         return JSONResponse({"status": "ok"})
 
     return Route("/readyz", readyz, methods=["GET"])

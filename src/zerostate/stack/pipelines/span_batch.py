@@ -268,11 +268,15 @@ class SpanBatch:
 
     def _encode_with(self, replaced: Mapping[int, bytes]) -> bytes:
         spans, columns = self.spans, self.columns
-        places = SpanLocations(
+        locations = SpanLocations(
             self.rows, spans.begin, spans.stop, spans.resource, spans.scope
         )
         return encode_spans(
-            columns.data.tobytes(), places, columns.resources, columns.scopes, replaced
+            columns.data.tobytes(),
+            locations,
+            columns.resources,
+            columns.scopes,
+            replaced,
         )
 
 

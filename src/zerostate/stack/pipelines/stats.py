@@ -131,7 +131,7 @@ class PipelineAccount:
             request.released += count
 
     def _settle(self, count: int) -> int:
-        """Settle up to `count` released spans and return how many were settled."""
+        """Settle up to `count` released spans and return the settled count."""
         request = _current()
         earlier = count if request is None else min(count, request.released)
         if request:

@@ -8,7 +8,7 @@ from kit.stack.client import AppClient
 from kit.stack.spans import batch, of_service, span
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.collector import WatchedWriter, health_route, readiness_route
-from zerostate.stack.collector.health import FAILURE_COUNTS_S, MIN_FREE_BYTES
+from zerostate.stack.collector.health import FAILURE_TTL_S, MIN_FREE_BYTES
 from zerostate.testing.clocks import FakeClock
 
 _BATCH = batch(of_service("a", span(1, 1)))
@@ -75,7 +75,7 @@ def test_removed_data_directory_is_reported(disk, tmp_path):
     writer = WatchedWriter(disk, lambda: disk_usage(gone).free)
     assert _get_health(writer) == (
         503,
-        f"{gone}: No such file or directory; start the stack again",
+        f"{gone}: No such file or directory; restart the stack",
     )
 
 
@@ -93,5 +93,5 @@ def test_failed_write_expires_without_further_writes(disk, writer, clock):
     disk.broken = True
     with pytest.raises(StoreUnavailableError):
         _write(writer)
-    clock.advance(FAILURE_COUNTS_S + 1)
+    clock.advance(FAILURE_TTL_S + 1)
     assert _get_health(writer) == (200, None)

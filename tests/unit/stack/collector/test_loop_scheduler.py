@@ -58,7 +58,7 @@ class _Loop:
         (2 * _JOB_S, [2, 2, 2]),
         (1, [6]),
     ],
-    ids=["no other work", "hardly any", "some", "much"],
+    ids=["no other work", "below minimum", "moderate", "heavy"],
 )
 def test_jobs_get_as_much_cpu_time_as_other_callbacks(others_s, rounds):
     async def run():

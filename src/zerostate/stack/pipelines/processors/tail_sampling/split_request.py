@@ -58,8 +58,10 @@ def _extract_fast(body: bytes, traces: AbstractSet[bytes]) -> tuple[bytes, int]:
         )
         for ends in (extents.resource_ends, extents.scope_ends)
     )
-    places = SpanLocations(row, begin[row], stop[row], resource[row], scope[row])
-    return encode_spans(body, places, extents.resources, extents.scopes, {}), len(row)
+    locations = SpanLocations(row, begin[row], stop[row], resource[row], scope[row])
+    return encode_spans(body, locations, extents.resources, extents.scopes, {}), len(
+        row
+    )
 
 
 def membership_mask(traces: AbstractSet[bytes], ids: list[bytes]) -> Numbers:
