@@ -163,7 +163,7 @@ async def test_receipt_with_wrong_price_is_not_paid(gpu_world):
         report = await gpu_world.run(TRAP, manifest=WANTS_GPU)
 
         assert report.error_code == "evidence"
-        problem = f"price: {price}, though the terms make it {FULL_FUEL_PRICE}"
+        problem = f"price: {price}, but the terms give {FULL_FUEL_PRICE}"
         assert problem in report.error_message
         assert report.payment is None
         assert "payment.flow" not in {s.name for s in gpu_world.spans(report.trace_id)}

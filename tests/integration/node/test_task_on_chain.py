@@ -204,5 +204,5 @@ async def test_off_chain_peer_rejects_on_chain_channel(world):
     executor = channels(world, "executor")
     member = world.layers["member"].peers.peer_id
 
-    with pytest.raises(RemoteError, match="a channel on chain 31337"):
+    with pytest.raises(RemoteError, match="proposal is for chain 31337"):
         await executor.open_channel(member, Minor(5))

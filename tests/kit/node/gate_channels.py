@@ -86,7 +86,7 @@ async def dispute_stale_close(world):
     )
     await pay(requester, executor, channel_id)
     tracer = PaymentTracer(world.recorders["requester"].provider)
-    cheat = Account(requester._parts.chain, tracer)
+    cheat = Account(requester._ctx.chain, tracer)
     await cheat.start_close(channel_id, CosignedState.known(0))
     while (await executor.view(channel_id)).phase != "disputed":  # noqa: ASYNC110  # no event to wait on
         await trio.sleep(0.01)

@@ -269,18 +269,21 @@ def test_chain_id_defaults_to_embedded_chain(tmp_path):
         (
             {"url": 1, "contract": "0x12", "chain_id": 0, "poll_s": "1"},
             [
-                "url: not a text",
-                "contract: not the address",
-                "chain_id: 0 is",
+                "url: must be a string",
+                "contract: must be a contract address",
+                "chain_id: must be an integer from 1 to",
                 "poll_s",
             ],
         ),
-        ({**NODE, "contract": "0x" + "00" * 20}, ["contract: not the address"]),
+        (
+            {**NODE, "contract": "0x" + "00" * 20},
+            ["contract: must be a contract address"],
+        ),
         ({**NODE, "confirmations": 1.5}, ["1.5 is not a whole number"]),
-        ({**NODE, "chain_id": True}, ["chain_id: True is not"]),
+        ({**NODE, "chain_id": True}, ["chain_id: must be an integer from 1 to"]),
         (
             {**NODE, "confirmations": 0, "poll_s": 0},
-            ["confirmations: 0 is not within", "poll_s: 0 is not within"],
+            ["confirmations: must be between", "poll_s: must be between"],
         ),
         ({**NODE, "data_dir": "/"}, ["data_dir: there is no such setting"]),
     ],
@@ -298,7 +301,7 @@ def test_all_chain_problems_are_reported_together(tmp_path, chain, problems):
 def test_chain_url_is_redacted_from_errors_and_repr(tmp_path):
     secret = {**NODE, "url": "ftp://token@node"}
     fields = {"service_name": "a", "data_dir": str(tmp_path)}
-    with pytest.raises(ConfigError, match=r"chain: url: not an http") as caught:
+    with pytest.raises(ConfigError, match=r"chain: url: must be an http") as caught:
         load(tmp_path, {**fields, "chain": secret})
     config = load(tmp_path, {**fields, "chain": {**NODE, "url": "https://token@node"}})
 

@@ -137,9 +137,7 @@ def test_reported_outcome_must_match_receipt():
 
 @pytest.mark.parametrize("price", [0, 19, 21, 1000])
 def test_price_must_match_terms_and_fuel(price):
-    with pytest.raises(
-        EvidenceError, match=f"price: {price}, though the terms make it 20"
-    ):
+    with pytest.raises(EvidenceError, match=f"price: {price}, but the terms give 20"):
         check_done(replace(DONE, price=Minor(price)))
 
 
@@ -147,26 +145,26 @@ def test_price_is_capped_at_max_total():
     fuel_used = MANIFEST.limits.fuel
     check_done(replace(DONE, fuel_used=fuel_used, price=Minor(40)))
 
-    with pytest.raises(EvidenceError, match="price: 60, though the terms make it 40"):
+    with pytest.raises(EvidenceError, match="price: 60, but the terms give 40"):
         check_done(replace(DONE, fuel_used=fuel_used, price=Minor(60)))
 
 
 def test_failed_task_must_be_free_by_default():
-    with pytest.raises(EvidenceError, match="price: 20, though the terms make it 0"):
+    with pytest.raises(EvidenceError, match="price: 20, but the terms give 0"):
         check_failed(replace(FAILED, price=Minor(20)))
 
 
 def test_receipt_exceeding_manifest_limits_is_rejected():
     limit = MANIFEST.limits.memory_bytes
 
-    with pytest.raises(EvidenceError, match=f"though the limit is {limit}"):
+    with pytest.raises(EvidenceError, match=f"but the limit is {limit}"):
         check_done(replace(DONE, memory_peak_bytes=limit + 1))
 
 
 def test_all_mismatches_are_reported_together():
     receipt = replace(DONE, trace_id=TraceIdHex("9" * 32), price=Minor(21))
 
-    with pytest.raises(EvidenceError, match=r"trace_id: .*; price: 21, though the"):
+    with pytest.raises(EvidenceError, match=r"trace_id: .*; price: 21, but the"):
         check_done(receipt)
 
 
