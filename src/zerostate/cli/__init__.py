@@ -1,32 +1,32 @@
-"""The command line: it starts either half, and reads what they say.
+"""Command-line interface for the tracing stack and the task network.
 
-It stands above both halves and talks to them from outside only: processes, their
-ready lines, the node's control socket and the stack's query API. Nothing heavy is
-imported here or by ``zerostate --help``.
+The CLI drives both through their external interfaces: processes and their ready lines,
+the node's control socket and the stack's query API. Neither this module nor ``zerostate
+--help`` imports heavy dependencies.
 """
 
 import gc
 import sys
 
 _ENVIRONMENT_EXIT = 3
-"""Exit code of a missing prerequisite; the table is in `zerostate.cli.failures`."""
+"""Exit code for a missing dependency; see `zerostate.cli.failures`."""
 
 GC_THRESHOLD = 50_000
-"""New objects between two garbage collections (Python's own default is 700).
+"""Allocations between garbage collections (CPython's default is 700).
 
-A command begins by loading many objects that all stay; looking among them for garbage
-again and again would be a tenth of its start.
+Imports create many long-lived objects. Rescanning them at the default threshold would
+account for a tenth of the startup time.
 """
 
 
 def entry_point() -> None:
-    """Run the ``zerostate`` command and end the process with its exit code."""
+    """Run the ``zerostate`` command and exit with its status."""
     arguments = sys.argv[1:]
     gc.set_threshold(GC_THRESHOLD)
     try:
         from zerostate.cli.main import main  # noqa: PLC0415  # may be missing
     except ModuleNotFoundError as exc:
-        from zerostate.cli.extras import missing_package  # noqa: PLC0415  # seldom used
+        from zerostate.cli.extras import missing_package  # noqa: PLC0415  # error path only
 
         missing = missing_package(exc, arguments)
         if missing is None:
@@ -36,6 +36,6 @@ def entry_point() -> None:
     except KeyboardInterrupt:
         sys.exit(130)
     code = main(arguments)
-    # Python would look for garbage in all that was loaded before it ends.
+    # Skip the full garbage collection at interpreter shutdown.
     gc.freeze()
     sys.exit(code)

@@ -1,4 +1,4 @@
-"""``zerostate doctor``: what is installed, which settings hold here, and does a span arrive."""
+"""``zerostate doctor``: report the installation and settings, and test span delivery."""
 
 import importlib.metadata
 import os
@@ -23,20 +23,18 @@ if TYPE_CHECKING:
     from zerostate.telemetry.variables import VariableProblem
 
 CONNECT_TIMEOUT_S: Final = 3.0
-"""How long the endpoint may take to accept a connection, in seconds."""
 
 EXPORT_TIMEOUT_S: Final = 10.0
-"""How long the test span may take to be delivered, in seconds."""
 
 FIND_TIMEOUT_S: Final = 5.0
-"""How long to look for the test span, in seconds."""
+"""Time to wait for the test span to become queryable."""
 
 SERVICE_NAME: Final = "zerostate-doctor"
-"""``service.name`` of the test span where the environment names none."""
+"""Default ``service.name`` of the test span."""
 
 _MARKS: Final = {True: "ok ", False: "BAD", None: "-  "}
 
-_NAMED: Final = {"OTEL_SERVICE_NAME": SERVICE_NAME}
+_DEFAULT_ENVIRON: Final = {"OTEL_SERVICE_NAME": SERVICE_NAME}
 
 _OPTIONAL: Final = {
     "grpcio": "grpc",
@@ -45,77 +43,78 @@ _OPTIONAL: Final = {
     "libp2p": "node",
     "wasmtime": "node",
 }
-"""Distributions that not everybody needs, and the extra that installs each."""
+"""Optional distributions, mapped to the extra that installs them."""
 
 _PURPOSES: Final = {
     "grpc": "OTLP over gRPC",
     "zstd": "zstd compression",
     "logs": "structured logs",
-    "node": "peers and tasks of the network",
+    "node": "task network",
 }
 
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """One thing looked at."""
+    """Result of one diagnostic check."""
 
     name: str
     is_good: bool | None
-    """None: it could not be looked at, or depends on something else; no fault."""
+    """None if the check was inconclusive, which is not a failure."""
     finding: str
 
     def line(self) -> str:
-        """Return the check for people."""
         return f"  {_MARKS[self.is_good]}  {self.name}: {self.finding}"
 
 
 async def run_doctor(
     *, url: str | None, shows_defaults: bool = True, peer: Path | None = None
 ) -> int:
-    """Print what holds here, and send one span and look for it.
+    """Print the diagnostics, then send a test span and query it back.
 
-    What does not keep a task's module in is shown, but is no failure: whether tasks
-    are to be run here is not known.
+    Inactive sandbox measures are reported but do not fail the command, because the
+    machine may never execute tasks.
 
     Args:
-        url: Page of the stack in which the test span must be found; None looks at the
-            default page, if there is one, and "" at none.
-        shows_defaults: List settings that nobody has set, too.
-        peer: Settings file of a peer to check, too.
+        url: URL of the stack that must return the test span. None tries the default URL
+            without requiring it, and "" skips the query.
+        shows_defaults: Also list settings that have their default value.
+        peer: Settings file of a peer to validate.
 
     Returns:
-        `EXIT_OK` if no check is bad, else `EXIT_ENVIRONMENT`.
+        `EXIT_OK` if no check failed, otherwise `EXIT_ENVIRONMENT`.
     """
-    _show(installed())
-    _show(confinement())
-    config = _effective()
-    _show(_settings(config, shows_defaults=shows_defaults))
-    to_correct = [f"  BAD  {problem}" for problem in _variable_problems(config)]
-    if to_correct:
-        _show(["Environment variables to fix", *to_correct])
-    of_peer = [] if peer is None else list(peer_checks(peer))
-    if of_peer:
-        _show([f"Settings of the peer in {peer}", *(one.line() for one in of_peer)])
+    _print_section(installed())
+    _print_section(confinement())
+    config = _effective_config()
+    _print_section(_settings(config, shows_defaults=shows_defaults))
+    variable_errors = [f"  BAD  {problem}" for problem in _variable_problems(config)]
+    if variable_errors:
+        _print_section(["Invalid environment variables", *variable_errors])
+    peer_results = [] if peer is None else list(peer_checks(peer))
+    if peer_results:
+        _print_section(
+            [f"Peer settings ({peer})", *(check.line() for check in peer_results)]
+        )
     checks = [check async for check in _checks(config, url)]
-    _show(["Checks", *(check.line() for check in checks)])
-    is_bad = bool(to_correct) or any(
-        check.is_good is False for check in (*of_peer, *checks)
+    _print_section(["Checks", *(check.line() for check in checks)])
+    has_failures = bool(variable_errors) or any(
+        check.is_good is False for check in (*peer_results, *checks)
     )
-    _show([_verdict(checks, is_bad=is_bad)])
-    return EXIT_ENVIRONMENT if is_bad else EXIT_OK
+    _print_section([_summary(checks, has_failures=has_failures)])
+    return EXIT_ENVIRONMENT if has_failures else EXIT_OK
 
 
 def peer_checks(path: Path) -> Iterator[Check]:
-    """Yield what is wrong with a peer's settings, and what may not work."""
-    from zerostate.node.config import NodeConfig  # noqa: PLC0415  # heavy
+    """Yield the errors and warnings for a peer's settings file."""
+    from zerostate.node.config import NodeConfig  # noqa: PLC0415  # slow
 
     try:
         chain = NodeConfig.load(path).payment_config.chain
     except ConfigError as exc:
         for problem in exc.problems:
-            yield Check("to correct", is_good=False, finding=problem)
+            yield Check("error", is_good=False, finding=problem)
         return
-    yield Check("file", is_good=True, finding="the peer can use it")
+    yield Check("file", is_good=True, finding="valid")
     for warning in () if chain is None else chain.warnings():
         yield Check("warning", is_good=None, finding=warning)
 
@@ -129,11 +128,7 @@ def version_of(distribution: str) -> str | None:
 
 
 def installed(find: Callable[[str], str | None] = version_of) -> Iterator[str]:
-    """Yield the versions of what tracing is done with, and what else can be installed.
-
-    Args:
-        find: Returns the version of a distribution, None if it is not installed.
-    """
+    """Yield the installed versions and the install commands for missing extras."""
     yield "Installed"
     yield f"  zerostate {__version__}"
     yield f"  Python {platform.python_version()} on {platform.system()}"
@@ -142,35 +137,35 @@ def installed(find: Callable[[str], str | None] = version_of) -> Iterator[str]:
     yield from (f"  {name} {version}" for name, version in versions.items() if version)
     missing = {_OPTIONAL[name] for name, version in versions.items() if version is None}
     if missing:
-        yield "Not installed, and needed for this only"
+        yield "Optional, not installed"
     for extra, purpose in _PURPOSES.items():
         if extra in missing:
             yield f"  {purpose}: pip install 'zerostate[{extra}]'"
 
 
 def confinement() -> Iterator[str]:
-    """Yield what keeps a task's module in; nothing where no tasks can run."""
+    """Yield the status of each sandbox measure, if tasks can run on this machine."""
     if sys.platform != "linux" or version_of("wasmtime") is None:
         return
     from zerostate.execution.confinement_report import (  # noqa: PLC0415  # starts a process
         confinement_report,
     )
 
-    yield "Sandbox for tasks, as just tested"
+    yield "Task sandbox (self-test)"
     for measure in confinement_report():
         mark = "ok " if measure.is_in_force else "off"
         yield f"  {mark}  {measure.name}: {measure.finding}"
 
 
-def _verdict(checks: list[Check], *, is_bad: bool) -> str:
-    if is_bad:
-        return "Something is wrong: see the lines marked BAD."
+def _summary(checks: list[Check], *, has_failures: bool) -> str:
+    if has_failures:
+        return "Some checks failed: see the lines marked BAD."
     if all(check.is_good for check in checks):
-        return "All is well: a span sent from here arrives."
-    return "Nothing is wrong here; whether spans are stored could not be checked."
+        return "All checks passed: the test span was delivered."
+    return "No problems found, but span storage could not be verified."
 
 
-def _show(section: Iterable[str]) -> None:
+def _print_section(section: Iterable[str]) -> None:
     lines = [one_line(line) for line in section]
     if lines:
         print_lines(
@@ -178,52 +173,56 @@ def _show(section: Iterable[str]) -> None:
         )
 
 
-def _effective() -> "EffectiveConfig":
-    from zerostate.telemetry import TelemetryConfig  # noqa: PLC0415  # heavy
-    from zerostate.telemetry.effective import (  # noqa: PLC0415  # heavy
+def _effective_config() -> "EffectiveConfig":
+    from zerostate.telemetry import TelemetryConfig  # noqa: PLC0415  # slow
+    from zerostate.telemetry.effective import (  # noqa: PLC0415  # slow
         UNKNOWN_SERVICE,
         resolve,
     )
 
-    found = resolve(TelemetryConfig())
-    if found.service_name.startswith(UNKNOWN_SERVICE):
-        return resolve(TelemetryConfig(), {**os.environ, **_NAMED})
-    return found
+    config = resolve(TelemetryConfig())
+    if config.service_name.startswith(UNKNOWN_SERVICE):
+        return resolve(TelemetryConfig(), {**os.environ, **_DEFAULT_ENVIRON})
+    return config
 
 
 def _variable_problems(config: "EffectiveConfig") -> "list[VariableProblem]":
-    from zerostate.telemetry.propagators import missing_propagators  # noqa: PLC0415  # heavy
+    from zerostate.telemetry.propagators import missing_propagators  # noqa: PLC0415  # slow
 
     return [*config.ignored, *missing_propagators()]
 
 
 def _settings(config: "EffectiveConfig", *, shows_defaults: bool) -> Iterator[str]:
-    from zerostate.telemetry.setting_values import without_password  # noqa: PLC0415  # heavy
+    from zerostate.telemetry.setting_values import without_password  # noqa: PLC0415  # slow
 
-    yield "Settings for a Python service started here, and where each comes from"
+    yield "Effective telemetry settings (source in parentheses)"
     origins = [
-        one for one in config.origins if shows_defaults or one.source != "default"
+        origin
+        for origin in config.origins
+        if shows_defaults or origin.source != "default"
     ]
-    width = max(len(name) for name in ("spans go to", *(one.name for one in origins)))
+    width = max(
+        len(name) for name in ("exporting to", *(origin.name for origin in origins))
+    )
     for origin in origins:
         source = origin.source
         if origin.value == SERVICE_NAME and "OTEL_SERVICE_NAME" not in os.environ:
-            source = "for this test only; a service names itself"
+            source = "test span only; each service sets its own name"
         yield f"  {origin.name:<{width}}  {origin.value}  ({source})"
     if shows_defaults:
         for name in ("limits", "resource_attributes"):
-            yield f"  {name:<{width}}  {_shown(name, config)}"
-    places = [
+            yield f"  {name:<{width}}  {_format_setting(name, config)}"
+    destinations = [
         without_password(config.traces_url) if name == "otlp" else name
         for name in config.exporters
     ]
-    yield f"  {'spans go to':<{width}}  {', '.join(places) or 'nowhere'}"
+    yield f"  {'exporting to':<{width}}  {', '.join(destinations) or 'nowhere'}"
     if not shows_defaults:
-        yield "  All others have their defaults, which -v shows."
+        yield "  Other settings have their default values; use -v to list them."
 
 
-def _shown(name: str, config: "EffectiveConfig") -> str:
-    from zerostate.telemetry.resource import resource_attributes  # noqa: PLC0415  # heavy
+def _format_setting(name: str, config: "EffectiveConfig") -> str:
+    from zerostate.telemetry.resource import resource_attributes  # noqa: PLC0415  # slow
 
     if name == "limits":
         return str(config.limits)
@@ -232,69 +231,69 @@ def _shown(name: str, config: "EffectiveConfig") -> str:
 
 
 async def _checks(config: "EffectiveConfig", url: str | None) -> AsyncIterator[Check]:
-    from zerostate.telemetry.provider import foreign_provider  # noqa: PLC0415  # heavy
-    from zerostate.telemetry.sampling.contract import keeps_any_root  # noqa: PLC0415  # heavy
+    from zerostate.telemetry.provider import foreign_provider  # noqa: PLC0415  # slow
+    from zerostate.telemetry.sampling.contract import keeps_any_root  # noqa: PLC0415  # slow
 
     foreign = foreign_provider()
     yield Check(
         "global provider",
         foreign is None,
-        "no other is in the way of init_tracer"
+        "no conflicting provider"
         if foreign is None
-        else f"{foreign} is installed already; init_tracer leaves it",
+        else f"{foreign} is already installed; init_tracer will not replace it",
     )
     if not config.enabled:
         yield Check("tracing", is_good=False, finding="disabled: nothing is recorded")
         return
     if not keeps_any_root(config.sampler):
-        finding = "OTEL_TRACES_SAMPLER drops all traces that start here"
+        finding = "OTEL_TRACES_SAMPLER drops all root spans"
         yield Check("sampling", is_good=False, finding=finding)
     if "otlp" not in config.exporters:
-        where = ", ".join(config.exporters) or "nowhere"
-        finding = f"OTEL_TRACES_EXPORTER says where spans go: {where}"
+        exporters = ", ".join(config.exporters) or "nowhere"
+        finding = f"OTEL_TRACES_EXPORTER sends spans to: {exporters}"
         yield Check("endpoint", None if config.exporters else False, finding)
         return
-    reachable = _endpoint(config)
+    reachable = _check_endpoint(config)
     yield reachable
     if not reachable.is_good:
         return
     sent, trace_id = _send_test_span(config)
     yield sent
     if sent.is_good and url != "":
-        yield await _find(url, trace_id)
+        yield await _check_query(url, trace_id)
 
 
-def _endpoint(config: "EffectiveConfig") -> Check:
-    from zerostate.telemetry.destinations import first_hop  # noqa: PLC0415  # heavy
-    from zerostate.telemetry.setting_values import without_password  # noqa: PLC0415  # heavy
+def _check_endpoint(config: "EffectiveConfig") -> Check:
+    from zerostate.telemetry.destinations import first_hop  # noqa: PLC0415  # slow
+    from zerostate.telemetry.setting_values import without_password  # noqa: PLC0415  # slow
 
-    shown = without_password(config.traces_url)
+    endpoint = without_password(config.traces_url)
     hop = first_hop(config)
     if hop.is_proxy:
-        shown += f" through the proxy {hop.host}:{hop.port}"
+        endpoint += f" through the proxy {hop.host}:{hop.port}"
     if not hop.port:
-        return Check("endpoint", is_good=True, finding=f"{shown} is a socket")
+        return Check("endpoint", is_good=True, finding=f"{endpoint} is a socket")
     try:
         address = (hop.host, hop.port)
         with socket.create_connection(address, timeout=CONNECT_TIMEOUT_S):
             return Check(
-                "endpoint", is_good=True, finding=f"{shown} accepts connections"
+                "endpoint", is_good=True, finding=f"{endpoint} accepts connections"
             )
     except OSError as exc:
         finding = (
-            f"nobody answers at {shown} ({exc.strerror or exc}); start a stack with"
-            " `zerostate up`, or set OTEL_EXPORTER_OTLP_ENDPOINT to where one listens"
+            f"cannot connect to {endpoint} ({exc.strerror or exc}); start a stack with"
+            " `zerostate up`, or set OTEL_EXPORTER_OTLP_ENDPOINT to a running one"
         )
         return Check("endpoint", is_good=False, finding=finding)
 
 
 def _send_test_span(config: "EffectiveConfig") -> tuple[Check, str]:
-    from zerostate.cli.tracing import DoctorTracer  # noqa: PLC0415  # heavy
-    from zerostate.telemetry import (  # noqa: PLC0415  # heavy
+    from zerostate.cli.tracing import DoctorTracer  # noqa: PLC0415  # slow
+    from zerostate.telemetry import (  # noqa: PLC0415  # slow
         TelemetryHandle,
         TraceCarrier,
     )
-    from zerostate.telemetry.sampling import AlwaysOn  # noqa: PLC0415  # heavy
+    from zerostate.telemetry.sampling import AlwaysOn  # noqa: PLC0415  # slow
 
     try:
         telemetry = TelemetryHandle(replace(config, sampler=AlwaysOn()))
@@ -308,65 +307,66 @@ def _send_test_span(config: "EffectiveConfig") -> tuple[Check, str]:
     sent = stats.destinations["otlp"]
     if sent.exported:
         return Check("test span", is_good=True, finding=f"trace {trace_id}"), trace_id
-    why = ", ".join(sent.dropped) or f"not taken within {EXPORT_TIMEOUT_S:.0f} s"
+    reason = ", ".join(sent.dropped) or f"timed out after {EXPORT_TIMEOUT_S:.0f} s"
     if "refused" in sent.dropped:
-        why += (
-            ", for the reason that was logged; check the port, the headers and the path,"
-            " which is /v1/traces for a stack"
+        reason += (
+            " (see the log); check the port, the headers and the path (/v1/traces for"
+            " a stack)"
         )
-    return Check("test span", is_good=False, finding=f"not delivered: {why}"), trace_id
+    return Check(
+        "test span", is_good=False, finding=f"not delivered: {reason}"
+    ), trace_id
 
 
-async def _find(named_url: str | None, trace_id: str) -> Check:
+async def _check_query(named_url: str | None, trace_id: str) -> Check:
     try:
         async with open_query(named_url or DEFAULT_UI_URL) as query:
             return await find_test_span(query, trace_id)
     except QueryError as exc:
-        # Another backend than ours has no such page; that is for --url to insist on.
+        # Other backends lack this query API, so this only fails with an explicit --url.
         is_good = None if named_url is None else False
-        finding = f"{exc}; --url names the page of a stack elsewhere"
-        return Check("found again", is_good=is_good, finding=finding)
+        finding = f"{exc}; use --url to query another stack"
+        return Check("query", is_good=is_good, finding=finding)
 
 
 async def find_test_span(
     query: QueryClient, trace_id: str, *, timeout_s: float = FIND_TIMEOUT_S
 ) -> Check:
-    """Return what became of the test span: stored, sampled out, held back or lost.
+    """Report whether the test span was stored, sampled out, buffered or dropped.
 
     Raises:
-        QueryError: No stack answers.
+        QueryError: The stack is unreachable.
     """
-    page = query.page_url(trace_id)
-    found = Check("found again", is_good=True, finding=page)
+    url = query.page_url(trace_id)
+    stored = Check("query", is_good=True, finding=url)
     if (await query.whole_trace(trace_id, timeout_s=timeout_s))[1]:
-        return found
-    # In the order of a span's way, so that one which moves on meanwhile is not missed.
-    holding = await _holding_pipelines(query)
+        return stored
+    # Check the stages in pipeline order, so that a span that advances is not missed.
+    buffering = await _buffering_pipelines(query)
     if dropped := await _dropped_by(query, trace_id):
         component, reason = dropped
         is_intended = reason == "sampled_out"
-        what = "sampled it out" if is_intended else f"lost it: {reason}"
-        finding = f"the stack received the span, and {component} {what}"
+        outcome = "sampled it out" if is_intended else f"dropped it: {reason}"
+        finding = f"the stack received the span, and {component} {outcome}"
         return Check("pipelines", is_good=is_intended, finding=finding)
     if (await query.whole_trace(trace_id, timeout_s=0))[1]:
-        return found
-    if holding:
+        return stored
+    if buffering:
         finding = (
-            f"not stored yet: the pipeline {holding[0]} holds spans back until tail"
-            f" sampling has decided; if it keeps this one, it will be at {page}"
+            f"not stored yet: pipeline {buffering[0]} is waiting for a tail sampling"
+            f" decision; if sampled, the span will appear at {url}"
         )
-        return Check("found again", is_good=None, finding=finding)
+        return Check("query", is_good=None, finding=finding)
     finding = (
-        f"not at {query.base_url} within {timeout_s:.0f} s; if that is the page of"
-        " another stack, name the right one with --url; its “About” view shows what"
-        " became of the spans that it received"
+        f"not found at {query.base_url} within {timeout_s:.0f} s; check that --url"
+        " refers to the receiving stack, and see its Status page for dropped spans"
     )
-    return Check("found again", is_good=False, finding=finding)
+    return Check("query", is_good=False, finding=finding)
 
 
-async def _holding_pipelines(query: QueryClient) -> list[str]:
-    """Return the names of the pipelines in which spans wait."""
-    match await _ask_if_known(query, "/api/zs/ledger"):
+async def _buffering_pipelines(query: QueryClient) -> list[str]:
+    """Return the names of the pipelines that have queued spans."""
+    match await _request_optional(query, "/api/zs/ledger"):
         case {"pipelines": dict(pipelines)}:
             return [
                 name
@@ -377,8 +377,8 @@ async def _holding_pipelines(query: QueryClient) -> list[str]:
 
 
 async def _dropped_by(query: QueryClient, trace_id: str) -> tuple[str, str] | None:
-    """Return which component has dropped a span of the trace, and why."""
-    match await _ask_if_known(query, "/api/zs/dropped-spans"):
+    """Return the component that dropped a span of the trace, and its reason."""
+    match await _request_optional(query, "/api/zs/dropped-spans"):
         case {"spans": list(spans)}:
             for span in spans:
                 if isinstance(span, dict) and span.get("traceId") == trace_id:
@@ -386,8 +386,8 @@ async def _dropped_by(query: QueryClient, trace_id: str) -> tuple[str, str] | No
     return None
 
 
-async def _ask_if_known(query: QueryClient, path: str) -> object:
-    """Return an answer; None from Jaeger or an older stack, which lack the route."""
+async def _request_optional(query: QueryClient, path: str) -> object:
+    """Return the response, or None from Jaeger or an older stack that lacks the route."""
     try:
         return await query.ask(path)
     except (QueryError, TraceNotFoundError):
@@ -395,5 +395,5 @@ async def _ask_if_known(query: QueryClient, path: str) -> object:
 
 
 def _hot_paths() -> str:
-    why = why_plain()
-    return f"plain Python, which is slower, because {why}" if why else "compiled"
+    reason = why_plain()
+    return f"pure Python (slower) because {reason}" if reason else "compiled"

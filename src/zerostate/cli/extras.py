@@ -1,6 +1,6 @@
-"""What to install when a command needs a package that is not there.
+"""Installation hints for commands whose optional dependencies are missing.
 
-Loaded before anything that may be missing, so it imports the standard library only.
+This module imports only the standard library, because any other package may be missing.
 """
 
 import importlib.util
@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from typing import Final
 
 MISSING_PACKAGE: Final = "missing_package"
-"""Code of the failure that `missing_package` describes."""
+"""Error code for a missing optional dependency."""
 
 _EXTRAS: Final = {
     "up": "stack",
@@ -26,27 +26,24 @@ _EXTRAS: Final = {
     "channel": "cli,node",
     "key": "cli,node",
 }
-"""Extras of this package that commands need, by how their command lines begin."""
+"""Required extras by command prefix."""
 
 _EXTRAS_OF_MODULES: Final = {"clickhouse_connect": "stack,clickhouse"}
-"""Extras for modules that a command needs only for some of its options."""
+"""Required extras for modules that only some options need."""
 
 _ANY_COMMAND: Final = "cli"
 
 _NEWEST_PEER_PYTHON: Final = (3, 13)
-"""On later versions the extra ``node`` installs nothing; pyproject.toml has the reason."""
+"""The ``node`` extra is empty on later versions; see pyproject.toml."""
 
 _EVIDENCE_MODULES: Final = {"base58", "eth_keys", "google", "nacl", "sha3"}
-"""What ``trace verify`` needs without ``--chain``; the extra ``stack`` has them too."""
+"""Dependencies of ``trace verify`` without ``--chain``, also in the ``stack`` extra."""
 
 
 def require_modules(*names: str) -> None:
-    """Check that modules can be imported, without the time that importing them takes.
+    """Raise `ModuleNotFoundError` if a module is missing, without importing any.
 
-    For commands that leave the importing to processes of theirs.
-
-    Raises:
-        ModuleNotFoundError: One is not installed.
+    Used by commands whose child processes do the importing.
     """
     for name in names:
         if importlib.util.find_spec(name) is None:
@@ -58,12 +55,9 @@ def missing_package(
     arguments: Sequence[str],
     python: tuple[int, int] = sys.version_info[:2],
 ) -> str | None:
-    """Return what to install, in one line; None if no package of others' is missing.
+    """Return an installation hint, or None unless `error` is a missing third-party module.
 
-    Args:
-        error: What importing a command, or running it, has raised.
-        arguments: The command line, without the program's name.
-        python: Major and minor version of the interpreter.
+    `arguments` is the command line without the program name.
     """
     if not isinstance(error, ModuleNotFoundError):
         return None
@@ -77,17 +71,17 @@ def missing_package(
         or _EXTRAS.get(command)
         or _EXTRAS.get(command.partition(" ")[0])
     )
-    called = " ".join(["zerostate", *words[:1]])
+    invocation = " ".join(["zerostate", *words[:1]])
     if python > _NEWEST_PEER_PYTHON and "node" in (extras or "").split(","):
         if command != "trace verify" or module not in _EVIDENCE_MODULES:
             newest = ".".join(map(str, _NEWEST_PEER_PYTHON))
             return (
-                f"{called} needs the extra 'node', which supports Python 3.11 to {newest}; "
+                f"{invocation} requires the 'node' extra, which supports Python 3.11 to {newest}; "
                 f"this is Python {python[0]}.{python[1]}: install 'zerostate[{extras}]' "
                 f"in a Python {newest} environment"
             )
         extras = "stack"
     return (
-        f"{called} needs the module {module}, which is not installed: "
+        f"{invocation} requires {module}, which is not installed; run: "
         f"pip install 'zerostate[{extras or _ANY_COMMAND}]'"
     )

@@ -1,4 +1,4 @@
-"""What a failed command says and which exit code it ends with."""
+"""Exit codes, error messages and hints for failed commands."""
 
 import sys
 from dataclasses import dataclass
@@ -9,34 +9,33 @@ from zerostate.cli.extras import MISSING_PACKAGE
 from zerostate.errors import ProcessError, UnsupportedPlatformError, ZeroStateError
 
 EXIT_OK: Final = 0
-"""The command did what it was asked to do."""
 
 EXIT_TASK: Final = 1
-"""The task failed: it trapped, ran out of a limit, lost a peer …"""
+"""The task failed, for example by trapping, exceeding a limit or losing a peer."""
 
 EXIT_INPUT: Final = 2
-"""Bad usage, or a file or id that the user named cannot be used."""
+"""Usage error, or an invalid file or id."""
 
 EXIT_ENVIRONMENT: Final = 3
-"""The machine: a port in use, something missing, another operating system."""
+"""Environment error, such as a port in use, a missing package or an unsupported OS."""
 
 EXIT_CONTRADICTED: Final = 4
-"""What was to be verified is wrong."""
+"""Verification found a contradiction."""
 
 EXIT_UNDECIDED: Final = 5
-"""What was to be verified can be neither confirmed nor contradicted here."""
+"""Verification was inconclusive."""
 
 EXIT_UNPAID: Final = 6
-"""What was to be verified is right, but nothing proves that it was paid."""
+"""The evidence is valid but does not prove payment."""
 
 EXIT_FORGED: Final = 7
-"""Evidence that is none, or is not signed by whom it says."""
+"""The evidence is malformed or has an invalid signature."""
 
 EXIT_CONFLICTING: Final = 8
-"""Two pieces of evidence, both rightly signed, that cannot both be true."""
+"""Two validly signed pieces of evidence contradict each other."""
 
 EXIT_INTERRUPTED: Final = 130
-"""Ctrl-C before the command was done (128 + SIGINT, as shells count)."""
+"""Ctrl-C (128 + SIGINT)."""
 
 EXIT_TERMINATED: Final = 143
 """SIGTERM (128 + SIGTERM)."""
@@ -71,62 +70,61 @@ EXIT_CODES: Final = {
     "interrupted": EXIT_INTERRUPTED,
     "terminated": EXIT_TERMINATED,
 }
-"""Exit code of each error code; whatever is not here is a failed task."""
+"""Exit codes by error code. Other errors exit with `EXIT_TASK`."""
 
 _HINTS: Final = {
-    "input_file": "check the path, its permissions and the size of the file",
-    "trace_file": "zerostate trace import --help lists the formats",
+    "input_file": "check the file's path, permissions and size",
+    "trace_file": "run 'zerostate trace import --help' for the supported formats",
     "invalid_module": "a task is a WebAssembly module that exports _start or the function "
-    "named in its manifest; examples/tasks/ has examples with their sources",
-    "trap": "the module crashed; what it printed and the trace may say why",
-    "exit_code": "the module itself ended with this exit code; what it printed may say why. "
-    "It can open files only with --file or --output-dir",
-    "out_of_fuel": "the module used up its fuel; does it loop forever?",
-    "deadline": "if the module was running, check for an endless loop; if it was still "
+    "named in its manifest; see examples/tasks/",
+    "trap": "the module crashed; check its output and the trace",
+    "exit_code": "the module returned this exit code; check its output. File access "
+    "requires --file or --output-dir",
+    "out_of_fuel": "the module ran out of fuel; check for an infinite loop",
+    "deadline": "if the module was running, check for an infinite loop; if it was still "
     "compiling, try a smaller module, another executor, or a larger compile_timeout_s",
-    "peer_lost": "a peer's process ended during the task; submit the task again. The trace "
-    "has what that peer had sent, and shows the rest as a missing parent",
-    "process": "run again with -v to see the logs of the processes",
-    "node_not_running": "start it with: zerostate node run --config FILE; --node takes "
-    "its data directory, control socket or settings file",
-    "guild_not_found": "zerostate guild list shows the guilds that the node knows",
-    "guild_not_formed": "does zerostate node peers show a connected peer? If not, it may be "
-    "banned (zerostate node unban), or bootstrap names none. If so, do its capabilities "
-    "include what the guild requires? --wait gives peers more time to join",
-    "guild_full": "create a guild of your own, or wait until a member leaves; zerostate "
-    "guild show lists the members and when the guild ends",
-    "no_executor": "the reasons are above. If an executor has no room, try again later; if "
-    "it is too expensive, raise the price in the manifest, whose max_total must pay for all of "
-    "limits.fuel; if none has the capability, "
-    "connect to a peer that does",
+    "peer_lost": "a peer exited during the task; resubmit the task. Spans that the peer "
+    "had not exported appear in the trace as missing parents",
+    "process": "rerun with -v to see the process logs",
+    "node_not_running": "start the node with 'zerostate node run --config FILE'; --node "
+    "takes its data directory, control socket or settings file",
+    "guild_not_found": "run 'zerostate guild list' to see the node's guilds",
+    "guild_not_formed": "run 'zerostate node peers' to check the connections. If a peer is "
+    "missing, check the bootstrap setting and the bans (zerostate node unban); otherwise "
+    "check that it has the required capabilities, or increase --wait",
+    "guild_full": "create a new guild or wait until a member leaves; 'zerostate guild "
+    "show' lists the members and the expiry time",
+    "no_executor": "see the reasons above. If executors are at capacity, try again later; "
+    "if they are too expensive, raise the manifest's price (max_total must cover all of "
+    "limits.fuel); if none has the capability, connect to a peer that does",
     "unpaid_tasks": "this node owes the executor for earlier tasks, and cannot pay if it "
-    "has lost their receipts: use another executor, or ask this one's operator, whose "
-    "/health names the debtors under payments.unpaid",
-    "peer_unreachable": "is that peer running at that address, and does a firewall block "
-    "it? One that cannot listen is reached through a relay (docs/network.md: Relays)",
-    "relay_refused": "the relay is full, or no longer holds a place for the peer; a peer "
+    "has lost their receipts; use another executor, or contact the operator (the "
+    "executor's /health lists debtors under payments.unpaid)",
+    "peer_unreachable": "check that the peer is running at that address and not blocked "
+    "by a firewall; a peer that cannot listen needs a relay (docs/network.md: Relays)",
+    "relay_refused": "the relay is full or the peer's reservation has expired; a peer "
     "can list several relays in its settings",
-    "peer_denied": "check allow and deny in the node's settings; zerostate node peers "
-    "lists the bans, and zerostate node unban lifts one",
-    "task_not_found": "a node remembers the last thousand tasks submitted to it, even after "
-    "a restart",
-    "executor_busy": "--queue gives the task more time to wait for a free executor; more "
-    "executors, or more workers in their settings, make the queue shorter",
-    "task_ended": "zerostate task result ID shows what came of it",
-    "task_interrupted": "submit the task again, or ask for this one later: if its executor "
-    "has finished it and comes back, it is paid and its result is kept",
-    "channel_not_found": "zerostate channel list shows the node's channels",
-    "chain_unreachable": "is the blockchain's node running at that address (chain.url in "
-    "the node's settings, or --chain)?",
-    "insufficient_gas": "send some to the node's account; zerostate key show prints its "
-    "address",
-    "query": "is the stack running (zerostate up), and is this the address that it printed?",
-    "trace_incomplete": "the task itself did not fail; the tree and the page show the spans "
-    "that arrived. Is the disk with the data directory full?",
-    "output": "the task is not to blame; name another path, or check permissions and free space",
-    "trace_not_found": "is the id right, and is this the stack that received the trace? "
-    "Its page lists what it has",
-    "unsupported_platform": "the telemetry library works here: "
+    "peer_denied": "check allow and deny in the node's settings; 'zerostate node peers' "
+    "lists bans, and 'zerostate node unban' lifts one",
+    "task_not_found": "a node retains only its 1,000 most recent tasks, across restarts",
+    "executor_busy": "increase --queue to wait longer for a free executor, or add "
+    "executors or workers",
+    "task_ended": "run 'zerostate task result ID' to see the outcome",
+    "task_interrupted": "resubmit the task or check it again later: if its executor "
+    "finished it and reconnects, the task is paid and its result is stored",
+    "channel_not_found": "run 'zerostate channel list' to see the node's channels",
+    "chain_unreachable": "check that the blockchain node is running at that address "
+    "(chain.url in the node's settings, or --chain)",
+    "insufficient_gas": "fund the node's account; 'zerostate key show' prints its address",
+    "query": "check that the stack is running (zerostate up) and that the URL is the one "
+    "it printed",
+    "trace_incomplete": "the task succeeded, but some spans are missing from its trace; "
+    "check that the data directory's disk is not full",
+    "output": "only writing the output failed; choose another path, or check permissions "
+    "and free space",
+    "trace_not_found": "check the id and that this stack received the trace; "
+    "'zerostate trace find' lists stored traces",
+    "unsupported_platform": "the telemetry library does support this platform: "
     "from zerostate import init_tracer",
     "internal": "this is a bug in zerostate; please report it with the output of -v",
 }
@@ -134,44 +132,42 @@ _HINTS: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """Why a command did not end well."""
+    """A command's error as reported to the user."""
 
     code: str
     """One of `zerostate.errors.ERROR_CODES`, or ``interrupted``, ``terminated`` or
     ``missing_package``."""
 
     message: str
-    """One line for people."""
 
     specific_hint: str | None = None
     """The error's own hint, which replaces the hint for its code."""
 
     @property
     def exit_code(self) -> int:
-        """What the process ends with."""
         return EXIT_CODES.get(self.code, EXIT_TASK)
 
     @property
     def hint(self) -> str | None:
-        """What the user can do about it, if that can be said."""
+        """Suggested remedy, if there is one."""
         return self.specific_hint or _HINTS.get(self.code)
 
     def as_json(self) -> dict[str, str]:
-        """Return the failure as ``--json`` shows it."""
+        """Return the ``error`` object of ``--json`` output."""
         hint = {"hint": self.specific_hint} if self.specific_hint else {}
         return {"code": self.code, "message": self.message, **hint}
 
     def lines(self) -> list[str]:
-        """Return the one or two lines that standard error gets."""
+        """Return the error line and the optional hint line for stderr."""
         lines = [f"error: {one_line(self.message)}"]
         return [*lines, f"hint: {one_line(self.hint)}"] if self.hint else lines
 
 
 class ReportedError(ProcessError):
-    """A process of ours reported an error over its ready line or control socket.
+    """Error that another process reported through its ready line or control socket.
 
     Attributes:
-        reported: The error's code, message and hint, as that process gave them.
+        reported: The original code, message and hint.
     """
 
     def __init__(self, code: str, message: str, hint: object = None) -> None:
@@ -180,21 +176,16 @@ class ReportedError(ProcessError):
 
 
 def failure_of(error: ZeroStateError) -> Failure:
-    """Return what to say about `error`."""
     if isinstance(error, ReportedError):
         return error.reported
     return Failure(error.code, str(error) or type(error).__name__, error.hint)
 
 
 def require_linux(platform: str = sys.platform) -> None:
-    """Refuse to continue anywhere but on Linux.
-
-    Raises:
-        UnsupportedPlatformError: `platform` (as ``sys.platform``) is not Linux.
-    """
+    """Raise `UnsupportedPlatformError` unless `platform` is Linux."""
     if platform != "linux":
         raise UnsupportedPlatformError(
-            f"peers and tracing stack run on Linux only; this is {platform}"
+            f"peers and the tracing stack require Linux; this platform is {platform}"
         )
 
 
@@ -202,12 +193,12 @@ _MAX_LINE_CHARS: Final = 1000
 
 
 def one_line(text: str) -> str:
-    """Return `text` on one line, safe for a terminal and of bounded length.
+    """Escape control characters in `text` and truncate it, for display on one line.
 
-    Control characters (a terminal obeys some of them) come out as escapes: messages,
-    span names and attributes may have been written by strangers.
+    Messages, span names and attributes are untrusted and may contain terminal escape
+    sequences.
     """
-    shown = escape(text[: _MAX_LINE_CHARS + 1])
-    if len(shown) > _MAX_LINE_CHARS:
-        return shown[: _MAX_LINE_CHARS - 1] + "…"
-    return shown
+    escaped = escape(text[: _MAX_LINE_CHARS + 1])
+    if len(escaped) > _MAX_LINE_CHARS:
+        return escaped[: _MAX_LINE_CHARS - 1] + "…"
+    return escaped

@@ -1,4 +1,4 @@
-"""The ``zerostate`` command."""
+"""Top-level ``zerostate`` command and its error handling."""
 
 import itertools
 import os
@@ -49,18 +49,18 @@ from zerostate.cli.watchtower import watchtower_app
 from zerostate.errors import ConfigError, InternalError, OutputError, ZeroStateError
 from zerostate.stack.access.variables import is_on
 
-# Nothing heavy is imported above: each command loads what it needs when it is called.
+# Heavy modules are imported lazily to keep --help fast.
 # ruff: noqa: PLC0415
 
 app = typer.Typer(
     add_completion=False,
     pretty_exceptions_enable=False,
-    # In Rich's tables flags seem to take a value: their type, <bool>, is shown.
+    # Rich's help tables show <bool> after flags, as if they took a value.
     rich_markup_mode=None,
     context_settings={"help_option_names": ["-h", "--help"]},
-    help="Collect and show traces, and run peers of a task network.\n\n"
-    "New here? 'zerostate up' starts the tracing stack, 'zerostate doctor' checks that"
-    " spans reach it, and 'zerostate demo' runs a task and shows its trace.",
+    help="Collect and query traces, and run peers of a task network.\n\n"
+    "Getting started: 'zerostate up' starts the tracing stack, 'zerostate doctor' checks"
+    " that spans reach it, and 'zerostate demo' runs a task and shows its trace.",
 )
 app.add_typer(trace_app, name="trace")
 app.add_typer(alerts_app, name="alerts")
@@ -82,9 +82,13 @@ Verbose = Annotated[
 def main(arguments: Sequence[str]) -> int:
     """Run one command and return its exit code (`zerostate.cli.failures`)."""
     prepare_output()
-    # What follows "--" is somebody else's: a module's arguments.
-    own = list(itertools.takewhile("--".__ne__, arguments))
-    verbose = "-v" in own or "--verbose" in own or is_on(os.environ, VERBOSE_VARIABLE)
+    # Arguments after "--" belong to the WebAssembly module.
+    cli_arguments = list(itertools.takewhile("--".__ne__, arguments))
+    verbose = (
+        "-v" in cli_arguments
+        or "--verbose" in cli_arguments
+        or is_on(os.environ, VERBOSE_VARIABLE)
+    )
     try:
         result = app(list(arguments), prog_name="zerostate", standalone_mode=False)
         flush_output()
@@ -94,11 +98,11 @@ def main(arguments: Sequence[str]) -> int:
         return EXIT_INTERRUPTED
     except OSError as exc:
         return _output_failure(exc, verbose=verbose)
-    except Exception as exc:  # noqa: BLE001  # the top: a bug of ours is reported
-        refusal = _refusal(exc, arguments)
-        if refusal is None:
-            return _bug(exc, verbose=verbose)
-        return _refuse(*refusal, as_json="--json" in own)
+    except Exception as exc:  # noqa: BLE001  # top-level handler
+        usage_error = _usage_error(exc, arguments)
+        if usage_error is None:
+            return _report_bug(exc, verbose=verbose)
+        return _report_usage_error(*usage_error, as_json="--json" in cli_arguments)
     return result if isinstance(result, int) else EXIT_OK
 
 
@@ -124,12 +128,12 @@ def demo(
     *,
     task_input: Annotated[
         Path | None,
-        # The code that opens a file reports what is wrong with it.
+        # Errors are reported when the path is opened.
         typer.Option(
             "--input",
             metavar="FILE",
             readable=False,
-            help="Input of the task. Default: this project's README.",
+            help="Task input. Default: this project's README.",
         ),
     ] = None,
     module: Annotated[
@@ -143,10 +147,10 @@ def demo(
         ),
     ] = None,
     settle: Annotated[
-        bool, typer.Option("--settle", help="Settle the payment on the chain, too.")
+        bool, typer.Option("--settle", help="Also settle the payment on chain.")
     ] = False,
     once: Annotated[
-        bool, typer.Option("--once", help="Exit after the result, not at Ctrl-C.")
+        bool, typer.Option("--once", help="Exit after printing the result.")
     ] = False,
     as_json: Json = False,
     peers: Annotated[
@@ -180,8 +184,8 @@ def doctor(
         typer.Option(
             metavar="URL",
             envvar=URL_VARIABLE,
-            help="Page of the stack that must show the test span; '' for none."
-            f" Default: {DEFAULT_UI_URL}, if a stack answers there.",
+            help="URL of the stack to query for the test span; '' skips the query."
+            f" Default: {DEFAULT_UI_URL}, if reachable.",
         ),
     ] = None,
     config: Annotated[
@@ -189,9 +193,9 @@ def doctor(
         typer.Option(
             "--config",
             metavar="FILE",
-            # The code that opens it reports what is wrong with it.
+            # Errors are reported when the path is opened.
             readable=False,
-            help="Settings of a peer ('zerostate node run') to check, too.",
+            help="Also validate this settings file for 'zerostate node run'.",
         ),
     ] = None,
     verbose: Annotated[
@@ -201,10 +205,9 @@ def doctor(
         ),
     ] = False,
 ) -> int:
-    """Check that spans sent from here reach a stack.
+    """Check the telemetry setup and span delivery.
 
-    Shows which telemetry settings are in force here, sends a test span and looks for
-    it.
+    Prints the effective telemetry settings, sends a test span and queries it back.
     """
     import asyncio
 
@@ -217,10 +220,10 @@ for command in (metrics, backup, repair, compare, logs, services, mcp):
     app.command()(command)
 
 
-def _refusal(
+def _usage_error(
     error: Exception, arguments: Sequence[str]
 ) -> tuple[Failure, list[str]] | None:
-    """Return why a command could not begin, and hints; None for a bug."""
+    """Convert a usage error or missing package to a failure and hints; None for other errors."""
     missing = missing_package(error, arguments)
     if missing is not None:
         return Failure(MISSING_PACKAGE, missing), []
@@ -229,17 +232,17 @@ def _refusal(
         return None
     context = getattr(error, "ctx", None)
     command = context.command_path if context else "zerostate"
-    hints = [f"hint: {command} --help shows what there is"]
+    hints = [f"hint: run '{command} --help' for usage"]
     unknown = getattr(error, "option_name", None)
     if unknown and command.endswith((" task try", " task submit")):
-        own = f"{command} MODULE -- {one_line(unknown)}"
-        hints.insert(0, f"hint: the program's own arguments follow --, as in: {own}")
+        example = f"{command} MODULE -- {one_line(unknown)}"
+        hints.insert(0, f"hint: pass the module's arguments after --: {example}")
     return Failure(
         ConfigError.code, one_line(describe().replace("Value error, ", ""))
     ), hints
 
 
-def _refuse(failure: Failure, hints: list[str], *, as_json: bool) -> int:
+def _report_usage_error(failure: Failure, hints: list[str], *, as_json: bool) -> int:
     print_notes([*failure.lines(), *hints])
     if as_json:
         from zerostate.cli.report import Report
@@ -250,15 +253,15 @@ def _refuse(failure: Failure, hints: list[str], *, as_json: bool) -> int:
 
 
 def _output_failure(error: OSError, *, verbose: bool) -> int:
-    """Report standard output, if that is what failed, else a bug."""
+    """Report a failure to write to stdout; treat any other `OSError` as a bug."""
     try:
-        is_read = flush_output()
+        is_open = flush_output()
     except OutputError as exc:
         return _fail(failure_of(exc), verbose=verbose)
-    return _bug(error, verbose=verbose) if is_read else EXIT_TERMINATED
+    return _report_bug(error, verbose=verbose) if is_open else EXIT_TERMINATED
 
 
-def _bug(error: Exception, *, verbose: bool) -> int:
+def _report_bug(error: Exception, *, verbose: bool) -> int:
     failure = Failure(InternalError.code, f"{type(error).__name__}: {error}")
     return _fail(failure, verbose=verbose)
 

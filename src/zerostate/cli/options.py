@@ -1,4 +1,4 @@
-"""Options that several commands have, and how their values are read."""
+"""Shared command-line options and their value parsers."""
 
 from enum import StrEnum
 from pathlib import Path
@@ -10,36 +10,32 @@ from zerostate.errors import ConfigError
 from zerostate.units import NS_PER_S, OPTION_UNITS, parse_duration, parse_number
 
 DEFAULT_OTLP_URL: Final = "http://127.0.0.1:4318"
-"""Where ``zerostate up`` receives OTLP over HTTP."""
+"""Default OTLP/HTTP endpoint of ``zerostate up``."""
 
 DEFAULT_UI_URL: Final = "http://127.0.0.1:16686"
-"""Where ``zerostate up`` serves page and query API."""
+"""Default URL of the web UI and query API of ``zerostate up``."""
 
 URL_VARIABLE: Final = "ZEROSTATE_URL"
-"""Names the page of the stack that commands ask, unless ``--url`` does."""
+"""Environment variable that provides the default for ``--url``."""
 
-Json = Annotated[
-    bool, typer.Option("--json", help="Print one JSON object, nothing else.")
-]
+Json = Annotated[bool, typer.Option("--json", help="Print the result as JSON.")]
 StackUrl = Annotated[
     str,
-    typer.Option(
-        metavar="URL", envvar=URL_VARIABLE, help="Address of the stack's page."
-    ),
+    typer.Option(metavar="URL", envvar=URL_VARIABLE, help="URL of the stack's web UI."),
 ]
 Verbose = Annotated[
     bool, typer.Option("-v", "--verbose", help="Show a traceback on errors.")
 ]
-"""Commands only declare it, as ``_verbose``: `main` looks for it when one has failed."""
+"""Commands declare this as ``_verbose``; `main` reads it from the arguments on failure."""
 
 JsonLines = Annotated[
     bool,
-    typer.Option("--json", help="Print JSON objects, one a line, and nothing else."),
+    typer.Option("--json", help="Print events as JSON lines."),
 ]
 
 
 class FileFormat(StrEnum):
-    """What ``--format`` may be."""
+    """Values of ``--format``."""
 
     OTLP_JSON = "otlp-json"
     OTLP_PROTOBUF = "otlp-protobuf"
@@ -47,10 +43,7 @@ class FileFormat(StrEnum):
 
 
 def from_home(path: Path | None) -> Path | None:
-    """Return `path` with the home directory for a ``~``.
-
-    Shells leave that of ``--data=~/traces`` alone, and so does systemd.
-    """
+    """Expand a leading ``~``, which systemd and shells (in ``--data=~/x``) leave as is."""
     try:
         return path and path.expanduser()
     except RuntimeError:
@@ -62,49 +55,44 @@ DataDir = Annotated[
     typer.Option(
         "--data",
         metavar="DIR",
-        # The code that opens it reports what is wrong with it, as one JSON object where asked.
+        # Errors are reported when the path is opened, which honours --json.
         readable=False,
         callback=from_home,
-        help="Directory for the traces. Default: $XDG_DATA_HOME/zerostate, or"
+        help="Directory to store traces in. Default: $XDG_DATA_HOME/zerostate, or"
         " ~/.local/share/zerostate.",
     ),
 ]
 
 
 def duration_ns_of(option: str, text: str) -> int:
-    """Return the value of a duration option, such as ``90s`` or ``1h30m``.
-
-    Raises:
-        ConfigError: `text` is malformed or ambiguous; names `option`.
-    """
+    """Parse a duration such as ``90s`` or ``1h30m``; raise `ConfigError` naming `option`."""
     try:
         return parse_duration(text, OPTION_UNITS, strict=False)
     except ValueError as error:
         raise ConfigError(f"{option}: {error}") from error
 
 
-def seconds_of(option: str, age: str) -> int:
-    """Return the value of a duration option that must be whole seconds, at least 1.
-
-    Raises:
-        ConfigError: `age` is anything else; names `option`.
-    """
-    seconds, rest_ns = divmod(duration_ns_of(option, age), NS_PER_S)
+def seconds_of(option: str, text: str) -> int:
+    """Parse a duration of at least 1 s in whole seconds; raise `ConfigError` naming `option`."""
+    seconds, rest_ns = divmod(duration_ns_of(option, text), NS_PER_S)
     if rest_ns or not seconds:
         raise ConfigError(
-            f"{option}: {age[:80]!r} is not a duration of whole seconds, at least 1s"
+            f"{option}: must be a whole number of seconds, at least 1s, got {text[:80]!r}"
         )
     return seconds
 
 
 def parse_seconds(value: str | float) -> float:
-    """Return the value, or the default, of an option that takes a number of seconds.
+    """Parse a number of seconds, or pass through the option's default.
 
-    Typer's own float type accepts ``nan``, and reads ``1.000`` as 1.
+    Typer's float type accepts ``nan`` and reads ``1.000`` as 1. Negative values are left to
+    the command's range check, which determines their error code.
     """
     if not isinstance(value, str):
         return value
+    text = value.strip()
     try:
-        return parse_number(value, "a number of seconds, 0 or more")
+        magnitude = parse_number(text.removeprefix("-"), "a number of seconds")
     except ValueError as error:
         raise typer.BadParameter(str(error)) from error
+    return -magnitude if text.startswith("-") else magnitude

@@ -1,4 +1,4 @@
-"""Writes answers to standard output, which may be a terminal, a file or a closed pipe."""
+"""Output helpers that handle terminals, files and closed pipes."""
 
 import json
 import os
@@ -14,39 +14,41 @@ from zerostate.cli.failures import EXIT_OK, failure_of
 from zerostate.errors import OutputError, ZeroStateError
 
 _RED: Final = "\x1b[31m"
-_PLAIN: Final = "\x1b[0m"
+_RESET: Final = "\x1b[0m"
 _STANDARD_ERROR: Final = 2
-_OBEYED: Final = re.compile("[\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]")
-"""Characters that terminals obey and JSON may have in its texts."""
+_TERMINAL_CONTROLS: Final = re.compile(
+    "[\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]"
+)
+"""Control and bidirectional characters that `json.dumps` leaves unescaped."""
 
 
 Answer = Mapping[str, object]
-"""What a node has answered."""
+"""Result of a control request."""
 
 Lines = Callable[[Answer], Iterable[str]]
-"""An answer in lines for people."""
+"""Function that renders a response as text lines."""
 
 
 def part_of(answer: Answer, name: str) -> Answer | None:
-    """Return the object that an answer has under `name`; None if it has none."""
+    """Return the JSON object under `name`, or None if it is absent or not an object."""
     value = answer.get(name)
     return value if isinstance(value, dict) else None
 
 
 def prepare_output() -> None:
-    """Make sure that closed streams and a poor encoding do not end us.
+    """Guard against closed standard streams and unencodable output.
 
-    A standard stream that is closed (``>&-``) counts as ``/dev/null``: otherwise the
-    next file or socket opened would get its number, and our text with it.
+    A closed stream (``>&-``) is redirected to ``/dev/null``. Otherwise the next file or
+    socket would reuse its descriptor and receive the output.
     """
-    # The lowest free number is given first.
+    # open() returns the lowest free descriptor.
     while (descriptor := os.open(os.devnull, os.O_RDWR)) <= _STANDARD_ERROR:
         pass
     os.close(descriptor)
     if sys.stdout is None:
-        sys.stdout = _nowhere()
+        sys.stdout = _open_devnull()
     if sys.stderr is None:
-        sys.stderr = _nowhere()
+        sys.stderr = _open_devnull()
     for stream in (sys.stdout, sys.stderr):
         reconfigure = getattr(stream, "reconfigure", None)
         if reconfigure is not None:
@@ -55,27 +57,29 @@ def prepare_output() -> None:
 
 
 def print_json(document: Mapping[str, object]) -> bool:
-    """Write `document` as one line of JSON; False if nobody reads it.
+    """Write `document` as one line of JSON; return False if the pipe is closed.
 
     Raises:
-        OutputError: It cannot be written.
+        OutputError: The write failed.
     """
     text = json.dumps(document, ensure_ascii=False, allow_nan=False)
-    return _write(_OBEYED.sub(lambda found: f"\\u{ord(found[0]):04x}", text) + "\n")
+    return _write(
+        _TERMINAL_CONTROLS.sub(lambda match: f"\\u{ord(match[0]):04x}", text) + "\n"
+    )
 
 
 def print_lines(lines: Iterable[tuple[str, bool]]) -> bool:
-    """Write lines, each with whether it is about an error; False if nobody reads.
+    """Write ``(text, is_error)`` lines; return False if the pipe is closed.
 
-    Control characters are escaped. Errors are red on a terminal, unless NO_COLOR is set (no-color.org).
+    Control characters are escaped. Errors are red on a terminal unless NO_COLOR is set.
 
     Raises:
-        OutputError: They cannot be written.
+        OutputError: The write failed.
     """
     coloured = sys.stdout.isatty() and not os.environ.get("NO_COLOR")
     return _write(
         "".join(
-            f"{_RED}{_escape_line(text)}{_PLAIN}\n"
+            f"{_RED}{_escape_line(text)}{_RESET}\n"
             if is_error and coloured
             else f"{_escape_line(text)}\n"
             for text, is_error in lines
@@ -84,17 +88,17 @@ def print_lines(lines: Iterable[tuple[str, bool]]) -> bool:
 
 
 def print_text(lines: Iterable[str]) -> bool:
-    """Write lines of which none is about an error; see `print_lines`."""
+    """Write plain lines; see `print_lines`."""
     return print_lines((line, False) for line in lines)
 
 
 def print_bytes(data: bytes) -> bool:
-    """Write `data` as it is; False if nobody reads it.
+    """Write `data` unchanged; return False if the pipe is closed.
 
-    A terminal gets it without control characters, and with an end of line.
+    On a terminal, control characters are escaped and a final newline is added.
 
     Raises:
-        OutputError: It cannot be written.
+        OutputError: The write failed.
     """
     if not sys.stdout.isatty():
         return _write(data)
@@ -103,7 +107,7 @@ def print_bytes(data: bytes) -> bool:
 
 
 def harmless(data: bytes) -> str:
-    """Return `data` as text whose control characters no terminal obeys."""
+    """Decode `data` and escape control characters other than newline and tab."""
     return "".join(
         char if char.isprintable() or char in "\n\t" else ascii(char)[1:-1]
         for char in data.decode(errors="backslashreplace").replace("\r\n", "\n")
@@ -111,11 +115,7 @@ def harmless(data: bytes) -> str:
 
 
 def flush_output() -> bool:
-    """Write what is still buffered; False if nobody reads it.
-
-    Raises:
-        OutputError: It cannot be written.
-    """
+    """Flush stdout; return False if the pipe is closed, or raise `OutputError`."""
     return _write("")
 
 
@@ -128,10 +128,7 @@ def print_notes(lines: Iterable[str]) -> None:
 
 @contextmanager
 def failing_as_json(*, as_json: bool) -> Iterator[None]:
-    """Print an error of ours that the block raises as a JSON object, if `as_json`.
-
-    The error goes through all the same, for its exit code and for standard error.
-    """
+    """If `as_json`, print a `ZeroStateError` from the block as JSON before re-raising it."""
     try:
         yield
     except ZeroStateError as exc:
@@ -142,18 +139,18 @@ def failing_as_json(*, as_json: bool) -> Iterator[None]:
 
 @contextmanager
 def reporting_end(*, as_json: bool) -> Iterator[None]:
-    """Cover the run of a server, and if `as_json` print how it has ended.
+    """Wrap a server's run and, if `as_json`, print its final event.
 
-    That is ``{"event": "ended"}``, or ``{"event": "failed", "error": {"code",
+    The event is ``{"event": "ended"}`` or ``{"event": "failed", "error": {"code",
     "message"}}``.
 
     Raises:
-        ZeroStateError: Why it failed, out of the groups that its tasks have put it into.
+        ZeroStateError: The cause of the failure, unwrapped from any exception groups.
     """
     try:
         yield
     except BaseException as exc:
-        from zerostate.telemetry.spans import first_failure  # noqa: PLC0415  # heavy
+        from zerostate.telemetry.spans import first_failure  # noqa: PLC0415  # slow
 
         failure = first_failure(exc)
         if not isinstance(failure, ZeroStateError):
@@ -166,31 +163,20 @@ def reporting_end(*, as_json: bool) -> Iterator[None]:
 
 
 def run_async(command: Coroutine[object, object, int], *, as_json: bool) -> int:
-    """Run a command that prints its own answer, and return its exit code.
-
-    Raises:
-        ZeroStateError: Of `command`; as JSON it has been printed, too.
-    """
-    import asyncio  # noqa: PLC0415  # takes a moment to load; not for --help
+    """Run an async command under `failing_as_json` and return its exit code."""
+    import asyncio  # noqa: PLC0415  # would slow down --help
 
     with failing_as_json(as_json=as_json):
         return asyncio.run(command)
 
 
 def show_answer(
-    asking: Coroutine[object, object, Answer], lines: Lines, *, as_json: bool
+    call: Coroutine[object, object, Answer], lines: Lines, *, as_json: bool
 ) -> int:
-    """Await an answer and print it, as one JSON object or in `lines`.
-
-    Returns:
-        The exit code.
-
-    Raises:
-        ZeroStateError: Of `asking` or `lines`; as JSON it has been printed, too.
-    """
+    """Await a response, print it as JSON or through `lines`, and return the exit code."""
 
     async def show() -> int:
-        answer = await asking
+        answer = await call
         if as_json:
             print_json(answer)
         else:
@@ -204,29 +190,29 @@ def _escape_line(line: str) -> str:
     return escape(line, keep="\t")
 
 
-def _write(shown: str | bytes) -> bool:
+def _write(data: str | bytes) -> bool:
     try:
-        if isinstance(shown, str):
-            sys.stdout.write(shown)
+        if isinstance(data, str):
+            sys.stdout.write(data)
         else:
-            sys.stdout.buffer.write(shown)
+            sys.stdout.buffer.write(data)
         sys.stdout.flush()
     except BrokenPipeError:
-        _give_up_output()
+        _discard_stdout()
         return False
     except OSError as exc:
-        _give_up_output()
+        _discard_stdout()
         raise OutputError(f"standard output: {exc.strerror or exc}") from exc
     return True
 
 
-def _give_up_output() -> None:
-    # What is still buffered would raise again when the interpreter ends.
-    nowhere = os.open(os.devnull, os.O_WRONLY)
-    os.dup2(nowhere, sys.stdout.fileno())
-    os.close(nowhere)
+def _discard_stdout() -> None:
+    # Otherwise the flush at interpreter shutdown would raise again.
+    devnull = os.open(os.devnull, os.O_WRONLY)
+    os.dup2(devnull, sys.stdout.fileno())
+    os.close(devnull)
 
 
-def _nowhere() -> TextIO:
-    # For as long as the process lives, so that nobody closes it.
+def _open_devnull() -> TextIO:
+    # Stays open for the lifetime of the process.
     return Path(os.devnull).open("w", encoding="utf-8")

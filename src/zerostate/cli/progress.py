@@ -1,4 +1,4 @@
-"""Shows on standard error what a command is doing, for the person who waits."""
+"""Progress reporting on stderr."""
 
 import sys
 import time
@@ -16,10 +16,10 @@ if TYPE_CHECKING:
 
 @final
 class Progress:
-    """One line for each step, with the seconds since the start before it.
+    """Prints one line per step, prefixed with the elapsed time.
 
-    On a terminal a spinner stands below for what happens now. Standard output is
-    never touched: it is for the result. Nothing here fails when nobody reads.
+    On a terminal, a spinner shows the current activity. Stdout is never used, and write
+    errors are ignored.
     """
 
     def __init__(self) -> None:
@@ -28,7 +28,7 @@ class Progress:
         self._status: Status | None = None
 
     def step(self, text: str, *, elapsed_s: float | None = None) -> None:
-        """Report something done, `elapsed_s` after a start that the caller knows."""
+        """Report a completed step; `elapsed_s` overrides the measured time."""
         if elapsed_s is None:
             elapsed_s = time.monotonic() - self._start_s
         self.line(f"{elapsed_s:6.2f} s  {one_line(text)}")
@@ -45,7 +45,7 @@ class Progress:
             return
 
     def doing(self, text: str) -> None:
-        """Say what happens now; shown on a terminal only."""
+        """Set the spinner's text; has no effect without a terminal."""
         if self._status is not None:
             from rich.text import Text  # noqa: PLC0415  # only for a terminal
 
@@ -59,7 +59,7 @@ class Progress:
 
     @contextmanager
     def shown(self) -> Iterator[None]:
-        """Show the spinner while the block runs, where there is a terminal."""
+        """Show the spinner during the block if stderr is a terminal."""
         if not sys.stderr.isatty():
             yield
             return

@@ -1,4 +1,4 @@
-"""Asks a tracing stack's query API, which may be encrypted and ask for a token."""
+"""HTTP client for the stack's query API, with TLS and token support."""
 
 import asyncio
 import json
@@ -28,27 +28,23 @@ if TYPE_CHECKING:
     import httpx
 
 TIMEOUT_S: Final = 10.0
-"""Longest wait for one answer, in seconds."""
 
 SEARCH_TIMEOUT_S: Final = 40.0
-"""Longest wait for a question about many traces, in seconds: the stack itself ends a
-search after 30 s and answers what it has found."""
+"""Timeout for searches. The stack stops a search after 30 s and returns partial results."""
 
 MAX_ANSWER_BYTES: Final = 64 << 20
-"""Largest answer read, in bytes: some 100,000 spans."""
+"""Maximum response size, enough for about 100,000 spans."""
 
-FIRST_PAUSE_S: Final = 0.03
-"""Pause after the first look for a whole trace, in seconds; doubled each time."""
+INITIAL_BACKOFF_S: Final = 0.03
+"""Initial delay when polling for a complete trace; doubles on each attempt."""
 
-MAX_PAUSE_S: Final = 0.5
-"""Longest pause between two looks, in seconds."""
+MAX_BACKOFF_S: Final = 0.5
 
-AUTHORITY_VARIABLES: Final = (
+CA_FILE_VARIABLES: Final = (
     "OTEL_EXPORTER_OTLP_TRACES_CERTIFICATE",
     "OTEL_EXPORTER_OTLP_CERTIFICATE",
 )
-"""Name the file with the authority that signed the stack's certificate. The same as for
-sending, because all ports of a stack may have one certificate."""
+"""Variables with the CA file, shared with exporters since all ports may use one certificate."""
 
 _BAD_REQUEST: Final = 400
 _UNAUTHORIZED: Final = 401
@@ -59,7 +55,7 @@ _OK: Final = 200
 
 @dataclass(frozen=True, slots=True)
 class LinkedTrace:
-    """Another trace that points to this one, or that this one points to."""
+    """A trace that links to, or is linked from, another trace."""
 
     trace_id: str
     root: str
@@ -70,12 +66,12 @@ class LinkedTrace:
 
 @final
 class QueryClient:
-    """One stack's query API. Use `open_query`."""
+    """Client for one stack's query API; create it with `open_query`."""
 
     def __init__(self, client: "httpx.AsyncClient", base_url: str) -> None:
         self._client = client
         self.base_url: Final = base_url
-        """Address of the stack's page, without a token."""
+        """URL of the web UI, without a token."""
         self.warning = ""
         """The stack's latest warning that stored files are damaged, if any."""
 
@@ -88,58 +84,50 @@ class QueryClient:
         content: str | None = None,
         timeout_s: float = SEARCH_TIMEOUT_S,
     ) -> object:
-        """Return what the API answers, as JSON has it.
-
-        With `content`, that is sent to it by POST.
+        """Send a GET request, or a POST with `content`, and return the decoded JSON.
 
         Raises:
-            InvalidQueryError: It does not take the parameters; says why.
-            TraceNotFoundError: The trace that was asked for is not there.
-            QueryError: No stack answers there, or not as one.
+            InvalidQueryError: The stack rejected the parameters.
+            TraceNotFoundError: The requested trace does not exist.
+            QueryError: The stack is unreachable or the response is invalid.
         """
         status, body = await self._get(path, params, max_bytes, timeout_s, content)
         if status == _BAD_REQUEST:
-            refusal = _api_error(body) or body[:1000].decode("utf-8", "replace")
-            raise InvalidQueryError(refusal)
+            message = _api_error(body) or body[:1000].decode("utf-8", "replace")
+            raise InvalidQueryError(message)
         if status == _NOT_FOUND and (problem := _api_error(body)) is not None:
             raise TraceNotFoundError(problem)
         return self._document(status, body)
 
     async def trace(self, trace_id: str) -> Trace:
-        """Return a stored trace.
-
-        Args:
-            trace_id: Its id, or as many of its first digits as identify it.
+        """Fetch a trace by its id or a unique id prefix.
 
         Raises:
-            TraceNotFoundError: The stack has no span of it.
-            InvalidQueryError: Several traces begin so; names them.
-            QueryError: No stack answers there, or not as one.
+            TraceNotFoundError: No such trace is stored.
+            InvalidQueryError: The prefix is ambiguous; lists the candidates.
+            QueryError: The stack is unreachable or the response is invalid.
         """
         status, body = await self._get(f"/api/v3/traces/{trace_id}")
         if status == _NOT_FOUND and _api_error(body) is not None:
             raise TraceNotFoundError(self._no_trace(trace_id))
-        if status == _BAD_REQUEST and (refusal := _api_error(body)) is not None:
-            raise InvalidQueryError(refusal)
+        if status == _BAD_REQUEST and (message := _api_error(body)) is not None:
+            raise InvalidQueryError(message)
         trace = parse_trace(self._document(status, body), trace_id)
         if not trace.spans:
             raise TraceNotFoundError(self._no_trace(trace_id))
         return trace
 
     async def linked_traces(self, trace_id: str) -> tuple[LinkedTrace, ...]:
-        """Return the traces linked with this one, in either direction, each once."""
+        """Return the distinct traces linked to this one in either direction."""
         status, body = await self._get(f"/api/zs/links/{trace_id}")
         return (
             () if status == _NOT_FOUND else _parse_links(self._document(status, body))
         )
 
     async def losses(self) -> list[str]:
-        """Return what the stack's counters say of lost spans since it started, in words.
+        """Describe the span losses that the stack has counted since it started.
 
-        Empty when there are none, or when the stack does not count them.
-
-        Raises:
-            QueryError: The stack does not answer.
+        The list is empty if there are none or the backend does not count them.
         """
         status, body = await self._get("/api/zs/ledger")
         return [] if status == _NOT_FOUND else _losses(self._document(status, body))
@@ -147,17 +135,15 @@ class QueryClient:
     async def whole_trace(
         self, trace_id: str, *, timeout_s: float
     ) -> tuple[Trace | None, bool]:
-        """Look until the trace has a root and no parent is missing, or time is up.
+        """Poll until the trace has a root and no missing parents, or `timeout_s` expires.
 
         Returns:
-            The trace as last seen (None: no span came), and whether it is whole.
-
-        Raises:
-            QueryError: The stack does not answer.
+            The last version of the trace (None if no span arrived), and whether it is
+                complete.
         """
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout_s
-        pause_s = FIRST_PAUSE_S
+        backoff_s = INITIAL_BACKOFF_S
         trace: Trace | None = None
         while True:
             try:
@@ -166,13 +152,13 @@ class QueryClient:
                 trace = None
             if trace is not None and trace.roots() and not trace.missing_parents():
                 return trace, True
-            if loop.time() + pause_s > deadline:
+            if loop.time() + backoff_s > deadline:
                 return trace, False
-            await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, MAX_PAUSE_S)
+            await asyncio.sleep(backoff_s)
+            backoff_s = min(2 * backoff_s, MAX_BACKOFF_S)
 
     def page_url(self, trace_id: str) -> str:
-        """Return the address of the page that shows the trace."""
+        """Return the trace's URL in the web UI."""
         return f"{self.base_url}/trace/{trace_id}"
 
     async def _get(
@@ -183,9 +169,9 @@ class QueryClient:
         timeout_s: float = TIMEOUT_S,
         content: str | None = None,
     ) -> tuple[int, bytes]:
-        import httpx  # noqa: PLC0415  # a quarter of a second; not for --help
+        import httpx  # noqa: PLC0415  # would add 0.25 s to --help
 
-        asking = self._client.stream(
+        stream = self._client.stream(
             "GET" if content is None else "POST",
             path,
             params=params,
@@ -193,19 +179,21 @@ class QueryClient:
             timeout=timeout_s,
         )
         try:
-            async with asking as response:
+            async with stream as response:
                 body = await _read_bounded(response, max_bytes)
         except (httpx.ConnectError, httpx.ConnectTimeout) as exc:
             raise connection_error(
-                self.base_url, exc, f"no tracing stack answers at {self.base_url}"
+                self.base_url,
+                exc,
+                f"cannot connect to a tracing stack at {self.base_url}",
             ) from exc
         except httpx.HTTPError as exc:
             reason = str(exc) or type(exc).__name__
             if isinstance(exc, httpx.RemoteProtocolError) and self.base_url.startswith(
                 "http:"
             ):
-                reason += " If the stack is encrypted, its address begins with https://"
-            raise QueryError(f"{self.base_url} does not answer: {reason}") from exc
+                reason += " If the stack uses TLS, the URL must start with https://"
+            raise QueryError(f"request to {self.base_url} failed: {reason}") from exc
         warning = one_line(response.headers.get("ZeroState-Partial", ""))
         if warning and warning != self.warning:
             self.warning = warning
@@ -215,35 +203,31 @@ class QueryClient:
     def _document(self, status: int, body: bytes) -> object:
         if status == _NOT_FOUND:
             raise QueryError(
-                f"{self.base_url} is no query API: name the page's address, as the "
-                "stack printed it"
+                f"{self.base_url} does not serve the query API; use the web UI URL that "
+                "the stack printed"
             )
         if status == _UNAUTHORIZED:
             raise InvalidQueryError(
-                f"{self.base_url} needs a token: set {TOKEN_VARIABLE} to one that may read; "
-                "`zerostate token add NAME --read` on the stack's machine makes one"
+                f"{self.base_url} requires a token; set {TOKEN_VARIABLE} to a read token, "
+                "created on the stack's machine with `zerostate token add NAME --read`"
             )
-        said = one_line(body[:200].decode("utf-8", "replace").strip())
+        detail = one_line(body[:200].decode("utf-8", "replace").strip())
         if status == _FORBIDDEN:
-            raise InvalidQueryError(f"{self.base_url} refuses: {said}")
+            raise InvalidQueryError(f"{self.base_url} denied access: {detail}")
         if status != _OK:
-            raise QueryError(f"{self.base_url} said {status}: {said}")
+            raise QueryError(f"{self.base_url} returned HTTP {status}: {detail}")
         try:
-            answer: object = json.loads(body)
+            document: object = json.loads(body)
         except (RecursionError, ValueError) as exc:
             raise QueryError(f"{self.base_url} is not a tracing stack") from exc
-        return answer
+        return document
 
     def _no_trace(self, trace_id: str) -> str:
         return f"the stack at {self.base_url} has no trace {trace_id}"
 
 
 def trace_prefix(trace_id: str) -> str:
-    """Return a trace id that a user typed, or its first digits, as the API takes it.
-
-    Raises:
-        InvalidQueryError: It is neither.
-    """
+    """Normalise a trace id or id prefix; raise `InvalidQueryError` if it is invalid."""
     try:
         return parse_trace_prefix(trace_id)
     except ValueError as exc:
@@ -253,17 +237,15 @@ def trace_prefix(trace_id: str) -> str:
 
 @asynccontextmanager
 async def open_query(url: str) -> AsyncIterator[QueryClient]:
-    """Give a client of the stack whose page is at `url`.
+    """Open a client for the stack whose web UI is at `url`.
 
-    Args:
-        url: As the stack printed it; ``http://`` may be left out. Where it needs a token,
-            that is in the environment, or follows as ``?token=``. Only the loopback or host
-            named there is contacted; proxies are not asked.
+    The scheme defaults to ``http://``. A token is read from ``?token=`` or the
+    environment. Proxies are never used.
 
     Raises:
-        ConfigError: `url` is no address of a web page.
+        ConfigError: `url` is not a valid HTTP URL.
     """
-    import httpx  # noqa: PLC0415  # a quarter of a second; not for --help
+    import httpx  # noqa: PLC0415  # would add 0.25 s to --help
 
     base_url, headers = _split_token(url)
     async with httpx.AsyncClient(
@@ -271,7 +253,7 @@ async def open_query(url: str) -> AsyncIterator[QueryClient]:
         headers=headers,
         timeout=TIMEOUT_S,
         verify=trusting(base_url),
-        # A proxy of the environment's does not know our loopback.
+        # A proxy cannot reach this machine's loopback interface.
         trust_env=False,
     ) as client:
         yield QueryClient(client, base_url)
@@ -280,7 +262,7 @@ async def open_query(url: str) -> AsyncIterator[QueryClient]:
 def token_headers(
     token: str = "", environ: Mapping[str, str] = os.environ
 ) -> dict[str, str]:
-    """Return the headers that show `token`, or else the one in the environment."""
+    """Return the authorization header for `token`, or for the token in the environment."""
     secret = token or environ.get(TOKEN_VARIABLE, "").strip()
     return {"Authorization": f"Bearer {secret}"} if secret else {}
 
@@ -288,23 +270,23 @@ def token_headers(
 def trusting(
     url: str, environ: Mapping[str, str] = os.environ
 ) -> "ssl.SSLContext | bool":
-    """Return whom to trust at `url`: the system's authorities, and those of variables.
+    """Return httpx's ``verify`` argument: the system CAs plus the configured CA file.
 
     Raises:
-        ConfigError: A file cannot be read.
+        ConfigError: The CA file is unreadable or invalid.
     """
     if not url.startswith("https:"):
-        # Nobody. Loading the system's authorities takes a while.
+        # Plain HTTP needs no CAs, and loading them is slow.
         return False
     import ssl  # noqa: PLC0415  # see above
 
     context = ssl.create_default_context()
-    for variable in AUTHORITY_VARIABLES:
+    for variable in CA_FILE_VARIABLES:
         if path := environ.get(variable, "").strip():
             try:
                 context.load_verify_locations(path)
             except OSError as error:
-                reason = error.strerror or "has no certificate in PEM"
+                reason = error.strerror or "contains no PEM certificate"
                 raise ConfigError(f"{variable}: {path}: {reason}") from error
             break
     return context
@@ -312,21 +294,21 @@ def trusting(
 
 def connection_error(url: str, error: Exception, message: str) -> QueryError:
     """Return the error for a failed connection: an untrusted certificate, or `message`."""
-    # httpx passes on only the text of OpenSSL's error.
+    # httpx exposes only the text of OpenSSL's error.
     if "CERTIFICATE_VERIFY_FAILED" not in str(error):
         return QueryError(message)
     reason = str(error).partition("verify failed: ")[2].partition(" (")[0]
     return QueryError(
         f"the certificate of {url} is not trusted ({reason or error}); "
-        f"{AUTHORITY_VARIABLES[-1]} names the file with the authority that signed it"
+        f"set {CA_FILE_VARIABLES[-1]} to the CA certificate that signed it"
     ).with_hint(
-        "a self-signed certificate is its own authority: copy the stack's --tls-cert"
-        " file (not the key), and name the copy"
+        "a self-signed certificate is its own CA: copy the stack's --tls-cert file (not"
+        " the key) and set the variable to the copy"
     )
 
 
 def _split_token(url: str) -> tuple[str, Mapping[str, str]]:
-    problem = f"--url: {url[:200]!r} is not a URL like {DEFAULT_UI_URL}"
+    problem = f"--url: expected a URL such as {DEFAULT_UI_URL}, got {url[:200]!r}"
     try:
         parts = urlsplit(url if "://" in url else f"http://{url}")
         _ = parts.port
@@ -343,12 +325,12 @@ async def _read_bounded(response: "httpx.Response", max_bytes: int) -> bytes:
     async for chunk in response.aiter_bytes():
         body += chunk
         if len(body) > max_bytes:
-            raise QueryError(f"the answer is larger than {max_bytes >> 20} MiB")
+            raise QueryError(f"the response exceeds {max_bytes >> 20} MiB")
     return bytes(body)
 
 
 def _api_error(body: bytes) -> str | None:
-    """Return what the query API says is wrong; None if it is another server's error."""
+    """Extract the message of a query API error; return None for any other body."""
     try:
         answer = json.loads(body)
     except (RecursionError, ValueError):
@@ -365,24 +347,26 @@ def _losses(counters: object) -> list[str]:
     lost = []
     match counters:
         case {"store": {"failedWrites": int(failed)}} if failed:
-            lost.append(f"the disk refused {failed} writes")
-    for key, what in (
+            lost.append(f"{failed} disk writes failed")
+    for key, label in (
         ("droppedSpans", "spans dropped"),
-        ("refusedRequests", "requests refused"),
+        ("refusedRequests", "requests rejected"),
     ):
         counts = counters.get(key) if isinstance(counters, dict) else None
         if isinstance(counts, dict) and counts:
             reasons = ", ".join(f"{reason} {count}" for reason, count in counts.items())
-            lost.append(f"{what}: {one_line(reasons)}")
+            lost.append(f"{label}: {one_line(reasons)}")
     return lost
 
 
 def _parse_links(answer: object) -> tuple[LinkedTrace, ...]:
     match answer:
         case {"links": list(links)}:
-            parsed = [_parse_link(each) for each in links]
+            parsed = [_parse_link(raw) for raw in links]
         case _:
-            raise QueryError("the answer is not a list of links")
+            raise QueryError(
+                "invalid response from the stack: expected a list of links"
+            )
     merged: dict[str, LinkedTrace] = {}
     for link in parsed:
         first = merged.setdefault(link.trace_id, link)
@@ -408,4 +392,4 @@ def _parse_link(raw: object) -> LinkedTrace:
                     str(service or ""),
                     tuple(map(str, names)),
                 )
-    raise QueryError("the answer is not a list of links")
+    raise QueryError("invalid response from the stack: expected a list of links")

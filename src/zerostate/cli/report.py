@@ -1,4 +1,4 @@
-"""What came of a task, and its trace: one JSON object, or text for people."""
+"""Text and JSON reports of a task and its trace."""
 
 import dataclasses
 import shlex
@@ -16,14 +16,13 @@ from zerostate.execution.captured_output import MAX_SHOWN_BYTES
 from zerostate.verification.traces import Trace, TraceSpan
 
 MAX_PREVIEW_LINES: Final = 8
-"""Lines of the task's output that are shown."""
 
 PRINTED: Final = {"stdout": "Standard output", "stderr": "Standard error"}
-"""What a module printed beside its output, by the name of its file: title in a report."""
+"""Section titles for the module's captured streams, by file name."""
 
-CRITICAL_PATH_LEGEND: Final = "%: share of the critical path, which the end waited for"
+CRITICAL_PATH_LEGEND: Final = "%: share of the critical path"
 
-_WHAT_IT_IS: Final = {"chain": "development chain", "stack": "tracing stack"}
+_ROLE_LABELS: Final = {"chain": "development chain", "stack": "tracing stack"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,12 +35,12 @@ class ProcessEntry:
     """Its ``service.name``."""
     pid: int
     peer_id: str | None
-    """None for the chain and the stack, which are no peers."""
+    """None for the chain and the stack."""
 
 
 @dataclass(slots=True, kw_only=True)
 class Report:
-    """Filled in while the demo runs; what is not known stays None."""
+    """Results collected so far; unknown fields are None."""
 
     trace_id: str | None = None
     trace: Trace | None = None
@@ -53,9 +52,9 @@ class Report:
     urls: Mapping[str, str | None] = dataclasses.field(default_factory=dict)
     failure: Failure | None = None
     how_to_see: str | None = None
-    """The text's last line, in place of the page's address; empty for none."""
+    """Last line of the text report. None prints the trace URL, and "" prints nothing."""
     shows_critical_path: bool = False
-    """Whether the text says how much of the trace's time each span held up."""
+    """Whether to show each span's share of the critical path."""
 
     def as_json(self) -> dict[str, object]:
         """Return the object that ``--json`` prints; ``error`` only on failure."""
@@ -63,11 +62,13 @@ class Report:
         report: dict[str, object] = {
             "trace_id": self.trace_id,
             "spans": [span_json(span) for span in spans],
-            "processes": [dataclasses.asdict(each) for each in self.processes],
+            "processes": [dataclasses.asdict(entry) for entry in self.processes],
             "task": self.task,
             "receipt": self.receipt,
             "payment": self.payment,
-            "linked_traces": [dataclasses.asdict(each) for each in self.linked_traces],
+            "linked_traces": [
+                dataclasses.asdict(entry) for entry in self.linked_traces
+            ],
             "urls": dict(self.urls),
         }
         if self.failure is not None:
@@ -75,7 +76,7 @@ class Report:
         return report
 
     def lines(self) -> Iterator[tuple[str, bool]]:
-        """Yield what people read, each line with whether it is about an error."""
+        """Yield the text report as ``(line, is_error)`` pairs."""
         if self.trace is not None:
             yield from _section(f"Trace {self.trace.trace_id}")
             shares = path_shares(self.trace) if self.shows_critical_path else None
@@ -89,38 +90,38 @@ class Report:
         yield from printed_lines(self.task or {})
         yield from _linked(self.linked_traces)
         yield from _peers(self.processes)
-        page = self.urls.get("trace") or self.urls.get("ui")
-        shown = f"See it at {page}" if page else ""
+        url = self.urls.get("trace") or self.urls.get("ui")
+        footer = f"View it at {url}" if url else ""
         if self.how_to_see is not None:
-            shown = self.how_to_see
-        if shown:
+            footer = self.how_to_see
+        if footer:
             yield "", False
-            yield shown, False
+            yield footer, False
 
 
 def how_to_see_again(
     trace: Trace | None, kept_in: Path | None, *, is_default: bool
 ) -> str:
-    """Return how to look at a trace whose stack ends with the demo; empty without one.
+    """Return instructions for viewing the trace after the demo exits, or "" without a trace.
 
     Args:
-        trace: What was read back.
-        kept_in: The data directory; None if that goes with the demo.
-        is_default: Whether ``zerostate up`` takes `kept_in` by default.
+        trace: The fetched trace.
+        kept_in: The data directory, or None if it was temporary.
+        is_default: Whether `kept_in` is the default of ``zerostate up``.
     """
     if trace is None:
         return ""
     if kept_in is None:
-        return "The tracing stack has ended, and its temporary traces with it."
+        return "The tracing stack has stopped, and its temporary traces were deleted."
     option = "" if is_default else f" --data {shlex.quote(str(kept_in))}"
     return (
-        f"The tracing stack has ended; `zerostate up{option}` shows the trace again, at "
+        f"The tracing stack has stopped. Run `zerostate up{option}` to view the trace at "
         f"{DEFAULT_UI_URL}/trace/{trace.trace_id}"
     )
 
 
 def span_json(span: TraceSpan) -> dict[str, object]:
-    """Return one span as ``--json`` shows it."""
+    """Return a span's ``--json`` representation."""
     return {
         "name": span.name,
         "service": span.service,
@@ -153,10 +154,10 @@ def _fields(
     mark = marks[verified] if isinstance(verified, bool) else ""
     yield from _section(title + mark)
     width = max(map(len, fields), default=0)
-    for key, given in fields.items():
-        value = given
+    for key, raw in fields.items():
+        value = raw
         if isinstance(value, dict):
-            # The files that the module has written.
+            # Output files and their sizes.
             value = ", ".join(f"{name} ({size} bytes)" for name, size in value.items())
         if key == "output_preview" and isinstance(value, str):
             yield from _preview(key.ljust(width), value)
@@ -174,16 +175,16 @@ def _preview(key: str, text: str) -> Iterator[tuple[str, bool]]:
 
 
 def printed_lines(task: Mapping[str, object]) -> Iterator[tuple[str, bool]]:
-    """Yield what the module printed, each line safe for a terminal."""
+    """Yield the module's captured stdout and stderr, escaped for the terminal."""
     for name, title in PRINTED.items():
-        text, size, place = (
+        text, size, directory = (
             task.get(key) for key in (f"{name}_preview", f"{name}_bytes", "kept_in")
         )
         if not isinstance(text, str):
             continue
         yield from _section(title)
-        if isinstance(size, int) and size > MAX_SHOWN_BYTES and place is not None:
-            yield f"  … more is in {one_line(str(place))}/{name}", False
+        if isinstance(size, int) and size > MAX_SHOWN_BYTES and directory is not None:
+            yield f"  … truncated; see {one_line(str(directory))}/{name}", False
         for line in text.splitlines():
             yield f"  {one_line(line.expandtabs())}", False
 
@@ -191,16 +192,16 @@ def printed_lines(task: Mapping[str, object]) -> Iterator[tuple[str, bool]]:
 def _linked(linked: tuple[LinkedTrace, ...]) -> Iterator[tuple[str, bool]]:
     if linked:
         yield from _section("Linked traces")
-    for each in linked:
-        names = ", ".join(shown_name(name, MAX_NAME_CHARS) for name in each.span_names)
-        service = one_line(each.service)
-        yield f"  {one_line(each.trace_id)}  {service}  {names}", False
+    for link in linked:
+        names = ", ".join(shown_name(name, MAX_NAME_CHARS) for name in link.span_names)
+        service = one_line(link.service)
+        yield f"  {one_line(link.trace_id)}  {service}  {names}", False
 
 
 def _peers(processes: tuple[ProcessEntry, ...]) -> Iterator[tuple[str, bool]]:
     if processes:
         yield from _section("Processes")
-    width = max((len(each.service) for each in processes), default=0)
-    for each in processes:
-        what = each.peer_id or _WHAT_IT_IS[each.role]
-        yield f"  {each.service.ljust(width)}  pid {each.pid}  {what}", False
+    width = max((len(process.service) for process in processes), default=0)
+    for process in processes:
+        detail = process.peer_id or _ROLE_LABELS[process.role]
+        yield f"  {process.service.ljust(width)}  pid {process.pid}  {detail}", False

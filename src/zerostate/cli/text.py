@@ -1,4 +1,4 @@
-"""Tables, names, numbers and times, in text for people."""
+"""Terminal formatting of tables, names, numbers and times."""
 
 import datetime as dt
 import math
@@ -11,13 +11,13 @@ from rich.cells import cell_len, set_cell_size
 from zerostate.cli.failures import one_line
 from zerostate.units import NS_PER_S
 
-_OUTER_BLANKS: Final = re.compile(r"\A +| +\Z")
+_OUTER_SPACES: Final = re.compile(r"\A +| +\Z")
 
 _UNITS: Final = (("d", 86_400), ("h", 3600), ("min", 60))
 
 
 def columns(rows: Iterable[Sequence[str]]) -> Iterator[str]:
-    """Yield rows with their columns aligned; what others wrote is made safe."""
+    """Yield rows with aligned columns and escaped cells."""
     safe = [[one_line(cell) for cell in row] for row in rows]
     widths = [max(map(cell_len, column)) for column in zip(*safe, strict=True)]
     for row in safe:
@@ -26,36 +26,33 @@ def columns(rows: Iterable[Sequence[str]]) -> Iterator[str]:
 
 
 def fill(text: str, width: int) -> str:
-    """Return `text` with blanks up to `width` columns of a terminal.
-
-    An ideograph takes two columns, a combining accent none.
-    """
+    """Pad `text` to `width` terminal cells, accounting for wide and combining characters."""
     return text + " " * (width - cell_len(text))
 
 
 def value_text(value: object) -> str:
-    """Return an attribute's value as TraceQL writes it, but text without quotes."""
+    """Format an attribute value as in TraceQL, but without quotes around strings."""
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
 def shown_name(name: str, max_columns: int, empty: str = "(no name)") -> str:
-    """Return a name that a stranger chose, on one line and with nothing hidden in it.
+    """Escape and truncate an untrusted name for display.
 
-    Blanks at its ends are drawn, and `empty` stands for one without any characters.
+    Leading and trailing spaces are made visible, and an empty name is shown as `empty`.
     """
-    shown = one_line(_OUTER_BLANKS.sub(lambda found: "␣" * len(found[0]), name))
-    if cell_len(shown) > max_columns:
-        shown = set_cell_size(shown, max_columns - 1).rstrip() + "…"
-    return shown or empty
+    text = one_line(_OUTER_SPACES.sub(lambda match: "␣" * len(match[0]), name))
+    if cell_len(text) > max_columns:
+        text = set_cell_size(text, max_columns - 1).rstrip() + "…"
+    return text or empty
 
 
-def counted(count: int, what: str) -> str:
-    """Return ``1 span``, ``2,000 spans``."""
-    return f"{count:,} {what}{'' if count == 1 else 's'}"
+def counted(count: int, noun: str) -> str:
+    """Format a count with a pluralised noun: ``1 span``, ``2,000 spans``."""
+    return f"{count:,} {noun}{'' if count == 1 else 's'}"
 
 
 def span_of(seconds: float) -> str:
-    """Return a length of time for people: its largest unit, rounded down."""
+    """Format a duration in its largest unit, rounded down."""
     for name, size_s in _UNITS:
         if seconds >= size_s:
             return f"{seconds // size_s:.0f} {name}"
@@ -63,13 +60,13 @@ def span_of(seconds: float) -> str:
 
 
 def time_text(time_ns: int) -> str:
-    """Return a time on this machine's clock, in seconds."""
+    """Format a Unix timestamp as local time, to the second."""
     moment = dt.datetime.fromtimestamp(time_ns // NS_PER_S, dt.UTC).astimezone()
     return moment.strftime("%Y-%m-%d %H:%M:%S")
 
 
 def number(value: float) -> str:
-    """Return `value` with three digits, and thousands with a unit."""
+    """Format `value` with three significant digits and an SI prefix."""
     if not math.isfinite(value):
         return str(value)
     for unit, size in (("G", 1e9), ("M", 1e6), ("k", 1e3)):

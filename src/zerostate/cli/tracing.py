@@ -1,4 +1,4 @@
-"""The one span of the command line itself."""
+"""Tracer for the test span of ``zerostate doctor``."""
 
 from contextlib import AbstractContextManager
 
@@ -10,11 +10,9 @@ from zerostate.telemetry import LayerTracer
 
 
 class DoctorTracer(LayerTracer):
-    """Opens the span that ``zerostate doctor`` sends and looks for."""
-
     def __init__(self, provider: TracerProvider | None = None) -> None:
         super().__init__("doctor", provider)
 
     def trace_test(self) -> AbstractContextManager[Span]:
-        """Cover nothing but itself: that it arrives is what is tested."""
+        """Open an empty root span that is used to test delivery."""
         return self.span(spans.TELEMETRY_DOCTOR, {}, context=Context())

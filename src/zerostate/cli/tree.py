@@ -1,4 +1,4 @@
-"""A trace as a tree of text lines. Pure: spans in, lines out."""
+"""Rendering of a trace as a text tree."""
 
 from collections import defaultdict
 from collections.abc import Hashable, Iterator, Mapping
@@ -15,16 +15,16 @@ from zerostate.units import format_duration
 from zerostate.verification.traces import Trace, TraceSpan
 
 MAX_ROWS: Final = 2000
-"""Rows printed at most; the page shows the rest. A terminal is no place for more."""
+"""Maximum number of rows to print; the web UI shows larger traces."""
 
 MAX_INDENT: Final = 40
-"""Levels that are indented; deeper spans stand below each other, with their depth."""
+"""Maximum indentation level. Deeper spans are listed without further indentation."""
 
 MAX_NAME_CHARS: Final = 60
-"""A longer span name is cut, in columns of the terminal."""
+"""Width limit for span names, in terminal cells."""
 
 MAX_SERVICE_CHARS: Final = 40
-"""A longer service name is cut, likewise."""
+"""Width limit for service names, in terminal cells."""
 
 _MAX_MESSAGE_CHARS: Final = 160
 
@@ -34,21 +34,20 @@ class TreeRow:
     """One line of the tree."""
 
     branch: str
-    """The lines drawn before the name."""
+    """Box-drawing prefix."""
 
     name: str
-    """Span name, or the text of a row that is no span."""
+    """Span name, or the text of a placeholder row."""
 
     span: TraceSpan | None = None
-    """None for a row that stands for something that is not there."""
+    """None for a placeholder row, such as a missing parent."""
 
 
 def tree_rows(trace: Trace) -> Iterator[TreeRow]:
-    """Yield the rows of `trace`: roots first, then what has lost its parent.
+    """Yield the rows of `trace`: roots first, then orphans, then spans in parent cycles.
 
-    Each span comes once, below its parent, brothers by start. Spans whose parents form
-    a ring (nobody honest sends that) come last. Memory is bounded by the trace, depth
-    by nothing.
+    Each span appears once, below its parent, with siblings ordered by start time. Depth
+    is unlimited and memory is linear in the trace size.
     """
     children: dict[str | None, list[TraceSpan]] = defaultdict(list)
     for span in trace.spans:
@@ -59,13 +58,13 @@ def tree_rows(trace: Trace) -> Iterator[TreeRow]:
     for missing in trace.missing_parents():
         yield TreeRow(
             "",
-            f"missing parent {missing}: never arrived (its process may have died)",
+            f"missing parent {missing}: not received (its process may have crashed)",
         )
         yield from _siblings(children[missing], children, seen, "")
-    ring = [span for span in trace.spans if id(span) not in seen]
-    if ring:
-        yield TreeRow("", "spans that are their own ancestors:")
-        for span in ring:
+    cyclic = [span for span in trace.spans if id(span) not in seen]
+    if cyclic:
+        yield TreeRow("", "spans in a parent cycle:")
+        for span in cyclic:
             if id(span) not in seen:
                 yield from _subtree(span, children, seen, "└─ ", "   ")
 
@@ -73,12 +72,7 @@ def tree_rows(trace: Trace) -> Iterator[TreeRow]:
 def render_tree(
     trace: Trace, shares: Mapping[str, float] | None = None
 ) -> list[tuple[str, bool]]:
-    """Return the tree as lines, each with whether it is about an error.
-
-    Args:
-        trace: The spans to show.
-        shares: What `path_shares` says of them; None leaves the column out.
-    """
+    """Render the tree as ``(line, is_error)`` pairs, with a column for `path_shares` if set."""
     rows = list(tree_rows(trace))
     shown = rows[:MAX_ROWS]
     width = max(
@@ -89,17 +83,15 @@ def render_tree(
     )
     lines = [_line(row, width, services, shares) for row in shown]
     if len(rows) > len(shown):
-        lines.append(
-            (f"… {len(rows) - len(shown)} more spans; the page has them", False)
-        )
+        lines.append((f"… {len(rows) - len(shown)} more spans; see the web UI", False))
     return lines
 
 
 def path_shares(trace: Trace) -> dict[str, float]:
-    """Return the share of each span on the critical path, by its id, 1 in all."""
+    """Return each span's fraction of the critical path by span id; the fractions sum to 1."""
     on_path = time_on_path(critical_path([_timed(span) for span in trace.spans]))
     total_ns = on_path.total()
-    return {trace.spans[one].span_id: ns / total_ns for one, ns in on_path.items()}
+    return {trace.spans[index].span_id: ns / total_ns for index, ns in on_path.items()}
 
 
 def share_text(shares: Mapping[str, float], span: TraceSpan) -> str:
@@ -117,7 +109,7 @@ def _subtree(
     branch: str,
     below: str,
 ) -> Iterator[TreeRow]:
-    """Yield `top` and all beneath it; no recursion, for depth is a stranger's to choose."""
+    """Yield `top` and its descendants iteratively, because the depth is untrusted."""
     stack = [(top, branch, below)]
     while stack:
         span, branch, below = stack.pop()
@@ -166,9 +158,9 @@ def _line(
     span = row.span
     if span is None:
         return row.branch + row.name, True
-    named = fill(row.branch + _name(row), width)
+    label = fill(row.branch + _name(row), width)
     duration = format_duration(span.duration_ns).rjust(8)
-    parts = [named, duration]
+    parts = [label, duration]
     if shares is not None:
         parts.append(share_text(shares, span).rjust(4))
     parts.append(fill(_service(span), services))

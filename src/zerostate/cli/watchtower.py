@@ -1,4 +1,4 @@
-"""``zerostate watchtower``: a watchtower for payment channels, in this process."""
+"""``zerostate watchtower``: run a payment channel watchtower in the foreground."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -13,15 +13,15 @@ if TYPE_CHECKING:
     from zerostate.payment.watchtower.app import Ready
     from zerostate.payment.watchtower.config import WatchtowerConfig
 
-# Nothing heavy is imported above: each command loads what it needs when it is called.
+# Heavy modules are imported lazily to keep --help fast.
 # ruff: noqa: PLC0415
 
-watchtower_app = typer.Typer(help="Run a watchtower, which guards payment channels.")
+watchtower_app = typer.Typer(help="Run a watchtower for payment channels.")
 
 
 @watchtower_app.callback()
 def _group() -> None:
-    """Keep ``run`` a command of its own, though it is the only one."""
+    """Keep ``run`` a subcommand even though it is the only one."""
 
 
 @watchtower_app.command()
@@ -32,9 +32,9 @@ def run(
         typer.Option(
             "--config",
             metavar="FILE",
-            # The code that opens it reports what is wrong with it.
+            # Errors are reported when the path is opened.
             readable=False,
-            help="Settings, JSON or TOML; see WatchtowerConfig in docs/config.md.",
+            help="Settings file (JSON or TOML); see WatchtowerConfig in docs/config.md.",
         ),
     ],
     as_json: JsonLines = False,
@@ -42,26 +42,26 @@ def run(
 ) -> int:
     """Run a watchtower until Ctrl-C or SIGTERM.
 
-    While a peer is away, it answers attempts to settle the peer's channels with an
-    outdated state.
+    While a peer is offline, the watchtower disputes attempts to settle its channels
+    with an outdated state.
     """
     return run_watchtower(config, as_json=as_json)
 
 
 def run_watchtower(path: Path, *, as_json: bool) -> int:
-    """Run the watchtower that the file `path` describes; return the exit code.
+    """Run the watchtower configured in `path` and return the exit code.
 
-    Logs go to standard error, one JSON object a line. On standard output come, when
-    states can be submitted, its URL, its Ethereum address and how many channels it
-    watches; with `as_json` as ``{"event": "ready", ...}``, and at the end
-    ``{"event": "ended"}`` or ``{"event": "failed", "error": {"code", "message"}}``.
+    Logs go to stderr as JSON lines. Once ready, its URL, Ethereum address and channel
+    count go to stdout. With `as_json`, stdout gets ``{"event": "ready", ...}`` and
+    finally ``{"event": "ended"}`` or ``{"event": "failed", "error": {"code",
+    "message"}}``.
 
     Raises:
-        UnsupportedPlatformError: This is not Linux.
-        ConfigError: The settings cannot be used; carries the problems.
-        PortInUseError: The port is taken.
-        StoreLockedError: Another tower runs on the same data directory.
-        ChainError: The chain does not answer, or has no such contract.
+        UnsupportedPlatformError: The platform is not Linux.
+        ConfigError: The settings are invalid; lists every problem.
+        PortInUseError: The port is in use.
+        StoreLockedError: Another watchtower is using the data directory.
+        ChainError: The chain is unreachable or lacks the contract.
     """
     from zerostate.payment.watchtower.config import WatchtowerConfig
     from zerostate.telemetry.logs import configure_stdlib_logs
@@ -83,8 +83,8 @@ def _serve(config: "WatchtowerConfig", *, as_json: bool) -> None:
 
     async def report(ready: "Ready") -> None:
         if as_json:
-            facts = {"url": ready.url, "address": ready.address}
-            print_json({"event": "ready", **facts, "channels": ready.channels})
+            fields = {"url": ready.url, "address": ready.address}
+            print_json({"event": "ready", **fields, "channels": ready.channels})
         else:
             print_text(_lines(ready))
 
@@ -98,6 +98,6 @@ def _serve(config: "WatchtowerConfig", *, as_json: bool) -> None:
 def _lines(ready: "Ready") -> list[str]:
     return [
         f"Watchtower      {ready.url}",
-        f"Pays from       {ready.address}",
+        f"Account         {ready.address}",
         f"Channels        {ready.channels}",
     ]

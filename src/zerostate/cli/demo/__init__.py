@@ -1,1 +1,1 @@
-"""``zerostate demo``: a network on this machine that runs a task and shows its trace."""
+"""``zerostate demo``: run a task on a local network and show its trace."""

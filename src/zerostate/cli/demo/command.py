@@ -1,4 +1,4 @@
-"""``zerostate demo``: one task across real processes, and its trace."""
+"""Entry point, signal handling and result reporting for ``zerostate demo``."""
 
 import asyncio
 import os
@@ -39,64 +39,58 @@ from zerostate.errors import (
 from zerostate.stack import default_data_dir
 
 STORY_LIMIT_S: Final = 240.0
-"""Longest time from the start to the result, in seconds: above the sum of all limits
-within, so that it ends only what hangs for a reason nobody thought of."""
+"""Overall timeout. It exceeds the sum of all step timeouts, so it only catches unforeseen hangs."""
 
 _SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DemoOptions:
-    """What the user asked for."""
+    """Command-line options of ``zerostate demo``."""
 
     input: Path | None = None
-    """The task's input; None takes our README or a text that we ship."""
+    """Task input. Defaults to the project's README or a bundled sample."""
 
     module: Path | None = None
-    """The WebAssembly module; None takes SHA-256 of the input."""
+    """WebAssembly module. Defaults to the bundled SHA-256 example."""
 
     data_dir: Path | None = None
-    """Where the traces are kept; None takes the default, or a temporary directory when
-    another process holds that."""
+    """Trace directory. If None, use the default, or a temporary one if that is locked."""
 
     peers: int = MIN_PEERS
-    """How many peers; the stack is not counted."""
+    """Number of peers, not counting the stack and the chain."""
 
     settle: bool = False
-    """Close the channel after the task, and settle it on the chain."""
+    """Close the channel after the task and settle it on chain."""
 
     once: bool = False
-    """End after the result. Otherwise, if all went well, the stack runs on to show the
-    trace until Ctrl-C."""
+    """Exit after the result instead of serving the trace until Ctrl-C."""
 
     as_json: bool = False
-    """Print one JSON object in place of text, and end after it."""
+    """Print one JSON object instead of text, then exit."""
 
     verbose: bool = False
     """Show the logs of all processes."""
 
     @property
     def runs_on(self) -> bool:
-        """Whether people may look at the trace before the stack ends."""
+        """Whether the stack keeps serving the trace after the result is printed."""
         return not self.once and not self.as_json
 
 
 def run_demo(options: DemoOptions, programs: Programs = Programs()) -> int:
-    """Run the demo and return the exit code. All of its processes have ended then.
+    """Run the demo, stop all its processes, and return the exit code.
 
-    A result, or what there is of it on a failure, goes to standard output, progress
-    and errors to standard error.
-
-    Args:
-        options: What the user asked for.
-        programs: What peers and chain run.
+    The result, which may be partial after a failure, goes to stdout. Progress and
+    errors go to stderr.
     """
     report = Report()
     with ExitStack() as cleanup:
         try:
             require_linux()
             _check(options)
-            # Before the event loop, and before there is a lock that they would hold too.
+            # Fork before the event loop starts and before taking a lock that children
+            # would inherit.
             forks = cleanup.enter_context(nurseries(programs))
             run_dir = cleanup.enter_context(run_directory())
         except ZeroStateError as exc:
@@ -111,7 +105,7 @@ def run_demo(options: DemoOptions, programs: Programs = Programs()) -> int:
 
 @final
 class StopRequest:
-    """Whether we were asked to stop, and by what."""
+    """Shutdown state, triggered by a signal or a closed stdout."""
 
     def __init__(
         self, on_first: Callable[[], None], on_second: Callable[[], None]
@@ -121,18 +115,18 @@ class StopRequest:
         self.reason: Failure | None = None
 
     def by_signal(self, number: signal.Signals) -> None:
-        """Note a signal: the first begins the end, a second one forces it."""
+        """Start a graceful shutdown on the first signal; force it on the second."""
         if self.reason is not None:
             self._on_second()
             return
         if number is signal.SIGINT:
             self.reason = Failure("interrupted", "interrupted")
         else:
-            self.reason = Failure("terminated", f"ended by {number.name}")
+            self.reason = Failure("terminated", f"terminated by {number.name}")
         self._on_first()
 
     def by_closed_output(self) -> None:
-        """Note that nobody reads our standard output any more."""
+        """Start a graceful shutdown because the reader of stdout has exited."""
         if self.reason is None:
             self.reason = Failure("terminated", "standard output was closed")
             self._on_first()
@@ -142,11 +136,11 @@ class StopRequest:
 def stop_requests(
     on_first: Callable[[], None], on_second: Callable[[], None]
 ) -> Iterator[StopRequest]:
-    """Call back on signals while the block runs; needs the running event loop.
+    """Install shutdown handlers on the running event loop for the duration of the block.
 
     Args:
-        on_first: Begins an orderly end.
-        on_second: Called for each further signal; ends everything immediately.
+        on_first: Starts a graceful shutdown.
+        on_second: Called for each further signal to force the shutdown.
     """
     loop = asyncio.get_running_loop()
     request = StopRequest(on_first, on_second)
@@ -185,7 +179,7 @@ class _Demo:
         self._shown = False
 
     async def run(self) -> int:
-        """Run the story, show it, and end every process in any case."""
+        """Run the scenario and print the report; always stop every process."""
         story = asyncio.create_task(self._live())
         with stop_requests(_canceller(story), self._supervisor.kill_now) as stop:
             try:
@@ -203,7 +197,7 @@ class _Demo:
                 async with asyncio.timeout(STORY_LIMIT_S):
                     network = await self._run_story()
             except TimeoutError:
-                message = f"the demo did not end within {STORY_LIMIT_S:g} s"
+                message = f"the demo timed out after {STORY_LIMIT_S:g} s"
                 raise ProcessError(message) from None
         self._show(runs_on=self._options.runs_on)
         if self._options.runs_on:
@@ -225,7 +219,7 @@ class _Demo:
         return network
 
     async def _start(self) -> Network:
-        self._progress.doing("starting peers and tracing stack")
+        self._progress.doing("starting peers and the tracing stack")
         options = self._options
         plan = NetworkPlan(
             peers=options.peers,
@@ -242,13 +236,13 @@ class _Demo:
             "trace": None,
             "otlp_http": network.otlp_http,
         }
-        self._progress.doing("connecting the peers")
+        self._progress.doing("connecting peers")
         await connect_all(network)
-        self._progress.step(f"{len(network.peers)} peers are connected")
+        self._progress.step(f"{len(network.peers)} peers connected")
         return network
 
     async def _salvage(self) -> None:
-        """Get what there is of a task that was given up, from the peers as they end."""
+        """Stop the peers so that they flush their spans, then fetch the partial trace."""
         network, report = self._network, self._report
         if network is None or report.trace is not None or not report.trace_id:
             return
@@ -257,16 +251,16 @@ class _Demo:
             await Story(network, report, self._progress).salvage()
 
     async def _run_on(self, network: Network) -> None:
-        self._progress.line(f"\nStill running at {network.ui}; Ctrl-C ends it.")
+        self._progress.line(f"\nStill running at {network.ui}. Press Ctrl-C to stop.")
         await network.stack.wait_ended()
-        raise ProcessError("the tracing stack has ended")
+        raise ProcessError("the tracing stack exited unexpectedly")
 
     def _conclude(self, failure: Failure | None) -> int:
-        """Show what has not been shown, and return the exit code."""
+        """Print any pending report and error, and return the exit code."""
         if failure is None:
             return EXIT_OK
         if self._shown and failure.code == "interrupted":
-            # The intended end of a demo that runs on.
+            # Ctrl-C is the normal way to stop a demo that keeps running.
             self._progress.line("Stopping.")
             return EXIT_OK
         if not self._shown:
@@ -286,10 +280,10 @@ class _Demo:
             print_json(self._report.as_json())
             return
         if not runs_on and self._network is not None:
-            kept_in = self._network.data_dir if self._network.keeps_traces else None
+            data_dir = self._network.data_dir if self._network.keeps_traces else None
             self._report.how_to_see = how_to_see_again(
                 self._report.trace,
-                kept_in,
+                data_dir,
                 is_default=self._options.data_dir is None,
             )
         print_lines(self._report.lines())
@@ -303,7 +297,7 @@ class _Demo:
 def _check(options: DemoOptions) -> None:
     if not MIN_PEERS <= options.peers <= MAX_PEERS:
         raise ConfigError(
-            f"--peers: {options.peers} is not from {MIN_PEERS} to {MAX_PEERS}"
+            f"--peers: must be between {MIN_PEERS} and {MAX_PEERS}, got {options.peers}"
         )
 
 
@@ -316,9 +310,9 @@ async def _outcome(story: asyncio.Task[None], stop: StopRequest) -> Failure | No
         return stop.reason
     except ZeroStateError as exc:
         return failure_of(exc)
-    except Exception as exc:  # noqa: BLE001  # the top of the story; reported as our bug
-        where = traceback.extract_tb(exc.__traceback__)[-1]
-        message = f"{type(exc).__name__}: {exc} ({where.name}, line {where.lineno})"
+    except Exception as exc:  # noqa: BLE001  # reported as an internal error
+        frame = traceback.extract_tb(exc.__traceback__)[-1]
+        message = f"{type(exc).__name__}: {exc} ({frame.name}, line {frame.lineno})"
         return Failure(InternalError.code, message)
     return None
 
@@ -331,7 +325,7 @@ def _canceller(story: asyncio.Task[None]) -> Callable[[], None]:
 
 
 def _watch_output(loop: asyncio.AbstractEventLoop, request: StopRequest) -> int | None:
-    """Learn of it when the reader of our output goes away; None if it is no pipe."""
+    """Request shutdown when the stdout pipe closes; return its descriptor, or None if not a pipe."""
     try:
         descriptor = sys.stdout.fileno()
         if not stat.S_ISFIFO(os.fstat(descriptor).st_mode):
@@ -343,6 +337,6 @@ def _watch_output(loop: asyncio.AbstractEventLoop, request: StopRequest) -> int 
         loop.remove_reader(descriptor)
         request.by_closed_output()
 
-    # The writing end of a pipe polls as readable when its reader has gone.
+    # The write end of a pipe polls as readable once the read end is closed.
     loop.add_reader(descriptor, closed)
     return descriptor

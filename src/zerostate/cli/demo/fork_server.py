@@ -1,7 +1,7 @@
-"""A process that loads our code once, and forks those that are to run it.
+"""Fork server that imports modules once and forks the demo's processes.
 
-Loading it takes a peer or the stack more than a second of a core. What is forked has it
-immediately, and shares the memory that it takes.
+Importing a peer or the stack takes over a second of CPU time. Forked children skip that
+cost and share the imported modules' memory.
 """
 
 import asyncio
@@ -26,72 +26,71 @@ from zerostate.cli import GC_THRESHOLD
 from zerostate.errors import ProcessError
 
 MAX_REQUEST_BYTES: Final = 64 << 10
-"""Longest command line of a process, in bytes."""
+"""Maximum size of a child's serialised command line."""
 
 _PR_SET_PDEATHSIG: Final = 1
-"""``prctl`` option: the signal to get when the parent dies (linux/prctl.h)."""
+"""``prctl`` option that sets the parent-death signal (linux/prctl.h)."""
 
 MAX_READY_LINE_BYTES: Final = 64 << 10
-"""Longest ready line, in bytes."""
 
 
 @final
 class Nursery:
-    """Forks processes; made by `nursery`."""
+    """Client handle of a fork server; see `nursery`."""
 
     def __init__(self, requests: socket.socket, programs: Sequence[str]) -> None:
         self.programs: Final = frozenset(programs)
-        """What the processes can run."""
+        """Programs that the server has preloaded."""
         self._requests = requests
 
     def fork(
         self, program: str, arguments: Sequence[str], *, stdout: int, stderr: int
     ) -> socket.socket:
-        """Have a process forked that runs a program, in a process group of its own.
+        """Fork a child that runs `program` in a new process group.
 
         Args:
             program: One of `programs`.
-            arguments: Its command line.
-            stdout: File descriptor of its standard output; may be closed afterwards.
-            stderr: The same for its errors.
+            arguments: Command-line arguments.
+            stdout: Descriptor for the child's stdout; may be closed after the call.
+            stderr: Descriptor for the child's stderr; may be closed after the call.
 
         Returns:
-            A socket that sends a line with its id, once it is there, and one with its exit
-            code (negative: the signal that ended it), once it has ended. Closing it kills the
-            process and whatever is in its group; until then its id is nobody else's.
+            A status socket that delivers two lines: the pid, and later the exit code
+                (negative for a signal). Closing it kills the child's process group. The
+                pid is not reused until then.
 
         Raises:
-            OSError: The nursery has ended.
+            OSError: The fork server has exited.
         """
-        line, its_line = socket.socketpair()
+        status, server_end = socket.socketpair()
         request = json.dumps([program, *arguments]).encode()
-        files = [stdout, stderr, its_line.fileno()]
+        fds = [stdout, stderr, server_end.fileno()]
         try:
-            socket.send_fds(self._requests, [request], files)
+            socket.send_fds(self._requests, [request], fds)
         except OSError:
-            line.close()
+            status.close()
             raise
         finally:
-            its_line.close()
-        return line
+            server_end.close()
+        return status
 
 
 @contextmanager
 def nursery(
     programs: Sequence[str],
     environ: Mapping[str, str],
-    loaded_later: Iterable[str] = (),
+    lazy_imports: Iterable[str] = (),
 ) -> Iterator[Nursery]:
-    """Give a process that loads `programs`, and forks others until the block is left.
+    """Run a fork server that preloads `programs` for the duration of the block.
 
-    This process must have neither threads nor an event loop yet. What still runs at the
-    end of the block is killed, and so it is when this process dies, whatever kills it.
+    Call this before starting any thread or event loop. Remaining children are killed
+    when the block exits or this process dies.
 
     Args:
-        programs: Each is ``module:function``, or a module with a function ``main``. It
-            returns an exit code.
-        environ: The environment of all processes.
-        loaded_later: Modules that the programs need, but do not load when they are loaded.
+        programs: Entry points as ``module:function``, or ``module`` for its ``main``.
+            Each returns an exit code.
+        environ: Environment of all children.
+        loaded_later: Modules that the programs import lazily, to preload as well.
     """
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     parent_pid = os.getpid()
@@ -99,91 +98,93 @@ def nursery(
     pid = os.fork()
     if not pid:
         ours.close()
-        needed = [*(_module_of(one) for one in programs), *loaded_later]
-        _end_after(partial(_live, parent_pid, theirs, needed, environ))
+        modules = [*(_module_of(program) for program in programs), *lazy_imports]
+        _run_and_exit(partial(_server_main, parent_pid, theirs, modules, environ))
     theirs.close()
     try:
         yield Nursery(ours, programs)
     finally:
         ours.close()
-        # It may not listen yet, but be busy loading.
+        # The server may still be importing and would not notice the closed socket.
         os.kill(pid, signal.SIGTERM)
         os.waitpid(pid, 0)
 
 
 @final
 class Child:
-    """A running process; made by `start`."""
+    """Handle of a forked child process; see `start`."""
 
     def __init__(
         self,
         pid: int,
         stdout: asyncio.StreamReader,
         stderr: asyncio.StreamReader,
-        lines: asyncio.StreamReader,
-        line: asyncio.StreamWriter,
+        status_reader: asyncio.StreamReader,
+        status_writer: asyncio.StreamWriter,
     ) -> None:
         self.pid: Final = pid
         self.stdout: Final = stdout
         self.stderr: Final = stderr
         self.returncode: int | None = None
-        """Its exit code (negative: the signal that ended it); None while it runs."""
-        self._ending: Final = asyncio.create_task(self._end(lines, line))
+        """Exit code (negative for a signal), or None while running."""
+        self._exit_task: Final = asyncio.create_task(
+            self._read_exit_code(status_reader, status_writer)
+        )
 
     @classmethod
     async def start(
         cls, nursery: Nursery, program: str, arguments: Sequence[str]
     ) -> Self:
-        """Have a process forked, and return once it is there.
+        """Fork a child and wait for its pid.
 
-        On cancellation it is killed, even if it is not there yet.
+        On cancellation the child is killed, even if it has not been forked yet.
 
         Raises:
-            ProcessError: The nursery has ended.
-            OSError: This process has no file descriptors left.
+            ProcessError: The fork server has exited.
+            OSError: File descriptors are exhausted.
         """
         stdout, stdout_end = await _pipe()
         stderr, stderr_end = await _pipe()
         try:
-            line_socket = nursery.fork(
+            status_socket = nursery.fork(
                 program, arguments, stdout=stdout_end, stderr=stderr_end
             )
         finally:
             os.close(stdout_end)
             os.close(stderr_end)
-        lines, line = await asyncio.open_connection(sock=line_socket)
+        status_reader, status_writer = await asyncio.open_connection(sock=status_socket)
         try:
-            pid = await lines.readline()
+            pid = await status_reader.readline()
         except asyncio.CancelledError:
-            line.close()
+            status_writer.close()
             raise
         if not pid:
-            line.close()
-            raise ProcessError("the process that starts the others has ended")
-        return cls(int(pid), stdout, stderr, lines, line)
+            status_writer.close()
+            raise ProcessError("the fork server exited unexpectedly")
+        return cls(int(pid), stdout, stderr, status_reader, status_writer)
 
     async def wait(self) -> int:
-        """Return the exit code, once there is one."""
-        return await asyncio.shield(self._ending)
+        """Wait for the child to exit and return its exit code."""
+        return await asyncio.shield(self._exit_task)
 
-    async def _end(
-        self, lines: asyncio.StreamReader, line: asyncio.StreamWriter
+    async def _read_exit_code(
+        self, status_reader: asyncio.StreamReader, status_writer: asyncio.StreamWriter
     ) -> int:
-        # Without a word the nursery was killed, and its processes with it.
-        code = int(await lines.readline() or -signal.SIGKILL)
+        # EOF means that the fork server was killed, and its children with it.
+        code = int(await status_reader.readline() or -signal.SIGKILL)
         self.returncode = code
-        line.close()
+        status_writer.close()
         return code
 
 
-def _end_after(main: Callable[[], int | None]) -> NoReturn:
-    """Run `main`, and end the process with its exit code."""
+def _run_and_exit(main: Callable[[], int | None]) -> NoReturn:
+    """Run `main` and exit the process with its return code."""
     code: object = 1
     try:
         code = main()
     except SystemExit as exc:
         code = exc.code
-    except BaseException:  # noqa: BLE001  # the top of the process, which says it and ends
+    except BaseException:  # noqa: BLE001  # top-level handler
         traceback.print_exc()
     finally:
         if isinstance(code, str):
@@ -192,54 +193,53 @@ def _end_after(main: Callable[[], int | None]) -> NoReturn:
         with suppress(OSError):
             sys.stdout.flush()
             sys.stderr.flush()
-        # What ran has closed what it opened. Taking the interpreter down piece by piece
-        # would take each peer another 0.3 s of a core (measured on a 2-core machine).
+        # The program has already released its resources. Interpreter finalisation would
+        # cost each peer another 0.3 s of CPU time (measured on 2 cores).
         os._exit(code if isinstance(code, int) else 0)
 
 
-def _live(
+def _server_main(
     parent_pid: int,
     requests: socket.socket,
     modules: Sequence[str],
     environ: Mapping[str, str],
 ) -> NoReturn:
-    _begin(parent_pid)
-    with Path(os.devnull).open("r+b", buffering=0) as nothing:
-        os.dup2(nothing.fileno(), 0)
-        os.dup2(nothing.fileno(), 1)
+    _bind_to_parent(parent_pid)
+    with Path(os.devnull).open("r+b", buffering=0) as devnull:
+        os.dup2(devnull.fileno(), 0)
+        os.dup2(devnull.fileno(), 1)
     os.environ.clear()
     os.environ.update(environ)
-    # Whatever lies in the user's directory is not to be imported.
+    # Do not import from the user's working directory.
     if not sys.flags.safe_path and sys.path[0] in {"", str(Path.cwd())}:
         del sys.path[0]
     gc.set_threshold(GC_THRESHOLD)
     for module in modules:
-        # The process that is to run it will report why it cannot.
+        # The child that runs the program reports any import error.
         with suppress(Exception):
             importlib.import_module(module)
     gc.freeze()
-    # From now on the end of the requests ends it, and it leaves no process behind.
+    # From here on, exit only on EOF of the request socket, after killing all children.
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
-    _Forking(requests).serve()
+    _ServerLoop(requests).serve()
 
 
-def _begin(parent_pid: int) -> None:
-    """Stay out of the terminal's Ctrl-C, and die with the parent.
+def _bind_to_parent(parent_pid: int) -> None:
+    """Leave the terminal's process group, and request SIGKILL when the parent dies.
 
-    Also after ``kill -9`` of the parent, which leaves it no chance to clean up. A program
-    may then ask for another signal: a peer takes SIGTERM instead, to end its worker and
-    its connections within a deadline of its own.
+    This also covers ``kill -9`` of the parent. A program may change the signal later:
+    peers use SIGTERM so that they can shut down their worker and connections.
     """
     os.setpgid(0, 0)
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
     if os.getppid() != parent_pid:
-        # It died before the request above was in force.
+        # The parent died before prctl took effect.
         os.kill(os.getpid(), signal.SIGKILL)
 
 
 @final
-class _Forking:
-    """The nursery's work: forks what is requested, and reports how it ends."""
+class _ServerLoop:
+    """Server loop that forks children on request and reports their exit codes."""
 
     def __init__(self, requests: socket.socket) -> None:
         self._requests = requests
@@ -249,58 +249,60 @@ class _Forking:
 
     def serve(self) -> NoReturn:
         while True:
-            # One at a time: it may close what the next one is about. Requests come last, or
-            # what nobody needs any more would run beside what takes its place.
+            # Handle one event per poll, because a handler may close another ready file.
+            # Handle fork requests last, so that a child is killed before its
+            # replacement starts.
             ready = [key for key, _ in self._selector.select()]
-            min(ready, key=lambda one: one.fileobj is self._requests).data()
+            min(ready, key=lambda key: key.fileobj is self._requests).data()
 
-    def _watch(self, file: socket.socket | int, act: Callable[[], None]) -> None:
-        self._selector.register(file, selectors.EVENT_READ, act)
+    def _watch(self, file: socket.socket | int, callback: Callable[[], None]) -> None:
+        self._selector.register(file, selectors.EVENT_READ, callback)
 
     def _fork(self) -> None:
-        request, files, _, _ = socket.recv_fds(self._requests, MAX_REQUEST_BYTES, 3)
+        request, fds, _, _ = socket.recv_fds(self._requests, MAX_REQUEST_BYTES, 3)
         if not request:
             for pid in list(self._pids):
                 self._kill(pid)
             sys.exit()
-        stdout, stderr, line_file = files
-        line = socket.socket(fileno=line_file)
+        stdout, stderr, status_fd = fds
+        status = socket.socket(fileno=status_fd)
         own_pid = os.getpid()
         pid = os.fork()
         if not pid:
-            line.close()
-            self._forget()
-            _end_after(partial(_run, own_pid, json.loads(request), stdout, stderr))
+            status.close()
+            self._close_inherited()
+            _run_and_exit(partial(_run, own_pid, json.loads(request), stdout, stderr))
         self._pids.add(pid)
         os.close(stdout)
         os.close(stderr)
         with suppress(OSError):
-            # It does the same, but may be late: a caller that knows its id may use the group's.
+            # The child does this too, but the group must exist before the caller gets
+            # the pid.
             os.setpgid(pid, pid)
-        ended = pidfd_open(pid)
-        self._watch(ended, partial(self._report_end, pid, ended, line))
-        self._watch(line, partial(self._reap, pid, ended, line))
-        _send(line, pid)
+        pidfd = pidfd_open(pid)
+        self._watch(pidfd, partial(self._report_exit, pid, pidfd, status))
+        self._watch(status, partial(self._reap, pid, pidfd, status))
+        _send(status, pid)
 
-    def _forget(self) -> None:
+    def _close_inherited(self) -> None:
         for key in list(self._selector.get_map().values()):
             os.close(key.fd)
         self._selector.close()
 
-    def _report_end(self, pid: int, ended: int, line: socket.socket) -> None:
-        self._selector.unregister(ended)
-        end = os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT)
-        if end is not None:
-            exited = end.si_code == os.CLD_EXITED
-            _send(line, end.si_status if exited else -end.si_status)
+    def _report_exit(self, pid: int, pidfd: int, status: socket.socket) -> None:
+        self._selector.unregister(pidfd)
+        info = os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT)
+        if info is not None:
+            exited = info.si_code == os.CLD_EXITED
+            _send(status, info.si_status if exited else -info.si_status)
 
-    def _reap(self, pid: int, ended: int, line: socket.socket) -> None:
-        self._selector.unregister(line)
-        line.close()
+    def _reap(self, pid: int, pidfd: int, status: socket.socket) -> None:
+        self._selector.unregister(status)
+        status.close()
         self._kill(pid)
         with suppress(KeyError):
-            self._selector.unregister(ended)
-        os.close(ended)
+            self._selector.unregister(pidfd)
+        os.close(pidfd)
 
     def _kill(self, pid: int) -> None:
         self._pids.remove(pid)
@@ -309,23 +311,23 @@ class _Forking:
         os.waitpid(pid, 0)
 
 
-def _send(line: socket.socket, number: int) -> None:
-    # The caller may have gone.
+def _send(status: socket.socket, number: int) -> None:
+    # The client may have disconnected.
     with suppress(ConnectionError):
-        line.sendall(b"%d\n" % number)
+        status.sendall(b"%d\n" % number)
 
 
 def _run(
     parent_pid: int, command: Sequence[str], stdout: int, stderr: int
 ) -> int | None:
-    _begin(parent_pid)
+    _bind_to_parent(parent_pid)
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
     for file, number in ((stdout, 1), (stderr, 2)):
         os.dup2(file, number)
         os.close(file)
-    # As a starting interpreter makes them.
-    sys.stdout = open(1, "w", closefd=False)  # noqa: SIM115  # to the end
-    sys.stderr = open(  # noqa: SIM115  # to the end
+    # Recreate the standard streams as a fresh interpreter would.
+    sys.stdout = open(1, "w", closefd=False)  # noqa: SIM115  # open until exit
+    sys.stderr = open(  # noqa: SIM115  # open until exit
         2, "w", buffering=1, errors="backslashreplace", closefd=False
     )
     sys.argv = list(command)
@@ -340,7 +342,7 @@ def _module_of(program: str) -> str:
 
 
 async def _pipe() -> tuple[asyncio.StreamReader, int]:
-    """Return what reads a new pipe, and the file descriptor that writes into it."""
+    """Create a pipe and return its reader and its write descriptor."""
     ours, theirs = os.pipe()
     reader = asyncio.StreamReader(MAX_READY_LINE_BYTES)
     await asyncio.get_running_loop().connect_read_pipe(

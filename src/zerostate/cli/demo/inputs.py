@@ -1,4 +1,4 @@
-"""The module and the input of the demo's task, found and checked before any process starts."""
+"""Lookup and validation of the demo's module and input, before any process starts."""
 
 import asyncio
 import os
@@ -13,7 +13,7 @@ from typing import Final
 from zerostate.cli.demo.scenario import TASK_DEADLINE_S
 from zerostate.errors import InputFileError
 
-# Nothing heavy is imported above: the demo's own files need no check.
+# The validators are imported lazily: the bundled files need no validation.
 # ruff: noqa: PLC0415
 
 
@@ -25,47 +25,46 @@ Afterwards that person opens one page and sees the whole story as one trace: who
 asked, over which path, what ran, how long, how much it used, what was signed, what was
 paid, and what went wrong where.
 """
-"""Plain text, so that each example task has something to count or to hash."""
+"""Fallback input, which gives every example module something to count or hash."""
 
 MAX_COPY_BYTES: Final = (15 << 20) + 1
-"""Most that is copied, in bytes: one more than a task may have, so that the requester
-sees that it is too large, and says so as of any other file."""
+"""One byte above the task size limit, so that the requester rejects an oversized copy."""
 
 MAX_SILENCE_S: Final = 10.0
-"""Longest wait for the next byte, in seconds: somebody who types, or a slow command."""
+"""Idle timeout when reading from a terminal or a pipe."""
 
 MAX_LINKS: Final = 40
-"""Symbolic links followed in the search for an own descriptor; the kernel's limit."""
+"""Maximum number of symlinks to follow, as in the kernel."""
 
 _READ_BYTES: Final = 64 << 10
-_FIRST_PAUSE_S: Final = 0.001
-_MAX_PAUSE_S: Final = 0.05
+_INITIAL_BACKOFF_S: Final = 0.001
+_MAX_BACKOFF_S: Final = 0.05
 
-_OWN: Final = re.compile(r"/(?:dev|proc/self|proc/thread-self)/fd/(\d{1,6})\Z")
+_FD_PATH: Final = re.compile(r"/(?:dev|proc/self|proc/thread-self)/fd/(\d{1,6})\Z")
 
 
 async def prepare_task(
     run_dir: Path, *, module: Path | None, task_input: Path | None, members: int
 ) -> Mapping[str, object]:
-    """Return what the requester is to submit.
+    """Return the parameters of the requester's ``submit`` call.
 
     Args:
-        run_dir: Where files go that only this process can read, or that we ship.
-        module: The user's own; None takes SHA-256 of the input.
-        task_input: The user's own; None takes our README or a text that we ship.
-        members: How many peers the guild waits for.
+        run_dir: Directory for bundled files and for copies of streams.
+        module: User-supplied module, or None for the SHA-256 example.
+        task_input: User-supplied input, or None for `default_input`.
+        members: Number of peers that the guild waits for.
 
     Raises:
-        InputFileError: A file of the user's cannot be used.
-        ModuleError: Their module is none that an executor could run.
+        InputFileError: A user-supplied file is unreadable or too large.
+        ModuleError: The user-supplied module is invalid.
     """
     module_path, input_path = (
         await sendable_path(module or default_module(run_dir), run_dir / "module.wasm"),
         await sendable_path(task_input or default_input(run_dir), run_dir / "input"),
     )
     if module or task_input:
-        has_own_module = module is not None
-        await asyncio.to_thread(_check, module_path, input_path, has_own_module)
+        is_user_module = module is not None
+        await asyncio.to_thread(_check, module_path, input_path, is_user_module)
     return {
         "module_path": str(module_path),
         "input_path": str(input_path),
@@ -77,10 +76,10 @@ async def prepare_task(
 
 
 def default_input(run_dir: Path, *, cwd: Path | None = None) -> Path:
-    """Return the demo's input: our README, or a text written into `run_dir`.
+    """Return the project's README, or a sample file written to `run_dir`.
 
-    The README is found from a checkout: the one that this package runs from, or the
-    one that the user stands in.
+    The README is looked up in the checkout that this package runs from, then in the
+    working directory.
     """
     source_tree = Path(__file__).parents[4]
     for folder in (source_tree, cwd or Path.cwd()):
@@ -93,9 +92,9 @@ def default_input(run_dir: Path, *, cwd: Path | None = None) -> Path:
 
 
 def default_module(run_dir: Path) -> Path:
-    """Return the demo's module, SHA-256 of the input, written into `run_dir`."""
+    """Write the bundled SHA-256 module to `run_dir` and return its path."""
     module = run_dir / "sha256.wasm"
-    # Not by an import of the execution layer: it would load all that runs tasks.
+    # Importing the execution package would load the whole WebAssembly runtime.
     shipped = resources.files("zerostate") / "execution" / "tasks" / module.name
     module.write_bytes(shipped.read_bytes())
     return module
@@ -104,15 +103,15 @@ def default_module(run_dir: Path) -> Path:
 async def sendable_path(
     path: Path, copy_to: Path, *, max_silence_s: float = MAX_SILENCE_S
 ) -> Path:
-    """Return a path by which another process reads what `path` is here.
+    """Return a path from which another process can read the contents of `path`.
 
-    A pipe, a terminal or another character device, and whatever stands behind one of
-    our own descriptors, is copied to `copy_to`. All else (also what is missing or a
-    directory) is given back, absolute: the requester reports what is wrong with it.
+    Pipes, character devices and paths to this process's descriptors are copied to
+    `copy_to`. Any other path, even a missing one or a directory, is returned in
+    absolute form for the requester to validate.
 
     Raises:
-        InputFileError: `path` is to be copied, and nothing came for `max_silence_s`, or
-            it names a descriptor that is not open.
+        InputFileError: A stream was idle for `max_silence_s`, or `path` refers to a
+            closed descriptor.
     """
     path, source = _locate(path)
     if source is None:
@@ -120,7 +119,7 @@ async def sendable_path(
     try:
         data = await _read(source, max_silence_s)
     except TimeoutError:
-        problem = f"{path}: nothing came for {max_silence_s:g} s"
+        problem = f"{path}: no data received for {max_silence_s:g} s"
         raise InputFileError(problem) from None
     except OSError as exc:
         raise InputFileError(f"{path}: {exc.strerror}") from exc
@@ -130,16 +129,16 @@ async def sendable_path(
     return copy_to
 
 
-def _check(module_path: Path, input_path: Path, has_own_module: bool) -> None:
+def _check(module_path: Path, input_path: Path, is_user_module: bool) -> None:
     from zerostate.execution.module_check import check_module
     from zerostate.node.submission import TaskSubmission, load_files
 
-    # As the requester reads them.
+    # Load the files the way the requester does.
     submission = TaskSubmission(
         module_path, input_path, manifest={}, members=1, deadline_s=TASK_DEADLINE_S
     )
     files = load_files(submission)
-    if has_own_module:
+    if is_user_module:
         check_module(files.module)
 
 
@@ -149,16 +148,16 @@ def _locate(path: Path) -> tuple[Path, int | None]:
 
 
 def _open_to_copy(path: Path) -> int | None:
-    """Return a new descriptor to read `path` from; None if another process can do so."""
+    """Open `path` for copying; return None if another process can open it itself."""
     own = _own_descriptor(path)
     try:
         if own is not None:
-            # Not by its path, by which a socket cannot be opened.
+            # A socket cannot be reopened by path.
             return os.dup(own)
         mode = path.stat().st_mode
         if not stat.S_ISFIFO(mode) and not stat.S_ISCHR(mode):
             return None
-        # Without O_NONBLOCK, opening a pipe waits for its writer, perhaps forever.
+        # Without O_NONBLOCK, opening a FIFO blocks until it has a writer.
         return os.open(path, os.O_RDONLY | os.O_NONBLOCK)
     except OSError as exc:
         if own is None:
@@ -170,19 +169,19 @@ def _write(path: Path, data: bytes) -> None:
     try:
         path.write_bytes(data)
     except OSError as exc:
-        raise InputFileError(f"{path}: no copy can be made here ({exc})") from exc
+        raise InputFileError(f"{path}: cannot write a temporary copy: {exc}") from exc
 
 
 def _own_descriptor(path: Path) -> int | None:
-    """Return the descriptor of ours that `path` stands for, None if for none.
+    """Return the descriptor of this process that `path` refers to, if any.
 
-    Not by resolving it: that would continue to what is behind the descriptor.
+    `Path.resolve` is unsuitable because it follows the descriptor to its target.
     """
     for _ in range(MAX_LINKS):
-        if found := _OWN.match(
+        if match := _FD_PATH.match(
             str(path).replace(f"/proc/{os.getpid()}/", "/proc/self/")
         ):
-            return int(found.group(1))
+            return int(match.group(1))
         try:
             path = path.parent / path.readlink()
         except OSError:
@@ -191,27 +190,27 @@ def _own_descriptor(path: Path) -> int | None:
 
 
 async def _read(source: int, max_silence_s: float) -> bytes:
-    """Read to the end, or `MAX_COPY_BYTES`; TimeoutError after too long a silence.
+    """Read until EOF or `MAX_COPY_BYTES`; raise TimeoutError if the source stays idle.
 
-    Not by the event loop's readers, which refuse regular files and some devices, nor in
-    a thread, which could not be cancelled.
+    This polls because event loop readers reject regular files and some devices, and a
+    blocked thread cannot be cancelled.
     """
     loop = asyncio.get_running_loop()
     poll = select.poll()
     poll.register(source, select.POLLIN)
     data = bytearray()
-    heard_s, pause_s = loop.time(), _FIRST_PAUSE_S
+    last_read_s, backoff_s = loop.time(), _INITIAL_BACKOFF_S
     while len(data) < MAX_COPY_BYTES:
         if poll.poll(0):
             chunk = os.read(source, min(_READ_BYTES, MAX_COPY_BYTES - len(data)))
             if not chunk:
                 break
             data += chunk
-            heard_s, pause_s = loop.time(), _FIRST_PAUSE_S
+            last_read_s, backoff_s = loop.time(), _INITIAL_BACKOFF_S
             await asyncio.sleep(0)
-        elif loop.time() - heard_s > max_silence_s:
+        elif loop.time() - last_read_s > max_silence_s:
             raise TimeoutError
         else:
-            await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, _MAX_PAUSE_S)
+            await asyncio.sleep(backoff_s)
+            backoff_s = min(2 * backoff_s, _MAX_BACKOFF_S)
     return bytes(data)

@@ -1,4 +1,4 @@
-"""The demo's processes: a tracing stack, a chain and some peers, started together."""
+"""Concurrent startup of the demo's tracing stack, chain and peers."""
 
 import os
 from collections.abc import Iterator, Mapping
@@ -49,16 +49,15 @@ LOADED_LATER: Final[Mapping[str, tuple[str, ...]]] = {
     ),
     STACK_PROGRAM: ("zerostate.stack.app.stack",),
 }
-"""Modules that programs load only when they need them, and those of a demo always do."""
+"""Modules that each program imports lazily but always needs in the demo."""
 
 START_ATTEMPTS: Final = 3
-"""How often to choose other ports when somebody takes one before the stack has it."""
+"""Startup attempts, in case another process takes a chosen port before it is bound."""
 
 START_TIMEOUT_PER_PEER_S: Final = 4.0
-"""More patience for each peer above `MIN_PEERS`, in seconds: they share the cores."""
+"""Extra startup time for each peer above `MIN_PEERS`, since they share the CPU."""
 
 CONNECT_TIMEOUT_S: Final = 10.0
-"""Longest wait for one peer to connect to another, in seconds."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,14 +73,14 @@ class Peer:
 
 @dataclass(frozen=True, slots=True)
 class Network:
-    """All that runs."""
+    """The running processes of the demo."""
 
     stack: ManagedProcess
     chain: ManagedProcess
     otlp_http: str
     ui: str
     data_dir: Path
-    """Where the stack keeps traces."""
+    """The stack's data directory."""
     keeps_traces: bool
     """Whether `data_dir` outlives the demo."""
     peers: tuple[Peer, ...]
@@ -93,7 +92,7 @@ class Network:
 
     @property
     def executor(self) -> Peer:
-        """The peer that runs them."""
+        """The peer that executes tasks."""
         return self.peers[1]
 
     def processes(self) -> tuple[ProcessEntry, ...]:
@@ -111,39 +110,42 @@ class Network:
         )
 
     def ended(self) -> list[str]:
-        """Return the names of the processes that have ended but should still run."""
+        """Return the names of the processes that have exited prematurely."""
         processes = (self.stack, self.chain, *(peer.process for peer in self.peers))
-        return [each.spec.name for each in processes if each.exit_code is not None]
+        return [
+            process.spec.name for process in processes if process.exit_code is not None
+        ]
 
 
 @contextmanager
 def nurseries(programs: Programs) -> Iterator[tuple[Nursery, Nursery]]:
-    """Give what forks the processes of a network; see `nursery`.
+    """Run two fork servers, one for the peers and the chain and one for the stack.
 
-    Two of them, since each half of our code takes as long to load as the other.
+    Both take about equally long to import, so they load in parallel.
     """
     environ = child_environment(os.environ)
 
-    def forking(*names: str) -> AbstractContextManager[Nursery]:
-        later = (module for name in names for module in LOADED_LATER.get(name, ()))
-        return nursery(names, environ, later)
+    def server_for(*names: str) -> AbstractContextManager[Nursery]:
+        lazy = (module for name in names for module in LOADED_LATER.get(name, ()))
+        return nursery(names, environ, lazy)
 
     with (
-        forking(programs.peer, programs.chain) as of_network,
-        forking(programs.stack) as of_stack,
+        server_for(programs.peer, programs.chain) as network_server,
+        server_for(programs.stack) as stack_server,
     ):
-        yield of_network, of_stack
+        yield network_server, stack_server
 
 
 async def start_network(
     plan: NetworkPlan, supervisor: Supervisor, progress: Progress
 ) -> Network:
-    """Start stack, chain and peers concurrently and return when all are ready.
+    """Start the stack, the chain and the peers concurrently, and wait until all are ready.
+
+    After an error, other processes may still be running; the supervisor stops them.
 
     Raises:
-        ReportedError: One of them says why it cannot start.
-        ProcessError: One of them could not be started in time. In both cases the
-            others may run on; the supervisor ends them.
+        ReportedError: A process reported a startup error.
+        ProcessError: A process failed to start in time.
     """
     for attempt in range(1, START_ATTEMPTS + 1):
         ports = choose_ports()
@@ -153,7 +155,7 @@ async def start_network(
             if exc.reported.code != PortInUseError.code or attempt == START_ATTEMPTS:
                 raise
         await supervisor.stop()
-        progress.step("somebody took a port in the meantime; starting again")
+        progress.step("a chosen port is now in use; retrying")
     raise AssertionError("the last attempt returns or raises")
 
 
@@ -162,7 +164,7 @@ async def connect_all(network: Network) -> None:
 
     Raises:
         ControlError: A peer cannot reach another.
-        ProcessError: A peer does not answer.
+        ProcessError: A peer does not respond.
     """
     await concurrently(
         dialer.control.call(
@@ -176,16 +178,16 @@ async def connect_all(network: Network) -> None:
 async def _start_all(
     plan: NetworkPlan, ports: DemoPorts, supervisor: Supervisor, progress: Progress
 ) -> Network:
-    cast = roles(plan.peers)
-    peer_ids = {role: make_identity(plan.run_dir / role.service) for role in cast}
-    # Beside the peers from the start: they need it only when they have spans to send.
+    peer_roles = roles(plan.peers)
+    peer_ids = {role: make_identity(plan.run_dir / role.service) for role in peer_roles}
+    # Peers need not wait for the stack: they only contact it to export spans.
     extra_s = START_TIMEOUT_PER_PEER_S * (plan.peers - MIN_PEERS)
     async with all_or_first_error() as group:
         starting_stack = group.create_task(
             _start_stack(plan, ports, supervisor, progress)
         )
         starting_chain = group.create_task(
-            _start_chain(plan, ports, cast, supervisor, progress)
+            _start_chain(plan, ports, peer_roles, supervisor, progress)
         )
         starting_peers = [
             group.create_task(
@@ -197,7 +199,7 @@ async def _start_all(
                     timeout_s=START_TIMEOUT_S + extra_s,
                 )
             )
-            for role in cast
+            for role in peer_roles
         ]
     stack, data_dir = starting_stack.result()
     return Network(
@@ -221,8 +223,8 @@ async def _start_stack(
         if exc.reported.code != StoreLockedError.code or plan.data_dir_is_named:
             raise
         progress.step(
-            f"another process holds {plan.data_dir}: this run's traces go to a "
-            "temporary directory and end with it"
+            f"{plan.data_dir} is locked by another process; storing traces in a "
+            "temporary directory that is deleted on exit"
         )
         data_dir = plan.run_dir / "traces"
         stack = await supervisor.start(stack_spec(plan, data_dir, ports))
@@ -233,11 +235,11 @@ async def _start_stack(
 async def _start_chain(
     plan: NetworkPlan,
     ports: DemoPorts,
-    cast: tuple[Role, ...],
+    peer_roles: tuple[Role, ...],
     supervisor: Supervisor,
     progress: Progress,
 ) -> ManagedProcess:
-    funded = [plan.run_dir / role.service for role in cast if role.has_money]
+    funded = [plan.run_dir / role.service for role in peer_roles if role.has_money]
     spec = chain_spec(plan.run_dir, ports.chain, funded, program=plan.programs.chain)
     chain = await supervisor.start(spec)
     progress.step(f"chain is ready (pid {chain.pid}, {chain.ready.get('url')})")
@@ -261,7 +263,9 @@ async def _start_peer(
         }:
             progress.step(f"{role.service} is ready (pid {process.pid}, {peer_id})")
             client = ControlClient(role.service, Path(control))
-            known = tuple(str(address) for address in addresses)
-            return Peer(role, PeerId(peer_id), known, process, client)
+            listen_addresses = tuple(str(address) for address in addresses)
+            return Peer(role, PeerId(peer_id), listen_addresses, process, client)
         case _:
-            raise ProcessError(f"{role.service} is ready but does not say where")
+            raise ProcessError(
+                f"{role.service}: ready line lacks the peer id or addresses"
+            )

@@ -1,4 +1,4 @@
-"""What the demo starts: peers and their roles, ports, a chain, and their settings."""
+"""Roles, ports and process specifications of the demo network."""
 
 import json
 import socket
@@ -16,41 +16,39 @@ LOOPBACK: Final = "127.0.0.1"
 """The only address the demo listens on."""
 
 MIN_PEERS: Final = 3
-"""Requester, executor and one member more: the least that makes a guild of strangers."""
+"""The smallest guild: a requester, an executor and one other member."""
 
 MAX_PEERS: Final = 12
-"""Each peer is a process of some 100 MB that needs a second of a core to start."""
+"""Each peer needs about 100 MB of memory and a second of CPU time to start."""
 
 EXPORT_DELAY_S: Final = 0.2
-"""Longest wait of a peer before it exports ended spans, in seconds: what a killed peer
-has not exported by then is lost."""
+"""Span export interval. A killed peer loses the spans that it has not exported yet."""
 
 CHAIN: Final = "chain"
-"""What people call the chain's process."""
 
 STACK: Final = "stack"
-"""What people call the stack's process."""
 
 PEER_PROGRAM: Final = "zerostate.node.__main__"
 CHAIN_PROGRAM: Final = "zerostate.payment.devchain.__main__"
 STACK_PROGRAM: Final = "zerostate.stack.__main__"
 
 CONTRACT: Final = "0x5a65726f5374617465204368616e6e656c202031"
-"""Where the channel contract lies in the demo's genesis; "ZeroState Channel  1" in
-ASCII. Known before the chain is up, so that the peers need not wait for a deployment."""
+"""Address of the channel contract in the genesis block ("ZeroState Channel  1" in ASCII).
+
+A fixed address lets the peers start without waiting for a deployment.
+"""
 
 WINDOW_S: Final = 30
-"""Challenge window of the demo's channels, in seconds. Closing together needs none; a party
-that closes one alone should not wait for long."""
+"""Dispute window, kept short so that a unilateral close settles quickly."""
 
 _POLL_S: Final = 0.25
-"""Time between the peers' looks at the chain, in seconds: the executor claims so soon
-after the requester has settled. A look at a chain that has not moved takes 4 ms."""
+"""Chain polling interval, which bounds the delay of the executor's claim. An idle poll takes 4 ms.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class DemoPorts:
-    """The three ports of the tracing stack, and the chain's."""
+    """Ports of the tracing stack and the chain."""
 
     otlp_http: int = 4318
     """OTLP over HTTP (OpenTelemetry protocol specification, default port)."""
@@ -59,30 +57,29 @@ class DemoPorts:
     """OTLP over gRPC (OpenTelemetry protocol specification, default port)."""
 
     ui: int = 16686
-    """Page and query API, where Jaeger has them."""
+    """Web UI and query API (Jaeger's default port)."""
 
     chain: int = 8545
-    """JSON-RPC of the embedded chain, where Ethereum's tools look for it."""
+    """JSON-RPC of the embedded chain (Ethereum's default port)."""
 
 
 DEFAULT_PORTS: Final = DemoPorts()
-"""What services and people expect."""
 
 
 @dataclass(frozen=True, slots=True)
 class Role:
-    """What one peer is for."""
+    """Role and capabilities of one peer."""
 
     role: str
     service: str
     capabilities: tuple[str, ...] = ()
     has_money: bool = False
-    """Pays or is paid: has an account on the chain."""
+    """Whether the peer needs a funded account on the chain."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Programs:
-    """What the processes run; see `ProcessSpec.program`."""
+    """Entry points of the demo's processes; see `ProcessSpec.program`."""
 
     peer: str = PEER_PROGRAM
     chain: str = CHAIN_PROGRAM
@@ -91,17 +88,16 @@ class Programs:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NetworkPlan:
-    """What to start."""
+    """Size, directories and programs of the network to start."""
 
     peers: int
-    """How many peers, from `MIN_PEERS` to `MAX_PEERS`; the stack is not counted."""
+    """Number of peers, from `MIN_PEERS` to `MAX_PEERS`."""
 
     data_dir: Path
-    """Where the stack keeps traces."""
+    """The stack's data directory."""
 
     data_dir_is_named: bool
-    """True: the user named `data_dir`. Otherwise a directory of this run's serves when
-    another process holds it."""
+    """Whether the user chose `data_dir`. If not, a locked one is replaced by a temporary one."""
 
     run_dir: Path
     """Private directory for everything else."""
@@ -112,7 +108,7 @@ class NetworkPlan:
 
 
 def roles(peers: int) -> tuple[Role, ...]:
-    """Return what each of `peers` peers is for, the requester first."""
+    """Return the roles for a network of `peers` peers, the requester first."""
     members = (
         Role("member", "member" if number == 1 else f"member-{number}", ("witness",))
         for number in range(1, peers - 1)
@@ -125,7 +121,7 @@ def roles(peers: int) -> tuple[Role, ...]:
 
 
 def make_identity(peer_dir: Path) -> PeerId:
-    """Make a peer's key before the peer, so that each config can name all others."""
+    """Create a peer's identity key up front, so that each config can list the other peers."""
     peer_dir.mkdir(mode=0o700, exist_ok=True)
     return load_or_create(peer_dir / "identity.key").peer_id
 
@@ -133,7 +129,7 @@ def make_identity(peer_dir: Path) -> PeerId:
 def peer_spec(
     plan: NetworkPlan, ports: DemoPorts, role: Role, peer_ids: Mapping[Role, PeerId]
 ) -> ProcessSpec:
-    """Write the configuration of one peer, and return its process."""
+    """Write a peer's configuration file and return its process spec."""
     peer_dir = plan.run_dir / role.service
     config = {
         "service_name": role.service,
@@ -160,28 +156,28 @@ def peer_spec(
 
 
 def choose_ports(preferred: DemoPorts = DEFAULT_PORTS) -> DemoPorts:
-    """Return `preferred`, with a free port in place of each one that is taken.
+    """Return `preferred`, with each port that is in use replaced by a free one.
 
-    A port was free at that moment; a server that starts on it may still find it taken.
+    The ports are not reserved, so binding them later may still fail.
 
     Raises:
-        PortInUseError: The machine has no free port at all.
+        PortInUseError: No port is free.
     """
-    held: list[socket.socket] = []
+    sockets: list[socket.socket] = []
     try:
         return DemoPorts(
-            otlp_http=_free_or_other(preferred.otlp_http, held),
-            otlp_grpc=_free_or_other(preferred.otlp_grpc, held),
-            ui=_free_or_other(preferred.ui, held),
-            chain=_free_or_other(preferred.chain, held),
+            otlp_http=_reserve_port(preferred.otlp_http, sockets),
+            otlp_grpc=_reserve_port(preferred.otlp_grpc, sockets),
+            ui=_reserve_port(preferred.ui, sockets),
+            chain=_reserve_port(preferred.chain, sockets),
         )
     finally:
-        for each in held:
-            each.close()
+        for sock in sockets:
+            sock.close()
 
 
 def stack_spec(plan: NetworkPlan, data_dir: Path, ports: DemoPorts) -> ProcessSpec:
-    """Return the process of a stack that keeps its traces in `data_dir`."""
+    """Return the process spec of a stack that stores traces in `data_dir`."""
     options = {
         "--data": data_dir,
         "--host": LOOPBACK,
@@ -202,20 +198,16 @@ def stack_spec(plan: NetworkPlan, data_dir: Path, ports: DemoPorts) -> ProcessSp
 def chain_spec(
     run_dir: Path, port: int, funded: Iterable[Path], *, program: str = CHAIN_PROGRAM
 ) -> ProcessSpec:
-    """Return the process of a fresh chain at `port`.
+    """Return the process spec of a new chain.
 
-    Args:
-        run_dir: Where its file and its log go.
-        port: Where it listens.
-        funded: Directories of the peers whose payment keys have money from the start.
-        program: What the process runs.
+    `funded` lists the data directories of the peers whose accounts are funded at genesis.
     """
     options = (
         "--supervised",
         *("--db", str(run_dir / "chain.db")),
         *("--port", str(port)),
         *("--contract", CONTRACT),
-        *(part for each in funded for part in ("--fund", str(each))),
+        *(part for peer_dir in funded for part in ("--fund", str(peer_dir))),
     )
     return ProcessSpec(
         name=CHAIN,
@@ -227,7 +219,7 @@ def chain_spec(
 
 
 def chain_settings(port: int) -> dict[str, object]:
-    """Return what the configuration of a peer that pays or is paid says of the chain."""
+    """Return the chain section of a paying or paid peer's configuration."""
     return {
         "chain": {
             "url": f"http://{LOOPBACK}:{port}",
@@ -240,12 +232,12 @@ def chain_settings(port: int) -> dict[str, object]:
     }
 
 
-def _free_or_other(port: int, held: list[socket.socket]) -> int:
-    """Bind `port`, or else any; keep it bound in `held`, so that none is given twice."""
+def _reserve_port(port: int, held: list[socket.socket]) -> int:
+    """Bind `port`, or else any free port, and keep the socket open to avoid duplicates."""
     for candidate in (port, 0):
         bound = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
         held.append(bound)
-        # As servers do, so that a port in TIME_WAIT counts as free.
+        # Treat ports in TIME_WAIT as free, as the servers do.
         bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
             bound.bind((LOOPBACK, candidate))

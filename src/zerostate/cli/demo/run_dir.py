@@ -1,4 +1,4 @@
-"""A private directory for as long as one demo runs: keys, sockets, logs."""
+"""Private temporary directory for the keys, sockets and logs of one demo run."""
 
 import fcntl
 import os
@@ -13,16 +13,13 @@ from typing import Final
 from zerostate.errors import ConfigError
 
 MAX_RUN_DIR_BYTES: Final = 80
-"""Longest path of a run directory, in bytes: the path of a Unix socket beneath it must
-fit into 107 (unix(7), ``sun_path``)."""
+"""Maximum path length, so that socket paths below it fit the 107 bytes of ``sun_path``."""
 
 MAX_SWEPT: Final = 32
-"""Most directories that one start looks at for removal: a start is no time to clean up
-after months. The next ones take the rest."""
+"""Maximum number of stale directories to inspect per run, to keep startup fast."""
 
 LOCK_NAME: Final = "demo.lock"
-"""File in each run directory that is made once the directory is locked. A directory
-with it that nobody has locked was left by a demo that was killed."""
+"""Marker created after the directory is locked. A marked but unlocked directory is stale."""
 
 _PREFIX: Final = "zerostate-"
 _SHORT_PARENT: Final = Path("/tmp")  # noqa: S108  # mkdtemp makes the name
@@ -30,18 +27,20 @@ _SHORT_PARENT: Final = Path("/tmp")  # noqa: S108  # mkdtemp makes the name
 
 @contextmanager
 def run_directory() -> Iterator[Path]:
-    """Give a fresh private directory; it is removed after the block.
+    """Create a private directory and remove it when the block exits.
 
-    Those that killed demos of this user's have left behind are removed first: they
-    hold the keys of peers that are no more.
+    Directories left behind by this user's killed demos, which contain peer keys, are
+    removed first.
 
     Raises:
-        ConfigError: There is nowhere to make it.
+        ConfigError: The directory cannot be created.
     """
     try:
-        run_dir, lock = _make()
+        run_dir, lock = _create_locked()
     except OSError as exc:
-        raise ConfigError(f"TMPDIR: no temporary directory ({exc})") from exc
+        raise ConfigError(
+            f"TMPDIR: cannot create a temporary directory: {exc}"
+        ) from exc
     try:
         _sweep(run_dir.parent)
         yield run_dir
@@ -50,30 +49,31 @@ def run_directory() -> Iterator[Path]:
         os.close(lock)
 
 
-def _make() -> tuple[Path, int]:
+def _create_locked() -> tuple[Path, int]:
     run_dir = Path(tempfile.mkdtemp(prefix=_PREFIX))
     if len(os.fsencode(run_dir)) > MAX_RUN_DIR_BYTES:
         run_dir.rmdir()
         run_dir = Path(tempfile.mkdtemp(prefix=_PREFIX, dir=_SHORT_PARENT))
     lock = _open_directory(run_dir)
     fcntl.flock(lock, fcntl.LOCK_EX)
-    # Only now may another demo ask whether we live.
+    # Create the marker after locking, so that no other demo considers the directory
+    # stale.
     (run_dir / LOCK_NAME).touch(mode=0o600)
     return run_dir, lock
 
 
 def _sweep(parent: Path) -> None:
     with suppress(OSError):
-        marks = parent.glob(f"{_PREFIX}*/{LOCK_NAME}")
-        for mark in islice(marks, MAX_SWEPT):
+        markers = parent.glob(f"{_PREFIX}*/{LOCK_NAME}")
+        for marker in islice(markers, MAX_SWEPT):
             with suppress(OSError):
-                _remove_if_stale(mark.parent)
+                _remove_if_stale(marker.parent)
 
 
 def _remove_if_stale(run_dir: Path) -> None:
     directory = _open_directory(run_dir)
     try:
-        # What is another user's (the parent is everybody's) is none of our business.
+        # The parent directory is shared; skip other users' directories.
         if os.fstat(directory).st_uid == os.geteuid():
             fcntl.flock(directory, fcntl.LOCK_EX | fcntl.LOCK_NB)
             shutil.rmtree(run_dir, ignore_errors=True)

@@ -1,4 +1,4 @@
-"""What the demo does with a network that runs: a task, its payment, its trace read back."""
+"""The demo scenario: submit a task, pay for it and fetch its trace."""
 
 import asyncio
 from collections.abc import Coroutine, Mapping
@@ -16,35 +16,32 @@ from zerostate.errors import ProcessError, TraceIncompleteError, ZeroStateError
 from zerostate.verification.traces import Trace
 
 TASK_DEADLINE_S: Final = 60.0
-"""How long the requester waits for the task's result, in seconds."""
 
 SUBMIT_TIMEOUT_S: Final = TASK_DEADLINE_S + 30.0
-"""The same with guild and payment around it, in seconds."""
+"""Task deadline plus time for guild formation and payment."""
 
 FLUSH_TIMEOUT_S: Final = 3.0
-"""How long a peer may take to export all it has, in seconds."""
 
 TRACE_TIMEOUT_S: Final = 10.0
-"""How long to look for a whole trace, in seconds."""
+"""Time to wait for the trace to become complete."""
 
 BROKEN_TRACE_TIMEOUT_S: Final = 2.0
-"""The same when a process has died: what it had not exported will never come."""
+"""Shorter wait after a process has died, since its unexported spans will never arrive."""
 
 T = TypeVar("T")
 
 SETTLE_TIMEOUT_S: Final = 30.0
-"""How long closing and settling may take, in seconds. On the embedded chain it takes
-about one: both parties are there, so nobody waits for the challenge window."""
+"""Timeout for a cooperative close, which skips the dispute window and takes about 1 s."""
 
 CLAIM_TIMEOUT_S: Final = 10.0
-"""How long the executor may take to see that and to claim its share, in seconds."""
+"""Time for the executor to observe the settlement and claim its share."""
 
-_LOOK_S: Final = 0.1
+_POLL_INTERVAL_S: Final = 0.1
 
 
 @final
 class Story:
-    """One task on one network. What becomes known goes into the report immediately."""
+    """Runs one task on a network, updating the report as results arrive."""
 
     def __init__(
         self,
@@ -63,15 +60,14 @@ class Story:
     async def run(
         self, submission: Mapping[str, object], *, settles: bool = False
     ) -> None:
-        """Run the task and read its trace back, after a failure too.
+        """Run the task, then fetch its trace even if the task failed.
 
-        With `settles`, a task that was paid has its channel closed and settled first.
-
-        When cancelled, the report has what was known by then; see `salvage`.
+        With `settles`, the payment channel is closed and settled before the trace is
+        fetched. After cancellation the report holds partial results; see `salvage`.
 
         Raises:
-            ZeroStateError: Why the task failed; or, if it did not, why its trace could
-                not be read back whole (`TraceIncompleteError`: spans are missing).
+            ZeroStateError: The task failed, or it succeeded but its trace is
+                unavailable or incomplete (`TraceIncompleteError`).
         """
         failure: ZeroStateError | None = None
         try:
@@ -80,15 +76,15 @@ class Story:
                 await self._settle()
         except ZeroStateError as exc:
             if self._network.stack.exit_code is not None:
-                # Nobody is left to ask.
+                # Without a stack there is no trace to fetch.
                 raise
             failure = exc
             for name in self._network.ended():
-                self._progress.step(f"{name} has ended")
+                self._progress.step(f"{name} exited")
         try:
-            await self._read_back()
+            await self._fetch_trace()
         except ZeroStateError as exc:
-            # The task's own failure is what the user has to know first.
+            # The task's failure takes precedence.
             if failure is None:
                 raise
             self._progress.step(str(exc))
@@ -96,10 +92,9 @@ class Story:
             raise failure
 
     async def salvage(self) -> None:
-        """Read back what there is of a task that was given up.
+        """Fetch the partial trace of an aborted task, after the peers have flushed and exited.
 
-        For when its peers have ended, and with that have exported what they had. Never
-        raises an error of ours.
+        Never raises `ZeroStateError`.
         """
         if self._report.trace_id and self._report.trace is None:
             try:
@@ -109,9 +104,9 @@ class Story:
 
     async def _run_task(self, submission: Mapping[str, object]) -> None:
         try:
-            self._take(await self._submit(submission))
+            self._record_result(await self._submit(submission))
         except ControlError as exc:
-            self._take(exc.data)
+            self._record_result(exc.data)
             raise
 
     async def _submit(self, submission: Mapping[str, object]) -> Mapping[str, object]:
@@ -121,11 +116,11 @@ class Story:
             "submit",
             submission,
             timeout_s=SUBMIT_TIMEOUT_S,
-            on_progress=self._take_progress,
+            on_progress=self._record_progress,
         )
         return await _while_running(self._network.stack, request)
 
-    def _take_progress(
+    def _record_progress(
         self, _stage: str, text: str, data: Mapping[str, object]
     ) -> None:
         self._progress.step(text)
@@ -135,19 +130,19 @@ class Story:
         if isinstance(task_id, str):
             self._report.task = {"id": task_id, "outcome": None, "output_sha256": None}
 
-    def _take(self, result: Mapping[str, object]) -> None:
-        """Keep what the requester knows, after success or failure."""
+    def _record_result(self, result: Mapping[str, object]) -> None:
+        """Copy the requester's result or error data into the report."""
         report = self._report
         trace_id = result.get("trace_id")
         report.trace_id = trace_id if isinstance(trace_id, str) else report.trace_id
-        report.task = _lasting(result.get("task")) or report.task
+        report.task = _without_archive_path(result.get("task")) or report.task
         report.receipt = part_of(result, "receipt")
         payment = part_of(result, "payment")
         if payment is not None:
             report.payment = {**payment, "settled": False, "settlement_tx": None}
 
     async def _settle(self) -> None:
-        """Close the channel that the task was paid on, and let both parties claim."""
+        """Close the task's payment channel and wait until both parties have claimed."""
         payment = self._report.payment
         if payment is None:
             self._progress.step("nothing was paid, so there is nothing to settle")
@@ -164,18 +159,18 @@ class Story:
             "settlement_tx": settled.tx_hash,
         }
 
-    async def _read_back(self) -> None:
-        self._progress.doing("reading the trace back")
+    async def _fetch_trace(self) -> None:
+        self._progress.doing("fetching the trace")
         flushed = await concurrently(self._flush(peer) for peer in self._network.peers)
         ended = self._network.ended()
-        reasons = [f"{name} has ended" for name in ended]
+        reasons = [f"{name} exited" for name in ended]
         reasons += [reason for reason in flushed if reason is not None]
         await self._query(
             BROKEN_TRACE_TIMEOUT_S if ended else self._trace_timeout_s, reasons
         )
 
     async def _flush(self, peer: Peer) -> str | None:
-        """Make a peer export what it has; return why it did not, if so."""
+        """Flush a peer's spans; return the reason if that fails."""
         service = peer.role.service
         params = {"timeout_s": FLUSH_TIMEOUT_S}
         try:
@@ -183,61 +178,60 @@ class Story:
                 "flush", params, timeout_s=FLUSH_TIMEOUT_S + 1
             )
         except ZeroStateError as exc:
-            reason = f"{service} did not flush: {exc}"
+            reason = f"{service} failed to flush: {exc}"
         else:
             if answer.get("flushed") is not False:
                 return None
-            reason = f"{service} could not send all of its spans"
+            reason = f"{service} could not export all of its spans"
         self._progress.step(reason)
         return reason
 
     async def _query(self, timeout_s: float, reasons: list[str]) -> None:
         trace_id = self._report.trace_id
         if not trace_id:
-            raise TraceIncompleteError("the requester has named no trace")
+            raise TraceIncompleteError("the requester returned no trace id")
         async with open_query(self._network.ui) as query:
-            trace, is_whole = await query.whole_trace(trace_id, timeout_s=timeout_s)
+            trace, is_complete = await query.whole_trace(trace_id, timeout_s=timeout_s)
             self._report.trace = trace
-            gaps = [] if is_whole else [_what_is_missing(trace_id, trace)]
+            gaps = [] if is_complete else [_describe_gap(trace_id, trace)]
             if trace is not None:
-                page = f"{self._network.ui}/trace/{trace_id}"
-                self._report.urls = {**self._report.urls, "trace": page}
+                url = f"{self._network.ui}/trace/{trace_id}"
+                self._report.urls = {**self._report.urls, "trace": url}
                 gaps += await self._settlement_gaps(query, timeout_s)
                 self._report.linked_traces = await query.linked_traces(trace_id)
             if trace is not None and not gaps:
-                self._progress.step(f"the trace is whole ({len(trace.spans)} spans)")
+                self._progress.step(f"trace complete ({len(trace.spans)} spans)")
                 return
             reasons = [*gaps, *reasons, *await _losses(query)]
         raise TraceIncompleteError("; ".join(reasons))
 
     async def _settlement_gaps(self, query: QueryClient, timeout_s: float) -> list[str]:
-        """Return what is missing of the settlement's own traces."""
+        """Describe each incomplete settlement trace."""
         gaps = []
         for trace_id in self._settlements:
-            trace, is_whole = await query.whole_trace(trace_id, timeout_s=timeout_s)
-            if not is_whole:
-                missing = _what_is_missing(trace_id, trace)
-                gaps.append(f"of the settlement, {missing}")
+            trace, is_complete = await query.whole_trace(trace_id, timeout_s=timeout_s)
+            if not is_complete:
+                missing = _describe_gap(trace_id, trace)
+                gaps.append(f"settlement: {missing}")
         return gaps
 
 
 @dataclass(frozen=True, slots=True)
 class Settled:
-    """How the channel ended."""
+    """Result of settling a channel."""
 
     tx_hash: str
-    """The transaction that settled it."""
 
     trace_ids: tuple[str, ...]
-    """The traces of the settlement, of each party that has recorded one."""
+    """Settlement traces, at most one per party."""
 
 
 async def settle(network: Network, channel_id: str, progress: Progress) -> Settled:
-    """Have the requester close the channel, and wait until both parties have claimed.
+    """Close the channel from the requester and wait until both parties have claimed.
 
     Raises:
-        ControlError: The requester says why it cannot.
-        ProcessError: It is not settled, or not claimed, within the limits.
+        ControlError: The requester reported an error.
+        ProcessError: Settlement or the executor's claim did not complete in time.
     """
     params = {"channel_id": channel_id}
     closed = await network.requester.control.call(
@@ -248,20 +242,18 @@ async def settle(network: Network, channel_id: str, progress: Progress) -> Settl
         raise ProcessError(f"the channel is {closed.get('phase')}, not settled")
     tx_hash = str(settlement.get("tx_hash"))
     progress.step(f"settled by {tx_hash} in block {settlement.get('block_number')}")
-    claimed = await _claimed_by_executor(network, params)
+    claimed = await _wait_for_executor_claim(network, params)
     progress.step("requester and executor have claimed their shares")
-    traces = dict.fromkeys(str(each.get("trace_id")) for each in (settlement, claimed))
+    traces = dict.fromkeys(
+        str(party.get("trace_id")) for party in (settlement, claimed)
+    )
     return Settled(tx_hash, tuple(trace for trace in traces if trace))
 
 
 async def _while_running(
     stack: ManagedProcess, work: Coroutine[object, object, T]
 ) -> T:
-    """Await `work`, but no longer than the stack runs.
-
-    Raises:
-        ProcessError: The stack has ended; `work` was cancelled.
-    """
+    """Await `work`; cancel it and raise `ProcessError` if the stack exits first."""
     working = asyncio.create_task(work)
     ending = asyncio.create_task(stack.wait_ended())
     try:
@@ -269,8 +261,7 @@ async def _while_running(
         if working.done():
             return working.result()
         raise ProcessError(
-            f"the tracing stack ended in the middle of the task (exit code "
-            f"{ending.result()})"
+            f"the tracing stack exited during the task (exit code {ending.result()})"
         )
     finally:
         working.cancel()
@@ -282,43 +273,45 @@ async def _losses(query: QueryClient) -> list[str]:
     try:
         return await query.losses()
     except ZeroStateError:
-        # The counters are to explain a failure; that they cannot be read is no other one.
+        # The counters only add detail to another error.
         return []
 
 
-def _what_is_missing(trace_id: str, trace: Trace | None) -> str:
+def _describe_gap(trace_id: str, trace: Trace | None) -> str:
     if trace is None:
         return f"no span of trace {trace_id} has reached the stack"
     if not trace.roots():
-        return f"the trace has gaps: its root never arrived ({len(trace.spans)} did)"
+        return (
+            f"trace incomplete: root span missing ({len(trace.spans)} spans received)"
+        )
     missing = len(trace.missing_parents())
     return (
-        f"the trace has gaps: {missing} spans that others name as their parent "
-        f"never arrived ({len(trace.spans)} did)"
+        f"trace incomplete: {missing} parent spans missing "
+        f"({len(trace.spans)} spans received)"
     )
 
 
-def _lasting(value: object) -> Mapping[str, object] | None:
-    """Return the task without the place of its files, which go with the demo's peers."""
+def _without_archive_path(value: object) -> Mapping[str, object] | None:
+    """Return the task without ``kept_in``, a directory that is deleted with the demo."""
     if not isinstance(value, dict):
         return None
-    return {key: each for key, each in value.items() if key != "kept_in"}
+    return {key: field for key, field in value.items() if key != "kept_in"}
 
 
-async def _claimed_by_executor(
+async def _wait_for_executor_claim(
     network: Network, params: Mapping[str, object]
 ) -> Mapping[str, object]:
     executor = network.executor.control
     try:
         async with asyncio.timeout(CLAIM_TIMEOUT_S):
             while True:
-                seen = await executor.call(
+                channel = await executor.call(
                     "channel_show", params, timeout_s=CLAIM_TIMEOUT_S
                 )
-                settlement = _settlement(seen)
+                settlement = _settlement(channel)
                 if settlement is not None:
                     return settlement
-                await asyncio.sleep(_LOOK_S)
+                await asyncio.sleep(_POLL_INTERVAL_S)
     except TimeoutError:
         raise ProcessError(
             f"the executor did not claim its share within {CLAIM_TIMEOUT_S:g} s"
@@ -326,7 +319,7 @@ async def _claimed_by_executor(
 
 
 def _settlement(channel: Mapping[str, object]) -> Mapping[str, object] | None:
-    """Return how a channel ended; None while it has not."""
+    """Return a channel's settlement, or None if it is not settled."""
     settlement = channel.get("settlement")
     is_settled = channel.get("phase") == "settled" and isinstance(settlement, dict)
     return settlement if is_settled and isinstance(settlement, dict) else None

@@ -1,1 +1,1 @@
-"""Commands about a node of the network, its peers, guilds, channels and key."""
+"""Commands that manage a node and its peers, guilds, channels and payment key."""

@@ -1,4 +1,4 @@
-"""``zerostate channel``: the payment channels of a running node."""
+"""``zerostate channel``: manage the payment channels of a running node."""
 
 import time
 from collections.abc import Iterable, Iterator, Sequence
@@ -20,18 +20,21 @@ from zerostate.cli.progress import Progress
 from zerostate.cli.text import columns, span_of
 from zerostate.units import NS_PER_S
 
-CHAIN_S: Final = 1800.0
-"""Longest wait for a channel's end, its window apart, in seconds: three transactions of
-up to ten minutes each (`zerostate.payment.chain.ChainConfig.confirm_timeout_s`)."""
+CHAIN_TIMEOUT_S: Final = 1800.0
+"""Timeout for on-chain operations, excluding the dispute window.
 
-channel_app = typer.Typer(help="List and close the payment channels of a running node.")
+It allows for three transactions of ten minutes each
+(`zerostate.payment.chain.ChainConfig.confirm_timeout_s`).
+"""
+
+channel_app = typer.Typer(help="Manage the payment channels of a running node.")
 
 ChannelId = Annotated[
     str, typer.Argument(metavar="ID", help="Channel id: 0x and 64 hex digits.")
 ]
 
 _PEER_TAIL_CHARS: Final = 8
-"""Peer ids differ at the end; their beginning is the same for all."""
+"""Peer ids share a common prefix, so tables show their suffix."""
 
 
 @channel_app.command("list")
@@ -42,7 +45,7 @@ def list_channels(
     _verbose: Verbose = False,
 ) -> int:
     """List a node's channels, oldest first."""
-    return show_from_node(node, "channel_list", {}, _listed, as_json=as_json)
+    return show_from_node(node, "channel_list", {}, _list_lines, as_json=as_json)
 
 
 @channel_app.command("show")
@@ -53,9 +56,9 @@ def show_channel(
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
-    """Show a channel's funds, its state, and its settlement's trace."""
+    """Show a channel's balances, state and settlement."""
     params = {"channel_id": channel_id}
-    return show_from_node(node, "channel_show", params, _shown, as_json=as_json)
+    return show_from_node(node, "channel_show", params, _show_lines, as_json=as_json)
 
 
 @channel_app.command("close")
@@ -64,15 +67,13 @@ def close_channel(
     *,
     force: Annotated[
         bool,
-        typer.Option(
-            "--force", help="Close without the signature of the counterparty."
-        ),
+        typer.Option("--force", help="Close without the counterparty's signature."),
     ] = False,
     wait: Annotated[
         bool,
         typer.Option(
             "--wait",
-            help="If the counterparty does not sign, wait until the dispute window is over.",
+            help="If the counterparty does not sign, wait for the dispute window to end.",
         ),
     ] = False,
     node: NodeOption = None,
@@ -81,11 +82,11 @@ def close_channel(
 ) -> int:
     """Close a channel and wait until it is settled.
 
-    If the counterparty does not sign, settlement has to wait for the channel's dispute
-    window. The node settles it then by itself; Ctrl-C ends this command only.
+    If the counterparty does not sign, the node settles the channel automatically after
+    the dispute window. Ctrl-C stops only this command.
     """
     closing = _close(node, channel_id, force=force, wait=wait)
-    return show_answer(closing, _closed, as_json=as_json)
+    return show_answer(closing, _close_lines, as_json=as_json)
 
 
 @channel_app.command("dispute")
@@ -98,15 +99,15 @@ def dispute_channel(
 ) -> int:
     """Dispute a close that used an outdated state.
 
-    A running node does this by itself as soon as it sees such a close.
+    A running node does this automatically when it detects such a close.
     """
     return show_from_node(
         node,
         "channel_dispute",
         {"channel_id": channel_id},
-        _disputed,
+        _dispute_lines,
         as_json=as_json,
-        timeout_s=CHAIN_S,
+        timeout_s=CHAIN_TIMEOUT_S,
     )
 
 
@@ -115,32 +116,32 @@ def withdraw_from_channel(
     channel_id: ChannelId,
     *,
     to_payer: Annotated[
-        int, typer.Option(metavar="AMOUNT", min=0, help="Paid out to the payer.")
+        int,
+        typer.Option(metavar="AMOUNT", min=0, help="Amount to pay out to the payer."),
     ] = 0,
     to_payee: Annotated[
-        int, typer.Option(metavar="AMOUNT", min=0, help="Paid out to the payee.")
+        int,
+        typer.Option(metavar="AMOUNT", min=0, help="Amount to pay out to the payee."),
     ] = 0,
     node: NodeOption = None,
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
-    """Pay out part of a channel's funds and keep it open.
+    """Withdraw funds from a channel without closing it.
 
-    Amounts are in the smallest unit of the currency. Both parties have to sign.
+    Amounts are in the currency's smallest unit. Both parties must sign.
     """
     return show_from_node(
         node,
         "channel_withdraw",
         {"channel_id": channel_id, "to_payer": to_payer, "to_payee": to_payee},
-        _transaction,
+        _transaction_lines,
         as_json=as_json,
-        timeout_s=CHAIN_S,
+        timeout_s=CHAIN_TIMEOUT_S,
     )
 
 
 class SettlementEntry(NamedTuple):
-    """How a channel ended."""
-
     tx_hash: str
     block_number: int
     gas_used: int
@@ -152,7 +153,7 @@ class SettlementEntry(NamedTuple):
 
 
 class ChannelEntry(NamedTuple):
-    """One channel, as its node knows it (`zerostate.payment.model.ChannelView`)."""
+    """A channel in a node's response (`zerostate.payment.model.ChannelView`)."""
 
     channel_id: str
     peer_id: str
@@ -160,7 +161,7 @@ class ChannelEntry(NamedTuple):
     phase: str
     funded: bool
     deposit: int
-    """The payer's."""
+    """The payer's deposit."""
     deposit_payee: int
     paid: int
     withdrawn_payer: int
@@ -175,13 +176,13 @@ class ChannelEntry(NamedTuple):
     is_compared: bool
 
     @property
-    def is_over(self) -> bool:
-        """Whether nothing can happen to it any more."""
+    def is_settled(self) -> bool:
+        """Whether the channel is in its final state."""
         return self.settlement is not None or self.phase == "settled"
 
 
 class TransactionEntry(NamedTuple):
-    """A transaction that is on the chain."""
+    """A mined transaction."""
 
     tx_hash: str
     block_number: int
@@ -194,7 +195,7 @@ class _Channels(NamedTuple):
 
 
 def table(channels: Sequence[ChannelEntry], *, now_unix_ns: int) -> Iterator[str]:
-    """Yield one line a channel, under a heading; a line that says so without any."""
+    """Yield a table of channels, or a placeholder line if there are none."""
     if not channels:
         yield "No channels."
         return
@@ -217,55 +218,51 @@ def table(channels: Sequence[ChannelEntry], *, now_unix_ns: int) -> Iterator[str
 
 
 def details(channel: ChannelEntry, *, now_unix_ns: int) -> Iterator[str]:
-    """Yield all that is known of one channel."""
-    facts = {
+    """Yield the detail view of a channel."""
+    fields = {
         "Channel": channel.channel_id,
         "Phase": _phase(channel),
         "Peer": channel.peer_id,
         "Our role": channel.role,
-        "Deposit": _pair(channel.deposit, channel.deposit_payee),
+        "Deposit": _format_amounts(channel.deposit, channel.deposit_payee),
         "Paid": str(channel.paid),
-        "Withdrawn": _pair(channel.withdrawn_payer, channel.withdrawn_payee),
+        "Withdrawn": _format_amounts(channel.withdrawn_payer, channel.withdrawn_payee),
         "In flight": _in_flight(channel),
         "Nonce": str(channel.nonce) if channel.nonce >= 0 else "none yet",
     }
     if not channel.is_compared:
-        facts["Restored"] = (
-            "from a backup; nothing is signed before the counterparty has sent its"
-            " newest state, which it is asked for when it connects"
+        fields["Restored"] = (
+            "from a backup; signing is suspended until the counterparty reconnects"
+            " and sends its latest state"
         )
     if channel.funded or channel.window_s:
-        facts["Window"] = span_of(channel.window_s)
-        facts["Expires"] = _moment(channel.expires_unix_s, now_unix_ns)
-    if channel.deadline_s and not channel.is_over:
-        facts["Deadline"] = _moment(channel.deadline_s, now_unix_ns)
+        fields["Window"] = span_of(channel.window_s)
+        fields["Expires"] = _format_deadline(channel.expires_unix_s, now_unix_ns)
+    if channel.deadline_s and not channel.is_settled:
+        fields["Deadline"] = _format_deadline(channel.deadline_s, now_unix_ns)
     if channel.tx_hash:
-        facts["Transaction"] = channel.tx_hash
-    facts |= _settlement(channel.settlement)
-    yield from columns(facts.items())
+        fields["Transaction"] = channel.tx_hash
+    fields |= _settlement(channel.settlement)
+    yield from columns(fields.items())
 
 
 def transaction(raw: object) -> Iterator[str]:
-    """Yield what became of a transaction.
-
-    Raises:
-        ProcessError: It is no transaction.
-    """
-    sent = parsed(TransactionEntry, raw, "a transaction")
-    facts = {
-        "Transaction": sent.tx_hash,
-        "Block": str(sent.block_number),
-        "Gas": f"{sent.gas_used}, for {sent.fee_wei} wei",
+    """Yield the detail view of a transaction; raise `ProcessError` if `raw` is malformed."""
+    tx = parsed(TransactionEntry, raw, "a transaction")
+    fields = {
+        "Transaction": tx.tx_hash,
+        "Block": str(tx.block_number),
+        "Gas": f"{tx.gas_used}, for {tx.fee_wei} wei",
     }
-    yield from columns(facts.items())
+    yield from columns(fields.items())
 
 
 async def _close(
     node: Path | None, channel_id: str, *, force: bool, wait: bool
 ) -> Answer:
     params = {"channel_id": channel_id}
-    shown = await ask_node(node, "channel_show", params, timeout_s=ANSWER_S)
-    window_s = _channel(shown).window_s if wait else 0
+    channel = await ask_node(node, "channel_show", params, timeout_s=ANSWER_S)
+    window_s = _channel(channel).window_s if wait else 0
     progress = Progress()
     with progress.shown():
         progress.doing(f"closing {channel_id}")
@@ -273,7 +270,7 @@ async def _close(
             node,
             "channel_close",
             {**params, "force": force, "wait": wait},
-            timeout_s=CHAIN_S + window_s,
+            timeout_s=CHAIN_TIMEOUT_S + window_s,
             on_progress=lambda _stage, text, _data: progress.step(text),
         )
 
@@ -282,39 +279,39 @@ def _channel(answer: Answer) -> ChannelEntry:
     return parsed(ChannelEntry, answer, "a channel")
 
 
-def _listed(answer: Answer) -> Iterable[str]:
-    found = parsed(_Channels, answer, "a list of channels").channels
-    return table(found, now_unix_ns=time.time_ns())
+def _list_lines(answer: Answer) -> Iterable[str]:
+    channels = parsed(_Channels, answer, "a list of channels").channels
+    return table(channels, now_unix_ns=time.time_ns())
 
 
-def _shown(answer: Answer) -> Iterable[str]:
+def _show_lines(answer: Answer) -> Iterable[str]:
     return details(_channel(answer), now_unix_ns=time.time_ns())
 
 
-def _closed(answer: Answer) -> Iterable[str]:
+def _close_lines(answer: Answer) -> Iterable[str]:
     channel = _channel(answer)
-    if not channel.is_over:
-        pending = "its window has to pass first; the node settles it then, if it runs"
+    if not channel.is_settled:
+        pending = "the node will settle it after the dispute window, if it is running"
         print_notes([f"not settled yet: {pending}"])
     return details(channel, now_unix_ns=time.time_ns())
 
 
-def _disputed(answer: Answer) -> Iterable[str]:
+def _dispute_lines(answer: Answer) -> Iterable[str]:
     if answer.get("tx") is None:
-        return ["Nothing to answer: the chain knows no older state than this node."]
-    return _transaction(answer)
+        return ["Nothing to dispute: the on-chain state is not outdated."]
+    return _transaction_lines(answer)
 
 
-def _transaction(answer: Answer) -> Iterable[str]:
+def _transaction_lines(answer: Answer) -> Iterable[str]:
     return transaction(answer.get("tx"))
 
 
 def _settlement(settlement: SettlementEntry | None) -> dict[str, str]:
     if settlement is None:
         return {}
-    how = "by both" if settlement.cooperative else "by one party, after the window"
+    mode = "cooperatively" if settlement.cooperative else "unilaterally"
     return {
-        "Settled": f"{how}, for {settlement.gas_used} gas",
+        "Settled": f"{mode}, for {settlement.gas_used} gas",
         "Settled in": f"{settlement.tx_hash} (block {settlement.block_number})",
         "Settled net": str(settlement.net),
         "Claimed": str(settlement.claimed),
@@ -324,8 +321,8 @@ def _settlement(settlement: SettlementEntry | None) -> dict[str, str]:
 
 def _in_flight(channel: ChannelEntry) -> str:
     if not channel.in_flight:
-        return "nothing"
-    return f"{channel.in_flight}, which the payee has not signed"
+        return "none"
+    return f"{channel.in_flight} (not signed by the payee)"
 
 
 def _phase(channel: ChannelEntry) -> str:
@@ -335,20 +332,20 @@ def _phase(channel: ChannelEntry) -> str:
     return f"{channel.phase} (unfunded)" if is_unfunded else channel.phase
 
 
-def _pair(payer: int, payee: int) -> str:
-    return f"{payer} of the payer, {payee} of the payee" if payee else str(payer)
+def _format_amounts(payer: int, payee: int) -> str:
+    return f"{payer} (payer), {payee} (payee)" if payee else str(payer)
 
 
 def _time(channel: ChannelEntry, now_unix_ns: int) -> str:
-    if channel.is_over or not channel.expires_unix_s:
+    if channel.is_settled or not channel.expires_unix_s:
         return "-"
     end_s = channel.deadline_s or channel.expires_unix_s
     left_s = end_s - now_unix_ns / NS_PER_S
-    what = "window" if channel.deadline_s else "expires"
-    return f"{what}: {span_of(left_s)} left" if left_s > 0 else f"{what}: over"
+    label = "window" if channel.deadline_s else "expires"
+    return f"{label}: {span_of(left_s)} left" if left_s > 0 else f"{label}: elapsed"
 
 
-def _moment(unix_s: int, now_unix_ns: int) -> str:
+def _format_deadline(unix_s: int, now_unix_ns: int) -> str:
     left_s = unix_s - now_unix_ns / NS_PER_S
     at = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(unix_s))
-    return f"{at} ({span_of(left_s)} left)" if left_s > 0 else f"{at} (over)"
+    return f"{at} ({span_of(left_s)} left)" if left_s > 0 else f"{at} (elapsed)"

@@ -1,4 +1,4 @@
-"""Finds the running node that a command is about, asks it, and reads its answer."""
+"""Lookup of the node selected by ``--node``, and requests to its control socket."""
 
 import os
 import stat
@@ -27,13 +27,12 @@ if TYPE_CHECKING:
 
 
 NODE_VARIABLE: Final = "ZEROSTATE_NODE"
-"""Environment variable that names the node where ``--node`` does not."""
+"""Environment variable that provides the default for ``--node``."""
 
 ANSWER_S: Final = 15.0
-"""Longest wait for an answer that takes no work, in seconds."""
+"""Timeout for requests that the node can serve immediately."""
 
 MAX_SETTINGS_BYTES: Final = 1 << 20
-"""Largest settings file that is read."""
 
 T = TypeVar("T")
 
@@ -42,7 +41,7 @@ NodeOption = Annotated[
     typer.Option(
         "--node",
         metavar="PATH",
-        # The code that opens it reports what is wrong with it.
+        # Errors are reported when the path is opened.
         readable=False,
         help="The node's data directory, control socket or settings file."
         " Default: $ZEROSTATE_NODE.",
@@ -52,11 +51,11 @@ NodeOption = Annotated[
 
 @dataclass(frozen=True, slots=True)
 class NodePlace:
-    """Where a node keeps its things."""
+    """File system locations of a node."""
 
     data_dir: Path
     passphrase_file: Path | None = None
-    """File with its key's passphrase, if its settings name one."""
+    """Passphrase file of the payment key, if configured."""
 
 
 async def ask_node(
@@ -67,15 +66,15 @@ async def ask_node(
     timeout_s: float,
     on_progress: "Progress | None" = None,
 ) -> Mapping[str, object]:
-    """Return what the node that `node` names answers to a control request.
+    """Send a control request to the selected node and return its result.
 
     Raises:
-        ConfigError: `node` names none.
-        NodeNotRunningError: No node runs there, or it ended before it answered.
-        ControlError: The node's answer is an error.
-        ProcessError: It did not answer in time, or not as a node does.
+        ConfigError: `node` does not identify a node.
+        NodeNotRunningError: The node is not running or exited before responding.
+        ControlError: The node returned an error.
+        ProcessError: The request timed out or the response is malformed.
     """
-    # asyncio takes a moment to load; not for --help.
+    # Importing asyncio would slow down --help.
     from zerostate.cli.node.control import ControlClient  # noqa: PLC0415  # see above
 
     path = control_socket(node)
@@ -94,111 +93,101 @@ def show_from_node(
     as_json: bool,
     timeout_s: float = ANSWER_S,
 ) -> int:
-    """Ask the node that `node` names, and print its answer as JSON or in `lines`.
+    """Call `ask_node`, print the result as JSON or through `lines`, and return the exit code.
 
-    Returns:
-        The exit code.
-
-    Raises:
-        ZeroStateError: See `ask_node`; as JSON it has been printed, too.
+    With `as_json`, errors are printed as JSON before they propagate.
     """
-    asking = ask_node(node, method, params, timeout_s=timeout_s)
-    return show_answer(asking, lines, as_json=as_json)
+    call = ask_node(node, method, params, timeout_s=timeout_s)
+    return show_answer(call, lines, as_json=as_json)
 
 
-def parsed(kind: type[T], answer: object, what: str) -> T:
-    """Return an answer, or a part of one, as the named tuple `kind`.
+def parsed(kind: type[T], answer: object, expected: str) -> T:
+    """Validate a decoded JSON value and convert it to the named tuple `kind`.
 
-    What `kind` has no field for is ignored: a newer node may report more. Named
-    tuples take a seventh of the time of dataclasses to define, and ``--help`` loads all.
+    Unknown keys are ignored, since a newer node may report more. Named tuples are used
+    because they are seven times faster to define than dataclasses, and ``--help``
+    imports them all.
 
     Args:
-        kind: Its fields are texts, numbers, booleans, other such named tuples,
-            tuples of them with any length, or one of these or None.
-        answer: As JSON has it.
-        what: What it should be, for people: ``a channel``.
+        kind: Named tuple whose fields are strings, numbers, booleans, nested named
+            tuples, variable-length tuples or optionals of these.
+        response: The decoded JSON value.
+        expected: Description for the error message, such as ``a channel``.
 
     Raises:
-        ProcessError: It is something else.
+        ProcessError: The value does not match `kind`.
     """
     try:
         return _object(kind, answer)
     except TypeError as exc:
-        raise ProcessError(f"the node's answer is not {what}") from exc
+        raise ProcessError(
+            f"invalid response from the node: expected {expected}"
+        ) from exc
 
 
 def control_socket(node: Path | None, environ: Mapping[str, str] = os.environ) -> Path:
-    """Return the path of the control socket of the node that `node` names.
+    """Return the path of a node's control socket.
 
-    Args:
-        node: Its data directory, control socket or settings file; None takes
-            `NODE_VARIABLE`'s.
-        environ: The environment.
+    `node` is a data directory, control socket or settings file, and defaults to
+    `NODE_VARIABLE`.
 
     Raises:
-        ConfigError: Neither names one, or it is none of the three.
+        ConfigError: No node is specified, or the path is none of these.
         NodeNotRunningError: The data directory has no control socket.
     """
-    named, mode = _named(node, environ)
+    selected, mode = _selected_path(node, environ)
     if stat.S_ISSOCK(mode):
-        return named
-    directory = named if stat.S_ISDIR(mode) else _from_settings(named).data_dir
+        return selected
+    directory = selected if stat.S_ISDIR(mode) else _from_settings(selected).data_dir
     path = directory / SOCKET_NAME
     if not path.is_socket():
-        raise NodeNotRunningError(f"no node runs on {directory}")
+        raise NodeNotRunningError(f"no node is running in {directory}")
     return path
 
 
 def place_of(node: Path | None, environ: Mapping[str, str] = os.environ) -> NodePlace:
-    """Return where the node that `node` names keeps its things, running or not.
-
-    Args:
-        node: As for `control_socket`.
-        environ: The environment.
-
-    Raises:
-        ConfigError: It names none.
-    """
-    named, mode = _named(node, environ)
+    """Return the locations of a node, running or not; `node` is as for `control_socket`."""
+    path, mode = _selected_path(node, environ)
     if stat.S_ISDIR(mode):
-        return NodePlace(named)
-    return NodePlace(named.parent) if stat.S_ISSOCK(mode) else _from_settings(named)
+        return NodePlace(path)
+    return NodePlace(path.parent) if stat.S_ISSOCK(mode) else _from_settings(path)
 
 
-def _named(node: Path | None, environ: Mapping[str, str]) -> tuple[Path, int]:
-    """Return the path that names a node, and its mode."""
-    named = node or (
+def _selected_path(node: Path | None, environ: Mapping[str, str]) -> tuple[Path, int]:
+    """Return the path from ``--node`` or the environment, and its file mode."""
+    path = node or (
         Path(environ[NODE_VARIABLE]) if environ.get(NODE_VARIABLE) else None
     )
-    if named is None:
+    if path is None:
         raise ConfigError(
-            f"--node: which node? name its data directory, or set {NODE_VARIABLE}"
+            f"--node: no node specified; pass its data directory or set {NODE_VARIABLE}"
         )
     try:
-        return named, named.stat().st_mode
+        return path, path.stat().st_mode
     except (OSError, ValueError) as exc:
         reason = getattr(exc, "strerror", None) or exc
-        raise ConfigError(f"--node: {named}: {reason}") from exc
+        raise ConfigError(f"--node: {path}: {reason}") from exc
 
 
 def _from_settings(settings: Path) -> NodePlace:
-    """Return what a node's settings file says; a relative path is taken from here."""
-    # Loads a moment longer than --help should take.
+    """Read a node's locations from its settings; paths are relative to the working directory."""
+    # This import would slow down --help.
     from zerostate._base.settings_file import read_settings  # noqa: PLC0415  # see above
 
     try:
         document = read_settings(settings, max_bytes=MAX_SETTINGS_BYTES)
     except ConfigError as exc:
         raise ConfigError(
-            f"--node: neither a directory nor a socket nor a node's settings: {exc}"
+            f"--node: expected a data directory, control socket or settings file: {exc}"
         ) from exc
     match document:
         case {"data_dir": str(data_dir), **others}:
-            named = others.get("payment_passphrase_file")
+            passphrase_file = others.get("payment_passphrase_file")
             return NodePlace(
-                Path(data_dir), Path(named) if isinstance(named, str) else None
+                Path(data_dir),
+                Path(passphrase_file) if isinstance(passphrase_file, str) else None,
             )
-    raise ConfigError(f"--node: {settings}: a node's settings name a data_dir")
+    raise ConfigError(f"--node: {settings}: settings file has no data_dir")
 
 
 def _object(kind: type[T], raw: object) -> T:
@@ -210,10 +199,10 @@ def _object(kind: type[T], raw: object) -> T:
 
 def _value(hint: type, raw: object) -> object:
     if get_origin(hint) is tuple and isinstance(raw, list):
-        return tuple(_value(get_args(hint)[0], each) for each in raw)
+        return tuple(_value(get_args(hint)[0], item) for item in raw)
     if NoneType in get_args(hint):
-        [some] = (each for each in get_args(hint) if each is not NoneType)
-        return None if raw is None else _value(some, raw)
+        [inner] = (item for item in get_args(hint) if item is not NoneType)
+        return None if raw is None else _value(inner, raw)
     if hasattr(hint, "_fields"):
         return _object(hint, raw)
     if not isinstance(raw, int | float if hint is float else hint):

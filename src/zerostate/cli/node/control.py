@@ -1,4 +1,4 @@
-"""Talks to a node over its control socket: JSON lines on a Unix socket."""
+"""Client for a node's control socket (JSON lines over a Unix socket)."""
 
 import asyncio
 import json
@@ -11,20 +11,19 @@ from zerostate.cli.failures import ReportedError
 from zerostate.errors import NodeNotRunningError, PeerLostError, ProcessError
 
 MAX_LINE_BYTES: Final = 1 << 20
-"""Longest line a node may answer with, in bytes; results are a few KB."""
+"""Maximum size of a response line. Typical results are a few KB."""
 
 _CONNECT_TIMEOUT_S: Final = 5.0
 
 Progress = Callable[[str, str, Mapping[str, object]], None]
-"""Called with a stage (``guild.formed``), a text for people, and what programs may want
-to keep, e.g. the ids of the task that has begun."""
+"""Progress callback: stage (``guild.formed``), message, and structured data such as ids."""
 
 
 class ControlError(ReportedError):
-    """A node answered a control request with an error.
+    """Error response to a control request.
 
     Attributes:
-        data: What else the node had to say, e.g. the trace id of a failed task.
+        data: Additional details, such as the trace id of a failed task.
     """
 
     def __init__(
@@ -36,7 +35,7 @@ class ControlError(ReportedError):
 
 @final
 class ControlClient:
-    """One node's control socket. Each call has a connection of its own."""
+    """Control socket client that opens one connection per call."""
 
     def __init__(
         self,
@@ -45,13 +44,13 @@ class ControlClient:
         *,
         unreachable: type[PeerLostError | NodeNotRunningError] = PeerLostError,
     ) -> None:
-        """Connect from `call` on.
+        """Create a client without connecting.
 
         Args:
-            name: What errors call the node.
-            path: Its control socket.
-            unreachable: What it is when nobody listens there, as at a socket that a
-                killed node has left behind, or the node goes away before it answers.
+            name: Name of the node in error messages.
+            path: Path of the control socket.
+            unreachable: Exception to raise if the connection fails, as on a stale
+                socket, or closes before the response.
         """
         self._name = name
         self._path = path
@@ -65,16 +64,14 @@ class ControlClient:
         timeout_s: float,
         on_progress: Progress | None = None,
     ) -> Mapping[str, object]:
-        """Return the node's result.
+        """Send a request and return its result.
 
-        On a timeout or on cancellation the node may still act on the request.
+        After a timeout or cancellation the node may still process the request.
 
         Raises:
-            ControlError: The node's answer is an error.
-            PeerLostError: No node can be reached, or its process went away before it
-                answered; or NodeNotRunningError, see `unreachable`.
-            ProcessError: The node did not answer within `timeout_s`, or answered
-                nonsense.
+            ControlError: The node returned an error.
+            PeerLostError: The connection failed or closed early; see `unreachable`.
+            ProcessError: The request timed out or the response is malformed.
         """
         reader, writer = await self._connect()
         try:
@@ -82,20 +79,20 @@ class ControlClient:
                 request = {"id": 1, "method": method, "params": params}
                 writer.write(json.dumps(request).encode() + b"\n")
                 await writer.drain()
-                return await self._read_answer(reader, method, on_progress)
+                return await self._read_response(reader, method, on_progress)
         except TimeoutError:
             raise ProcessError(
-                f"{self._name} did not answer {method!r} within {timeout_s:g} s"
+                f"{self._name} did not respond to {method!r} within {timeout_s:g} s"
             ) from None
         except OSError as exc:
-            raise self._gone(method) from exc
+            raise self._disconnected(method) from exc
         finally:
             writer.close()
             with suppress(OSError):
                 await writer.wait_closed()
 
-    def _gone(self, method: str) -> PeerLostError | NodeNotRunningError:
-        return self._unreachable(f"{self._name} went away during {method!r}")
+    def _disconnected(self, method: str) -> PeerLostError | NodeNotRunningError:
+        return self._unreachable(f"{self._name} disconnected during {method!r}")
 
     async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         try:
@@ -104,10 +101,12 @@ class ControlClient:
                     self._path, limit=MAX_LINE_BYTES
                 )
         except OSError as exc:
-            said = str(exc) or f"no connection within {_CONNECT_TIMEOUT_S:g} s"
-            raise self._unreachable(f"no node answers at {self._path}: {said}") from exc
+            reason = str(exc) or f"timed out after {_CONNECT_TIMEOUT_S:g} s"
+            raise self._unreachable(
+                f"cannot connect to the node at {self._path}: {reason}"
+            ) from exc
 
-    async def _read_answer(
+    async def _read_response(
         self,
         reader: asyncio.StreamReader,
         method: str,
@@ -126,18 +125,18 @@ class ControlClient:
                     )
                 case _:
                     raise ProcessError(
-                        f"{self._name} answered {method!r} with nonsense"
+                        f"{self._name} sent an invalid response to {method!r}"
                     )
 
     async def _read_line(self, reader: asyncio.StreamReader, method: str) -> object:
         try:
             line = await reader.readline()
             if not line:
-                raise self._gone(method)
+                raise self._disconnected(method)
             return json.loads(line)
         except (RecursionError, ValueError) as exc:
             raise ProcessError(
-                f"{self._name} answered {method!r} with a malformed line"
+                f"{self._name} sent a malformed line in response to {method!r}"
             ) from exc
 
 

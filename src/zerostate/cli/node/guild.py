@@ -1,4 +1,4 @@
-"""``zerostate guild``: the guilds of a running node."""
+"""``zerostate guild``: manage the guilds of a running node."""
 
 import time
 from collections.abc import Iterable, Iterator, Sequence
@@ -27,8 +27,8 @@ def list_guilds(
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
-    """List a node's open guilds and those that ended recently."""
-    return show_from_node(node, "guild_list", {}, _listed, as_json=as_json)
+    """List a node's active and recently ended guilds."""
+    return show_from_node(node, "guild_list", {}, _list_lines, as_json=as_json)
 
 
 @guild_app.command("show")
@@ -39,9 +39,9 @@ def show_guild(
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
-    """Show a guild's members, what they offer, and when it ends."""
+    """Show a guild's members, capabilities and expiry."""
     return show_from_node(
-        node, "guild_show", {"guild_id": guild_id}, _shown, as_json=as_json
+        node, "guild_show", {"guild_id": guild_id}, _show_lines, as_json=as_json
     )
 
 
@@ -57,15 +57,15 @@ def create_guild(
         ),
     ],
     members: Annotated[
-        int, typer.Option(metavar="N", min=1, help="Members to wait for.")
+        int, typer.Option(metavar="N", min=1, help="Number of members to wait for.")
     ] = 1,
     max_members: Annotated[
         int | None,
         typer.Option(
             metavar="N",
             min=2,
-            help="Most members, this node and observers included. Default: those"
-            " waited for, and this node.",
+            help="Maximum guild size, including this node and observers. Default:"
+            " --members plus this node.",
         ),
     ] = None,
     ttl_s: Annotated[
@@ -102,7 +102,7 @@ def create_guild(
         node,
         "guild_create",
         params,
-        _shown,
+        _show_lines,
         as_json=as_json,
         timeout_s=ANSWER_S + max(0.0, wait_s),
     )
@@ -118,13 +118,11 @@ def leave_guild(
 ) -> int:
     """Leave a guild; if this node created it, dissolve it."""
     return show_from_node(
-        node, "guild_leave", {"guild_id": guild_id}, _farewell, as_json=as_json
+        node, "guild_leave", {"guild_id": guild_id}, _leave_lines, as_json=as_json
     )
 
 
 class MemberEntry(NamedTuple):
-    """One member of a guild."""
-
     peer_id: str
     role: str
     capabilities: tuple[str, ...]
@@ -134,7 +132,7 @@ class MemberEntry(NamedTuple):
 
 
 class GuildEntry(NamedTuple):
-    """One guild, as its node knows it (`zerostate.guild.GuildView`)."""
+    """A guild in a node's response (`zerostate.guild.GuildView`)."""
 
     guild_id: str
     state: str
@@ -153,16 +151,16 @@ class _Guilds(NamedTuple):
     guilds: tuple[GuildEntry, ...]
 
 
-class _Left(NamedTuple):
+class _LeaveResult(NamedTuple):
     guild_id: str
     done: str
     """``left`` or ``dissolved``."""
     untold: str | None
-    """Why the others could not be notified; None if they were."""
+    """Reason why the other members could not be notified, if any."""
 
 
 def table(guilds: Sequence[GuildEntry], *, now_unix_ns: int) -> Iterator[str]:
-    """Yield one line a guild, under a heading; a line that says so without any."""
+    """Yield a table of guilds, or a placeholder line if there are none."""
     if not guilds:
         yield "No guilds."
         return
@@ -172,8 +170,8 @@ def table(guilds: Sequence[GuildEntry], *, now_unix_ns: int) -> Iterator[str]:
 
 
 def details(guild: GuildEntry, *, now_unix_ns: int) -> Iterator[str]:
-    """Yield all that is known of one guild."""
-    facts = {
+    """Yield the detail view of a guild and its member table."""
+    fields = {
         "Guild": guild.guild_id,
         "State": _state(guild),
         "Time": _time(guild, now_unix_ns),
@@ -183,37 +181,37 @@ def details(guild: GuildEntry, *, now_unix_ns: int) -> Iterator[str]:
         "Version": str(guild.version),
         "Key epoch": "-" if guild.epoch is None else str(guild.epoch),
     }
-    yield from columns(facts.items())
+    yield from columns(fields.items())
     yield ""
-    rows = [("MEMBER", "ROLE", "OFFERS", "PRICE", "HEARD")]
+    rows = [("MEMBER", "ROLE", "CAPABILITIES", "PRICE", "LAST SEEN")]
     rows += [
         (
             member.peer_id,
             member.role,
             ", ".join(member.capabilities) or "-",
             _price(member),
-            _heard(member),
+            _last_seen(member),
         )
         for member in guild.members
     ]
     yield from columns(rows)
 
 
-def _listed(answer: Answer) -> Iterable[str]:
-    found = parsed(_Guilds, answer, "a list of guilds").guilds
-    return table(found, now_unix_ns=time.time_ns())
+def _list_lines(answer: Answer) -> Iterable[str]:
+    guilds = parsed(_Guilds, answer, "a list of guilds").guilds
+    return table(guilds, now_unix_ns=time.time_ns())
 
 
-def _shown(answer: Answer) -> Iterable[str]:
+def _show_lines(answer: Answer) -> Iterable[str]:
     guild = parsed(GuildEntry, answer, "a guild")
     return details(guild, now_unix_ns=time.time_ns())
 
 
-def _farewell(answer: Answer) -> Iterable[str]:
-    left = parsed(_Left, answer, "the end of a membership")
+def _leave_lines(answer: Answer) -> Iterable[str]:
+    left = parsed(_LeaveResult, answer, "a leave result")
     if left.untold is not None:
         print_notes(
-            [f"warning: the others could not be notified: {one_line(left.untold)}"]
+            [f"warning: could not notify the other members: {one_line(left.untold)}"]
         )
     return [one_line(f"{left.done} {left.guild_id}")]
 
@@ -251,6 +249,6 @@ def _price(member: MemberEntry) -> str:
     return f"{member.price_base} + {member.price_per_gigafuel}/gigafuel"
 
 
-def _heard(member: MemberEntry) -> str:
+def _last_seen(member: MemberEntry) -> str:
     age_s = member.heartbeat_age_s
     return "-" if age_s is None else f"{span_of(age_s)} ago"

@@ -1,4 +1,4 @@
-"""``zerostate key``: the key that a node pays and is paid with."""
+"""``zerostate key``: manage a node's payment key."""
 
 import os
 from collections.abc import Callable, Iterator
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from zerostate.payment.keys.key_file import KeyFacts
     from zerostate.payment.keys.keystore import Passphrase
 
-# Nothing heavy is imported above: each command loads what it needs when it is called.
+# Heavy modules are imported lazily to keep --help fast.
 # ruff: noqa: PLC0415
 
 key_app = typer.Typer(help="Show, encrypt, back up or restore a node's payment key.")
@@ -29,7 +29,7 @@ KeyNode = Annotated[
     typer.Option(
         "--node",
         metavar="PATH",
-        # The code that opens it reports what is wrong with it.
+        # Errors are reported when the path is opened.
         readable=False,
         help="The node's settings file or data directory. Default: $ZEROSTATE_NODE.",
     ),
@@ -53,12 +53,12 @@ def show_key(
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
-    """Show the key's address and whether it is encrypted, not the key."""
+    """Show the key's address and encryption status."""
 
     def work() -> Answer:
         from zerostate.payment.keys.key_file import look_at_key
 
-        return _answer(look_at_key(place_of(node).data_dir))
+        return _key_json(look_at_key(place_of(node).data_dir))
 
     return _run(work, as_json=as_json)
 
@@ -76,10 +76,10 @@ def encrypt(
     def work() -> Answer:
         from zerostate.payment.keys.key_file import encrypt_key
 
-        place = place_of(node)
-        passphrase = _passphrase(place, passphrase_file)
-        with _hold_stopped_node(place):
-            return _answer(encrypt_key(place.data_dir, passphrase))
+        paths = place_of(node)
+        passphrase = _passphrase(paths, passphrase_file)
+        with _lock_data_dir(paths):
+            return _key_json(encrypt_key(paths.data_dir, passphrase))
 
     return _run(work, as_json=as_json)
 
@@ -87,7 +87,7 @@ def encrypt(
 @key_app.command("backup")
 def back_up(
     target: Annotated[
-        Path, typer.Argument(metavar="FILE", help="New file for the backup.")
+        Path, typer.Argument(metavar="FILE", help="Backup file to create.")
     ],
     *,
     channels: Annotated[
@@ -112,15 +112,15 @@ def back_up(
         from zerostate.payment.keys.key_file import back_up_key
         from zerostate.payment.store.backup import back_up_store
 
-        place = place_of(node)
-        passphrase = _passphrase(place, passphrase_file)
+        paths = place_of(node)
+        passphrase = _passphrase(paths, passphrase_file)
         if channels is None:
-            return _answer(back_up_key(place.data_dir, target, passphrase))
-        # A backup that cannot end should not begin.
-        _check_free(target, channels)
-        with _hold_stopped_node(place):
-            facts = _answer(back_up_key(place.data_dir, target, passphrase))
-            count = back_up_store(place.data_dir, channels)
+            return _key_json(back_up_key(paths.data_dir, target, passphrase))
+        # Check both targets first to avoid a partial backup.
+        _check_absent(target, channels)
+        with _lock_data_dir(paths):
+            facts = _key_json(back_up_key(paths.data_dir, target, passphrase))
+            count = back_up_store(paths.data_dir, channels)
         return {**facts, "channels": {"path": str(channels), "count": count}}
 
     return _run(work, as_json=as_json)
@@ -129,7 +129,7 @@ def back_up(
 @key_app.command("restore")
 def restore(
     source: Annotated[
-        Path, typer.Argument(metavar="FILE", help="File that 'key backup' wrote.")
+        Path, typer.Argument(metavar="FILE", help="File created by 'key backup'.")
     ],
     *,
     channels: Annotated[
@@ -138,8 +138,8 @@ def restore(
             "--channels",
             metavar="FILE",
             readable=False,
-            help="Also restore the channels in this file. They take payments again once"
-            " the counterparty has sent its newest state.",
+            help="Also restore the channels from this file. Payments resume once"
+            " the counterparty has sent its latest state.",
         ),
     ] = None,
     node: KeyNode = None,
@@ -150,10 +150,10 @@ def restore(
     """Restore a key to a node that has none. Stop the node first."""
 
     def work() -> Answer:
-        place = place_of(node)
-        passphrase = _passphrase(place, passphrase_file)
-        with hold_data_dir(place.data_dir):
-            return _restore(place.data_dir, source, channels, passphrase)
+        paths = place_of(node)
+        passphrase = _passphrase(paths, passphrase_file)
+        with hold_data_dir(paths.data_dir):
+            return _restore(paths.data_dir, source, channels, passphrase)
 
     return _run(work, as_json=as_json)
 
@@ -168,16 +168,16 @@ def _restore(
 
     identity = data_dir / IDENTITY_NAME
     if channels is not None:
-        # A restore that cannot end should not begin.
+        # Check the preconditions first to avoid a partial restore.
         check_no_store(data_dir)
         if not identity.exists():
             raise ConfigError(
-                f"{identity}: is not there; channels are with the peer that it names, "
-                "so put it back first"
+                f"{identity}: not found; channels are bound to the node's identity, "
+                "so restore this file first"
             )
     facts = restore_key(source, data_dir, passphrase)
     if channels is None:
-        return _answer(facts)
+        return _key_json(facts)
     count = restore_store(
         channels,
         data_dir,
@@ -185,34 +185,34 @@ def _restore(
         peer_id=load_or_create(identity).peer_id,
     )
     path = data_dir / STORE_FILE
-    return {**_answer(facts), "channels": {"path": str(path), "count": count}}
+    return {**_key_json(facts), "channels": {"path": str(path), "count": count}}
 
 
-def _hold_stopped_node(place: NodePlace) -> AbstractContextManager[None]:
-    if not place.data_dir.is_dir():
-        raise ConfigError(f"--node: {place.data_dir}: there is no such directory")
-    return hold_data_dir(place.data_dir)
+def _lock_data_dir(paths: NodePlace) -> AbstractContextManager[None]:
+    if not paths.data_dir.is_dir():
+        raise ConfigError(f"--node: {paths.data_dir}: no such directory")
+    return hold_data_dir(paths.data_dir)
 
 
-def _check_free(*targets: Path) -> None:
+def _check_absent(*targets: Path) -> None:
     for target in targets:
         if os.path.lexists(target):
-            raise ConfigError(f"{target}: is there already, and is not overwritten")
+            raise ConfigError(f"{target}: already exists and will not be overwritten")
 
 
-def _passphrase(place: NodePlace, file: Path | None) -> "Passphrase":
+def _passphrase(paths: NodePlace, file: Path | None) -> "Passphrase":
     from zerostate.payment.keys.keystore import PASSPHRASE_VARIABLE, Passphrase
 
-    found = Passphrase.find(file or place.passphrase_file)
-    if found is None:
+    passphrase = Passphrase.find(file or paths.passphrase_file)
+    if passphrase is None:
         raise ConfigError(
-            "--passphrase-file: there is no passphrase; name a file with it, here or "
-            f"as payment_passphrase_file in the settings, or set {PASSPHRASE_VARIABLE}"
+            "--passphrase-file: no passphrase provided; use this option, "
+            f"payment_passphrase_file in the settings, or {PASSPHRASE_VARIABLE}"
         )
-    return found
+    return passphrase
 
 
-def _answer(facts: "KeyFacts") -> Answer:
+def _key_json(facts: "KeyFacts") -> Answer:
     return {
         "address": facts.address,
         "path": str(facts.path),
@@ -223,7 +223,7 @@ def _answer(facts: "KeyFacts") -> Answer:
 def _lines(answer: Answer) -> Iterator[str]:
     yield f"Address   {answer['address']}"
     yield f"Key       {answer['path']}"
-    yield f"Kept      {'encrypted' if answer['encrypted'] else 'plain, mode 0600'}"
+    yield f"Storage   {'encrypted' if answer['encrypted'] else 'unencrypted, mode 0600'}"
     match answer:
         case {"channels": {"path": str(path), "count": int(count)}}:
             yield f"Channels  {path} ({count})"

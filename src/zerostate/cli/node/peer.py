@@ -1,4 +1,4 @@
-"""``zerostate node``: runs one peer in this process, and lists and bans its neighbours."""
+"""``zerostate node``: run a peer, list its connections and manage bans."""
 
 import os
 import time
@@ -27,11 +27,11 @@ if TYPE_CHECKING:
     from zerostate.node.app import Ready
     from zerostate.node.config import NodeConfig
 
-# Nothing heavy is imported above: each command loads what it needs when it is called.
+# Heavy modules are imported lazily to keep --help fast.
 # ruff: noqa: PLC0415
 
 MAX_BAN_S: Final = 10 * 365 * 86_400.0
-"""Longest ban with an end that a node takes, in seconds: ten years."""
+"""Maximum duration of a temporary ban: ten years."""
 
 node_app = typer.Typer(help="Run a peer, list its connections, and ban other peers.")
 
@@ -48,9 +48,9 @@ def run(
         typer.Option(
             "--config",
             metavar="FILE",
-            # The code that opens it reports what is wrong with it.
+            # Errors are reported when the path is opened.
             readable=False,
-            help="Settings, JSON or TOML; see NodeConfig in docs/config.md.",
+            help="Settings file (JSON or TOML); see NodeConfig in docs/config.md.",
         ),
     ],
     as_json: JsonLines = False,
@@ -94,23 +94,23 @@ def ban_peer(
             "--for",
             metavar="SECONDS",
             parser=parse_seconds,
-            help="Length of the ban. Default: until it is lifted.",
+            help="Ban duration. Default: permanent.",
         ),
     ] = None,
     node: NodeOption = None,
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
-    """Disconnect a peer and refuse its connections."""
+    """Disconnect a peer and reject its connections."""
     with failing_as_json(as_json=as_json):
-        # NaN is not above 0 either.
+        # The negated comparison also rejects NaN.
         if for_s is not None and not 0 < for_s <= MAX_BAN_S:
             raise ConfigError(
-                f"--for: {for_s:g} is not a number of seconds above 0 and up to"
-                f" {MAX_BAN_S:.0f}; without --for a ban has no end"
+                f"--for: must be > 0 and <= {MAX_BAN_S:.0f} seconds, got {for_s:g};"
+                " omit --for to ban permanently"
             )
     params = {"peer_id": peer_id, "for_s": for_s}
-    return show_from_node(node, "peer_ban", params, _banned, as_json=as_json)
+    return show_from_node(node, "peer_ban", params, _ban_lines, as_json=as_json)
 
 
 @node_app.command("unban")
@@ -123,23 +123,23 @@ def unban_peer(
 ) -> int:
     """Lift a ban."""
     return show_from_node(
-        node, "peer_unban", {"peer_id": peer_id}, _unbanned, as_json=as_json
+        node, "peer_unban", {"peer_id": peer_id}, _unban_lines, as_json=as_json
     )
 
 
 def run_node(path: Path, *, as_json: bool, verbose: bool) -> int:
-    """Run the peer that the file `path` describes; return the exit code.
+    """Run the peer configured in `path` and return the exit code.
 
-    Logs go to standard error, one JSON object a line. On standard output come, when it
-    can be used, its peer id, addresses, control socket and the URL of its health
-    server; with `as_json` as ``{"event": "ready", ...}``, and at the end
-    ``{"event": "ended"}`` or ``{"event": "failed", "error": {"code", "message"}}``.
+    Logs go to stderr as JSON lines. Once ready, the peer id, addresses, control socket
+    and health URL go to stdout. With `as_json`, stdout gets ``{"event": "ready", ...}``
+    and finally ``{"event": "ended"}`` or ``{"event": "failed", "error": {"code",
+    "message"}}``.
 
     Raises:
-        UnsupportedPlatformError: This is not Linux.
-        ConfigError: The settings cannot be used; carries every problem.
-        PortInUseError: An address to listen on is taken.
-        StoreLockedError: Another node runs on the same data directory.
+        UnsupportedPlatformError: The platform is not Linux.
+        ConfigError: The settings are invalid; lists every problem.
+        PortInUseError: A listen address is in use.
+        StoreLockedError: Another node is using the data directory.
     """
     parent_pid = os.getppid()
     with reporting_end(as_json=as_json):
@@ -157,7 +157,7 @@ def run_node(path: Path, *, as_json: bool, verbose: bool) -> int:
 
 
 class PeerEntry(NamedTuple):
-    """One peer that a node is connected with."""
+    """A connected peer."""
 
     peer_id: str
     address: str | None
@@ -167,85 +167,79 @@ class PeerEntry(NamedTuple):
 
 
 class BanEntry(NamedTuple):
-    """A peer that a node refuses."""
+    """A banned peer."""
 
     peer_id: str
     until_unix_ns: int | None
-    """None: until it is lifted."""
+    """None for a permanent ban."""
 
 
 class _Peers(NamedTuple):
-    count: int  # type: ignore[assignment]  # its name in the answer; hides a method
+    count: int  # type: ignore[assignment]  # JSON key; shadows tuple.count
     peers: tuple[PeerEntry, ...]
-    """As many of them as one answer has room for."""
+    """Truncated if the full list does not fit in one response."""
     bans: tuple[BanEntry, ...]
 
 
-class _Lifted(NamedTuple):
+class _UnbanResult(NamedTuple):
     peer_id: str
     was_banned: bool
 
 
 def peers_and_bans(answer: Mapping[str, object], now_unix_ns: int) -> Iterator[str]:
-    """Yield who is connected and who is banned.
-
-    Raises:
-        ProcessError: The answer is something else.
-    """
-    found = parsed(_Peers, answer, "a list of peers")
-    yield from _peers(found.peers, found.count)
-    if found.bans:
+    """Yield the tables of connected and banned peers."""
+    listing = parsed(_Peers, answer, "a list of peers")
+    yield from _peers(listing.peers, listing.count)
+    if listing.bans:
         yield ""
-        rows = [("BANNED", "ENDS")]
-        rows += [(ban.peer_id, _end(ban, now_unix_ns)) for ban in found.bans]
+        rows = [("BANNED", "EXPIRES")]
+        rows += [(ban.peer_id, _expiry(ban, now_unix_ns)) for ban in listing.bans]
         yield from columns(rows)
 
 
 def ban_line(answer: Mapping[str, object], now_unix_ns: int) -> str:
-    """Return what came of a ban.
-
-    Raises:
-        ProcessError: The answer is something else.
-    """
+    """Return the confirmation message for a ban."""
     ban = parsed(BanEntry, answer, "a ban")
-    return f"banned {ban.peer_id}; ends {_end(ban, now_unix_ns)}"
+    return f"banned {ban.peer_id}; expires {_expiry(ban, now_unix_ns)}"
 
 
 def _lines(config: "NodeConfig", ready: "Ready") -> Iterator[str]:
     yield f"Peer id         {ready.peers.peer_id}"
     for address in ready.peers.addresses:
-        yield f"Listens on      {address}"
+        yield f"Listening on    {address}"
     if not ready.peers.addresses:
-        yield "Listens on      nothing; it only dials"
-    yield f"Health          {ready.ops_url or 'not served; set ops_listen'}"
+        yield "Listening on    none (outbound connections only)"
+    yield f"Health          {ready.ops_url or 'disabled; set ops_listen'}"
     yield f"Control socket  {config.control_socket}"
-    yield "Ctrl-C ends it."
+    yield "Press Ctrl-C to stop."
 
 
-def _banned(answer: Answer) -> Iterable[str]:
-    _warn_unkept(answer)
+def _ban_lines(answer: Answer) -> Iterable[str]:
+    _warn_if_not_persisted(answer)
     return [one_line(ban_line(answer, time.time_ns()))]
 
 
-def _unbanned(answer: Answer) -> Iterable[str]:
-    _warn_unkept(answer)
-    lifted = parsed(_Lifted, answer, "the end of a ban")
-    said = "unbanned" if lifted.was_banned else "was not banned:"
-    return [one_line(f"{said} {lifted.peer_id}")]
+def _unban_lines(answer: Answer) -> Iterable[str]:
+    _warn_if_not_persisted(answer)
+    result = parsed(_UnbanResult, answer, "an unban result")
+    prefix = "unbanned" if result.was_banned else "was not banned:"
+    return [one_line(f"{prefix} {result.peer_id}")]
 
 
-def _warn_unkept(answer: Answer) -> None:
+def _warn_if_not_persisted(answer: Answer) -> None:
     if answer.get("unkept") is not None:
         print_notes(
-            [f"warning: a restart will forget it: {one_line(str(answer['unkept']))}"]
+            [
+                f"warning: the change will not survive a restart: {one_line(str(answer['unkept']))}"
+            ]
         )
 
 
 def _peers(peers: Sequence[PeerEntry], count: int) -> Iterator[str]:
     if not peers:
-        yield "no peer is connected"
+        yield "No connected peers."
         return
-    rows = [("PEER", "PATH", "ROUND TRIP", "CLOCK")]
+    rows = [("PEER", "PATH", "ROUND TRIP", "CLOCK OFFSET")]
     rows += [
         (peer.peer_id, _path(peer), _round_trip(peer), _clock(peer)) for peer in peers
     ]
@@ -267,7 +261,7 @@ def _clock(peer: PeerEntry) -> str:
     return "-" if offset_ns is None else f"{offset_ns / _NS_PER_MS:+.1f} ms"
 
 
-def _end(ban: BanEntry, now_unix_ns: int) -> str:
+def _expiry(ban: BanEntry, now_unix_ns: int) -> str:
     if ban.until_unix_ns is None:
         return "never"
     return f"in {span_of((ban.until_unix_ns - now_unix_ns) / NS_PER_S)}"

@@ -1,1 +1,1 @@
-"""Commands about a tracing stack: running one, and asking one."""
+"""Commands that run, maintain and query a tracing stack."""

@@ -1,4 +1,4 @@
-"""Alerts of a running stack, and rules tried on its traces."""
+"""``zerostate alerts``: list alerts and backtest alerting rules."""
 
 import datetime as dt
 from collections.abc import Iterator, Mapping
@@ -15,60 +15,53 @@ from zerostate.errors import QueryError
 from zerostate.stack.alerts.rules import parse_rules
 from zerostate.units import NS_PER_S
 
-Standing = Mapping[str, Any]
-"""What a stack says of its rules and their alerts."""
+AlertStatus = Mapping[str, Any]
+"""Response of ``/api/zs/alerts``."""
 
 _MAX_TEXT_COLUMNS: Final = 100
 
 DEFAULT_SINCE: Final = "24h"
-"""How far back rules are tried by default."""
 
 CHECK_TIMEOUT_S: Final = 600.0
-"""Longest wait for a stack to try all rules of a file, in seconds."""
+"""Timeout for backtesting all rules of a file."""
 
 MAX_SHOWN: Final = 20
-"""Alerts of one rule that are shown: the last ones. ``--json`` has up to 1,000."""
+"""Most recent alerts to print per rule. ``--json`` includes up to 1,000."""
 
 
 async def list_alerts(*, url: str, as_json: bool) -> int:
-    """Print the alerts of the stack's rules; return the exit code.
-
-    Raises:
-        QueryError: No stack answers, or none that knows alerts.
-    """
+    """Print the stack's alerts and return the exit code."""
     async with open_query(url) as query:
-        standing = await alerts_of(query)
+        status = await alerts_of(query)
     if as_json:
-        print_json(standing)
+        print_json(status)
         return EXIT_OK
-    if standing["file"]:
-        print_text(lines_of_alerts(standing))
+    if status["file"]:
+        print_text(lines_of_alerts(status))
     else:
-        print_notes(["the stack has no alerting rules: zerostate up --alerts FILE"])
-    if standing["problem"]:
-        print_notes([f"the former rules are in force: {standing['problem']}"])
-    if standing["webhook"] and standing["webhook"]["problem"]:
-        problem = standing["webhook"]["problem"]
-        print_notes([f"alerts cannot be delivered to the webhook: {problem}"])
+        print_notes(["no alerting rules are loaded; use 'zerostate up --alerts FILE'"])
+    if status["problem"]:
+        print_notes(
+            [f"reload failed, the previous rules remain active: {status['problem']}"]
+        )
+    if status["webhook"] and status["webhook"]["problem"]:
+        problem = status["webhook"]["problem"]
+        print_notes([f"cannot deliver alerts to the webhook: {problem}"])
     return EXIT_OK
 
 
-async def alerts_of(query: QueryClient) -> Standing:
-    """Return what a stack says of its alerts.
-
-    Raises:
-        QueryError: None answers, or none that knows alerts.
-    """
+async def alerts_of(query: QueryClient) -> AlertStatus:
+    """Fetch the rules and their alerts; raise `QueryError` if that is not supported."""
     answer = await query.ask("/api/zs/alerts")
     if isinstance(answer, dict) and {"file", "problem", "rules"} <= answer.keys():
         return answer
-    raise QueryError("the answer is not a list of alerts")
+    raise QueryError("invalid response from the stack: expected a list of alerts")
 
 
-def lines_of_alerts(standing: Standing) -> Iterator[str]:
-    """Yield a line for each alert, and one for each rule without any."""
+def lines_of_alerts(status: AlertStatus) -> Iterator[str]:
+    """Yield a table row for each alert and for each inactive or failed rule."""
     rows = [("STATE", "SINCE", "VALUE", "ALERT", "")]
-    for rule in standing["rules"]:
+    for rule in status["rules"]:
         for alert in rule["alerts"]:
             since = dt.datetime.fromisoformat(alert["since"]).timestamp()
             rows.append(
@@ -88,15 +81,15 @@ def lines_of_alerts(standing: Standing) -> Iterator[str]:
     return columns(rows)
 
 
-def alert_text(episode: Mapping[str, Any]) -> str:
-    """Return the text for people that an alert has, or else its labels."""
-    texts = episode["annotations"]
+def alert_text(alert: Mapping[str, Any]) -> str:
+    """Return an alert's summary, falling back to its description and then its labels."""
+    annotations = alert["annotations"]
     text = (
-        texts.get("summary")
-        or texts.get("description")
+        annotations.get("summary")
+        or annotations.get("description")
         or ", ".join(
             f"{name}={value}"
-            for name, value in episode["labels"].items()
+            for name, value in alert["labels"].items()
             if name != "alertname"
         )
     )
@@ -104,46 +97,42 @@ def alert_text(episode: Mapping[str, Any]) -> str:
 
 
 async def check_rules(file: Path, *, since: str | None, url: str, as_json: bool) -> int:
-    """Check a file and print what came of it; return the exit code.
+    """Validate and backtest a rules file, print the result, and return the exit code.
 
     Raises:
-        ConfigError: Something is wrong with the file, or with `since`.
-        QueryError: `since` is given, and no stack answers.
+        ConfigError: The file or `since` is invalid.
+        QueryError: `since` is set and the stack is unreachable.
     """
     since_s = seconds_of("--since", since or DEFAULT_SINCE)
     text = read_text(file)
     count = sum(1 for _ in parse_rules(text, file).rules())
-    right = f"{file}: no mistakes in {counted(count, 'rule')}"
+    summary = f"{file}: OK, {counted(count, 'rule')} found"
     try:
         async with open_query(url) as query:
-            rules = await tried(query, text, since_s)
+            rules = await backtest(query, text, since_s)
     except QueryError as error:
         if since is not None:
             raise
         if as_json:
             print_json({"rules": None})
         else:
-            print_text([right])
-        print_notes([f"not tried on stored traces: {error}"])
+            print_text([summary])
+        print_notes([f"skipped evaluation against stored traces: {error}"])
         return EXIT_OK
     if as_json:
         print_json({"rules": rules})
     else:
         print_lines(
             [
-                (right, False),
-                *((one, False) for one in report(rules, since or DEFAULT_SINCE)),
+                (summary, False),
+                *((line, False) for line in report(rules, since or DEFAULT_SINCE)),
             ]
         )
     return EXIT_OK
 
 
-async def tried(query: QueryClient, rules: str, since_s: int) -> list[Any]:
-    """Return what a stack says of rules, given the text of their file.
-
-    Raises:
-        QueryError: No stack answers, or none that knows alerts.
-    """
+async def backtest(query: QueryClient, rules: str, since_s: int) -> list[Any]:
+    """Evaluate the text of a rules file against the stack's stored traces."""
     answer = await query.ask(
         "/api/zs/alerts/check",
         {"since": f"{since_s}s"},
@@ -151,13 +140,13 @@ async def tried(query: QueryClient, rules: str, since_s: int) -> list[Any]:
         timeout_s=CHECK_TIMEOUT_S,
     )
     match answer:
-        case {"rules": list(found)}:
-            return found
-    raise QueryError("the answer is not a list of rules")
+        case {"rules": list(results)}:
+            return results
+    raise QueryError("invalid response from the stack: expected a list of rules")
 
 
 def report(rules: list[Any], since: str) -> Iterator[str]:
-    """Yield what came of each rule, in lines."""
+    """Yield the backtest result of each rule."""
     yield f"In the last {since}:"
     for rule in rules:
         name, fired = shown_name(rule["alert"], _MAX_TEXT_COLUMNS), rule["fired"]
@@ -169,15 +158,15 @@ def report(rules: list[Any], since: str) -> Iterator[str]:
         )
         yield f"{name}: would {times}"
         if len(fired) > MAX_SHOWN:
-            yield f"  … the last {MAX_SHOWN}:"
-        for one in fired[-MAX_SHOWN:]:
-            yield f"  {_when(one)}  {alert_text(one)}"
+            yield f"  … showing the last {MAX_SHOWN}:"
+        for alert in fired[-MAX_SHOWN:]:
+            yield f"  {_format_period(alert)}  {alert_text(alert)}"
 
 
-def _when(episode: Mapping[str, Any]) -> str:
-    start = dt.datetime.fromisoformat(episode["startsAt"])
-    shown = f"{start.astimezone():%Y-%m-%d %H:%M:%S}"
-    if not episode["endsAt"]:
-        return f"{shown}, still firing"
-    end = dt.datetime.fromisoformat(episode["endsAt"])
-    return f"{shown} for {span_of((end - start).total_seconds())}"
+def _format_period(alert: Mapping[str, Any]) -> str:
+    start = dt.datetime.fromisoformat(alert["startsAt"])
+    started = f"{start.astimezone():%Y-%m-%d %H:%M:%S}"
+    if not alert["endsAt"]:
+        return f"{started}, still firing"
+    end = dt.datetime.fromisoformat(alert["endsAt"])
+    return f"{started} for {span_of((end - start).total_seconds())}"

@@ -1,4 +1,4 @@
-"""Commands that ask a tracing stack, and their options."""
+"""Definitions of the commands that query and maintain a tracing stack."""
 
 from pathlib import Path
 from typing import Annotated
@@ -21,10 +21,10 @@ from zerostate.cli.output import (
     run_async,
 )
 
-# Nothing heavy is imported above: each command loads what it needs when it is called.
+# Heavy modules are imported lazily to keep --help fast.
 # ruff: noqa: PLC0415
 
-alerts_app = typer.Typer(help="List alerts, and check alerting rules.")
+alerts_app = typer.Typer(help="List alerts and check alerting rules.")
 
 _MB = 1_000_000
 
@@ -34,7 +34,7 @@ StackDataDir = Annotated[
         "--data",
         metavar="DIR",
         envvar="ZEROSTATE_DATA",
-        # The code that opens it reports what is wrong with it.
+        # Errors are reported when the path is opened.
         readable=False,
         callback=from_home,
         help="The stack's data directory. Default: $XDG_DATA_HOME/zerostate, or"
@@ -47,22 +47,22 @@ def metrics(
     query: Annotated[
         str,
         typer.Argument(
-            metavar="QUERY", help="TraceQL with metrics, such as '{ } | rate()'."
+            metavar="QUERY", help="TraceQL metrics query, such as '{ } | rate()'."
         ),
     ],
     *,
     since: Annotated[
-        str, typer.Option(metavar="TIME", help="How far back, such as 15m or 7d.")
+        str, typer.Option(metavar="TIME", help="Lookback period, such as 15m or 7d.")
     ] = "1h",
     step: Annotated[
         str,
-        typer.Option(metavar="TIME", help="Time between points. Default: as it fits."),
+        typer.Option(metavar="TIME", help="Query resolution. Default: automatic."),
     ] = "",
     url: StackUrl = DEFAULT_UI_URL,
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
-    """Draw rates, errors and durations of spans over time."""
+    """Plot a TraceQL metrics query over time."""
     from zerostate.cli.stack.metrics import show_metrics
 
     return run_async(
@@ -74,23 +74,21 @@ def metrics(
 def services(
     service: Annotated[
         str,
-        typer.Argument(metavar="NAME", help="The only one to show. Default: all."),
+        typer.Argument(metavar="NAME", help="Service to show. Default: all."),
     ] = "",
     *,
     calls: Annotated[
-        bool, typer.Option("--calls", help="Show which service calls which.")
+        bool, typer.Option("--calls", help="Show calls between services.")
     ] = False,
     since: Annotated[
         str,
-        typer.Option(
-            metavar="TIME", help="How far back calls are counted, such as 1d."
-        ),
+        typer.Option(metavar="TIME", help="Lookback period, such as 1d."),
     ] = "1h",
     url: StackUrl = DEFAULT_UI_URL,
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
-    """Show how often services are called, and how well they do."""
+    """Show request rate, errors and latency by service."""
     if calls:
         from zerostate.cli.stack.services import show_calls as show
     else:
@@ -105,10 +103,10 @@ def mcp(
     url: StackUrl = DEFAULT_UI_URL,
     _verbose: Verbose = False,
 ) -> int:
-    """Let an AI assistant read the traces of a stack.
+    """Serve read-only trace queries to AI assistants.
 
-    Assistants start this command themselves: it speaks the Model Context Protocol on
-    standard input and output.
+    Runs a Model Context Protocol (MCP) server on standard input and output. It is
+    normally started by the assistant.
     """
     from zerostate.cli.stack.mcp_server import serve
 
@@ -122,7 +120,7 @@ def list_(
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
-    """List the alerts of a running stack: those that fire, and others."""
+    """List a running stack's alerts and their states."""
     from zerostate.cli.stack.alerts import list_alerts
 
     return run_async(list_alerts(url=url, as_json=as_json), as_json=as_json)
@@ -134,15 +132,15 @@ def check(
         Path,
         typer.Argument(
             metavar="FILE",
-            # The code that opens it reports what is wrong with it.
+            # Errors are reported when the path is opened.
             readable=False,
-            help="Alerting rules, as for: zerostate up --alerts FILE",
+            help="Rules file, as for 'zerostate up --alerts'.",
         ),
     ],
     *,
     since: Annotated[
         str | None,
-        typer.Option(metavar="TIME", help="How far to look back. Default: 24h."),
+        typer.Option(metavar="TIME", help="Lookback period. Default: 24h."),
     ] = None,
     url: StackUrl = DEFAULT_UI_URL,
     as_json: Json = False,
@@ -150,8 +148,8 @@ def check(
 ) -> int:
     """Check a rules file, and show when its alerts would have fired.
 
-    A running stack tries the rules on the traces that it has. Without one, and without
-    --since, only the file is checked.
+    The rules are evaluated against the traces of a running stack. If none is reachable
+    and --since is not set, only the file is validated.
     """
     from zerostate.cli.stack.alerts import check_rules
 
@@ -165,10 +163,10 @@ def backup(
         Path,
         typer.Argument(
             metavar="DIR",
-            # The code that writes it reports what is wrong with it.
+            # Errors are reported when the path is opened.
             readable=False,
             callback=from_home,
-            help="Where the copy goes: a new directory.",
+            help="Backup directory to create.",
         ),
     ],
     *,
@@ -176,10 +174,10 @@ def backup(
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
-    """Copy what a stack has stored, while it runs.
+    """Back up a stack's data, even while it is running.
 
-    That is traces, logs, tokens and the retention options. 'zerostate up --read-only
-    --data DIR' opens the copy without changing it.
+    Copies traces, logs, tokens and retention options. Use 'zerostate up --read-only
+    --data DIR' to open the backup without modifying it.
     """
     from zerostate.stack.access.tokens import TOKENS_FILE
     from zerostate.stack.app.saved_retention import RETENTION_FILE
@@ -187,15 +185,17 @@ def backup(
     from zerostate.stack.store.segments.write.backup import back_up
 
     with failing_as_json(as_json=as_json):
-        made = back_up(
+        result = back_up(
             data or default_data_dir(), to.absolute(), (TOKENS_FILE, RETENTION_FILE)
         )
     if as_json:
-        damaged = [str(one) for one in made.damaged]
-        print_json({"directory": str(to), "bytes": made.size_bytes, "damaged": damaged})
+        damaged = [str(path) for path in result.damaged]
+        print_json(
+            {"directory": str(to), "bytes": result.size_bytes, "damaged": damaged}
+        )
         return EXIT_OK
-    print_text([f"{made.size_bytes / _MB:,.1f} MB are in {to}."])
-    print_notes(f"{one} is damaged and was left out." for one in made.damaged)
+    print_text([f"Backed up {result.size_bytes / _MB:,.1f} MB to {to}."])
+    print_notes(f"warning: skipped damaged file {path}" for path in result.damaged)
     return EXIT_OK
 
 
@@ -238,7 +238,8 @@ def compare(
     selection: Annotated[
         str,
         typer.Argument(
-            metavar="CONDITION", help="Spans in TraceQL, such as '{ status = error }'."
+            metavar="CONDITION",
+            help="TraceQL span filter, such as '{ status = error }'.",
         ),
     ],
     *,
@@ -247,17 +248,17 @@ def compare(
         typer.Option(
             "--with",
             metavar="CONDITION",
-            help="What to compare them with. Default: all other spans.",
+            help="Filter for the baseline spans. Default: all other spans.",
         ),
     ] = "",
     since: Annotated[
-        str, typer.Option(metavar="TIME", help="How far back, such as 15m or 7d.")
+        str, typer.Option(metavar="TIME", help="Lookback period, such as 15m or 7d.")
     ] = "1h",
     ago: Annotated[
         str,
         typer.Option(
             metavar="TIME",
-            help="Compare with the same spans so long before, such as 1d.",
+            help="Compare with the same filter this long ago, such as 1d.",
         ),
     ] = "",
     url: StackUrl = DEFAULT_UI_URL,
@@ -266,8 +267,8 @@ def compare(
 ) -> int:
     """Show what failed or slow spans have in common.
 
-    Lists the attributes that best show whether a span is one of those selected, with the
-    share of spans that have each value.
+    Lists the attributes that best distinguish the selected spans from the baseline,
+    with the share of spans that have each value.
     """
     from zerostate.cli.stack.comparison import show_comparison
 
@@ -282,42 +283,41 @@ def compare(
 def logs(
     words: Annotated[
         list[str] | None,
-        typer.Argument(
-            metavar="WORDS", help="What lines must have in them, in any case."
-        ),
+        typer.Argument(metavar="WORDS", help="Words to search for (case-insensitive)."),
     ] = None,
     *,
     since: Annotated[
         str,
         typer.Option(
             metavar="TIME",
-            help="How far back, such as 15m or 7d. Default: 1h; with --trace, any time.",
+            help="Lookback period, such as 15m. Default: 1h, or unlimited with --trace.",
         ),
     ] = "",
     service: Annotated[
-        str, typer.Option(metavar="NAME", help="Only those of this service.")
+        str, typer.Option(metavar="NAME", help="Filter by service.")
     ] = "",
     severity: Annotated[
         str,
         typer.Option(
-            metavar="LEVEL", help="Only what is as severe: debug, info, warn, error."
+            metavar="LEVEL", help="Minimum severity: debug, info, warn or error."
         ),
     ] = "",
-    trace: Annotated[
-        str, typer.Option(metavar="ID", help="Only those of this trace.")
-    ] = "",
+    trace: Annotated[str, typer.Option(metavar="ID", help="Filter by trace id.")] = "",
     limit: Annotated[
-        int, typer.Option(metavar="N", min=1, max=1000, help="The newest lines.")
+        int,
+        typer.Option(metavar="N", min=1, max=1000, help="Maximum number of records."),
     ] = 100,
     url: StackUrl = DEFAULT_UI_URL,
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
-    """Show what programs logged, the newest lines last."""
+    """Search log records and print the most recent ones."""
     from zerostate.cli.stack.logs import show_logs
 
     params = {
-        "words": " ".join(f'"{one.replace(chr(34), chr(32))}"' for one in words or []),
+        "words": " ".join(
+            f'"{word.replace(chr(34), chr(32))}"' for word in words or []
+        ),
         "since": since,
         "service": service,
         "severity": severity,

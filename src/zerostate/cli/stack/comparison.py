@@ -1,4 +1,4 @@
-"""Asks a stack which attributes distinguish some spans from others, and shows them."""
+"""``zerostate compare``: attributes that distinguish selected spans from a baseline."""
 
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -13,36 +13,28 @@ from zerostate.errors import ConfigError, QueryError
 from zerostate.units import NS_PER_S, NS_PER_US, format_duration
 
 MAX_SHOWN: Final = 20
-"""Attributes that are shown; ``--json`` has all."""
+"""Maximum number of attributes to print. ``--json`` includes all."""
 
-_FEW: Final = 10
-"""Spans of a set with which hardly anything can be found."""
+_MIN_SPANS: Final = 10
+"""Sets with fewer spans are too small for a meaningful comparison."""
 _MAX_COLUMNS: Final = 48
 
 
 async def show_comparison(
     selection: str, *, others: str, since: str, ago: str, url: str, as_json: bool
 ) -> int:
-    """Print which attributes distinguish spans; return the exit code.
+    """Print the distinguishing attributes and return the exit code.
 
-    Args:
-        selection: Condition in TraceQL for the ones.
-        others: Condition for the others; empty for all that are not selected.
-        since: How far to look back.
-        ago: How long before that the others were, of which `selection` is true as well;
-            empty for the same time.
-        url: The stack's page.
-        as_json: Print what the stack has answered.
+    The baseline is the TraceQL filter `others`, or `selection` shifted back by `ago`,
+    or by default all unselected spans.
 
     Raises:
-        ConfigError: An option cannot be understood, or two do not go together.
-        InvalidQueryError: The stack does not take the conditions.
-        QueryError: No stack answers.
+        ConfigError: An option is invalid, or both `others` and `ago` are set.
+        InvalidQueryError: The stack rejected a filter.
+        QueryError: The stack is unreachable.
     """
     if others and ago:
-        raise ConfigError(
-            "--with, --ago: only one of them can say what to compare with"
-        )
+        raise ConfigError("--with and --ago are mutually exclusive")
     since_s = seconds_of("--since", since)
     ago_s = seconds_of("--ago", ago) if ago else 0
     async with open_query(url) as query:
@@ -52,20 +44,15 @@ async def show_comparison(
     if as_json:
         print_json(answer)
     else:
-        heads = ("NOW", "BEFORE") if ago else ("SELECTED", "OTHERS")
-        print_text(table(answer, heads))
+        headers = ("NOW", "BEFORE") if ago else ("SELECTED", "OTHERS")
+        print_text(table(answer, headers))
     return EXIT_OK
 
 
 async def compare(
     query: QueryClient, selection: str, *, others: str, since_s: int, ago_s: int
 ) -> Mapping[str, Any]:
-    """Return what a stack answers; arguments as for `show_comparison`.
-
-    Raises:
-        InvalidQueryError: It does not take the conditions.
-        QueryError: None answers, or none that can compare.
-    """
+    """Request a comparison from the stack; see `show_comparison`."""
     end_ns = time.time_ns()
     start_ns = end_ns - since_s * NS_PER_S
     params = {"start": str(start_ns), "end": str(end_ns)}
@@ -79,50 +66,56 @@ async def compare(
     else:
         params["selection"] = selection
         if others:
-            # On lines of their own, for each may end in a comment.
+            # The newlines terminate any trailing comment in a filter.
             params["q"] = f"({selection}\n) || ({others}\n)"
     answer = await query.ask("/api/zs/compare", params)
-    parts = {"attributes", "selection", "baseline"}
-    if isinstance(answer, dict) and parts <= answer.keys():
+    required = {"attributes", "selection", "baseline"}
+    if isinstance(answer, dict) and required <= answer.keys():
         return answer
-    raise QueryError("the answer is not a comparison")
+    raise QueryError("invalid response from the stack: expected a comparison")
 
 
-def table(answer: Mapping[str, Any], heads: tuple[str, str]) -> Iterator[str]:
-    """Yield the attributes with the shares of their values in both sets."""
-    selected, others = (answer[one]["spans"] for one in ("selection", "baseline"))
+def table(answer: Mapping[str, Any], headers: tuple[str, str]) -> Iterator[str]:
+    """Yield a table of attribute values and their shares in both sets."""
+    selected, others = (answer[side]["spans"] for side in ("selection", "baseline"))
     yield f"{counted(selected, 'span')}, compared with {counted(others, 'other')}"
-    found = [one for one in answer["attributes"] if not one["restatesSelection"]]
-    same = [
-        one["attribute"] for one in answer["attributes"] if one["restatesSelection"]
+    attributes = [
+        item for item in answer["attributes"] if not item["restatesSelection"]
     ]
-    if found:
-        yield from columns(_rows(found[:MAX_SHOWN], heads))
-    elif min(selected, others) < _FEW:
-        yield "These are too few to find what they have in common."
+    redundant = [
+        item["attribute"] for item in answer["attributes"] if item["restatesSelection"]
+    ]
+    if attributes:
+        yield from columns(_rows(attributes[:MAX_SHOWN], headers))
+    elif min(selected, others) < _MIN_SPANS:
+        yield "Too few spans for a meaningful comparison."
     else:
-        yield "No attribute tells them apart."
-    if len(found) > MAX_SHOWN:
-        yield f"… {counted(len(found) - MAX_SHOWN, 'more attribute')}; --json has all"
-    if same:
-        names = ", ".join(shown_name(one, _MAX_COLUMNS) for one in same[:MAX_SHOWN])
-        yield f"Says the same as the selection: {names}"
+        yield "No distinguishing attributes found."
+    if len(attributes) > MAX_SHOWN:
+        yield f"… {counted(len(attributes) - MAX_SHOWN, 'more attribute')}; use --json to see all"
+    if redundant:
+        names = ", ".join(
+            shown_name(name, _MAX_COLUMNS) for name in redundant[:MAX_SHOWN]
+        )
+        yield f"Redundant attributes: {names}"
     if operations := answer.get("operations"):
         yield ""
         yield from columns(_operation_rows(operations[:MAX_SHOWN]))
         if len(operations) > MAX_SHOWN:
             more = counted(len(operations) - MAX_SHOWN, "more operation")
-            yield f"… {more}; --json has the first 100"
+            yield f"… {more}; use --json to see the first 100"
 
 
 def _operation_rows(operations: list[Any]) -> Iterator[tuple[str, ...]]:
-    yield "SERVICE", "OPERATION", "KIND", "CALLS/S", "ERRORS", "95 %"
-    for one in operations:
-        names = (shown_name(one[key], _MAX_COLUMNS) for key in ("service", "operation"))
-        before, now = one["baseline"], one["selection"]
+    yield "SERVICE", "OPERATION", "KIND", "CALLS/S", "ERRORS", "P95"
+    for operation in operations:
+        names = (
+            shown_name(operation[key], _MAX_COLUMNS) for key in ("service", "operation")
+        )
+        before, now = operation["baseline"], operation["selection"]
         yield (
             *names,
-            one["kind"],
+            operation["kind"],
             _changed(before, now, lambda calls: number(calls["callsPerSecond"])),
             _changed(before, now, lambda calls: f"{calls['errorRatio']:.1%}"),
             _changed(
@@ -134,17 +127,20 @@ def _operation_rows(operations: list[Any]) -> Iterator[tuple[str, ...]]:
 
 
 def _changed(before: Any, now: Any, text: Callable[[Any], str]) -> str:  # noqa: ANN401  # JSON
-    """Return what was before and what is now; a dash for an operation that did not run."""
+    """Format a value as ``before → now``, with a dash for a period without calls."""
     return " → ".join("-" if calls is None else text(calls) for calls in (before, now))
 
 
-def _rows(found: list[Any], heads: tuple[str, str]) -> Iterator[tuple[str, ...]]:
-    yield "EXPLAINS", "ATTRIBUTE", "VALUE", *heads
-    for one in found:
-        first = f"{one['score']:.0%}", shown_name(one["attribute"], _MAX_COLUMNS)
-        for place, value in enumerate(one["values"]):
+def _rows(attributes: list[Any], headers: tuple[str, str]) -> Iterator[tuple[str, ...]]:
+    yield "EXPLAINS", "ATTRIBUTE", "VALUE", *headers
+    for attribute in attributes:
+        first = (
+            f"{attribute['score']:.0%}",
+            shown_name(attribute["attribute"], _MAX_COLUMNS),
+        )
+        for index, value in enumerate(attribute["values"]):
             yield (
-                *(("", "") if place else first),
+                *(("", "") if index else first),
                 shown_name(str(value["value"]), _MAX_COLUMNS, empty="(empty)"),
                 f"{value['selection']['share']:.1%}",
                 f"{value['baseline']['share']:.1%}",

@@ -1,4 +1,4 @@
-"""Log records of a stack, as lines for people."""
+"""``zerostate logs``: search and print log records."""
 
 import json
 from collections.abc import Iterator, Mapping, Sequence
@@ -13,42 +13,38 @@ from zerostate.errors import QueryError
 from zerostate.units import NS_PER_S
 
 _MAX_COLUMNS: Final = 500
-"""Longest line of what was said; --json has all of it."""
+"""Message width limit. ``--json`` output is not truncated."""
 
 _ERROR: Final = 17
 _SEVERITIES: Final = ("TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL")
 
 
 async def show_logs(params: Mapping[str, str], *, url: str, as_json: bool) -> int:
-    """Print the log records that the stack finds; return the exit code.
-
-    Raises:
-        ConfigError: `url` is no URL.
-        InvalidQueryError: The stack does not take the parameters; says why.
-        QueryError: No stack answers at `url`, or not as one.
-    """
+    """Print the matching log records and return the exit code."""
     async with open_query(url) as query:
         answer = await query.ask("/api/zs/logs", params)
     if not isinstance(answer, dict) or not isinstance(answer.get("logs"), list):
-        raise QueryError("the answer has no logs in it")
+        raise QueryError("invalid response from the stack: expected a list of logs")
     records = answer["logs"]
     if as_json:
         print_json(answer)
         return EXIT_OK
     if not records:
-        print_notes(["no lines fit; --since looks further back"])
-        print_notes(["a stack that drops logs says so in its terminal"])
+        print_notes(["no matching log records; try a longer --since"])
+        print_notes(
+            ["if logs are being dropped, the stack reports it in its own output"]
+        )
     print_lines(lines_of(records))
     if "nextPageToken" in answer:
         print_notes(
-            [f"there are older lines than these {len(records)}: --limit shows more"]
+            [f"showing the newest {len(records)} records; increase --limit for more"]
         )
     return EXIT_OK
 
 
 def lines_of(records: Sequence[Mapping[str, object]]) -> Iterator[tuple[str, bool]]:
-    """Yield a line for each of some records, the newest last, and whether it is an error."""
-    rows = [_row(one) for one in reversed(records)]
+    """Yield ``(line, is_error)`` for each record, oldest first."""
+    rows = [_row(record) for record in reversed(records)]
     lines = columns(rows) if rows else ()
     for record, line in zip(reversed(records), lines, strict=True):
         severity = record.get("severityNumber")
@@ -67,11 +63,11 @@ def _row(record: Mapping[str, object]) -> tuple[str, ...]:
         severity,
         shown_name(str(record.get("service")), 40),
         trace_id[:8],
-        shown_name(_said(record), _MAX_COLUMNS, "(nothing)"),
+        shown_name(_message(record), _MAX_COLUMNS, "(empty)"),
     )
 
 
-def _said(record: Mapping[str, object]) -> str:
+def _message(record: Mapping[str, object]) -> str:
     match record.get("body"):
         case {"stringValue": str(text)}:
             return text

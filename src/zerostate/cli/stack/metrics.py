@@ -1,4 +1,4 @@
-"""``zerostate metrics``: TraceQL metrics as curves in the terminal."""
+"""``zerostate metrics``: terminal charts of TraceQL metrics queries."""
 
 import datetime as dt
 import heapq
@@ -20,210 +20,219 @@ from zerostate.stack.traceql import parse, syntax
 from zerostate.units import NS_PER_S, format_duration
 
 MAX_SHOWN: Final = 40
-"""Series that are drawn; ``--json`` has all."""
+"""Maximum number of series to plot. ``--json`` includes all."""
 
 _HEIGHT: Final = 8
-"""Rows of the chart of a single series."""
+"""Height of a single-series chart, in rows."""
 
 _MAX_POINTS: Final = 60
-"""Steps of a series by default, at most: what a terminal of 80 columns has
-room for."""
+"""Maximum number of points at the default step, chosen to fit 80 columns."""
 
 _MAX_LABEL_COLUMNS: Final = 32
 _MIN_CHART_COLUMNS: Final = 10
 _NUMBER_COLUMNS: Final = 7
-_ROUND_S: Final = (1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1_800, 3_600, 7_200)
+_ROUND_STEPS_S: Final = (
+    1,
+    2,
+    5,
+    10,
+    15,
+    30,
+    60,
+    120,
+    300,
+    600,
+    900,
+    1_800,
+    3_600,
+    7_200,
+)
 _DAY_S: Final = 86_400
 _MINUTE_MS: Final = 60_000
-_TIMES_APART: Final = 10
-"""Columns from one time below a chart to the next, or twice that for long ones."""
+_TICK_COLUMNS: Final = 10
+"""Columns between time axis labels; long labels take two intervals."""
 
 Values = Sequence[float | None]
-"""One value a step; None where there is none."""
+"""One value per step, or None for no data."""
 
 _EIGHTHS: Final = " ▁▂▃▄▅▆▇█"
 
 _PLAIN_S: Final = 1_000
-"""From so many seconds on, a duration is written as thousands of seconds."""
+"""Durations from this length on are formatted as thousands of seconds."""
 
 
 @dataclass(frozen=True, slots=True)
 class Series:
-    """One curve."""
+    """One time series."""
 
     labels: Mapping[str, str]
     points: Mapping[int, float]
-    """Values by time, in milliseconds since 1970."""
+    """Values by Unix time in milliseconds."""
 
     def name(self, shared: Collection[str] = ()) -> str:
-        """Return what distinguishes it from the others of its query.
-
-        Args:
-            shared: Labels that all of them have, whose values speak for themselves.
-        """
+        """Return the series' legend, omitting the keys of the `shared` labels."""
         return ", ".join(
             value if key in shared else f"{key}={value}"
             for key, value in self.labels.items()
         )
 
     def values(self, times_ms: Sequence[int]) -> list[float | None]:
-        """Return its value at each of some times."""
+        """Return the value, or None, at each timestamp."""
         return [self.points.get(time_ms) for time_ms in times_ms]
 
 
 async def show_metrics(
     traceql: str, *, url: str, since: str, step: str, as_json: bool
 ) -> int:
-    """Print the series that a query computes; return the exit code.
+    """Run a metrics query, print the result, and return the exit code.
 
     Raises:
-        ConfigError: `since` or `step` is no time.
-        InvalidQueryError: The stack does not take the query.
-        QueryError: No stack answers.
+        ConfigError: `since` or `step` is not a valid duration.
+        InvalidQueryError: The stack rejected the query.
+        QueryError: The stack is unreachable.
     """
     since_s = seconds_of("--since", since)
     step_s = seconds_of("--step", step) if step else fitting_step_s(since_s)
     async with open_query(url) as query:
-        found, missing = await compute(query, traceql, since_s=since_s, step_s=step_s)
+        results, warning = await compute(query, traceql, since_s=since_s, step_s=step_s)
     if as_json:
         series = [
-            {"labels": one.labels, "points": list(one.points.items())} for one in found
+            {"labels": result.labels, "points": list(result.points.items())}
+            for result in results
         ]
-        print_json({"series": series, "step_s": step_s, "missing": missing})
+        print_json({"series": series, "step_s": step_s, "missing": warning})
         return EXIT_OK
     columns = shutil.get_terminal_size().columns
-    lines = draw(found, step_s=step_s, columns=columns, write=writer_of(traceql))
+    lines = draw(results, step_s=step_s, columns=columns, write=writer_of(traceql))
     print_text(lines)
-    if missing:
-        print_notes([missing])
+    if warning:
+        print_notes([warning])
     return EXIT_OK
 
 
 def fitting_step_s(since_s: int) -> int:
-    """Return a step, in seconds, that gives a series as many points as fit."""
+    """Return the smallest round step that yields at most `_MAX_POINTS` points."""
     shortest_s = max(1, math.ceil(since_s / _MAX_POINTS))
-    return next((one for one in _ROUND_S if one >= shortest_s), shortest_s)
+    return next(
+        (step_s for step_s in _ROUND_STEPS_S if step_s >= shortest_s), shortest_s
+    )
 
 
 async def compute(
     query: QueryClient, traceql: str, *, since_s: int, step_s: int
 ) -> tuple[list[Series], str]:
-    """Return the series until now, and what is missing of them, in words.
-
-    Raises:
-        InvalidQueryError: The stack does not take the query.
-        QueryError: No stack answers, or it has no metrics.
-    """
+    """Run a range query up to now; return the series and any partial-result warning."""
     params = {"q": traceql, "since": f"{since_s}s", "step": f"{step_s}s"}
     answer = await query.ask("/tempo/api/metrics/query_range", params)
     match answer:
         case {"series": list(series), **rest}:
-            return [_series(one) for one in series], str(rest.get("message", ""))
-    raise QueryError("the answer is not a list of series")
+            return [_series(raw) for raw in series], str(rest.get("message", ""))
+    raise QueryError("invalid response from the stack: expected a list of series")
 
 
 def draw(
-    found: Sequence[Series],
+    results: Sequence[Series],
     *,
     step_s: int,
     columns: int,
     write: Callable[[float], str] = number,
 ) -> Iterator[str]:
-    """Yield a chart of a single series, or a line for each of several.
+    """Yield a bar chart for a single series, or one sparkline for each of several.
 
-    All have one scale, from 0 to the highest value. `write` writes a value.
+    All series share a scale from 0 to the highest value. `write` formats values.
     """
-    times_ms = times_of(found, step_s)
+    times_ms = times_of(results, step_s)
     if not times_ms:
         yield "no data"
         return
-    shown = found
-    if len(found) > MAX_SHOWN:
-        shown = heapq.nlargest(MAX_SHOWN, found, key=_highest)
-    known = [value for one in shown for value in one.points.values()]
-    top = max(known)
-    if len(found) == 1:
+    plotted = results
+    if len(results) > MAX_SHOWN:
+        plotted = heapq.nlargest(MAX_SHOWN, results, key=_highest)
+    samples = [value for series in plotted for value in series.points.values()]
+    top = max(samples)
+    if len(results) == 1:
         width = max(columns - _NUMBER_COLUMNS - 2, _MIN_CHART_COLUMNS)
-        values = fitted(found[0].values(times_ms), width)
-        yield shown_name(found[0].name(("__name__",)), columns)
+        values = fitted(results[0].values(times_ms), width)
+        yield shown_name(results[0].name(("__name__",)), columns)
         scale = [write(top), *[""] * (_HEIGHT - 2), "0"]
         for mark, row in zip(scale, bars(values, _HEIGHT, top), strict=True):
             yield f"{mark.rjust(_NUMBER_COLUMNS)} ┤{row}".rstrip()
         yield " " * (_NUMBER_COLUMNS + 2) + _axis(times_ms, len(values), width)
         return
-    shared = [key for key in found[0].labels if all(key in one.labels for one in found)]
+    shared = [
+        key
+        for key in results[0].labels
+        if all(key in series.labels for series in results)
+    ]
     names = [
         shown_name(name, _MAX_LABEL_COLUMNS)
         for name in (
             ", ".join(shared) or "SERIES",
-            *(one.name(shared) for one in shown),
+            *(series.name(shared) for series in plotted),
         )
     ]
     label = max(map(cell_len, names))
     width = max(columns - label - 2 * (_NUMBER_COLUMNS + 2) - 2, _MIN_CHART_COLUMNS)
     numbers = f"{'MAX'.rjust(_NUMBER_COLUMNS)}  {'LAST'.rjust(_NUMBER_COLUMNS)}"
-    drawn = [fitted(one.values(times_ms), width) for one in shown]
+    drawn = [fitted(series.values(times_ms), width) for series in plotted]
     yield f"{fill(names[0], label)}  {numbers}  {_axis(times_ms, len(drawn[0]), width)}"
-    for name, one, values in zip(names[1:], shown, drawn, strict=True):
-        yield f"{fill(name, label)}  {_numbers(one, write)}  {bars(values, 1, top)[0]}".rstrip()
-    if len(found) > len(shown):
-        yield f"… {len(found) - len(shown)} more series; --json has all"
+    for name, series, values in zip(names[1:], plotted, drawn, strict=True):
+        yield f"{fill(name, label)}  {_numbers(series, write)}  {bars(values, 1, top)[0]}".rstrip()
+    if len(results) > len(plotted):
+        yield f"… {len(results) - len(plotted)} more series; use --json to see all"
 
 
-def times_of(found: Sequence[Series], step_s: int) -> range:
-    """Return the times of all steps that the series have, in milliseconds."""
-    known = [time_ms for one in found for time_ms in one.points]
-    return range(min(known), max(known) + 1, step_s * 1000) if known else range(0)
+def times_of(results: Sequence[Series], step_s: int) -> range:
+    """Return the timestamps of all steps from the first sample to the last."""
+    timestamps = [time_ms for series in results for time_ms in series.points]
+    return (
+        range(min(timestamps), max(timestamps) + 1, step_s * 1000)
+        if timestamps
+        else range(0)
+    )
 
 
 def fitted(values: Values, width: int) -> list[float | None]:
-    """Return at most `width` values, each the highest of those that it stands for.
-
-    So that a short peak is still seen.
-    """
+    """Downsample to at most `width` values, taking maxima so that short peaks stay visible."""
     count = max(1, math.ceil(len(values) / max(1, width)))
-    parts = (values[at : at + count] for at in range(0, len(values), count))
+    buckets = (values[start : start + count] for start in range(0, len(values), count))
     return [
-        max((one for one in part if one is not None), default=None) for part in parts
+        max((value for value in bucket if value is not None), default=None)
+        for bucket in buckets
     ]
 
 
 def bars(values: Values, height: int, top: float) -> list[str]:
-    """Return a line of text for each of `height` rows, the highest first.
+    """Render `values` as `height` rows of bars, top row first, with `top` as full scale.
 
-    A value that is not 0 is seen, however small it is.
-
-    Args:
-        values: What to draw, a column each.
-        height: Rows of the chart.
-        top: The value that fills all rows.
+    Any positive value is drawn at least one eighth of a row high.
     """
     filled = [_eighths(value, height, top) for value in values]
     return [
-        "".join(_EIGHTHS[min(max(one - 8 * row, 0), 8)] for one in filled)
+        "".join(_EIGHTHS[min(max(eighths - 8 * row, 0), 8)] for eighths in filled)
         for row in reversed(range(height))
     ]
 
 
 def writer_of(traceql: str) -> Callable[[float], str]:
-    """Return what writes the values that the stack answers to a metrics query."""
+    """Return the formatter for a metrics query's values: durations or plain numbers."""
     try:
         root = parse(traceql).root
     except QuerySyntaxError:
-        return number  # The stack may be newer, and has understood it.
+        return number  # A newer stack may support syntax that this parser does not.
     while isinstance(root, syntax.Narrowed):
         root = root.metrics
     measure = root.measure if isinstance(root, syntax.Series) else None
     if not isinstance(measure, syntax.Measure) or measure.of is None:
         return number
-    # A histogram counts spans, whatever it sorts them by.
+    # A histogram's values are counts, even if its buckets are durations.
     is_count = measure.function == "histogram_over_time"
     is_duration = measure.of.type is syntax.Type.DURATION and not is_count
     return duration if is_duration else number
 
 
 def duration(seconds: float) -> str:
-    """Return a duration with three digits and its unit."""
+    """Format a duration with three significant digits and a unit."""
     if 0 < seconds < _PLAIN_S:
         return format_duration(round(seconds * NS_PER_S))
     return f"{number(seconds)} s"
@@ -236,25 +245,19 @@ def _highest(series: Series) -> float:
 def _numbers(series: Series, write: Callable[[float], str]) -> str:
     last = list(series.points.values())[-1:] or [0.0]
     return "  ".join(
-        write(one).rjust(_NUMBER_COLUMNS) for one in (_highest(series), *last)
+        write(value).rjust(_NUMBER_COLUMNS) for value in (_highest(series), *last)
     )
 
 
 def _axis(times_ms: range, drawn: int, width: int) -> str:
-    """Return times, each beginning below or above the column that it is of.
-
-    Args:
-        times_ms: The times of all steps.
-        drawn: How many columns these take.
-        width: How many there are.
-    """
+    """Render a time axis for `drawn` chart columns, with labels that fit within `width`."""
     if (times_ms[-1] - times_ms[0]) // 1000 >= _DAY_S:
         form = "%m-%d %H:%M"
     else:
         form = "%H:%M" if times_ms.step % _MINUTE_MS == 0 else "%H:%M:%S"
     steps = math.ceil(len(times_ms) / drawn)
     line = ""
-    for column in range(0, drawn, _TIMES_APART):
+    for column in range(0, drawn, _TICK_COLUMNS):
         moment = dt.datetime.fromtimestamp(times_ms[column * steps] // 1000, dt.UTC)
         text = moment.astimezone().strftime(form)
         if line and (len(line) >= column or column + len(text) > width):
@@ -267,11 +270,11 @@ def _series(raw: object) -> Series:
     match raw:
         case {"labels": list(labels), "samples": list(samples)}:
             return Series(
-                dict(_label(one) for one in labels),
-                # JSON has texts for what is no number, such as a division by 0.
-                dict(_point(one) for one in samples if not _is_text(one)),
+                dict(_label(item) for item in labels),
+                # NaN and infinity are encoded as JSON strings.
+                dict(_point(item) for item in samples if not _is_text(item)),
             )
-    raise QueryError("the answer is not a list of series")
+    raise QueryError("invalid response from the stack: expected a list of series")
 
 
 def _is_text(sample: object) -> bool:
@@ -282,14 +285,14 @@ def _label(raw: object) -> tuple[str, str]:
     match raw:
         case {"key": str(key), "value": {**value}}:
             return key, value_text(next(iter(value.values()), ""))
-    raise QueryError("the answer has a label without a name")
+    raise QueryError("invalid response from the stack: label without a name")
 
 
 def _point(raw: object) -> tuple[int, float]:
     match raw:
         case {"timestampMs": str(time_ms), "value": int() | float() as value}:
             return int(time_ms), float(value)
-    raise QueryError("the answer has a sample without a time or value")
+    raise QueryError("invalid response from the stack: sample without a time or value")
 
 
 def _eighths(value: float | None, height: int, top: float) -> int:

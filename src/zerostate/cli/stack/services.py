@@ -1,4 +1,4 @@
-"""``zerostate services``: who sends traces, how well they do, and which calls which."""
+"""``zerostate services``: rate, error and latency metrics by operation and by caller."""
 
 import asyncio
 import dataclasses
@@ -17,19 +17,18 @@ from zerostate.errors import QueryError, TraceNotFoundError
 from zerostate.units import NS_PER_S, NS_PER_US, format_duration
 
 MAX_SHOWN: Final = 20
-"""Operations of each service that are listed when there are several services: those
-that ran most often."""
+"""Maximum number of operations per service, busiest first, when listing several services."""
 
 _MAX_NAME_COLUMNS: Final = 50
 _MAX_CONCURRENT: Final = 4
-"""Services whose operations are asked for at the same time."""
+"""Maximum number of concurrent requests for operation names."""
 
-_PERIOD: Final = "in the last {}; --since chooses another time"
+_PERIOD: Final = "in the last {}; use --since to change the period"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Operation:
-    """Spans of one name and kind, and what they add up to in the time asked about."""
+    """Aggregated metrics of the spans with one service, name and kind."""
 
     service: str
     name: str
@@ -43,29 +42,24 @@ class Operation:
 
 
 async def show_services(service: str, *, url: str, since: str, as_json: bool) -> int:
-    """Print services with their operations; return the exit code.
-
-    Args:
-        service: The only one to show; empty for all.
-        url: Page of the stack.
-        since: How far back calls are counted.
-        as_json: Whether to print one JSON object.
-
-    Raises:
-        ConfigError: `since` is no time.
-        QueryError: No stack answers.
-    """
+    """Print the operations of `service`, or of all services, and return the exit code."""
     since_s = seconds_of("--since", since)
     async with open_query(url) as query:
-        found = await operations(query, service, since_s=since_s)
+        rows = await operations(query, service, since_s=since_s)
     if as_json:
-        print_json({"operations": [dataclasses.asdict(one) for one in found]})
-    elif found:
-        print_text(lines_of(found))
+        print_json(
+            {"operations": [dataclasses.asdict(operation) for operation in rows]}
+        )
+    elif rows:
+        print_text(lines_of(rows))
         print_notes([_PERIOD.format(since)])
     else:
         print_notes(
-            [f"no spans of {service}" if service else "no service has sent spans yet"]
+            [
+                f"no spans found for {service}"
+                if service
+                else "no service has sent spans yet"
+            ]
         )
     return EXIT_OK
 
@@ -73,65 +67,69 @@ async def show_services(service: str, *, url: str, since: str, as_json: bool) ->
 async def operations(
     query: QueryClient, service: str = "", *, since_s: int
 ) -> list[Operation]:
-    """Return all operations, or those of one service, by service and number of calls.
+    """Return the operations of `service`, or of all services, by service and call count.
 
-    Also those that have not run lately. A stack that does not add up spans returns
-    their names only.
-
-    Raises:
-        QueryError: No stack answers.
+    Idle operations are included. A backend without span metrics provides only the names.
     """
-    turns = asyncio.Semaphore(_MAX_CONCURRENT)
+    semaphore = asyncio.Semaphore(_MAX_CONCURRENT)
 
-    async def of_service(name: str) -> list[Operation]:
-        async with turns:
+    async def list_operations(name: str) -> list[Operation]:
+        async with semaphore:
             answer = await query.ask("/api/v3/operations", {"service": name})
         return [
-            Operation(service=name, name=str(one["name"]), kind=str(one["spanKind"]))
-            for one in _list(answer, "operations")
-            if isinstance(one, dict)
+            Operation(
+                service=name,
+                name=str(operation["name"]),
+                kind=str(operation["spanKind"]),
+            )
+            for operation in _list(answer, "operations")
+            if isinstance(operation, dict)
         ]
 
     names = [service]
     if not service:
         names = list(map(str, _list(await query.ask("/api/v3/services"), "services")))
-    named = await asyncio.gather(*map(of_service, names))
-    measured = await _measured(query, service, since_s)
-    found = {_key(one): one for some in named for one in some}
-    found |= {_key(one): one for one in measured}
-    return sorted(found.values(), key=lambda one: (one.service, -one.calls, one.name))
+    listings = await asyncio.gather(*map(list_operations, names))
+    measured = await _operation_metrics(query, service, since_s)
+    merged = {_key(operation): operation for listed in listings for operation in listed}
+    merged |= {_key(operation): operation for operation in measured}
+    return sorted(
+        merged.values(),
+        key=lambda operation: (operation.service, -operation.calls, operation.name),
+    )
 
 
-def lines_of(found: Sequence[Operation]) -> Iterator[str]:
-    """Yield a line for each operation, below its service."""
-    rows = [("SERVICE", "OPERATION", "KIND", "CALLS/S", "ERRORS", "MEDIAN", "95 %")]
+def lines_of(operations: Sequence[Operation]) -> Iterator[str]:
+    """Yield a table of operations, grouped by service."""
+    rows = [("SERVICE", "OPERATION", "KIND", "CALLS/S", "ERRORS", "P50", "P95")]
     by_service = {
-        service: list(some) for service, some in groupby(found, lambda one: one.service)
+        service: list(group)
+        for service, group in groupby(operations, lambda operation: operation.service)
     }
-    for service, every in by_service.items():
-        most = MAX_SHOWN if len(by_service) > 1 else len(every)
+    for service, members in by_service.items():
+        limit = MAX_SHOWN if len(by_service) > 1 else len(members)
         label = shown_name(service, _MAX_NAME_COLUMNS)
-        for one in every[:most]:
-            rows.append((label, *_cells(one)))
+        for operation in members[:limit]:
+            rows.append((label, *_cells(operation)))
             label = ""
-        if len(every) > most:
-            rows.append(("", f"… {len(every) - most} more", "", "", "", "", ""))
+        if len(members) > limit:
+            rows.append(("", f"… {len(members) - limit} more", "", "", "", "", ""))
     return columns(rows)
 
 
 def measured_cells(
     calls_per_second: float, error_ratio: float, p50_us: float, p95_us: float
 ) -> tuple[str, str, str, str]:
-    """Return rate, errors, median and 95th percentile as a table has them."""
-    median, high = (format_duration(round(us * NS_PER_US)) for us in (p50_us, p95_us))
+    """Format the rate, error ratio, median and 95th percentile as table cells."""
+    median, p95 = (format_duration(round(us * NS_PER_US)) for us in (p50_us, p95_us))
     errors = f"{error_ratio:.1%}" if error_ratio else ""
     rate = number(calls_per_second).rjust(7)
-    return rate, errors.rjust(6), median.rjust(7), high.rjust(7)
+    return rate, errors.rjust(6), median.rjust(7), p95.rjust(7)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServiceCalls:
-    """All calls from one service to another, or to a database, in the time asked about."""
+    """Aggregated metrics of the calls from one service to another service or a database."""
 
     client: str
     server: str
@@ -141,24 +139,19 @@ class ServiceCalls:
     calls_per_second: float
     error_ratio: float
     p50_us: float
-    """As long as half of the calls took, for the client."""
+    """Median latency as measured by the client."""
     p95_us: float
 
 
 async def show_calls(service: str, *, url: str, since: str, as_json: bool) -> int:
-    """Print who calls whom; return the exit code. Arguments: see `show_services`.
-
-    Raises:
-        ConfigError: `since` is no time.
-        QueryError: See `service_calls`.
-    """
+    """Print the service graph and return the exit code."""
     since_s = seconds_of("--since", since)
     async with open_query(url) as query:
-        found = await service_calls(query, service, since_s=since_s)
+        edges = await service_calls(query, service, since_s=since_s)
     if as_json:
-        print_json({"calls": [dataclasses.asdict(one) for one in found]})
-    elif found:
-        print_text(lines_of_calls(found))
+        print_json({"calls": [dataclasses.asdict(edge) for edge in edges]})
+    elif edges:
+        print_text(lines_of_calls(edges))
         print_notes([_PERIOD.format(since)])
     else:
         print_notes([f"no calls to or from {service}" if service else "no calls"])
@@ -168,60 +161,70 @@ async def show_calls(service: str, *, url: str, since: str, as_json: bool) -> in
 async def service_calls(
     query: QueryClient, service: str = "", *, since_s: int
 ) -> list[ServiceCalls]:
-    """Return the calls between all services, or to and from one, by names.
+    """Return all service graph edges, or those of `service`, sorted by name.
 
     Raises:
-        QueryError: No stack answers, or it does not add up calls.
+        QueryError: The stack is unreachable or has no service graph.
     """
     try:
         answer = await query.ask("/api/zs/service-graph", _params(service, since_s))
     except TraceNotFoundError as exc:
-        raise QueryError("the stack is too old to know who calls whom") from exc
+        raise QueryError("this version of the stack has no service graph") from exc
     match answer:
         case {"calls": list(calls)}:
-            found = [_parsed(raw) for raw in calls]
-            return sorted(found, key=lambda one: (one.client, one.server))
-    raise QueryError("the answer is not a list of calls")
+            edges = [_parse_edge(raw) for raw in calls]
+            return sorted(edges, key=lambda edge: (edge.client, edge.server))
+    raise QueryError("invalid response from the stack: expected a list of calls")
 
 
-def lines_of_calls(found: Sequence[ServiceCalls]) -> Iterator[str]:
-    """Yield a line for each pair of services."""
-    heads = ("CALLER", "CALLED", "BY", "CALLS/S", "ERRORS", "MEDIAN", "95 %")
+def lines_of_calls(edges: Sequence[ServiceCalls]) -> Iterator[str]:
+    """Yield a table with one row per service graph edge."""
+    headers = ("CLIENT", "SERVER", "TYPE", "CALLS/S", "ERRORS", "P50", "P95")
     return columns(
         [
-            heads,
+            headers,
             *(
                 (
-                    shown_name(one.client, _MAX_NAME_COLUMNS),
-                    shown_name(one.server, _MAX_NAME_COLUMNS),
-                    one.connection,
+                    shown_name(edge.client, _MAX_NAME_COLUMNS),
+                    shown_name(edge.server, _MAX_NAME_COLUMNS),
+                    edge.connection,
                     *measured_cells(
-                        one.calls_per_second, one.error_ratio, one.p50_us, one.p95_us
+                        edge.calls_per_second,
+                        edge.error_ratio,
+                        edge.p50_us,
+                        edge.p95_us,
                     ),
                 )
-                for one in found
+                for edge in edges
             ),
         ]
     )
 
 
-def _cells(one: Operation) -> tuple[str, str, str, str, str, str]:
-    name = shown_name(one.name, _MAX_NAME_COLUMNS)
-    if not one.calls:
-        return name, one.kind, "", "", "", ""
+def _cells(operation: Operation) -> tuple[str, str, str, str, str, str]:
+    name = shown_name(operation.name, _MAX_NAME_COLUMNS)
+    if not operation.calls:
+        return name, operation.kind, "", "", "", ""
     return (
         name,
-        one.kind,
-        *measured_cells(one.calls_per_second, one.error_ratio, one.p50_us, one.p95_us),
+        operation.kind,
+        *measured_cells(
+            operation.calls_per_second,
+            operation.error_ratio,
+            operation.p50_us,
+            operation.p95_us,
+        ),
     )
 
 
-async def _measured(query: QueryClient, service: str, since_s: int) -> list[Operation]:
+async def _operation_metrics(
+    query: QueryClient, service: str, since_s: int
+) -> list[Operation]:
     try:
         answer = await query.ask("/api/zs/operations", _params(service, since_s))
     except TraceNotFoundError:
         return []
-    return [_operation(raw) for raw in _list(answer, "operations")]
+    return [_parse_operation(raw) for raw in _list(answer, "operations")]
 
 
 def _params(service: str, since_s: int) -> dict[str, str]:
@@ -229,7 +232,7 @@ def _params(service: str, since_s: int) -> dict[str, str]:
     return {"start": str(start_us)} | ({"service": service} if service else {})
 
 
-def _operation(raw: object) -> Operation:
+def _parse_operation(raw: object) -> Operation:
     match raw:
         case {
             "service": str(service),
@@ -251,21 +254,21 @@ def _operation(raw: object) -> Operation:
                 p50_us=p50_us,
                 p95_us=p95_us,
             )
-    raise QueryError("the answer is not a list of operations")
+    raise QueryError("invalid response from the stack: expected a list of operations")
 
 
-def _key(one: Operation) -> tuple[str, str, str]:
-    return one.service, one.name, one.kind
+def _key(operation: Operation) -> tuple[str, str, str]:
+    return operation.service, operation.name, operation.kind
 
 
 def _list(answer: object, key: str) -> list[object]:
-    found = answer.get(key) if isinstance(answer, Mapping) else None
-    if not isinstance(found, list):
-        raise QueryError(f"the answer is not a list of {key}")
-    return found
+    items = answer.get(key) if isinstance(answer, Mapping) else None
+    if not isinstance(items, list):
+        raise QueryError(f"invalid response from the stack: expected a list of {key}")
+    return items
 
 
-def _parsed(raw: object) -> ServiceCalls:
+def _parse_edge(raw: object) -> ServiceCalls:
     match raw:
         case {
             "client": str(client),
@@ -287,4 +290,4 @@ def _parsed(raw: object) -> ServiceCalls:
                 p50_us=p50_us,
                 p95_us=p95_us,
             )
-    raise QueryError("the answer is not a list of calls")
+    raise QueryError("invalid response from the stack: expected a list of calls")

@@ -1,4 +1,4 @@
-"""``zerostate token``: who may read from a stack, and who may send spans to it."""
+"""``zerostate token``: manage a stack's access tokens."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -19,13 +19,13 @@ from zerostate.errors import ConfigError
 if TYPE_CHECKING:
     from zerostate.stack.access.tokens import Permission
 
-# Nothing heavy is imported above: each command loads what it needs when it is called.
+# Heavy modules are imported lazily to keep --help fast.
 # ruff: noqa: PLC0415
 
-token_app = typer.Typer(help="Say who may read from a stack, and who may send to it.")
+token_app = typer.Typer(help="Manage a stack's access tokens.")
 
 Name = Annotated[
-    str, typer.Argument(metavar="NAME", help="Whose it is: a person or a program.")
+    str, typer.Argument(metavar="NAME", help="Token name, such as a user or service.")
 ]
 
 
@@ -40,26 +40,28 @@ def add(
     name: Name,
     *,
     read: Annotated[
-        bool, typer.Option("--read", help="Let it open the page and use the APIs.")
+        bool, typer.Option("--read", help="Allow access to the web UI and query APIs.")
     ] = False,
-    write: Annotated[bool, typer.Option("--write", help="Let it send spans.")] = False,
+    write: Annotated[
+        bool, typer.Option("--write", help="Allow sending spans.")
+    ] = False,
     data: StackDataDir = None,
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
-    """Make a token and print it. It is shown only now.
+    """Create a token and print it. It is shown only once.
 
     A running stack accepts it immediately.
     """
     from zerostate.stack.access.token_file import add_token
 
     chosen: dict[Permission, bool] = {"read": read, "write": write}
-    permissions = [one for one, is_given in chosen.items() if is_given]
+    permissions = [permission for permission, is_set in chosen.items() if is_set]
     with failing_as_json(as_json=as_json):
         if not permissions:
             raise ConfigError(
-                "say what the token is for: --read for people who look at traces, --write "
-                "for programs that send spans, or both"
+                "no permission specified; use --read to query traces, --write to send "
+                "spans, or both"
             )
         directory = _directory(data)
         secret = add_token(directory, name, permissions)
@@ -67,12 +69,12 @@ def add(
         print_json({"name": name, "permissions": permissions, "token": secret})
         return EXIT_OK
     print_text([secret])
-    print_notes([f"It is for the stack that keeps its data in {directory}."])
+    print_notes([f"Token created for the stack in {directory}."])
     if write:
         header = 'OTEL_EXPORTER_OTLP_HEADERS="Authorization=Bearer%20TOKEN"'
-        print_notes([f"Programs that send spans need it as {header}."])
+        print_notes([f"To send spans, set {header}."])
     if read:
-        print_notes(["Browsers ask for it, and commands read it from ZEROSTATE_TOKEN."])
+        print_notes(["To query, enter it in the web UI or set ZEROSTATE_TOKEN."])
     return EXIT_OK
 
 
@@ -83,31 +85,31 @@ def list_(
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
-    """List tokens, without what is secret about them."""
+    """List tokens without their secrets."""
     from zerostate.cli.text import columns
     from zerostate.stack.access.tokens import TOKENS_FILE, read_tokens
 
     with failing_as_json(as_json=as_json):
         tokens = read_tokens(_directory(data) / TOKENS_FILE)
     if as_json:
-        shown = [
+        entries = [
             {
-                "name": one.name,
-                "permissions": sorted(one.permissions),
-                "created": one.created,
+                "name": token.name,
+                "permissions": sorted(token.permissions),
+                "created": token.created,
             }
-            for one in tokens
+            for token in tokens
         ]
-        print_json({"tokens": shown})
+        print_json({"tokens": entries})
     elif tokens:
         rows = [
-            (one.name, ", ".join(sorted(one.permissions)), one.created)
-            for one in tokens
+            (token.name, ", ".join(sorted(token.permissions)), token.created)
+            for token in tokens
         ]
-        head = ("NAME", "MAY", "CREATED")
-        print_text(columns([head, *rows]))
+        header = ("NAME", "PERMISSIONS", "CREATED")
+        print_text(columns([header, *rows]))
     else:
-        print_text([f"There are no tokens in {_directory(data)}."])
+        print_text([f"No tokens in {_directory(data)}."])
     return EXIT_OK
 
 
@@ -119,7 +121,10 @@ def revoke(
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
-    """End a token. A running stack refuses it within a second."""
+    """Revoke a token.
+
+    A running stack rejects it within a second.
+    """
     from zerostate.stack.access.token_file import revoke_token
 
     with failing_as_json(as_json=as_json):
@@ -127,5 +132,5 @@ def revoke(
     if as_json:
         print_json({"revoked": name})
     else:
-        print_text([f"{name} is revoked."])
+        print_text([f"Revoked {name}."])
     return EXIT_OK

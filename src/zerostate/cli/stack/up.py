@@ -1,4 +1,4 @@
-"""``zerostate up``: the tracing stack in this process."""
+"""``zerostate up``: run the tracing stack in the foreground."""
 
 import os
 from collections.abc import Mapping
@@ -37,23 +37,22 @@ from zerostate.stack.config.settings import (
 from zerostate.stack.config.store_address import STORE_VARIABLE, StoreAddress
 from zerostate.stack.server.cors import ORIGINS_VARIABLE, split_origins
 
-# Nothing heavy is imported above: the command loads what it needs when it is called.
+# Heavy modules are imported lazily to keep --help fast.
 # ruff: noqa: PLC0415
 
 VERBOSE_VARIABLE: Final = "ZEROSTATE_VERBOSE"
 
-_OWN: Final = "ZEROSTATE_"
-"""Beginning of the environment variables that are ours alone."""
+_VARIABLE_PREFIX: Final = "ZEROSTATE_"
 
 TlsCert = Annotated[
     Path | None,
     typer.Option(
         metavar="FILE",
         envvar=TLS_CERT_VARIABLE,
-        # The code that opens a file reports what is wrong with it.
+        # Errors are reported when the path is opened.
         readable=False,
         callback=from_home,
-        help="Certificate (PEM) that encrypts all ports, with --tls-key.",
+        help="TLS certificate (PEM) for all ports. Requires --tls-key.",
     ),
 ]
 TlsKey = Annotated[
@@ -63,7 +62,7 @@ TlsKey = Annotated[
         envvar=TLS_KEY_VARIABLE,
         readable=False,
         callback=from_home,
-        help="The certificate's key (PEM).",
+        help="TLS private key (PEM).",
     ),
 ]
 TlsClientCa = Annotated[
@@ -73,7 +72,7 @@ TlsClientCa = Annotated[
         envvar=TLS_CLIENT_CA_VARIABLE,
         readable=False,
         callback=from_home,
-        help="Take spans only from clients with a certificate that these (PEM) signed.",
+        help="Accept spans only from clients with a certificate signed by this CA (PEM).",
     ),
 ]
 RequireTokens = Annotated[
@@ -81,7 +80,7 @@ RequireTokens = Annotated[
     typer.Option(
         "--require-tokens",
         envvar=REQUIRE_TOKENS_VARIABLE,
-        help="Ask for tokens on this machine, too: behind a proxy, or if others use it.",
+        help="Require tokens on loopback too, for use behind a proxy or on a shared host.",
     ),
 ]
 OpenOtlp = Annotated[
@@ -89,7 +88,7 @@ OpenOtlp = Annotated[
     typer.Option(
         "--open-otlp",
         envvar=OPEN_OTLP_VARIABLE,
-        help="Take spans without a token from every machine that reaches the ports.",
+        help="Accept spans from any host without a token.",
     ),
 ]
 
@@ -107,25 +106,27 @@ def up(
     otlp_http: Annotated[
         int,
         typer.Option(
-            metavar="PORT", envvar="ZEROSTATE_OTLP_HTTP", help="OTLP over HTTP."
+            metavar="PORT", envvar="ZEROSTATE_OTLP_HTTP", help="OTLP/HTTP port."
         ),
     ] = 4318,
     otlp_grpc: Annotated[
         int,
         typer.Option(
-            metavar="PORT", envvar="ZEROSTATE_OTLP_GRPC", help="OTLP over gRPC."
+            metavar="PORT", envvar="ZEROSTATE_OTLP_GRPC", help="OTLP/gRPC port."
         ),
     ] = 4317,
     ui: Annotated[
         int,
-        typer.Option(metavar="PORT", envvar="ZEROSTATE_UI", help="Page and query API."),
+        typer.Option(
+            metavar="PORT", envvar="ZEROSTATE_UI", help="Web UI and query API port."
+        ),
     ] = 16686,
     cors_origin: Annotated[
         list[str] | None,
         typer.Option(
             metavar="ORIGIN",
             envvar=ORIGINS_VARIABLE,
-            help="Origin whose web pages may send spans (CORS), such as"
+            help="CORS origin allowed to send spans, such as"
             " http://localhost:3000 or https://*.example.com; repeatable.",
         ),
     ] = None,
@@ -134,7 +135,7 @@ def up(
         typer.Option(
             metavar="TIME",
             envvar=KEEP_VARIABLE,
-            help="How long to keep traces, such as 12h or 30d. Default: 7d.",
+            help="Retention period, such as 12h or 30d. Default: 7d.",
         ),
     ] = "",
     max_disk: Annotated[
@@ -142,7 +143,7 @@ def up(
         typer.Option(
             metavar="SIZE",
             envvar=MAX_DISK_VARIABLE,
-            help="Most disk space for traces, such as 500MB. Default: 20GB, or a"
+            help="Maximum disk space for traces, such as 500MB. Default: 20GB, or a"
             " quarter of the disk if that is less.",
         ),
     ] = "",
@@ -151,7 +152,7 @@ def up(
         typer.Option(
             metavar="SIZE",
             envvar=MAX_LOG_DISK_VARIABLE,
-            help="Most disk space for logs, on top of that. Default: as for traces.",
+            help="Maximum additional disk space for logs. Default: same as for traces.",
         ),
     ] = "",
     max_spans: Annotated[
@@ -159,7 +160,7 @@ def up(
         typer.Option(
             metavar="NUMBER",
             envvar=MAX_SPANS_VARIABLE,
-            help="Most spans to keep, such as 5M. Default: no limit.",
+            help="Maximum number of spans to retain, such as 5M. Default: no limit.",
         ),
     ] = "",
     read_only: Annotated[
@@ -167,7 +168,7 @@ def up(
         typer.Option(
             "--read-only",
             envvar="ZEROSTATE_READ_ONLY",
-            help="Serve queries only, and change no file in --data: to inspect a backup.",
+            help="Serve queries only and never modify --data, e.g. to inspect a backup.",
         ),
     ] = False,
     store: Annotated[
@@ -175,7 +176,7 @@ def up(
         typer.Option(
             metavar="URL",
             envvar=STORE_VARIABLE,
-            help="Keep traces in ClickHouse, such as clickhouse://host/database,"
+            help="Store traces in ClickHouse, such as clickhouse://host/database,"
             " instead of in --data.",
         ),
     ] = "",
@@ -184,10 +185,10 @@ def up(
         typer.Option(
             metavar="FILE",
             envvar=ALERTS_VARIABLE,
-            # The code that opens it reports what is wrong with it.
+            # Errors are reported when the path is opened.
             readable=False,
             callback=from_home,
-            help="Alerting rules (docs/alerts.md). Default: no alerts.",
+            help="Alerting rules file (docs/alerts.md). Default: no alerts.",
         ),
     ] = None,
     config: Annotated[
@@ -195,10 +196,10 @@ def up(
         typer.Option(
             metavar="FILE",
             envvar=CONFIG_VARIABLE,
-            # The code that opens it reports what is wrong with it.
+            # Errors are reported when the path is opened.
             readable=False,
             callback=from_home,
-            help="Pipelines, in the format of the OpenTelemetry Collector"
+            help="Pipeline configuration in OpenTelemetry Collector format"
             " (docs/pipelines.md). Default: store all spans.",
         ),
     ] = None,
@@ -212,7 +213,7 @@ def up(
         typer.Option(
             "--json-logs",
             envvar="ZEROSTATE_JSON_LOGS",
-            help="Write everything as lines of JSON on standard error.",
+            help="Write all output to standard error as JSON lines.",
         ),
     ] = False,
     _verbose: Annotated[
@@ -225,10 +226,10 @@ def up(
         ),
     ] = False,
 ) -> int:
-    """Start the tracing stack and its web page.
+    """Start the tracing stack and its web UI.
 
-    It receives traces over OTLP, keeps them on disk, and also answers the query
-    APIs of Jaeger and Tempo. Port 0 picks any free port. Ctrl-C stops the stack.
+    Receives traces over OTLP, stores them on disk, and serves the Jaeger and Tempo
+    query APIs. Port 0 selects a free port. Press Ctrl-C to stop.
 
     --keep and the --max-* options are saved in the data directory and apply to later
     starts; the value "default" resets one.
@@ -241,7 +242,7 @@ def up(
     if store and (max_disk or max_log_disk or max_spans):
         raise ConfigError(
             "--max-disk, --max-log-disk, --max-spans: cannot be used with --store; "
-            "--keep says how long the server keeps traces"
+            "use --keep to set the retention period"
         )
     data_dir = (data or default_data_dir()).absolute()
     retention = given_retention(
@@ -263,12 +264,13 @@ def up(
         tls=tls_files(tls_cert, tls_key, tls_client_ca),
         requires_tokens=require_tokens,
         open_otlp=open_otlp,
-        chosen=_given(context),
+        chosen=_explicit_settings(context),
     )
     _warn_of_misspelt_variables(os.environ)
-    # Read when gRPC is imported. It would print a line for each client without a certificate.
+    # gRPC reads this on import. By default it logs every client that lacks a
+    # certificate.
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
-    # Imported late: the servers take 0.3 s, which a wrong option need not wait for.
+    # The servers take 0.3 s to import, so validate the options first.
     from zerostate.cli.stack.startup_banner import report_ready
     from zerostate.stack.app.stack import run
 
@@ -277,15 +279,15 @@ def up(
     return EXIT_OK
 
 
-def _given(context: typer.Context) -> frozenset[str]:
-    """Return the settings for addresses that were named, even if as they are by default."""
+def _explicit_settings(context: typer.Context) -> frozenset[str]:
+    """Return the address settings that were set explicitly, even to their default value."""
     settings = {"host": "--host"} | PORT_OPTIONS
     sources = {
         name: context.get_parameter_source(option[2:].replace("-", "_"))
         for name, option in settings.items()
     }
     return frozenset(
-        name for name, one in sources.items() if one and one.name != "DEFAULT"
+        name for name, source in sources.items() if source and source.name != "DEFAULT"
     )
 
 
@@ -295,18 +297,22 @@ def _write_json_logs() -> None:
     from zerostate.telemetry.logs import configure_stdlib_logs
 
     configure_stdlib_logs(service="zerostate-stack")
-    # It logs each port that it begins to serve.
+    # Suppress uvicorn's startup message for each port.
     logging.getLogger("uvicorn").setLevel(logging.WARNING)
 
 
 def _warn_of_misspelt_variables(environ: Mapping[str, str]) -> None:
-    own = {name: text for name, text in environ.items() if name.startswith(_OWN)}
-    if not own:
+    variables = {
+        name: text
+        for name, text in environ.items()
+        if name.startswith(_VARIABLE_PREFIX)
+    }
+    if not variables:
         return
     import logging
 
     from zerostate.telemetry.known_variables import strange_variables
 
     log = logging.getLogger(__name__)
-    for one in strange_variables(own):
-        log.warning("%s", one)
+    for problem in strange_variables(variables):
+        log.warning("%s", problem)

@@ -1,1 +1,1 @@
-"""Commands about tasks: trying and submitting them, and verifying receipts."""
+"""Commands that run and submit tasks and verify receipts."""

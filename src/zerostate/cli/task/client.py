@@ -1,4 +1,4 @@
-"""Submits tasks to a running node, and asks how they are."""
+"""Task submission and status requests to a running node."""
 
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from dataclasses import dataclass
@@ -39,39 +39,39 @@ from zerostate.cli.task.text import (
 from zerostate.errors import ZeroStateError
 from zerostate.units import NS_PER_S
 
-# Nothing heavy is imported above: this is loaded for --help, too.
+# Heavy modules are imported lazily to keep --help fast.
 # ruff: noqa: PLC0415
 
-AROUND_A_TASK_S: Final = 120.0
-"""Longest that a guild, bids and payment take beside a task's own deadline, in seconds."""
+TASK_OVERHEAD_S: Final = 120.0
+"""Allowance for guild formation, bidding and payment, on top of the task's deadline."""
 
 MAX_WAIT_S: Final = 3600.0
-"""Longest that a node lets anybody wait for a result, in seconds."""
+"""Maximum wait for a result that a node accepts."""
 
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """Which node a command asks, and how it prints the answer."""
+    """Target node and output format of a task command."""
 
     node: Path | None
     as_json: bool
     details: bool = False
-    """Whether people see all that is known, and each stage."""
+    """Whether to print every stage and the full report."""
 
     def lines(self, answer: Answer) -> Iterator[Line]:
-        """Yield what came of a task, for people."""
+        """Yield the task's result in full or summary form."""
         return all_lines(answer) if self.details else short_lines(answer)
 
 
 def submit(
     options: TaskOptions, request: Request, outputs: OutputPlaces, *, detach: bool
 ) -> int:
-    """Have the node begin a task; unless `detach`, wait for it and show the result.
+    """Submit a task and, unless `detach` is set, wait for its result and print it.
 
     Raises:
-        ZeroStateError: The node did not take the task, or the task failed.
+        ZeroStateError: The node rejected the task, or the task failed.
     """
-    begun: dict[str, object] = {}
+    accepted: dict[str, object] = {}
 
     async def run() -> None:
         outputs.check(as_json=request.as_json)
@@ -81,10 +81,10 @@ def submit(
             deadline_s = usual_deadline_s(options.module, fields)
         if options.input is None and has_piped_input():
             print_notes(
-                ["note: the task does not get what is piped in; --input - passes it"]
+                ["note: piped input is ignored; use --input - to pass it to the task"]
             )
         task = {
-            # The node has another working directory.
+            # The node has a different working directory.
             "module_path": str(options.module.absolute()),
             "members": options.members,
             "deadline_s": deadline_s,
@@ -97,33 +97,31 @@ def submit(
             answer = await ask_node(
                 request.node, "task_submit", task, timeout_s=ANSWER_S
             )
-        begun.update(answer)
+        accepted.update(answer)
         task_id = text_of(answer, "task_id")
         if answer.get("trace_url"):
-            # Immediately: the command may be ended before the task is.
+            # Print it now, in case the command is interrupted.
             print_notes([f"Follow it at {one_line(text_of(answer, 'trace_url'))}"])
         if not detach:
-            longest_s = options.queue_s + deadline_s + AROUND_A_TASK_S
-            wait_s = min(longest_s, MAX_WAIT_S)
+            total_s = options.queue_s + deadline_s + TASK_OVERHEAD_S
+            wait_s = min(total_s, MAX_WAIT_S)
             await wait_for(task_id, request, outputs, wait_s=wait_s)
             return
         if outputs != OutputPlaces():
-            print_notes([_how_to_save(task_id, "the output", outputs)])
+            print_notes([_save_hint(task_id, "the output", outputs)])
         if request.as_json:
             print_json(answer)
         else:
             print_text([one_line(task_id)])
 
-    return _run(run(), request, begun)
+    return _run(run(), request, accepted)
 
 
 def status(task_id: str, request: Request) -> int:
-    """Show how far a task is."""
     return _show("task_status", task_id, request, status_lines)
 
 
 def list_newest(request: Request, *, limit: int) -> int:
-    """Show the node's newest tasks, the newest first."""
     params = {"limit": limit}
     return show_from_node(
         request.node, "task_list", params, list_lines, as_json=request.as_json
@@ -131,22 +129,14 @@ def list_newest(request: Request, *, limit: int) -> int:
 
 
 def cancel(task_id: str, request: Request) -> int:
-    """Cancel a task.
-
-    Raises:
-        ZeroStateError: The node does not know it, or it has ended.
-    """
+    """Cancel a task; raise `ZeroStateError` if it is unknown or has already ended."""
     return _show("task_cancel", task_id, request, lambda answer: [state_line(answer)])
 
 
 def result(
     task_id: str, request: Request, outputs: OutputPlaces, *, wait_s: float
 ) -> int:
-    """Wait for a task's end and show what came of it.
-
-    Raises:
-        ZeroStateError: The task failed, or has not ended in time.
-    """
+    """Wait for a task and print its result; raise `ZeroStateError` on failure or timeout."""
 
     async def run() -> None:
         outputs.check(as_json=request.as_json)
@@ -173,12 +163,14 @@ def _show(
 
 
 def _run(
-    work: Coroutine[object, object, None], request: Request, begun: Answer | None = None
+    work: Coroutine[object, object, None],
+    request: Request,
+    accepted: Answer | None = None,
 ) -> int:
-    """Do `work`; if it fails, show what is known of the task, in `begun` or the error.
+    """Run `work`; on failure, print the task details from `accepted` and from the error.
 
-    `begun` is empty until the node has taken a new task. The id of one that it refused
-    is not shown to people: the node does not know it any more.
+    `accepted` stays empty until the node accepts a new task. Text output omits the id of a
+    rejected task, because the node does not retain it.
     """
     import asyncio
 
@@ -188,11 +180,14 @@ def _run(
         asyncio.run(work)
     except ZeroStateError as exc:
         # A failed task's report comes with its error.
-        known = {**(begun or {}), **(exc.data if isinstance(exc, ControlError) else {})}
+        details = {
+            **(accepted or {}),
+            **(exc.data if isinstance(exc, ControlError) else {}),
+        }
         if request.as_json:
-            print_json({**known, "error": failure_of(exc).as_json()})
-        elif known and begun != {}:
-            print_lines(request.lines(known))
+            print_json({**details, "error": failure_of(exc).as_json()})
+        elif details and accepted != {}:
+            print_lines(request.lines(details))
         raise
     return EXIT_OK
 
@@ -200,25 +195,25 @@ def _run(
 async def wait_for(
     task_id: str, request: Request, outputs: OutputPlaces, *, wait_s: float
 ) -> None:
-    """Wait for a task's end, show its stages, and then what came of it.
+    """Wait for a task while reporting its progress, then print its result.
 
     Raises:
-        ZeroStateError: The task failed, or has not ended in time.
+        ZeroStateError: The task failed or the wait timed out.
     """
     progress = Progress()
     first_unix_ns: int | None = None
-    is_queue_told = False
+    is_queue_reported = False
 
     def step(stage: str, text: str, data: Mapping[str, object]) -> None:
-        nonlocal is_queue_told
-        if data.get("tasks_ahead") is not None and not is_queue_told:
-            # Also where there is no spinner, and with the id that cancels it.
+        nonlocal is_queue_reported
+        if data.get("tasks_ahead") is not None and not is_queue_reported:
+            # Print this even without a terminal, including the id needed to cancel.
             progress.line(one_line(f"{task_id}  {text}"))
-            is_queue_told = True
+            is_queue_reported = True
         if stage == "task.now" or not request.details:
             progress.doing(text)
             return
-        # By the node's clock: a task may have run for long before anybody asked.
+        # Use the node's timestamps: the task may have started long before this command.
         nonlocal first_unix_ns
         match data:
             case {"at_unix_ns": int(at_unix_ns)}:
@@ -242,15 +237,15 @@ async def wait_for(
     if request.as_json:
         print_json(answer)
     elif outputs.output == STANDARD:
-        # That is for the output alone.
+        # Stdout is reserved for the task's output.
         print_notes(line for line, _ in request.lines(answer))
     else:
         print_lines(request.lines(answer))
     if task.get("files") and outputs.directory is None and not request.as_json:
-        places = OutputPlaces(directory=Path("DIR"))
-        print_notes([_how_to_save(task_id, "the files", places)])
+        example = OutputPlaces(directory=Path("DIR"))
+        print_notes([_save_hint(task_id, "the files", example)])
 
 
-def _how_to_save(task_id: str, what: str, outputs: OutputPlaces) -> str:
+def _save_hint(task_id: str, subject: str, outputs: OutputPlaces) -> str:
     command = f"zerostate task result {task_id} {outputs.as_options()}"
-    return one_line(f"note: to save {what}, run: {command}")
+    return one_line(f"note: to save {subject}, run: {command}")

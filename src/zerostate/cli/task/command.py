@@ -1,4 +1,4 @@
-"""``zerostate task``: tasks of a running node, and what proves them."""
+"""``zerostate task``: command definitions and options."""
 
 from pathlib import Path
 from typing import Annotated, Final
@@ -16,16 +16,14 @@ from zerostate.cli.task.files import (
     TaskOptions,
 )
 
-# Nothing heavy is imported above: each command loads what it needs when it is called.
+# Heavy modules are imported lazily to keep --help fast.
 # ruff: noqa: PLC0415
 
 WAIT_S: Final = 60.0
-"""How long a result is waited for by default, in seconds."""
 
 QUEUE_S: Final = 1800.0
-"""How long a task waits for an executor that is free by default, in seconds."""
 
-task_app = typer.Typer(help="Try and submit tasks, and verify receipts.")
+task_app = typer.Typer(help="Run and submit tasks, and verify receipts.")
 
 TaskId = Annotated[
     str, typer.Argument(metavar="ID", help="Task id: task-… and 32 hex digits.")
@@ -43,19 +41,19 @@ OutputDir = Annotated[
     typer.Option(
         "--output-dir",
         metavar="DIR",
-        help="Write the files that the module makes to this new directory.",
+        help="Write the module's output files to this new directory.",
     ),
 ]
 
 Module = Annotated[
     Path,
-    # Here and below: the code that opens a file reports what is wrong with it.
+    # File errors are reported when the file is opened, here and below.
     typer.Argument(metavar="MODULE", readable=False, help="WebAssembly module to run."),
 ]
 Arguments = Annotated[
     list[str] | None,
     typer.Argument(
-        metavar="ARG", help="Arguments of the module; after -- if any begins with -."
+        metavar="ARG", help="Module arguments. Put them after -- if any starts with -."
     ),
 ]
 InputFile = Annotated[
@@ -64,7 +62,7 @@ InputFile = Annotated[
         "--input",
         metavar="FILE",
         readable=False,
-        help="Input of the task; - is standard input.",
+        help="Task input; - is standard input.",
     ),
 ]
 Files = Annotated[
@@ -72,7 +70,7 @@ Files = Annotated[
     typer.Option(
         "--file",
         metavar="[NAME=]PATH",
-        help="A file that the module can open, under this name. Repeatable.",
+        help="Make a file available to the module as NAME. Repeatable.",
     ),
 ]
 Variables = Annotated[
@@ -80,7 +78,7 @@ Variables = Annotated[
     typer.Option(
         "--env",
         metavar="NAME=VALUE",
-        help="An environment variable of the module. Repeatable.",
+        help="Set an environment variable for the module. Repeatable.",
     ),
 ]
 ManifestFile = Annotated[
@@ -97,7 +95,7 @@ ManifestFile = Annotated[
 Details = Annotated[
     bool,
     typer.Option(
-        "--details", help="Show each stage, the receipt and the payment, too."
+        "--details", help="Also show each stage, the receipt and the payment."
     ),
 ]
 
@@ -116,7 +114,7 @@ def submit(
         typer.Option(
             metavar="N",
             min=1,
-            help="Peers that the guild waits for. Several executors bid for the task.",
+            help="Number of guild members to wait for. Executors bid for the task.",
         ),
     ] = 1,
     deadline_s: Annotated[
@@ -125,9 +123,9 @@ def submit(
             "--deadline",
             metavar="SECONDS",
             parser=parse_seconds,
-            help=f"How long the task may take. Default: {USUAL_DEADLINE_S:.0f}, or"
-            f" limits.wall_s and {BEYOND_WALL_S:.0f} if that is more; and"
-            f" {COMPILE_S_PER_MIB} for each MiB of the module.",
+            help=f"Task timeout. Default: {USUAL_DEADLINE_S:.0f}, or"
+            f" limits.wall_s + {BEYOND_WALL_S:.0f} if greater, plus"
+            f" {COMPILE_S_PER_MIB} per MiB of module size.",
         ),
     ] = None,
     queue_s: Annotated[
@@ -136,7 +134,7 @@ def submit(
             "--queue",
             metavar="SECONDS",
             parser=parse_seconds,
-            help="How long to wait for an executor that is free.",
+            help="How long to wait for a free executor.",
         ),
     ] = QUEUE_S,
     output: OutputFile = None,
@@ -152,7 +150,8 @@ def submit(
 ) -> int:
     """Submit a task and wait for its result.
 
-    The node pays for it. Ctrl-C ends the waiting, not the task: that is "task cancel".
+    The node pays for the task. Ctrl-C stops waiting but does not cancel the task; use
+    'zerostate task cancel' for that.
     """
     from zerostate.cli.task import client
 
@@ -186,10 +185,11 @@ def try_(
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
-    """Run a module here, in the sandbox that executors use.
+    """Run a module locally in the executor sandbox.
 
-    Needs no node and no network. Without --input, the input is standard input. The output
-    goes to standard output; what the module used and would cost, to standard error.
+    Requires no node or network. Reads standard input unless --input is set. Writes the
+    module's output to standard output, and its resource usage and price to standard
+    error.
     """
     from zerostate.cli.task.local_run import try_module
 
@@ -208,13 +208,13 @@ def try_(
 def list_(
     *,
     limit: Annotated[
-        int, typer.Option(metavar="N", min=1, max=1000, help="How many tasks to show.")
+        int, typer.Option(metavar="N", min=1, max=1000, help="Maximum number of tasks.")
     ] = 20,
     node: NodeOption = None,
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
-    """Show the newest tasks of a node."""
+    """List a node's most recent tasks."""
     from zerostate.cli.task import client
 
     return client.list_newest(client.Request(node, as_json), limit=limit)
@@ -228,7 +228,7 @@ def status(
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
-    """Show how far a task is, and its stages."""
+    """Show a task's state and stages."""
     from zerostate.cli.task import client
 
     return client.status(task_id, client.Request(node, as_json))
@@ -242,7 +242,7 @@ def cancel(
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
-    """Cancel a task that is queued or running. It costs nothing."""
+    """Cancel a queued or running task at no cost."""
     from zerostate.cli.task import client
 
     return client.cancel(task_id, client.Request(node, as_json))
@@ -268,7 +268,7 @@ def result(
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
-    """Wait for a task to end, and show its result."""
+    """Wait for a task to finish and show its result."""
     from zerostate.cli.task import client
 
     request = client.Request(node, as_json, details)
@@ -283,7 +283,7 @@ def verify(
         typer.Argument(
             metavar="RECEIPT",
             readable=False,
-            help="The receipt's file, or the directory that it is in.",
+            help="Receipt file, or the directory that contains it.",
         ),
     ],
     *,
@@ -293,20 +293,22 @@ def verify(
             "--manifest",
             metavar="FILE",
             readable=False,
-            help="Manifest, as it was sent.",
+            help="Manifest as sent to the executor.",
         ),
     ] = None,
     module: Annotated[
         Path | None,
-        typer.Option("--module", metavar="WASM", readable=False, help="Module."),
+        typer.Option(
+            "--module", metavar="WASM", readable=False, help="WebAssembly module."
+        ),
     ] = None,
     task_input: Annotated[
         Path | None,
-        typer.Option("--input", metavar="FILE", readable=False, help="Input."),
+        typer.Option("--input", metavar="FILE", readable=False, help="Task input."),
     ] = None,
     output: Annotated[
         Path | None,
-        typer.Option("--output", metavar="FILE", readable=False, help="Output."),
+        typer.Option("--output", metavar="FILE", readable=False, help="Task output."),
     ] = None,
     witness: Annotated[
         Path | None,
@@ -314,26 +316,26 @@ def verify(
             "--witness",
             metavar="FILE",
             readable=False,
-            help="Statement that a witness signed.",
+            help="Signed witness statement.",
         ),
     ] = None,
     rerun: Annotated[
         bool | None,
         typer.Option(
             "--rerun/--no-rerun",
-            help="Run the module here and compare the output. Default: do so if module"
-            " and input are there.",
+            help="Rerun the module locally and compare the output. Default: if the module"
+            " and input are available.",
         ),
     ] = None,
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
-    """Check whether a task's receipt is true.
+    """Verify a task's receipt.
 
     Exit code: 0 confirmed, 4 contradicted, 5 undecided.
 
-    Files that no option names are looked for beside RECEIPT, where a node keeps them:
-    manifest, module, input, output, witness.
+    By default, the files named manifest, module, input, output and witness are read
+    from the directory of RECEIPT, where a node stores them.
     """
     from zerostate.cli.task.receipt import ProofFiles
     from zerostate.cli.task.receipt import verify as verify_files
@@ -347,9 +349,9 @@ def verify(
         witness=witness,
     )
     with failing_as_json(as_json=as_json):
-        found = verify_files(files, rerun=rerun)
+        verdict = verify_files(files, rerun=rerun)
     if as_json:
-        print_json(found.as_json())
+        print_json(verdict.as_json())
     else:
-        print_lines(found.lines())
-    return found.exit_code
+        print_lines(verdict.lines())
+    return verdict.exit_code

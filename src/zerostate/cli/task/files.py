@@ -1,4 +1,4 @@
-"""What a user names on the command line for a task: its input, files, manifest and outputs."""
+"""Handling of a task's input, files, manifest and output options."""
 
 import os
 import shlex
@@ -14,105 +14,106 @@ from typing import Final
 from zerostate.cli.output import print_bytes
 from zerostate.errors import ConfigError, InputFileError, OutputError
 
-# Nothing heavy is imported above: this is loaded for --help, too.
+# Heavy modules are imported lazily to keep --help fast.
 # ruff: noqa: PLC0415
 
 STANDARD: Final = Path("-")
-"""Stands for standard input or output where a file is named."""
+"""Path that means stdin or stdout."""
 
 OUTPUT_NAME: Final = "output"
-"""File with the output, where the node keeps what proves a task."""
+"""Name of the output file in a node's task archive."""
 
 MAX_MANIFEST_BYTES: Final = 16 << 10
-"""Largest file with fields of a manifest, in bytes; a node takes no larger manifest."""
+"""Maximum size of a manifest file, matching the node's limit."""
 
 USUAL_DEADLINE_S: Final = 60.0
-"""How long a small module with the default limits may take, in seconds."""
+"""Default deadline for a small module with the default limits."""
 
 BEYOND_WALL_S: Final = 30.0
-"""How much longer than its limit ``wall_s`` a task may take by default, in seconds."""
+"""Margin that the default deadline adds to the ``wall_s`` limit."""
 
 COMPILE_S_PER_MIB: Final = 4
-"""How much longer a task may take for each MiB of its module, in seconds: executors compile
-it first, in some 1.5 s of CPU a MiB."""
+"""Extra deadline per MiB of module size. Compiling takes about 1.5 s of CPU time per MiB."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TaskOptions:
-    """A task, as the user names it."""
+    """A task as specified on the command line."""
 
     module: Path
     args: Sequence[str] = ()
-    """Replace those of the manifest, if there are any."""
+    """If non-empty, these replace the manifest's arguments."""
     input: Path | None
-    """None: it is empty."""
+    """None means empty input."""
     files: Sequence[str] = ()
     """Each as ``PATH`` or ``NAME=PATH``."""
     env: Sequence[str] = ()
-    """Each as ``NAME=VALUE``; besides those of the manifest."""
+    """Each as ``NAME=VALUE``; merged with the manifest's variables."""
     manifest: Path | None
-    """JSON with fields of the manifest to set."""
+    """JSON or TOML file with manifest fields."""
     members: int = 1
     deadline_s: float | None = None
-    """None: see `usual_deadline_s`."""
+    """Defaults to `usual_deadline_s`."""
     queue_s: float = 0.0
-    """How long it may wait for an executor that is free, in seconds."""
+    """Maximum wait for a free executor."""
 
 
 @dataclass(frozen=True, slots=True)
 class OutputPlaces:
-    """Where the user wants what the task puts out."""
+    """Destinations for a task's output."""
 
     output: Path | None = None
-    """File for standard output; `STANDARD` is ours."""
+    """File for the module's stdout, or `STANDARD`."""
     directory: Path | None = None
-    """For the files that the module writes."""
+    """Directory for the module's output files."""
 
     def as_options(self) -> str:
-        """Return the options that name these places on a command line."""
-        named = (("--output", self.output), ("--output-dir", self.directory))
+        """Return the equivalent command-line options."""
+        options = (("--output", self.output), ("--output-dir", self.directory))
         return shlex.join(
-            word for flag, path in named if path for word in (flag, str(path))
+            word for flag, path in options if path for word in (flag, str(path))
         )
 
     def check(self, *, as_json: bool) -> None:
-        """Find out early what would fail in the end.
+        """Validate the destinations before the task runs.
 
         Raises:
-            ConfigError: Two things want our standard output.
-            OutputError: The directory is in use.
+            ConfigError: Both the output and ``--json`` would use stdout.
+            OutputError: The directory is not empty.
         """
         from zerostate.node.outputs import check_empty
 
         if as_json and self.output == STANDARD:
-            raise ConfigError("--output -: --json writes to standard output, too")
+            raise ConfigError(
+                "--output - cannot be used with --json, which also writes to stdout"
+            )
         if self.directory is not None:
             check_empty(self.directory)
 
 
 def chosen_fields(options: TaskOptions, outputs: OutputPlaces) -> dict[str, object]:
-    """Return the fields of the manifest that the user has chosen, in whichever way.
+    """Merge the manifest file and the command-line options into manifest fields.
 
     Raises:
-        ConfigError: The file with them, or a variable, is not as it should be.
-        InputFileError: The file cannot be read.
+        ConfigError: The manifest file or a variable is invalid.
+        InputFileError: The manifest file is unreadable.
     """
     fields = manifest_fields(options.manifest)
     if options.args:
         fields["args"] = list(options.args)
     if options.env:
-        given = fields.get("env")
-        known = given if isinstance(given, dict) else {}
-        fields["env"] = {**known, **variables(options.env)}
+        env = fields.get("env")
+        base = env if isinstance(env, dict) else {}
+        fields["env"] = {**base, **variables(options.env)}
     if options.files or outputs.directory is not None:
         fields["files"] = True
     return fields
 
 
 def usual_deadline_s(module: Path, fields: Mapping[str, object]) -> float:
-    """Return how long a task may take to compile its module and use up its time.
+    """Return a deadline that covers compilation and the wall time limit.
 
-    What is wrong with the module or the manifest's `fields` is for the node to say.
+    An invalid module or manifest is left for the node to report.
     """
     from zerostate.execution.manifest import MAX_WALL_S
 
@@ -128,7 +129,7 @@ def usual_deadline_s(module: Path, fields: Mapping[str, object]) -> float:
 
 
 def has_piped_input() -> bool:
-    """Return whether data waits in a pipe that is standard input."""
+    """Return whether stdin is a pipe with unread data."""
     import fcntl
     import termios
 
@@ -141,11 +142,11 @@ def has_piped_input() -> bool:
 
 
 def manifest_fields(path: Path | None) -> dict[str, object]:
-    """Return the fields that a user's file sets in a manifest; none without a file.
+    """Read manifest fields from `path`, if set.
 
     Raises:
-        ConfigError: It is no JSON or TOML object.
-        InputFileError: It cannot be read, or is larger than any manifest.
+        ConfigError: The file is not a JSON or TOML object.
+        InputFileError: The file is unreadable or too large.
     """
     if path is None:
         return {}
@@ -157,54 +158,46 @@ def manifest_fields(path: Path | None) -> dict[str, object]:
     except OSError as exc:
         raise InputFileError(f"--manifest: {path}: {exc.strerror}") from exc
     if len(data) > MAX_MANIFEST_BYTES:
-        raise InputFileError(f"--manifest: {path}: over {MAX_MANIFEST_BYTES} bytes")
+        raise InputFileError(f"--manifest: {path}: exceeds {MAX_MANIFEST_BYTES} bytes")
     try:
         return parse_settings(data, path)
     except ConfigError as exc:
         raise ConfigError(f"--manifest: {exc}") from exc
 
 
-def named_files(given: Iterable[str]) -> dict[str, str]:
-    """Return the path of each file by its name, of ``PATH`` or ``NAME=PATH`` each.
-
-    Raises:
-        ConfigError: Two have the same name.
-    """
+def named_files(values: Iterable[str]) -> dict[str, str]:
+    """Parse ``[NAME=]PATH`` values into absolute paths by name; reject duplicate names."""
     files: dict[str, str] = {}
-    for text in given:
+    for text in values:
         name, equals, path = text.partition("=")
-        # A file may have "=" in its own name.
+        # The file name itself may contain "=".
         if not equals or Path(text).exists():
             name, path = Path(text).name, text
         if name in files:
-            raise ConfigError(f"--file: {name} is named twice; use NAME=PATH")
+            raise ConfigError(f"--file: duplicate name {name}; use NAME=PATH")
         files[name] = str(Path(path).absolute())
     return files
 
 
-def variables(given: Iterable[str]) -> dict[str, str]:
-    """Return environment variables, of ``NAME=VALUE`` each.
-
-    Raises:
-        ConfigError: One has no value.
-    """
-    found: dict[str, str] = {}
-    for text in given:
+def variables(values: Iterable[str]) -> dict[str, str]:
+    """Parse ``NAME=VALUE`` values; raise `ConfigError` if one has no ``=``."""
+    env: dict[str, str] = {}
+    for text in values:
         name, equals, value = text.partition("=")
         if not equals:
-            raise ConfigError(f"--env: {text}: write NAME=VALUE")
-        found[name] = value
-    return found
+            raise ConfigError(f"--env: expected NAME=VALUE, got {text!r}")
+        env[name] = value
+    return env
 
 
 @contextmanager
 def readable_by_node(path: Path | None) -> Iterator[str | None]:
-    """Return a path under which the node finds the input while the block runs.
+    """Yield a path from which the node can read the input during the block.
 
-    Standard input and pipes are of this process alone, and are copied to a file.
+    Stdin and pipes are copied to a temporary file.
 
     Raises:
-        InputFileError: They cannot be read.
+        InputFileError: Reading or copying the stream failed.
     """
     if path is None or (path != STANDARD and not path.is_fifo()):
         yield None if path is None else str(path.absolute())
@@ -228,17 +221,17 @@ def readable_by_node(path: Path | None) -> Iterator[str | None]:
 def save_kept(
     task: Mapping[str, object], *, output: Path | None, directory: Path | None
 ) -> None:
-    """Copy a task's output from where the node keeps it to where the user wants it.
+    """Copy a task's output from the node's archive to the requested destinations.
 
     Raises:
-        OutputError: The node has not kept it, or it cannot be written.
+        OutputError: The output was not archived or cannot be written.
     """
     from zerostate.execution.bundle import unpack
     from zerostate.node.outputs import save_output
 
     kept_in = task.get("kept_in")
     if not isinstance(kept_in, str):
-        raise OutputError("the node has not kept the output; its log says why")
+        raise OutputError("the node did not store the output; see its log")
     source = Path(kept_in) / OUTPUT_NAME
     has_files = task.get("files") is not None
     try:

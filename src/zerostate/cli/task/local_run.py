@@ -1,4 +1,4 @@
-"""``zerostate task try``: runs a module in the sandbox, without a node or a network."""
+"""``zerostate task try``: run a module in the sandbox without a node or network."""
 
 import hashlib
 import os
@@ -33,36 +33,30 @@ if TYPE_CHECKING:
     from zerostate.execution.runner import TaskRun
     from zerostate.node.submission import TaskFiles
 
-# Nothing heavy is imported above: this is loaded for --help, too.
+# Heavy modules are imported lazily to keep --help fast.
 # ruff: noqa: PLC0415
 
 PREVIEW_BYTES: Final = 256
-"""How much of the output ``--json`` shows, in bytes."""
+"""Size of the output preview in ``--json``."""
 
 KEY_NAME: Final = "modules.key"
-"""File beside the compiled modules, with the key under which they are trusted."""
+"""File in the module cache with the key that authenticates its entries."""
 
 _MIB: Final = 1 << 20
 
 
 def try_module(options: TaskOptions, outputs: OutputPlaces, *, as_json: bool) -> int:
-    """Run a module as an executor would, and show its output and what it used.
+    """Run a module as an executor would, and print its output and resource usage.
 
-    The output goes to standard output, unless `outputs` names another place; all else to
-    standard error, what the module wrote there first. With `as_json`, standard output
-    gets one object instead.
-
-    Args:
-        options: What to run. Without an input it is standard input, or nothing if that
-            is a terminal.
-        outputs: Where the output goes.
-        as_json: Whether a program reads it.
+    The input defaults to stdin, unless that is a terminal. The output goes to stdout
+    unless `outputs` redirects it. The module's stderr and then the usage report go to
+    stderr. With `as_json`, stdout gets one JSON object instead.
 
     Raises:
-        ExecutionError: The module did not end well. What it did is shown before.
-        InputFileError: A file cannot be read.
+        ExecutionError: The module failed. Its output is printed first.
+        InputFileError: A file is unreadable.
         OutputError: The output cannot be written.
-        UnsupportedPlatformError: This is not Linux.
+        UnsupportedPlatformError: The platform is not Linux.
     """
     from zerostate.execution.bundle import unpack
     from zerostate.execution.captured_output import end_of
@@ -74,12 +68,12 @@ def try_module(options: TaskOptions, outputs: OutputPlaces, *, as_json: bool) ->
         task = _read_task(options, outputs)
         run = _run(task)
         has_files = task.manifest.files and run.failure is None
-        put_out = run.output if run.failure is None else run.stdout
+        output = run.output if run.failure is None else run.stdout
         path = None if outputs.output == STANDARD else outputs.output
         if path or (outputs.directory and has_files):
             directory = outputs.directory if has_files else None
-            save_output(put_out, has_files=has_files, path=path, directory=directory)
-    stream = bytes(unpack(put_out).stream) if has_files else put_out
+            save_output(output, has_files=has_files, path=path, directory=directory)
+    stream = bytes(unpack(output).stream) if has_files else output
     if as_json:
         print_json(_as_json(task.manifest, run, stream))
     else:
@@ -87,18 +81,17 @@ def try_module(options: TaskOptions, outputs: OutputPlaces, *, as_json: bool) ->
             print_bytes(stream if run.failure is None else end_of(stream))
         print_notes(harmless(run.stderr).splitlines())
         print_notes(_lines(task.manifest, run))
-        if has_files and outputs.directory is None and unpack(put_out).files:
-            print_notes(["note: the module wrote files; --output-dir DIR saves them"])
+        if has_files and outputs.directory is None and unpack(output).files:
+            print_notes(
+                ["note: the module wrote files; use --output-dir DIR to save them"]
+            )
     if run.failure is not None:
         raise run.failure
     return EXIT_OK
 
 
 def module_cache_dir(environ: Mapping[str, str] = os.environ) -> Path | None:
-    """Return where this user's compiled modules are; None if there is no home.
-
-    In ``$XDG_CACHE_HOME``, or ``~/.cache`` (XDG Base Directory Specification 0.8).
-    """
+    """Return the compiled module cache in ``$XDG_CACHE_HOME`` or ``~/.cache``, if either is set."""
     configured = Path(environ.get("XDG_CACHE_HOME", ""))
     home = Path(environ.get("HOME", ""))
     caches = configured if configured.is_absolute() else home / ".cache"
@@ -108,16 +101,17 @@ def module_cache_dir(environ: Mapping[str, str] = os.environ) -> Path | None:
 def _read_task(options: TaskOptions, outputs: OutputPlaces) -> "TaskFiles":
     from zerostate.node.submission import TaskSubmission, load_files
 
-    given = options.input
-    if given is None and sys.stdin is not None and not sys.stdin.isatty():
-        given = STANDARD
-    with readable_by_node(given) as path:
+    source = options.input
+    if source is None and sys.stdin is not None and not sys.stdin.isatty():
+        source = STANDARD
+    with readable_by_node(source) as path:
         return load_files(
             TaskSubmission(
                 module_path=options.module,
                 input_path=None if path is None else Path(path),
                 files={
-                    name: Path(at) for name, at in named_files(options.files).items()
+                    name: Path(file)
+                    for name, file in named_files(options.files).items()
                 },
                 manifest=chosen_fields(options, outputs),
                 members=options.members,
@@ -137,7 +131,7 @@ def _run(task: "TaskFiles") -> "TaskRun":
     from zerostate.ids import TraceIdHex, new_guild_id, new_task_id
 
     cache_dir, identity = _module_cache()
-    # A busy machine compiles slowly, which says little about executors.
+    # Slow compilation on a busy local machine says little about executors.
     config = ExecutionConfig(
         compile_timeout_s=MAX_COMPILE_TIMEOUT_S, cache_dir=cache_dir
     )
@@ -165,10 +159,7 @@ def _run(task: "TaskFiles") -> "TaskRun":
 
 
 def _module_cache() -> "tuple[Path | None, Identity]":
-    """Return where compiled modules are kept, and whose key vouches for them.
-
-    Without a place for them, each run compiles again.
-    """
+    """Return the module cache directory, or None if unavailable, and its signing identity."""
     from zerostate.evidence.identity import Identity
     from zerostate.node.storage.identity import load_or_create
 
@@ -177,16 +168,16 @@ def _module_cache() -> "tuple[Path | None, Identity]":
         with suppress(OSError, ConfigError):
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
             return directory, load_or_create(directory / KEY_NAME)
-    # It signs nothing that is kept: any identity does.
+    # No signature is persisted, so a throwaway identity is enough.
     return None, Identity.generate()
 
 
 def _as_json(manifest: "Manifest", run: "TaskRun", stream: bytes) -> dict[str, object]:
-    """Return the run as ``--json`` shows it, under the names of a receipt."""
+    """Return the ``--json`` object, which uses the field names of a receipt."""
     from zerostate.execution.captured_output import Printed
 
     usage = run.usage
-    found: dict[str, object] = {
+    document: dict[str, object] = {
         "outcome": run.outcome,
         "exit_code": run.exit_code,
         "trap": run.trap,
@@ -202,38 +193,38 @@ def _as_json(manifest: "Manifest", run: "TaskRun", stream: bytes) -> dict[str, o
         "price": manifest.price.price(usage.fuel_used, run.outcome),
     }
     if run.failure is not None:
-        found["error"] = failure_of(run.failure).as_json()
-    return found
+        document["error"] = failure_of(run.failure).as_json()
+    return document
 
 
 def _lines(manifest: "Manifest", run: "TaskRun") -> Iterator[str]:
-    """Yield what the module used, beside its limits; nothing if it never ran."""
+    """Yield the resource usage and limits, or nothing if the module never ran."""
     from zerostate.execution.config import ExecutionConfig
 
     if not run.run_time_ns:
         return
     usage, limits = run.usage, manifest.limits
-    peak_mib, most_mib = usage.memory_peak_bytes / _MIB, limits.memory_bytes / _MIB
+    peak_mib, limit_mib = usage.memory_peak_bytes / _MIB, limits.memory_bytes / _MIB
     run_s, compile_s = (
-        each / NS_PER_S
-        for each in (run.run_time_ns, usage.wall_time_ns - run.run_time_ns)
+        time_ns / NS_PER_S
+        for time_ns in (run.run_time_ns, usage.wall_time_ns - run.run_time_ns)
     )
     yield f"outcome  {run.outcome}"
     if run.outcome not in {"ok", "out_of_fuel"} and usage.fuel_used == limits.fuel:
-        after = "a trap" if run.outcome == "trap" else run.outcome
-        yield f"fuel     unknown after {after}; it counts as the limit, {limits.fuel:,}"
+        cause = "a trap" if run.outcome == "trap" else run.outcome
+        yield f"fuel     unknown after {cause}; counted as the limit, {limits.fuel:,}"
     else:
         yield f"fuel     {usage.fuel_used:,} of {limits.fuel:,}"
-    yield f"memory   {peak_mib:,.1f} MiB of {most_mib:,.1f} MiB"
+    yield f"memory   {peak_mib:,.1f} MiB of {limit_mib:,.1f} MiB"
     if run.outcome == "output_limit":
         yield f"output   more than {limits.output_bytes:,} bytes"
     else:
         yield f"output   {usage.output_bytes:,} bytes of {limits.output_bytes:,}"
     yield f"time     {run_s:.3f} s of {limits.wall_s:g} s, after {compile_s:.3f} s to compile"
     yield f"price    {manifest.price.price(usage.fuel_used, run.outcome):,}"
-    usual_s = ExecutionConfig().compile_timeout_s
-    if compile_s > usual_s:
+    default_timeout_s = ExecutionConfig().compile_timeout_s
+    if compile_s > default_timeout_s:
         yield (
-            f"warning: took long to compile; executors stop after {usual_s:g} s, unless"
-            " compile_timeout_s in their settings is higher"
+            f"warning: slow compilation; executors time out after {default_timeout_s:g} s"
+            " unless they set a higher compile_timeout_s"
         )

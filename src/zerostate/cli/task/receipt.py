@@ -1,4 +1,4 @@
-"""Verifies a receipt from files: signatures, hashes, terms, and by running it again."""
+"""Offline receipt verification: signatures, hashes, terms and re-execution."""
 
 import time
 from collections.abc import Iterator, Mapping
@@ -27,91 +27,88 @@ if TYPE_CHECKING:
     from zerostate.evidence.witness import ReceiptWitness
     from zerostate.execution.rerun import RerunVerdict, Verdict
 
-# Nothing heavy is imported above: this is loaded for --help, too.
+# Heavy modules are imported lazily to keep --help fast.
 # ruff: noqa: PLC0415
 
-NAME_THEM: Final = "name the --module and the --input"
-"""What running again takes."""
+RERUN_REQUIREMENT: Final = "--module and --input are required"
 
 NOT_SHOWN: Final = (
-    "Not shown: that the requester ordered this very task. Its signed manifest names no "
-    "task and no input; the sender of the task knows its id."
+    "Not proven: that the requester ordered this specific task. The signed manifest "
+    "contains no task id or input; only the submitter knows the id."
 )
-"""What no receipt proves."""
+"""Caveat that applies to every receipt."""
 
 NOT_SIGNED: Final = (
-    "Not shown: that the requester ordered anything. The manifest is not signed."
+    "Not proven: that the requester ordered anything. The manifest is not signed."
 )
-"""What is not proven either, by a manifest that is not sealed."""
+"""Caveat for an unsigned manifest."""
 
 EXIT_OF: Final[Mapping["Verdict", int]] = {
     "confirmed": EXIT_OK,
     "contradicted": EXIT_CONTRADICTED,
     "undecided": EXIT_UNDECIDED,
 }
-"""Exit code of each verdict."""
 
 MAX_FILE_BYTES: Final = 80 << 20
-"""Largest file that is read, in bytes: an input or output of 64 MiB with the names of its
-files."""
+"""Maximum file size: a 64 MiB input or output plus its file names."""
 
 RECEIPT_NAME: Final = "receipt"
-"""File with a task's receipt, in the directory where a node's archive keeps it."""
+"""Name of the receipt file in a node's task archive."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProofFiles:
-    """Where the receipt is, and what it is checked against."""
+    """Paths of a receipt and of the files to verify it against."""
 
     receipt: Path
     manifest: Path | None = None
-    """As the executor was sent it: sealed."""
+    """The sealed manifest, as sent to the executor."""
     module: Path | None = None
     input: Path | None = None
     output: Path | None = None
     witness: Path | None = None
-    """What a witness has signed about the receipt."""
+    """A witness's signed statement about the receipt."""
 
-    def with_receipt_found(self) -> Self:
-        """Return them with the file in it, where the receipt is named by its directory."""
+    def with_receipt_file(self) -> Self:
+        """Return a copy in which a receipt directory is resolved to the receipt file."""
         try:
             is_directory = self.receipt.is_dir()
         except OSError:
-            return self  # reading it says what is wrong
+            return self  # The error is reported when the file is read.
         inside = self.receipt / RECEIPT_NAME
         return replace(self, receipt=inside) if is_directory else self
 
-    def with_neighbours(self) -> Self:
-        """Return them with the files that lie beside the receipt, where none is named.
+    def with_siblings(self) -> Self:
+        """Return a copy with unset paths filled in from the receipt's directory.
 
-        A node's archive has them there, under the names of these fields.
+        A node's archive names its files after these fields.
         """
-        beside = {
+        siblings = {
             name: self.receipt.parent / name
             for name, path in self._others().items()
             if path is None
         }
         return replace(
-            self, **{name: path for name, path in beside.items() if path.is_file()}
+            self, **{name: path for name, path in siblings.items() if path.is_file()}
         )
 
-    def beside(self, named: Self) -> tuple[str, ...]:
-        """Return which of them `named` does not have."""
-        known = named._others()
+    def beside(self, explicit: Self) -> tuple[str, ...]:
+        """Return the names of the fields that are set here but not in `explicit`."""
+        explicit_paths = explicit._others()
         return tuple(
             name
             for name, path in self._others().items()
-            if path is not None and known[name] is None
+            if path is not None and explicit_paths[name] is None
         )
 
     def _others(self) -> Mapping[str, Path | None]:
-        names = (each.name for each in fields(self) if each.name != "receipt")
+        names = (field.name for field in fields(self) if field.name != "receipt")
         return {name: getattr(self, name) for name in names}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProofBytes:
-    """What is in them; None: there is no such file."""
+    """Contents of the `ProofFiles`; None for an absent file."""
 
     receipt: bytes
     manifest: bytes
@@ -123,29 +120,27 @@ class ProofBytes:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReceiptVerdict:
-    """What can be said of a receipt."""
+    """Result of verifying a receipt."""
 
     verdict: "Verdict"
     reasons: tuple[str, ...]
-    """Why it is not confirmed; else empty."""
+    """Reasons why the receipt is not confirmed."""
     receipt: "Receipt | None"
-    """None if it is none, or not signed as it says."""
+    """None if the receipt is malformed or its signature is invalid."""
     rerun: "RerunVerdict | None"
-    """None if it was not run again; `notes` says why."""
+    """None if the module was not rerun; see `notes`."""
     witness: "ReceiptWitness | None" = None
-    """The witness and the time at which it saw the receipt; None if that is not there, or is wrong."""
+    """The witness statement, or None if it is absent or invalid."""
     notes: tuple[str, ...] = ()
-    """What was not checked, and what cannot be; empty if it is contradicted."""
+    """Caveats and skipped checks; empty if the receipt is contradicted."""
     beside: tuple[str, ...] = ()
-    """Files that were not named and lay beside the receipt."""
+    """Files that were picked up from the receipt's directory."""
 
     @property
     def exit_code(self) -> int:
-        """What the process ends with."""
         return EXIT_OF[self.verdict]
 
     def as_json(self) -> dict[str, object]:
-        """Return the verdict as ``--json`` shows it."""
         run = None if self.rerun is None else self.rerun.run
         return {
             "verdict": self.verdict,
@@ -167,65 +162,62 @@ class ReceiptVerdict:
         }
 
     def lines(self) -> Iterator[tuple[str, bool]]:
-        """Yield what people read, each line with whether it speaks against it."""
+        """Yield the text report as ``(line, is_error)`` pairs."""
         if self.receipt is not None:
-            facts = asdict(self.receipt)
-            width = max(map(len, facts))
-            for name, value in facts.items():
+            values = asdict(self.receipt)
+            width = max(map(len, values))
+            for name, value in values.items():
                 yield f"  {name.ljust(width)}  {one_line(str(value))}", False
         if self.witness is not None:
             seen_s = self.witness.seen_unix_ns // NS_PER_S
             at = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(seen_s))
             yield (
-                f"{self.witness.witness} signed that it saw the receipt at {at}.",
+                f"{self.witness.witness} witnessed the receipt at {at}.",
                 False,
             )
         if self.beside:
-            yield f"Held against what lies beside it: {', '.join(self.beside)}.", False
-        is_run_again = self.rerun is not None and self.rerun.run is not None
-        how = " by running it again" if is_run_again else ""
-        yield f"The receipt is {self.verdict}{how}.", self.verdict == "contradicted"
+            yield (
+                f"Checked against files in the same directory: {', '.join(self.beside)}.",
+                False,
+            )
+        was_rerun = self.rerun is not None and self.rerun.run is not None
+        method = " by re-execution" if was_rerun else ""
+        yield f"The receipt is {self.verdict}{method}.", self.verdict == "contradicted"
         for reason in self.reasons:
             yield f"  {one_line(reason)}", True
         for note in self.notes:
             yield note, False
 
 
-def verify(named: ProofFiles, *, rerun: bool | None = None) -> ReceiptVerdict:
-    """Say whether a receipt holds against what else is there.
+def verify(explicit: ProofFiles, *, rerun: bool | None = None) -> ReceiptVerdict:
+    """Verify a receipt against the available files.
 
-    Checked are signatures (also the witness's, if its statement is there), hashes,
-    limits, price and times. Then the module is run here, in a confined worker process,
-    and must end the same.
+    Checks the signatures (including any witness statement), hashes, limits, price and
+    times. Then reruns the module in a sandboxed worker and compares the result.
 
     Args:
-        named: Files; what it does not name is taken from beside the receipt, whose
-            directory may stand for it.
-        rerun: Whether to run it again; None: if module and input are known, and this
-            is Linux.
+        explicit: Paths set by the user. The others are looked up next to the receipt,
+            which may be specified by its directory.
+        rerun: Whether to rerun the module. None reruns it on Linux if the module and
+            input are available.
 
     Raises:
-        ConfigError: There is no manifest, or for `rerun` no module or input.
-        InputFileError: A file cannot be read.
-        UnsupportedPlatformError: `rerun` is possible on Linux only.
-        WorkerLostError: No worker process could be started.
+        ConfigError: The manifest is missing, or `rerun` lacks the module or input.
+        InputFileError: A file is unreadable.
+        UnsupportedPlatformError: `rerun` is set and the platform is not Linux.
+        WorkerLostError: The worker process failed to start.
     """
-    named = named.with_receipt_found()
-    files = named.with_neighbours()
+    explicit = explicit.with_receipt_file()
+    files = explicit.with_siblings()
     can_run = files.module is not None and files.input is not None
     if rerun and not can_run:
-        raise ConfigError(f"--rerun: {NAME_THEM}, too")
-    found = _verified(read_proof(files), rerun=rerun)
-    return replace(found, beside=files.beside(named))
+        raise ConfigError(f"--rerun: {RERUN_REQUIREMENT}")
+    verdict = _verify_proof(read_proof(files), rerun=rerun)
+    return replace(verdict, beside=files.beside(explicit))
 
 
 def read_proof(files: ProofFiles) -> ProofBytes:
-    """Read what `files` names.
-
-    Raises:
-        ConfigError: It names no manifest.
-        InputFileError: A file cannot be read.
-    """
+    """Read the files; raise `ConfigError` without a manifest, `InputFileError` on I/O errors."""
     try:
         receipt = _read("receipt", files.receipt)
     except InputFileError as error:
@@ -235,41 +227,39 @@ def read_proof(files: ProofFiles) -> ProofBytes:
         )
         raise
     if files.manifest is None:
-        raise ConfigError(
-            f"no manifest lies beside {files.receipt}: name it (--manifest)"
-        )
+        raise ConfigError(f"no manifest found next to {files.receipt}; use --manifest")
     return ProofBytes(
         receipt=receipt,
         manifest=_read("manifest", files.manifest),
-        module=_read_if_named("module", files.module),
-        input=_read_if_named("input", files.input),
-        output=_read_if_named("output", files.output),
-        witness=_read_if_named("witness", files.witness),
+        module=_read_optional("module", files.module),
+        input=_read_optional("input", files.input),
+        output=_read_optional("output", files.output),
+        witness=_read_optional("witness", files.witness),
     )
 
 
-def _verified(proof: ProofBytes, *, rerun: bool | None) -> ReceiptVerdict:
+def _verify_proof(proof: ProofBytes, *, rerun: bool | None) -> ReceiptVerdict:
     from zerostate.execution.signed_manifest import is_sealed
 
-    first = _checked(proof)
-    if first.verdict == "contradicted":
-        return first
-    unproven = NOT_SHOWN if is_sealed(proof.manifest) else NOT_SIGNED
-    reason = _why_not_again(proof, rerun=rerun)
+    static = _check_static(proof)
+    if static.verdict == "contradicted":
+        return static
+    caveat = NOT_SHOWN if is_sealed(proof.manifest) else NOT_SIGNED
+    reason = _rerun_skip_reason(proof, rerun=rerun)
     if reason or proof.module is None or proof.input is None:
-        return replace(first, notes=(f"Not run again: {reason}.", unproven))
-    again = _run_again(proof.receipt, proof.manifest, proof.module, proof.input)
+        return replace(static, notes=(f"Rerun skipped: {reason}.", caveat))
+    result = _rerun(proof.receipt, proof.manifest, proof.module, proof.input)
     return replace(
-        first,
-        verdict=again.verdict,
-        reasons=again.reasons,
-        rerun=again,
-        notes=() if again.verdict == "contradicted" else (unproven,),
+        static,
+        verdict=result.verdict,
+        reasons=result.reasons,
+        rerun=result,
+        notes=() if result.verdict == "contradicted" else (caveat,),
     )
 
 
-def _checked(proof: ProofBytes) -> ReceiptVerdict:
-    """Say what can be said from the bytes alone."""
+def _check_static(proof: ProofBytes) -> ReceiptVerdict:
+    """Run the checks that need no execution."""
     from zerostate.evidence.witness import open_witness
     from zerostate.execution.receipt_check import check_receipt
 
@@ -284,13 +274,13 @@ def _checked(proof: ProofBytes) -> ReceiptVerdict:
     except (EnvelopeError, EvidenceError) as exc:
         return _verdict((f"receipt: {exc}",), None)
     problems = check.problems
-    seen: ReceiptWitness | None = None
+    witness: ReceiptWitness | None = None
     if proof.witness is not None:
         try:
-            seen = open_witness(proof.witness, receipt=proof.receipt)
+            witness = open_witness(proof.witness, receipt=proof.receipt)
         except (EnvelopeError, EvidenceError) as exc:
             problems += (f"witness: {exc}",)
-    return _verdict(problems, check.receipt, seen)
+    return _verdict(problems, check.receipt, witness)
 
 
 def _verdict(
@@ -307,11 +297,11 @@ def _verdict(
     )
 
 
-def _why_not_again(proof: ProofBytes, *, rerun: bool | None) -> str:
+def _rerun_skip_reason(proof: ProofBytes, *, rerun: bool | None) -> str:
     if rerun is False:
         return "--no-rerun"
     if proof.module is None or proof.input is None:
-        return NAME_THEM
+        return RERUN_REQUIREMENT
     try:
         require_linux()
     except UnsupportedPlatformError as exc:
@@ -321,7 +311,7 @@ def _why_not_again(proof: ProofBytes, *, rerun: bool | None) -> str:
     return ""
 
 
-def _run_again(
+def _rerun(
     receipt: bytes, manifest: bytes, module: bytes, task_input: bytes
 ) -> "RerunVerdict":
     import trio
@@ -334,7 +324,7 @@ def _run_again(
     from zerostate.execution.tracing import ExecutionTracer
 
     async def run() -> "RerunVerdict":
-        # It signs nothing: any identity does.
+        # A rerun signs nothing, so a throwaway identity is enough.
         async with open_runner(
             ExecutionConfig(),
             Identity.generate(),
@@ -348,17 +338,17 @@ def _run_again(
     return trio.run(run)
 
 
-def _read_if_named(what: str, path: Path | None) -> bytes | None:
-    return None if path is None else _read(what, path)
+def _read_optional(label: str, path: Path | None) -> bytes | None:
+    return None if path is None else _read(label, path)
 
 
-def _read(what: str, path: Path) -> bytes:
+def _read(label: str, path: Path) -> bytes:
     try:
         with path.open("rb") as file:
             data = file.read(MAX_FILE_BYTES + 1)
     except (OSError, ValueError) as exc:
         reason = getattr(exc, "strerror", None) or exc
-        raise InputFileError(f"{what} {path}: {reason}") from exc
+        raise InputFileError(f"{label} {path}: {reason}") from exc
     if len(data) > MAX_FILE_BYTES:
-        raise InputFileError(f"{what} {path}: larger than {MAX_FILE_BYTES} bytes")
+        raise InputFileError(f"{label} {path}: larger than {MAX_FILE_BYTES} bytes")
     return data

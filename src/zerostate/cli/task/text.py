@@ -1,4 +1,4 @@
-"""What a node answers about tasks, in lines for people."""
+"""Text rendering of a node's task responses."""
 
 import time
 from collections.abc import Iterator
@@ -13,12 +13,12 @@ from zerostate.errors import ProcessError
 from zerostate.units import NS_PER_S
 
 MAX_OUTPUT_LINES: Final = 3
-"""Lines of a task's output that are shown in short."""
+"""Output lines included in the summary."""
 
 _TITLES: Final = ("TASK", "STATE", "PROGRAM", "PRICE", "SUBMITTED", "EXECUTOR")
 
 Line = tuple[str, bool]
-"""A line, and whether it is about an error."""
+"""``(text, is_error)``."""
 
 
 class _Task(NamedTuple):
@@ -50,7 +50,7 @@ class _Status(NamedTuple):
 
 
 def all_lines(answer: Answer) -> Iterator[Line]:
-    """Yield all that is known of a task."""
+    """Yield the full report of a task."""
     return Report(
         task=part_of(answer, "task"),
         receipt=part_of(answer, "receipt"),
@@ -60,7 +60,7 @@ def all_lines(answer: Answer) -> Iterator[Line]:
 
 
 def short_lines(answer: Answer) -> Iterator[Line]:
-    """Yield what ran, what came of it, what it cost, and where its trace is."""
+    """Yield a summary of a task: program, outcome, price and trace URL."""
     task = part_of(answer, "task") or {}
     receipt = part_of(answer, "receipt")
     outcome = task.get("outcome")
@@ -74,7 +74,7 @@ def short_lines(answer: Answer) -> Iterator[Line]:
     else:
         yield f"{task_id}  failed: {one_line(str(outcome))}", True
     if task.get("executor") is not None:
-        yield f"program  {one_line(_what_ran(task, receipt))}", False
+        yield f"program  {one_line(_program_summary(task, receipt))}", False
     if task.get("output_bytes"):
         yield from _output(task, task_id)
     if receipt is not None:
@@ -82,11 +82,11 @@ def short_lines(answer: Answer) -> Iterator[Line]:
     yield from printed_lines(task)
     url = _trace_url(answer)
     if url is not None:
-        yield f"See it at {one_line(url)}", False
+        yield f"View it at {one_line(url)}", False
 
 
 def status_lines(answer: Answer) -> Iterator[Line]:
-    """Yield how far a task is, and its stages."""
+    """Yield a task's state and stages."""
     yield state_line(answer)
     status = parsed(_Status, answer, "a task's status")
     for stage in status.stages:
@@ -97,56 +97,50 @@ def status_lines(answer: Answer) -> Iterator[Line]:
 
 
 def state_line(answer: Answer) -> Line:
-    """Return how far a task is."""
+    """Return a task's id and state, with its queue position or transfer progress."""
     state, ahead = text_of(answer, "state"), answer.get("tasks_ahead")
-    now = answer.get("transfer")
+    detail = answer.get("transfer")
     if ahead is not None:
-        now = f"behind {ahead} of your tasks" if ahead else "next in the queue"
-    text = state if now is None else f"{state}, {now}"
+        detail = f"behind {ahead} of your tasks" if ahead else "next in the queue"
+    text = state if detail is None else f"{state}, {detail}"
     return one_line(f"{text_of(answer, 'task_id')}  {text}"), state == "failed"
 
 
 def list_lines(answer: Answer) -> Iterator[str]:
-    """Yield a line for each of a node's tasks.
-
-    Raises:
-        ProcessError: The answer is something else.
-    """
+    """Yield a table of tasks."""
     tasks = parsed(_Tasks, answer, "a list of tasks").tasks
     if tasks:
         yield from columns([_TITLES, *map(_row, tasks)])
     else:
-        yield "No tasks yet; zerostate task submit begins one."
+        yield "No tasks. Use 'zerostate task submit' to submit one."
 
 
 def text_of(answer: Answer, name: str) -> str:
-    """Return a text that an answer must have.
-
-    Raises:
-        ProcessError: It does not.
-    """
+    """Return a required string field; raise `ProcessError` if it is missing."""
     value = answer.get(name)
     if not isinstance(value, str):
-        raise ProcessError(f"the node's answer has no {name}")
+        raise ProcessError(f"invalid response from the node: missing {name}")
     return value
 
 
 def _row(task: _Task) -> tuple[str, ...]:
-    begun = time.localtime(task.begun_unix_ns // NS_PER_S)
+    submitted = time.localtime(task.begun_unix_ns // NS_PER_S)
     return (
         task.task_id,
         task.state,
         task.program or "-",
         "-" if task.price is None else f"{task.price:,}",
-        time.strftime("%Y-%m-%d %H:%M:%S", begun),
+        time.strftime("%Y-%m-%d %H:%M:%S", submitted),
         task.executor or "-",
     )
 
 
-def _what_ran(task: Answer, receipt: Answer | None) -> str:
-    took_ns = (receipt or {}).get("wall_time_ns")
-    took = f" in {took_ns / NS_PER_S:.3f} s" if isinstance(took_ns, int) else ""
-    return f"{task.get('program') or 'ran'}{took} on {task['executor']}"
+def _program_summary(task: Answer, receipt: Answer | None) -> str:
+    wall_time_ns = (receipt or {}).get("wall_time_ns")
+    duration = (
+        f" in {wall_time_ns / NS_PER_S:.3f} s" if isinstance(wall_time_ns, int) else ""
+    )
+    return f"{task.get('program') or 'ran'}{duration} on {task['executor']}"
 
 
 def _output(task: Answer, task_id: str) -> Iterator[Line]:
@@ -160,20 +154,23 @@ def _output(task: Answer, task_id: str) -> Iterator[Line]:
         names = ", ".join(f"{name} ({size} bytes)" for name, size in files.items())
         yield f"files    {one_line(names)}", False
     elif len(lines) > MAX_OUTPUT_LINES:
-        whole = f"zerostate task result {task_id} --output FILE"
-        yield f"{title}… {task['output_bytes']} bytes in all: {whole}", False
+        command = f"zerostate task result {task_id} --output FILE"
+        yield f"{title}… {task['output_bytes']} bytes in total; run: {command}", False
 
 
 def _price(receipt: Answer, payment: Answer | None) -> Line:
     price = receipt.get("price")
     if not receipt.get("verified"):
-        return "price    not paid: the receipt does not prove the task", True
+        return "price    not paid: the receipt failed verification", True
     if not isinstance(price, int) or not price:
-        return "price    nothing", False
+        return "price    free", False
     if payment is None:
         return f"price    {price:,}, not paid yet", False
-    is_wrong = not payment.get("verified")
-    return f"price    {price:,}, {'NOT verified' if is_wrong else 'paid'}", is_wrong
+    is_unverified = not payment.get("verified")
+    return (
+        f"price    {price:,}, {'NOT verified' if is_unverified else 'paid'}",
+        is_unverified,
+    )
 
 
 def _trace_url(answer: Answer) -> str | None:

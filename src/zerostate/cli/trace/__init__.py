@@ -1,1 +1,1 @@
-"""Commands about traces: finding, showing, importing, exporting and verifying them."""
+"""Commands that find, show, import, export and verify traces."""

@@ -1,4 +1,4 @@
-"""``zerostate trace``: the traces that a stack has stored, and files with traces."""
+"""``zerostate trace``: command definitions and options."""
 
 from pathlib import Path
 from typing import Annotated
@@ -15,14 +15,14 @@ from zerostate.cli.options import (
 )
 from zerostate.cli.output import failing_as_json, print_json, print_lines, run_async
 
-# Nothing heavy is imported above: each command loads what it needs when it is called.
+# Heavy modules are imported lazily to keep --help fast.
 # ruff: noqa: PLC0415
 
 trace_app = typer.Typer(help="Find, show, import, export and verify traces.")
 
 
 TraceId = Annotated[
-    str, typer.Argument(metavar="ID", help="Trace id, or its first digits.")
+    str, typer.Argument(metavar="ID", help="Trace id or unique prefix.")
 ]
 
 
@@ -48,26 +48,26 @@ def trace_verify(
     chain: Annotated[
         str | None,
         typer.Option(
-            metavar="URL", help="JSON-RPC address of the chain, to check it as well."
+            metavar="URL", help="Also verify on chain, using this JSON-RPC URL."
         ),
     ] = None,
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
-    """Check a task's trace against what was signed and paid.
+    """Verify a task's trace against its signed evidence.
 
-    Exit code: 0 verified, 4 something differs, 5 no evidence, 6 not paid, 7 forged,
+    Exit code: 0 verified, 4 mismatch, 5 no evidence, 6 not paid, 7 forged,
     8 conflicting.
     """
     from zerostate.cli.trace.verification import verify_trace
 
     with failing_as_json(as_json=as_json):
-        found = verify_trace(trace_id, url=url, chain=chain)
+        verdict = verify_trace(trace_id, url=url, chain=chain)
     if as_json:
-        print_json(found.as_json())
+        print_json(verdict.as_json())
     else:
-        print_lines(found.lines())
-    return found.exit_code
+        print_lines(verdict.lines())
+    return verdict.exit_code
 
 
 @trace_app.command("import")
@@ -76,8 +76,8 @@ def trace_import(
         list[Path],
         typer.Argument(
             metavar="FILE",
-            help="Files with traces; - for standard input.",
-            # The code that opens a file reports what is wrong with it.
+            help="Trace files; - is standard input.",
+            # Errors are reported when the path is opened.
             readable=False,
         ),
     ],
@@ -86,7 +86,7 @@ def trace_import(
         str | None,
         typer.Option(
             metavar="URL",
-            help="Receiver of OTLP over HTTP. Default: that of the stack at --url, or"
+            help="OTLP/HTTP endpoint. Default: the receiver of the stack at --url, or"
             f" {DEFAULT_OTLP_URL}.",
         ),
     ] = None,
@@ -94,10 +94,10 @@ def trace_import(
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
-    """Send the traces in files to a running stack.
+    """Import trace files into a running stack.
 
-    Takes OTLP as JSON or protobuf, files of the OpenTelemetry Collector, and the JSON of
-    Jaeger and Zipkin (version 2), packed with gzip, zstd or not.
+    Accepts OTLP (JSON or protobuf), OpenTelemetry Collector file exports, Jaeger JSON
+    and Zipkin v2 JSON, optionally compressed with gzip or zstd.
     """
     from zerostate.cli.trace.importer import import_files, receiver_of
 
@@ -110,23 +110,27 @@ def trace_import(
 TraceQl = Annotated[
     str,
     typer.Argument(
-        metavar="QUERY", help="TraceQL, such as '{ status = error }'. Default: all."
+        metavar="QUERY",
+        help="TraceQL query, such as '{ status = error }'. Default: all.",
     ),
 ]
-Service = Annotated[str, typer.Option(metavar="NAME", help="Service of a span.")]
-Operation = Annotated[str, typer.Option(metavar="NAME", help="Name of the span.")]
+Service = Annotated[str, typer.Option(metavar="NAME", help="Filter by service.")]
+Operation = Annotated[str, typer.Option(metavar="NAME", help="Filter by span name.")]
 Tags = Annotated[
     list[str] | None,
     typer.Option(
         "--tag",
         metavar="KEY=VALUE",
-        help="Attribute of the span, or of its process; repeatable.",
+        help="Filter by span or resource attribute; repeatable.",
     ),
 ]
 MinDuration = Annotated[
-    str, typer.Option(metavar="TIME", help="Shortest duration, such as 1.5ms or 2s.")
+    str,
+    typer.Option(metavar="TIME", help="Minimum span duration, such as 1.5ms or 2s."),
 ]
-MaxDuration = Annotated[str, typer.Option(metavar="TIME", help="Longest duration.")]
+MaxDuration = Annotated[
+    str, typer.Option(metavar="TIME", help="Maximum span duration.")
+]
 
 
 @trace_app.command("find")
@@ -142,19 +146,20 @@ def trace_find(
         str,
         typer.Option(
             metavar="TIME",
-            help="How old the span may be, such as 15m or 7d. Default: any.",
+            help="Lookback period, such as 15m or 7d. Default: unlimited.",
         ),
     ] = "",
     limit: Annotated[
-        int, typer.Option(metavar="N", min=1, max=1500, help="Most traces to show.")
+        int,
+        typer.Option(metavar="N", min=1, max=1500, help="Maximum number of traces."),
     ] = 20,
     url: StackUrl = DEFAULT_UI_URL,
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
-    """List traces, the newest first.
+    """Search for traces, newest first.
 
-    One span of a trace has to meet all conditions.
+    A trace matches if one of its spans matches all filters.
     """
     from zerostate.cli.trace.search import Conditions, find
 
@@ -185,9 +190,10 @@ def trace_tail(
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
-    """Show new traces as they come, until Ctrl-C.
+    """Stream new traces until Ctrl-C.
 
-    Conditions are those of 'zerostate trace find'. With --json, each line is an object.
+    Takes the same filters as 'zerostate trace find'. With --json, prints one object per
+    line.
     """
     from zerostate.cli.trace.search import Conditions, follow
 
@@ -206,17 +212,20 @@ def trace_tail(
 def trace_export(
     trace_ids: Annotated[
         list[str] | None,
-        typer.Argument(metavar="ID", help="Trace id, or its first digits."),
+        typer.Argument(metavar="ID", help="Trace id or unique prefix."),
     ] = None,
     *,
     query: Annotated[
         str,
         typer.Option(
-            metavar="TRACEQL", help="Export what this query finds, the newest."
+            metavar="TRACEQL", help="Export the newest traces that match this query."
         ),
     ] = "",
     limit: Annotated[
-        int, typer.Option(metavar="N", min=1, max=1500, help="Most traces of --query.")
+        int,
+        typer.Option(
+            metavar="N", min=1, max=1500, help="Maximum number of traces for --query."
+        ),
     ] = 100,
     output: Annotated[
         Path | None,
@@ -225,7 +234,7 @@ def trace_export(
             "--output",
             metavar="FILE",
             readable=False,
-            help="File to write, or replace. Default: standard output.",
+            help="File to create or overwrite. Default: standard output.",
         ),
     ] = None,
     file_format: Annotated[
@@ -237,16 +246,16 @@ def trace_export(
     url: StackUrl = DEFAULT_UI_URL,
     _verbose: Verbose = False,
 ) -> int:
-    """Write stored traces to a file.
+    """Export stored traces to a file.
 
-    'zerostate trace import' and other tools read it. In the format otlp-json, each line
-    is the request of one trace.
+    The file can be read by 'zerostate trace import' and other tools. The otlp-json
+    format has one export request per trace and line.
     """
     import asyncio
 
     from zerostate.cli.trace.exporter import export
 
-    exporting = export(
+    command = export(
         trace_ids or [],
         query=query,
         limit=limit,
@@ -254,4 +263,4 @@ def trace_export(
         file_format=file_format,
         url=url,
     )
-    return asyncio.run(exporting)
+    return asyncio.run(command)

@@ -1,4 +1,4 @@
-"""``zerostate trace export``: stored traces, written to a file."""
+"""``zerostate trace export``: write stored traces to a file."""
 
 import json
 import sys
@@ -20,7 +20,7 @@ from zerostate.errors import (
 )
 
 MAX_TRACE_BYTES: Final = 256 << 20
-"""Longest trace that is exported, in bytes of JSON: what an import reads in one piece."""
+"""Maximum JSON size of an exported trace, matching the importer's limit."""
 
 
 async def export(
@@ -32,57 +32,46 @@ async def export(
     file_format: FileFormat,
     url: str,
 ) -> int:
-    """Write traces, one after the other; return the exit code.
+    """Export traces to `output`, or to stdout, and return the exit code.
 
-    Args:
-        trace_ids: Their ids, or as many of the first digits as identify each.
-        query: TraceQL that finds more of them; empty for none.
-        limit: How many of those at most.
-        output: The file to write; None for standard output.
-        file_format: How to write them.
-        url: Page of the stack.
+    `trace_ids` may be unique prefixes. The TraceQL `query` adds up to `limit` traces.
 
     Raises:
-        ConfigError: No trace is named, or a terminal is to show protobuf.
-        InvalidQueryError: An id or `query` cannot be read.
-        TraceNotFoundError: A trace is not stored. Those before it have been written.
-        QueryError: No stack answers.
+        ConfigError: No trace is selected, or protobuf would be written to a terminal.
+        InvalidQueryError: An id or `query` is invalid.
+        TraceNotFoundError: A trace is not stored. Earlier traces have been written.
+        QueryError: The stack is unreachable.
         OutputError: `output` cannot be written.
     """
     if not trace_ids and not query:
-        raise ConfigError("name traces by their ids, or give --query")
+        raise ConfigError("no traces selected; pass trace ids or --query")
     if (
         output is None
         and file_format is FileFormat.OTLP_PROTOBUF
         and sys.stdout.isatty()
     ):
-        raise ConfigError("protobuf is not for a terminal: name a file with -o")
-    prefixes = [trace_prefix(one) for one in trace_ids]
+        raise ConfigError("cannot write protobuf to a terminal; use -o FILE")
+    prefixes = [trace_prefix(trace_id) for trace_id in trace_ids]
     async with open_query(url) as client:
         if query:
             conditions = Conditions(traceql=query)
-            found, _ = await search(client, conditions, start_ns=0, limit=limit)
-            if not found:
-                raise TraceNotFoundError("the query finds no trace")
-            note_if_more(limit, found=len(found))
-            prefixes += [one.trace_id for one in found]
+            matches, _ = await search(client, conditions, start_ns=0, limit=limit)
+            if not matches:
+                raise TraceNotFoundError("no traces match the query")
+            note_if_more(limit, found=len(matches))
+            prefixes += [match.trace_id for match in matches]
         with TraceWriter(output, file_format) as writer:
             for trace_id in dict.fromkeys(prefixes):
-                writer.write(await fetched(client, trace_id, file_format))
+                writer.write(await fetch_trace(client, trace_id, file_format))
     if output is not None:
         print_notes([f"{counted(writer.trace_count, 'trace')} written to {output}"])
     return EXIT_OK
 
 
-async def fetched(
+async def fetch_trace(
     client: QueryClient, trace_id: str, file_format: FileFormat
 ) -> object:
-    """Return a trace as stored, in the JSON that `TraceWriter` takes.
-
-    Raises:
-        TraceNotFoundError: It is not stored.
-        QueryError: No stack answers.
-    """
+    """Fetch a raw trace as JSON for `TraceWriter`; raise `TraceNotFoundError` if absent."""
     is_jaeger = file_format is FileFormat.JAEGER
     path, raw = ("/api/traces", "raw") if is_jaeger else ("/api/v3/traces", "rawTraces")
     try:
@@ -94,14 +83,14 @@ async def fetched(
     match answer:
         case {"data": [trace]} | {"result": trace}:
             return trace
-    raise QueryError("the answer is not a trace")
+    raise QueryError("invalid response from the stack: expected a trace")
 
 
 @final
 class TraceWriter:
-    """Writes traces into one file, which is there from the first trace on.
+    """Context manager that writes traces to one file.
 
-    A context manager: the file is whole after its block.
+    The file is created on the first write and finalised when the block exits.
     """
 
     def __init__(self, output: Path | None, file_format: FileFormat) -> None:
@@ -116,31 +105,30 @@ class TraceWriter:
     def __exit__(self, failure: object, *_rest: object) -> None:
         try:
             if failure is None and self._format is FileFormat.JAEGER:
-                self._put(b"\n]}\n")
+                self._write_bytes(b"\n]}\n")
         finally:
             if self._file is not None:
                 self._file.close()
 
     def write(self, trace: object) -> None:
-        """Write one trace.
-
-        Raises:
-            OutputError: The file does not take it.
-        """
+        """Write one trace; raise `OutputError` on failure."""
         text = json.dumps(trace, ensure_ascii=False, allow_nan=False).encode()
         match self._format:
             case FileFormat.JAEGER:
-                self._put((b",\n" if self.trace_count else b'{"data": [\n') + text)
+                self._write_bytes(
+                    (b",\n" if self.trace_count else b'{"data": [\n') + text
+                )
             case FileFormat.OTLP_JSON:
-                self._put(text + b"\n")
+                self._write_bytes(text + b"\n")
             case FileFormat.OTLP_PROTOBUF:
-                from zerostate.stack.otlp import decode_json  # noqa: PLC0415  # only here
+                from zerostate.stack.otlp import decode_json  # noqa: PLC0415  # only needed for protobuf
 
-                # Requests in a row are one request: protobuf joins repeated fields.
-                self._put(decode_json(text).batch.payload)
+                # Concatenated requests parse as one, because protobuf merges repeated
+                # fields.
+                self._write_bytes(decode_json(text).batch.payload)
         self.trace_count += 1
 
-    def _put(self, data: bytes) -> None:
+    def _write_bytes(self, data: bytes) -> None:
         if self._output is None:
             print_bytes(data)
             return

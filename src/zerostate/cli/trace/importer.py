@@ -1,4 +1,4 @@
-"""``zerostate trace import``: files with traces, sent to a stack."""
+"""``zerostate trace import``: send trace files to an OTLP receiver."""
 
 import asyncio
 import shlex
@@ -31,29 +31,29 @@ from zerostate.telemetry.export.tls import TlsConfig
 STANDARD_INPUT: Final = Path("-")
 
 MAX_COUNTED_TRACES: Final = 100_000
-"""Traces of a file that are counted; of more, only that there are more."""
+"""Maximum number of distinct trace ids to track per file."""
 
 _MAX_SHOWN: Final = 3
-"""Traces of a file that are named."""
+"""Number of trace ids to print per file."""
 
 TIMEOUT_S: Final = 60.0
-"""Longest wait for one answer, in seconds: the receiver may be busy storing."""
+"""Request timeout, which allows for a receiver that is busy writing."""
 
 MAX_TRIES: Final = 60
-"""How often a request is sent to a receiver that asks for patience."""
+"""Maximum number of attempts per request on retryable responses."""
 
 MAX_PAUSE_S: Final = 10
-"""Longest pause between two tries, in seconds, whatever the receiver asks for."""
+"""Upper limit for the receiver's ``Retry-After``."""
 
 _PATH: Final = "/v1/traces"
 _OK: Final = 200
-_BUSY: Final = (429, 502, 503, 504)
-"""What a sender should repeat (OTLP specification, "Retryable Response Codes")."""
+_RETRYABLE: Final = (429, 502, 503, 504)
+"""Retryable response codes from the OTLP specification."""
 
 
 @dataclass(slots=True)
 class ImportedFile:
-    """What came of one file; filled in while it is sent."""
+    """Import result of one file, updated as it is sent."""
 
     path: Path
     format: str = ""
@@ -61,11 +61,11 @@ class ImportedFile:
     trace_ids: dict[str, None] = field(default_factory=dict)
     """In order of appearance, at most `MAX_COUNTED_TRACES`."""
     left_out: Counter[tuple[str, str]] = field(default_factory=Counter)
-    """By what they were, and why."""
+    """Counts of skipped items by kind and reason."""
     failure: Failure | None = None
 
     def add(self, portion: Portion) -> None:
-        """Note what was read."""
+        """Record the format, skipped items and trace ids of a decoded portion."""
         self.format = self.format or portion.format
         if portion.left_out or portion.because:
             self.left_out[portion.what, portion.because] += portion.left_out
@@ -76,8 +76,7 @@ class ImportedFile:
                         self.trace_ids[span.trace_id.hex()] = None
 
     def as_json(self) -> dict[str, object]:
-        """Return what ``--json`` shows of it."""
-        found: dict[str, object] = {
+        document: dict[str, object] = {
             "file": str(self.path),
             "format": self.format,
             "spans": self.span_count,
@@ -88,30 +87,30 @@ class ImportedFile:
             ],
         }
         if self.failure is not None:
-            found["error"] = self.failure.as_json()
-        return found
+            document["error"] = self.failure.as_json()
+        return document
 
     def lines(self, url: str = "") -> Iterator[tuple[str, bool]]:
-        """Yield what people read, each line with whether it is about an error."""
+        """Yield the text report as ``(line, is_error)`` pairs."""
         if self.failure is None or self.span_count:
-            is_more = len(self.trace_ids) == MAX_COUNTED_TRACES
-            traces = counted(len(self.trace_ids), "trace") + " or more" * is_more
-            known = f" ({self.format})" if self.format else ""
+            is_capped = len(self.trace_ids) == MAX_COUNTED_TRACES
+            traces = counted(len(self.trace_ids), "trace") + " or more" * is_capped
+            format_note = f" ({self.format})" if self.format else ""
             yield (
-                f"{self.path}: {counted(self.span_count, 'span')}, {traces}{known}",
+                f"{self.path}: {counted(self.span_count, 'span')}, {traces}{format_note}",
                 False,
             )
         for (what, because), count in self.left_out.items():
-            yield f"  left out: {counted(count, what)}: {because}", True
-        # Without a token, which would be in the terminal then.
-        elsewhere = url and f" --url {shlex.quote(url.partition('?')[0])}"
+            yield f"  skipped {counted(count, what)}: {because}", True
+        # Strip the query string so that no token is printed.
+        url_option = url and f" --url {shlex.quote(url.partition('?')[0])}"
         for trace_id in list(self.trace_ids)[: _MAX_SHOWN if self.span_count else 0]:
-            yield f"  zerostate trace show {trace_id}{elsewhere}", False
+            yield f"  zerostate trace show {trace_id}{url_option}", False
 
 
 @final
 class SpanSender:
-    """One receiver. Use `open_sender`."""
+    """OTLP/HTTP client for one receiver; create it with `open_sender`."""
 
     def __init__(
         self,
@@ -124,24 +123,24 @@ class SpanSender:
         self._pause = pause
 
     def send(self, request: bytes) -> tuple[int, str]:
-        """Send an ``ExportTraceServiceRequest``, again if the receiver is busy.
+        """Send an ``ExportTraceServiceRequest``, retrying while the receiver is busy.
 
         Returns:
-            How many of its spans were left out by the receiver, and why.
+            The number of spans that the receiver rejected, and its reason.
 
         Raises:
-            QueryError: Nobody answers there, or refuses the request.
+            QueryError: The receiver is unreachable or rejected the request.
         """
-        tries = 1
+        attempts = 1
         response = self._post(request)
-        while response.status_code in _BUSY and tries < MAX_TRIES:
-            self._pause(_pause_s(response))
-            tries += 1
+        while response.status_code in _RETRYABLE and attempts < MAX_TRIES:
+            self._pause(_retry_delay_s(response))
+            attempts += 1
             response = self._post(request)
         if response.status_code == _OK:
             return read_export_response(response.content)
-        said = one_line(read_status(response.content)[:200].strip())
-        raise QueryError(f"{self._url} said {response.status_code}: {said}")
+        detail = one_line(read_status(response.content)[:200].strip())
+        raise QueryError(f"{self._url} returned HTTP {response.status_code}: {detail}")
 
     def _post(self, request: bytes) -> httpx.Response:
         headers = {"Content-Type": "application/x-protobuf"}
@@ -149,21 +148,21 @@ class SpanSender:
             return self._client.post(self._url, content=request, headers=headers)
         except (httpx.ConnectError, httpx.ConnectTimeout) as exc:
             raise connection_error(
-                self._url, exc, f"nothing receives spans at {self._url}"
+                self._url, exc, f"cannot connect to an OTLP receiver at {self._url}"
             ) from exc
         except httpx.HTTPError as exc:
             reason = str(exc) or type(exc).__name__
-            raise QueryError(f"{self._url} does not answer: {reason}") from exc
+            raise QueryError(f"request to {self._url} failed: {reason}") from exc
 
 
 @contextmanager
 def open_sender(endpoint: str) -> Iterator[SpanSender]:
-    """Give a sender to `endpoint`: a base URL or ``host:port``, without ``/v1/traces``.
+    """Open a sender for `endpoint`, a base URL or ``host:port``.
 
-    Headers and certificates are those of the ``OTEL_EXPORTER_OTLP_*`` variables.
+    Headers and certificates come from the ``OTEL_EXPORTER_OTLP_*`` variables.
 
     Raises:
-        ConfigError: `endpoint` is not an http or https URL, or a certificate cannot be used.
+        ConfigError: `endpoint` is not an HTTP(S) URL, or a certificate is invalid.
     """
     url = endpoint if "://" in endpoint else f"http://{endpoint}"
     try:
@@ -174,35 +173,35 @@ def open_sender(endpoint: str) -> Iterator[SpanSender]:
         is_url = False
     if not is_url:
         raise ConfigError(
-            f"--endpoint: {endpoint[:200]!r} is not a URL like {DEFAULT_OTLP_URL}"
+            f"--endpoint: expected a URL such as {DEFAULT_OTLP_URL}, got {endpoint[:200]!r}"
         )
     base = url.rstrip("/").removesuffix(_PATH)
-    sending = resolve(TelemetryConfig(otlp_endpoint=base, protocol="http/protobuf"))
+    config = resolve(TelemetryConfig(otlp_endpoint=base, protocol="http/protobuf"))
     tls = TlsConfig(
-        ca_file=_text(sending.ca_file),
-        client_certificate_file=_text(sending.client_certificate_file),
-        client_key_file=_text(sending.client_key_file),
+        ca_file=_text(config.ca_file),
+        client_certificate_file=_text(config.client_certificate_file),
+        client_key_file=_text(config.client_key_file),
     )
     with httpx.Client(
-        headers=dict(sending.headers),
+        headers=dict(config.headers),
         timeout=TIMEOUT_S,
         verify=tls.context() if base.startswith("https:") else False,
-        # A proxy of the environment's does not know our loopback.
+        # A proxy cannot reach this machine's loopback interface.
         trust_env=False,
     ) as client:
         yield SpanSender(client, base + _PATH)
 
 
 def receiver_of(url: str) -> str:
-    """Return where the stack whose page is at `url` receives OTLP over HTTP.
+    """Look up the OTLP/HTTP endpoint of the stack whose web UI is at `url`.
 
     Raises:
-        ConfigError: `url` is no URL.
-        InvalidQueryError: The stack asks for a token that may read.
-        QueryError: No stack answers there, or it has no such receiver.
+        ConfigError: `url` is invalid.
+        InvalidQueryError: The stack requires a read token.
+        QueryError: The stack is unreachable or has no OTLP/HTTP receiver.
     """
 
-    async def ask() -> str:
+    async def look_up() -> str:
         async with open_query(url) as query:
             try:
                 about = await query.ask("/api/zs/about")
@@ -210,67 +209,54 @@ def receiver_of(url: str) -> str:
                 about = None
             return receiver_in(about, query.base_url)
 
-    return asyncio.run(ask())
+    return asyncio.run(look_up())
 
 
-def receiver_in(about: object, page: str) -> str:
-    """Return the receiver that a stack names in ``/api/zs/about``, as it is reached here.
-
-    Raises:
-        QueryError: It names none.
-    """
+def receiver_in(about: object, ui_url: str) -> str:
+    """Return the receiver from ``/api/zs/about`` as seen from here, or raise `QueryError`."""
     match about:
         case {"otlpHttp": str(endpoint)} if endpoint:
-            host = urlsplit(page).hostname or ""
+            host = urlsplit(ui_url).hostname or ""
             if is_loopback(host):
                 return endpoint
-            # A stack does not know by which name other machines reach it.
-            own = urlsplit(endpoint)
-            return f"{own.scheme}://{f'[{host}]' if ':' in host else host}:{own.port}"
-    raise QueryError(
-        f"the stack at {page} names no receiver of OTLP over HTTP; give --endpoint"
-    )
+            # The stack does not know its externally visible host name.
+            reported = urlsplit(endpoint)
+            return f"{reported.scheme}://{f'[{host}]' if ':' in host else host}:{reported.port}"
+    raise QueryError(f"the stack at {ui_url} has no OTLP/HTTP receiver; use --endpoint")
 
 
 def import_files(
     files: Sequence[Path], *, endpoint: str, as_json: bool, url: str = ""
 ) -> int:
-    """Send the spans in `files` and print what came of each; return the exit code.
+    """Import `files`, print a result for each, and return the exit code.
 
-    A file that cannot be used does not keep the others from being imported. `url` is the
-    stack's page, if the user has named it.
-
-    Raises:
-        ConfigError: `endpoint` is no URL.
+    An invalid file does not stop the remaining imports. `url` is the value of
+    ``--url``, if set.
     """
     progress = Progress()
-    found: list[ImportedFile] = []
+    results: list[ImportedFile] = []
     with open_sender(endpoint) as sender, progress.shown():
         for path in files:
-            found.append(ImportedFile(path))
-            if not import_file(found[-1], sender, progress):
+            results.append(ImportedFile(path))
+            if not import_file(results[-1], sender, progress):
                 break
     if as_json:
-        print_json({"files": [one.as_json() for one in found]})
+        print_json({"files": [result.as_json() for result in results]})
     else:
-        print_lines(line for one in found for line in one.lines(url))
-    failures = [one.failure for one in found if one.failure is not None]
+        print_lines(line for result in results for line in result.lines(url))
+    failures = [result.failure for result in results if result.failure is not None]
     for failure in failures:
         print_notes(failure.lines())
     return failures[0].exit_code if failures else EXIT_OK
 
 
 def import_file(imported: ImportedFile, sender: SpanSender, progress: Progress) -> bool:
-    """Send the spans of one file, and note in `imported` what came of them.
-
-    Returns:
-        Whether the receiver still takes spans.
-    """
+    """Send one file and record the result in `imported`; return False if the receiver failed."""
     try:
         for request, span_count in requests_of(_batches(imported)):
-            rejected, because = sender.send(request)
+            rejected, reason = sender.send(request)
             if rejected:
-                imported.left_out["span", because] += rejected
+                imported.left_out["span", reason] += rejected
             imported.span_count += span_count - rejected
             progress.doing(f"{imported.path}: {imported.span_count:,} spans")
     except QueryError as exc:
@@ -280,9 +266,9 @@ def import_file(imported: ImportedFile, sender: SpanSender, progress: Progress) 
 
 
 def _batches(imported: ImportedFile) -> Iterator[TraceBatch]:
-    """Yield the file's spans, as far as it can be read."""
+    """Yield the file's batches up to the first read error, which is recorded in `imported`."""
     try:
-        with _opened(imported.path) as stream:
+        with _open_input(imported.path) as stream:
             for portion in read_trace_file(stream):
                 imported.add(portion)
                 yield portion.batch
@@ -291,7 +277,7 @@ def _batches(imported: ImportedFile) -> Iterator[TraceBatch]:
         imported.failure = replace(failure, message=f"{imported.path}: {exc}")
 
 
-def _opened(path: Path) -> AbstractContextManager[IO[bytes]]:
+def _open_input(path: Path) -> AbstractContextManager[IO[bytes]]:
     if path == STANDARD_INPUT:
         return nullcontext(sys.stdin.buffer)
     try:
@@ -304,6 +290,6 @@ def _text(path: Path | None) -> str | None:
     return None if path is None else str(path)
 
 
-def _pause_s(response: httpx.Response) -> int:
-    asked = response.headers.get("Retry-After", "")
-    return min(int(asked), MAX_PAUSE_S) if asked.isdecimal() else 1
+def _retry_delay_s(response: httpx.Response) -> int:
+    retry_after = response.headers.get("Retry-After", "")
+    return min(int(retry_after), MAX_PAUSE_S) if retry_after.isdecimal() else 1

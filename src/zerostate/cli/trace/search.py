@@ -1,4 +1,4 @@
-"""Finds traces that meet conditions: ``zerostate trace find`` and ``tail``."""
+"""Trace search for ``zerostate trace find`` and ``zerostate trace tail``."""
 
 import asyncio
 import dataclasses
@@ -18,22 +18,21 @@ from zerostate.errors import ConfigError, QueryError
 from zerostate.units import GO_UNITS, NS_PER_S, format_duration
 
 PAUSE_S: Final = 1.0
-"""Pause between two searches for new traces, in seconds, at least."""
+"""Minimum interval between polls for new traces."""
 
-_PAUSES_A_LOOK: Final = 4
-"""How many times as long as a look the pause after it is, so that the stack has time for
-others."""
+_IDLE_RATIO: Final = 4
+"""Ratio of idle time to search time, which limits the load that polling puts on the stack."""
 
 TAIL_WINDOW_S: Final = 300
-"""How long ago a span may have started that makes a trace new, in seconds."""
+"""Lookback period of each poll."""
 
 MAX_TAILED: Final = 500
-"""Traces of one search for new ones, at most: the newest."""
+"""Maximum number of traces per poll, newest first."""
 
 _END_OF_TIME: Final = "2262-01-01T00:00:00Z"
 
 MAX_NAME_CHARS: Final = 50
-"""A longer name of a service or span is cut, in columns of the terminal."""
+"""Width limit for service and span names, in terminal cells."""
 
 _HEADER: Final = (
     "START              ",
@@ -48,7 +47,7 @@ _HEADER: Final = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Conditions:
-    """What one span of a trace must meet; empty ones are met by all."""
+    """Filters that a single span must match. Empty filters match everything."""
 
     traceql: str = ""
     service: str = ""
@@ -67,8 +66,10 @@ class Conditions:
         """
         for text in (self.min_duration, self.max_duration):
             if text.strip("0") and text[-1].isdigit():
-                raise ConfigError(f"{text!r} is no duration: write {text}ms or {text}s")
-        given = {
+                raise ConfigError(
+                    f"duration {text!r} has no unit; use {text}ms or {text}s"
+                )
+        values = {
             "traceql": self.traceql,
             "serviceName": self.service,
             "operationName": self.operation,
@@ -79,12 +80,12 @@ class Conditions:
             "startTimeMax": _END_OF_TIME,
             "searchDepth": str(limit),
         }
-        return {f"query.{name}": text for name, text in given.items() if text}
+        return {f"query.{name}": text for name, text in values.items() if text}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FoundTrace:
-    """One trace."""
+    """Summary of a matching trace."""
 
     trace_id: str
     start_ns: int
@@ -92,16 +93,12 @@ class FoundTrace:
     spans: int
     errors: int
     service: str
-    """The root's service; empty if the root is missing, as is its `name`."""
+    """Service of the root span. This and `name` are empty if the root is missing."""
     name: str
 
     @classmethod
     def parse(cls, raw: object) -> Self:
-        """Return an element of ``/api/v3/trace-summaries``.
-
-        Raises:
-            QueryError: It is none.
-        """
+        """Parse an element of ``/api/v3/trace-summaries``; raise `QueryError` if malformed."""
         match raw:
             case {
                 "traceId": str(trace_id),
@@ -120,18 +117,18 @@ class FoundTrace:
                     service=str(rest.get("rootServiceName", "")),
                     name=str(rest.get("rootOperationName", "")),
                 )
-        raise QueryError("the answer is not a list of traces")
+        raise QueryError("invalid response from the stack: expected a list of traces")
 
 
 async def search(
     query: QueryClient, conditions: Conditions, *, start_ns: int, limit: int
 ) -> tuple[list[FoundTrace], bool]:
-    """Return traces, the newest first, and whether the search was ended early.
+    """Return matching traces, newest first, and whether the result is partial.
 
     Raises:
-        ConfigError: See `Conditions.params`.
-        InvalidQueryError: The stack does not take the conditions.
-        QueryError: No stack answers.
+        ConfigError: A filter is malformed.
+        InvalidQueryError: The stack rejected the query.
+        QueryError: The stack is unreachable.
     """
     params = conditions.params(start_ns, limit)
     answer = await query.ask("/api/v3/trace-summaries", params)
@@ -140,113 +137,106 @@ async def search(
             return [FoundTrace.parse(raw) for raw in summaries], bool(
                 rest.get("partial")
             )
-    raise QueryError("the answer is not a list of traces")
+    raise QueryError("invalid response from the stack: expected a list of traces")
 
 
 async def find(
     conditions: Conditions, *, url: str, since: str, limit: int, as_json: bool
 ) -> int:
-    """Print the traces that meet `conditions`, the newest first; return the exit code.
-
-    Raises:
-        ConfigError: An option cannot be read.
-        QueryError: See `search`.
-    """
+    """Print the traces that match `conditions`, newest first, and return the exit code."""
     start_ns = time.time_ns() - seconds_of("--since", since) * NS_PER_S if since else 0
     async with open_query(url) as query:
-        found, is_partial = await search(
+        matches, is_partial = await search(
             query, conditions, start_ns=max(0, start_ns), limit=limit
         )
     if as_json:
-        traces = [dataclasses.asdict(one) for one in found]
+        traces = [dataclasses.asdict(match) for match in matches]
         print_json({"traces": traces, "partial": is_partial})
         return EXIT_OK
-    if found:
-        print_text(lines_of(found, has_header=True))
+    if matches:
+        print_text(lines_of(matches, has_header=True))
     else:
-        print_notes(["no trace found"])
-    note_if_more(limit, found=len(found))
+        print_notes(["no traces found"])
+    note_if_more(limit, found=len(matches))
     if is_partial and not query.warning:
-        print_notes(["the search took too long; there may be more, newer traces"])
+        print_notes(["the search timed out; newer traces may be missing"])
     return EXIT_OK
 
 
 def note_if_more(limit: int, *, found: int) -> None:
-    """Say so if a search may have found more traces than it was allowed to."""
+    """Print a note if the result may have been truncated at `limit`."""
     if found == limit:
-        print_notes([f"these are the newest {limit}; --limit allows more"])
+        print_notes([f"showing the newest {limit}; increase --limit for more"])
 
 
 async def follow(conditions: Conditions, *, url: str, as_json: bool) -> int:
-    """Print new traces that meet `conditions` until nobody reads, or forever.
-
-    Raises:
-        ConfigError: An option cannot be read.
-        QueryError: See `search`.
-    """
+    """Print new matching traces until interrupted or stdout is closed."""
     tail = Tail()
     has_warned = False
     if not as_json:
         print_text(lines_of([], has_header=True))
     async with open_query(url) as query:
         while True:
-            begun_s = time.monotonic()
+            started_s = time.monotonic()
             start_ns = time.time_ns() - TAIL_WINDOW_S * NS_PER_S
-            found, _ = await search(
+            matches, _ = await search(
                 query, conditions, start_ns=start_ns, limit=MAX_TAILED
             )
-            if not _print_all(tail.fresh(found), as_json=as_json):
+            if not _print_all(tail.fresh(matches), as_json=as_json):
                 return EXIT_OK
-            if tail.has_missed and len(found) == MAX_TAILED and not has_warned:
+            if tail.has_missed and len(matches) == MAX_TAILED and not has_warned:
                 has_warned = True
-                print_notes(["too many new traces to show all: name conditions"])
-            took_s = time.monotonic() - begun_s
-            await asyncio.sleep(max(PAUSE_S, _PAUSES_A_LOOK * took_s))
+                print_notes(["too many new traces to show all: add filters"])
+            elapsed_s = time.monotonic() - started_s
+            await asyncio.sleep(max(PAUSE_S, _IDLE_RATIO * elapsed_s))
 
 
 @final
 class Tail:
-    """Finds out which traces are new, and complete as far as one can know."""
+    """Tracks polling results to detect new traces that have stopped changing."""
 
     def __init__(self) -> None:
         self.has_missed = False
-        """Whether the last call knew none of the traces of the one before."""
+        """Whether the last two polls had no trace in common, so some may have been missed."""
         self._seen: dict[str, FoundTrace] = {}
         self._reported: set[str] = set()
         self._is_first = True
 
-    def fresh(self, found: Iterable[FoundTrace]) -> list[FoundTrace]:
-        """Return new traces, the oldest first.
+    def fresh(self, traces: Iterable[FoundTrace]) -> list[FoundTrace]:
+        """Return the unreported traces that are unchanged since the last poll, oldest first.
 
-        Args:
-            found: All traces with a recent span. Those that are there at the first call
-                are not new; others are returned when no span has come since the last call.
+        `traces` holds all traces with a recent span. Those present in the first poll
+        are never reported.
         """
-        now = {one.trace_id: one for one in found}
-        self.has_missed = bool(self._seen and now) and self._seen.keys().isdisjoint(now)
+        current = {trace.trace_id: trace for trace in traces}
+        self.has_missed = bool(self._seen and current) and self._seen.keys().isdisjoint(
+            current
+        )
         if self._is_first:
-            self._reported = set(now)
+            self._reported = set(current)
         self._is_first = False
         fresh = [
-            one
-            for trace_id, one in now.items()
-            if trace_id not in self._reported and self._seen.get(trace_id) == one
+            trace
+            for trace_id, trace in current.items()
+            if trace_id not in self._reported and self._seen.get(trace_id) == trace
         ]
-        self._seen = now
-        # Forgotten are those that no longer have a recent span.
-        self._reported = (self._reported & now.keys()) | {one.trace_id for one in fresh}
-        return sorted(fresh, key=lambda one: one.start_ns)
+        self._seen = current
+        # Forget traces that have left the window.
+        self._reported = (self._reported & current.keys()) | {
+            trace.trace_id for trace in fresh
+        }
+        return sorted(fresh, key=lambda trace: trace.start_ns)
 
 
 def lines_of(traces: Iterable[FoundTrace], *, has_header: bool) -> Iterator[str]:
-    """Yield traces as lines; columns stay where they are from call to call."""
+    """Yield table rows whose columns stay aligned across calls."""
     rows = [_HEADER] if has_header else []
     return columns([*rows, *map(_row, traces)])
 
 
 def _print_all(traces: list[FoundTrace], *, as_json: bool) -> bool:
     if as_json:
-        return all(print_json(dataclasses.asdict(one)) for one in traces)
+        return all(print_json(dataclasses.asdict(trace)) for trace in traces)
     return print_text(lines_of(traces, has_header=False))
 
 
@@ -263,7 +253,7 @@ def _tag_map(tags: tuple[str, ...]) -> Mapping[str, str]:
     pairs = [tag.partition("=") for tag in tags]
     for tag, (key, equals, _) in zip(tags, pairs, strict=True):
         if not key or not equals:
-            raise ConfigError(f"--tag: {tag[:80]!r} is not KEY=VALUE")
+            raise ConfigError(f"--tag: expected KEY=VALUE, got {tag[:80]!r}")
     return {key: value for key, _, value in pairs}
 
 
@@ -272,14 +262,16 @@ def _rfc3339(time_ns: int) -> str:
     return f"{moment:%Y-%m-%dT%H:%M:%S}.{time_ns % NS_PER_S:09d}Z"
 
 
-def _row(found: FoundTrace) -> tuple[str, ...]:
-    known = bool(found.service or found.name)
+def _row(trace: FoundTrace) -> tuple[str, ...]:
+    has_root = bool(trace.service or trace.name)
     return (
-        time_text(found.start_ns),
-        found.trace_id,
-        format_duration(found.duration_ns).rjust(8),
-        str(found.spans).rjust(5),
-        (str(found.errors) if found.errors else "").rjust(6),
-        shown_name(found.service, MAX_NAME_CHARS) if known else "(root is missing)",
-        shown_name(found.name, MAX_NAME_CHARS) if known else "",
+        time_text(trace.start_ns),
+        trace.trace_id,
+        format_duration(trace.duration_ns).rjust(8),
+        str(trace.spans).rjust(5),
+        (str(trace.errors) if trace.errors else "").rjust(6),
+        shown_name(trace.service, MAX_NAME_CHARS)
+        if has_root
+        else "(root span missing)",
+        shown_name(trace.name, MAX_NAME_CHARS) if has_root else "",
     )

@@ -1,4 +1,4 @@
-"""``zerostate trace show``: any stored trace as a tree."""
+"""``zerostate trace show``: print a stored trace as a tree."""
 
 import dataclasses
 
@@ -11,25 +11,20 @@ from zerostate.errors import InvalidQueryError, QueryError, TraceNotFoundError
 
 
 async def show_trace(trace_id: str, *, url: str, as_json: bool = False) -> int:
-    """Print the trace and what it is linked with; return the exit code.
-
-    Args:
-        trace_id: Its id, or as many of its first digits as identify it.
-        url: Page of the stack, with ``?token=`` where it needs one.
-        as_json: Whether to print one JSON object.
+    """Print a trace and its linked traces, and return the exit code.
 
     Raises:
-        InvalidQueryError: `trace_id` is no trace id, or several begin so.
-        ConfigError: `url` is no URL.
-        TraceNotFoundError: The stack has no such trace.
-        QueryError: No stack answers at `url`.
+        InvalidQueryError: `trace_id` is invalid or an ambiguous prefix.
+        ConfigError: `url` is invalid.
+        TraceNotFoundError: No such trace is stored.
+        QueryError: The stack is unreachable.
     """
     prefix = trace_prefix(trace_id)
     async with open_query(url) as query:
         trace = await query.trace(prefix)
         linked = await query.linked_traces(trace.trace_id)
-        page = query.page_url(trace.trace_id)
-        is_logged = not as_json and await _has_logs(query, trace.trace_id)
+        trace_url = query.page_url(trace.trace_id)
+        has_logs = not as_json and await _has_logs(query, trace.trace_id)
     if as_json:
         shares = path_shares(trace)
         spans = [
@@ -40,26 +35,26 @@ async def show_trace(trace_id: str, *, url: str, as_json: bool = False) -> int:
             {
                 "trace_id": trace.trace_id,
                 "spans": spans,
-                "linked_traces": [dataclasses.asdict(each) for each in linked],
-                "url": page,
+                "linked_traces": [dataclasses.asdict(link) for link in linked],
+                "url": trace_url,
             }
         )
         return EXIT_OK
     report = Report(
         trace=trace,
         linked_traces=linked,
-        urls={"trace": page},
+        urls={"trace": trace_url},
         shows_critical_path=True,
     )
     print_lines(report.lines())
-    if is_logged:
-        logs = f"What was logged in it: zerostate logs --trace {trace.trace_id}"
+    if has_logs:
+        logs = f"Logs for this trace: zerostate logs --trace {trace.trace_id}"
         print_lines([("", False), (logs, False)])
     return EXIT_OK
 
 
 async def _has_logs(query: QueryClient, trace_id: str) -> bool:
-    """Return whether the stack has log records of a trace; older ones keep none."""
+    """Return whether the trace has log records; False if the stack does not support logs."""
     try:
         answer = await query.ask("/api/zs/logs", {"traceId": trace_id, "limit": "1"})
     except (InvalidQueryError, QueryError, TraceNotFoundError):

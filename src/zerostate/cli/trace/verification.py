@@ -1,4 +1,4 @@
-"""``zerostate trace verify``: what spans claim, against what was signed and paid."""
+"""``zerostate trace verify``: compare span attributes with signed and on-chain evidence."""
 
 import asyncio
 import tempfile
@@ -36,15 +36,14 @@ from zerostate.verification.verdict import TraceVerdict, Verdict
 if TYPE_CHECKING:
     from zerostate.payment.chain import Chain, TxHash, TxReceipt
 
-# Nothing heavy is imported above: web3 takes seconds, and only commands that ask a chain wait.
+# web3 takes seconds to import, so it is only imported to query a chain.
 # ruff: noqa: PLC0415
 
 MAX_SETTLEMENTS: Final = 8
-"""Settlement traces that are read: payer and payee record one each."""
+"""Maximum number of settlement traces to read. Payer and payee record one each."""
 
 MAX_VALUE_CHARS: Final = 24
-"""Longest value in the table; a longer one loses its middle. Where values differ, the
-reasons below the table have them whole."""
+"""Longer table values are elided in the middle. Mismatches are listed in full below it."""
 
 EXIT_OF: Final[Mapping[Verdict, int]] = {
     "verified": EXIT_OK,
@@ -54,35 +53,35 @@ EXIT_OF: Final[Mapping[Verdict, int]] = {
     "forged": EXIT_FORGED,
     "conflicting": EXIT_CONFLICTING,
 }
-"""Exit code of each verdict."""
 
-_MEANS: Final[Mapping[Verdict, str]] = {
+_VERDICT_TEXT: Final[Mapping[Verdict, str]] = {
     "verified": "verified: signed as claimed, and paid as signed",
-    "differs": "not as it claims",
-    "no evidence": "without evidence: nobody signed for what it claims",
-    "unpaid": "signed as claimed, but not paid as far as it proves",
-    "forged": "forged: what stands in it as evidence is none",
-    "conflicting": "in conflict with itself: the same was signed in two ways",
+    "differs": "inconsistent with its evidence",
+    "no evidence": "unverified: it has no signed evidence",
+    "unpaid": "signed as claimed, but has no proof of payment",
+    "forged": "forged: its evidence is invalid",
+    "conflicting": "conflicting: its signed evidence is contradictory",
 }
-_HEADS: Final = ("", "spans claim", "receipt signs", "channel paid", "chain settled")
+_HEADERS: Final = ("", "spans", "receipt", "channel", "chain")
 
 MAX_PAGES: Final = 64
-"""Pages of the contract's events that are looked through for the transaction that
-settled a channel. A page is 1,000 blocks at most, so a young chain is read whole; on an
-old one the channel itself still shows that, and how, it was settled."""
+"""Maximum number of event pages to scan for the settlement transaction.
+
+A page covers up to 1,000 blocks. On a longer chain the transaction may not be found,
+but the channel's state still shows how it was settled.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class VerifiedTrace:
-    """A verdict and the ways to show it."""
+    """A trace verdict with its text and JSON renderings."""
 
     found: TraceVerdict
     chain: str | None = None
-    """The chain that was to be asked."""
+    """URL from ``--chain``, if set."""
 
     @property
     def exit_code(self) -> int:
-        """What the process ends with."""
         return EXIT_OF[self.found.verdict]
 
     def as_json(self) -> dict[str, object]:
@@ -100,11 +99,11 @@ class VerifiedTrace:
         }
 
     def lines(self) -> Iterator[tuple[str, bool]]:
-        """Yield what people read, each line with whether it speaks against the trace."""
+        """Yield the text report as ``(line, is_error)`` pairs."""
         found = self.found
         yield f"Trace {found.trace_id}", False
         yield from _table(found.rows)
-        verdict = _MEANS[found.verdict]
+        verdict = _VERDICT_TEXT[found.verdict]
         if found.verdict == "verified" and found.payment is None:
             verdict = "verified: signed as claimed, with nothing to pay"
         yield "", False
@@ -113,10 +112,10 @@ class VerifiedTrace:
             yield f"  {one_line(reason)}", True
         settlement = found.settlement
         if self.chain is not None and found.payment is None:
-            yield "No chain was asked: no signed state says about which channel.", False
+            yield "Chain not queried: no signed state identifies a channel.", False
         elif settlement and settlement.trace_ids and settlement.answer is None:
             yield (
-                "What it claims of the chain was not asked there (--chain URL).",
+                "On-chain claims were not checked; use --chain URL.",
                 False,
             )
         elif settlement and settlement.answer and found.payment:
@@ -125,23 +124,24 @@ class VerifiedTrace:
 
 
 def verify_trace(trace_id: str, *, url: str, chain: str | None = None) -> VerifiedTrace:
-    """Verify a stored trace by the evidence that it carries.
+    """Verify a stored trace against the evidence that it carries.
 
-    Every signature and binding is verified here; what a span says of them is a claim.
+    All signatures and bindings are verified locally; span attributes are treated as
+    unverified claims.
 
     Args:
-        trace_id: Its id, or as many of its first digits as identify it.
-        url: Page of the stack, with ``?token=`` where it needs one.
-        chain: JSON-RPC endpoint of the chain that is asked about the channel; None asks
-            none. A trace without a signed state is judged without it.
+        trace_id: Trace id or unique prefix.
+        url: URL of the stack's web UI, with ``?token=`` if required.
+        chain: JSON-RPC endpoint for checking the channel on chain. Unused if the trace
+            has no signed state.
 
     Raises:
-        InvalidQueryError: `trace_id` is no trace id, or several begin so, or its
-            channel is not on that chain.
-        ConfigError: `url` or `chain` is no URL.
-        TraceNotFoundError: The stack has no such trace.
-        QueryError: No stack answers at `url`, or the trace is too large.
-        ChainError: The chain does not answer, or has no contract of ours.
+        InvalidQueryError: `trace_id` is invalid or ambiguous, or the channel is not on
+            that chain.
+        ConfigError: `url` or `chain` is invalid.
+        TraceNotFoundError: No such trace is stored.
+        QueryError: The stack is unreachable or the trace is too large.
+        ChainError: The chain is unreachable or lacks the channel contract.
     """
     prefix = trace_prefix(trace_id)
     story = asyncio.run(_read(prefix, url))
@@ -149,47 +149,44 @@ def verify_trace(trace_id: str, *, url: str, chain: str | None = None) -> Verifi
 
 
 def verify_story(story: StoredStory, *, chain: str | None = None) -> TraceVerdict:
-    """Return the verdict on a trace that was read; see `verify_trace`."""
-    return judge_story(story, None if chain is None else partial(_asked, chain))
+    """Verify traces that are already fetched; see `verify_trace`."""
+    return judge_story(
+        story, None if chain is None else partial(_with_chain_state, chain)
+    )
 
 
 async def read_story(query: QueryClient, trace_id: str) -> StoredStory:
-    """Return a trace and the settlements that it is linked with.
-
-    Args:
-        query: The stack.
-        trace_id: As for `verify_trace`.
-
-    Raises:
-        TraceNotFoundError: The stack has no such trace.
-        QueryError: The stack does not answer.
-    """
+    """Fetch a trace and its linked settlement traces."""
     trace = await query.trace(trace_id)
-    found = [one async for one in _settlements(query, trace.trace_id)]
-    return StoredStory(trace, tuple(found))
+    settlements = [
+        settlement async for settlement in _settlements(query, trace.trace_id)
+    ]
+    return StoredStory(trace, tuple(settlements))
 
 
 def ask_chain(url: str, terms: ChannelTerms, tx_hashes: tuple[str, ...]) -> ChainAnswer:
-    """Return what the chain of `url` says of the channel, at its newest block.
+    """Query the channel's state at the latest block.
 
-    Nothing is sent but questions: the account that asks is made for it and has nothing.
+    Only read calls are made, from a throwaway account.
 
     Args:
-        url: JSON-RPC endpoint of a node of the channel's chain.
-        terms: The channel's, as both parties signed them.
-        tx_hashes: What is claimed to have settled it.
+        url: JSON-RPC endpoint of the channel's chain.
+        terms: The channel terms that both parties signed.
+        tx_hashes: The settlement transactions that the trace claims.
 
     Raises:
-        ConfigError: `url` is no http or https address.
-        InvalidQueryError: The channel is on no chain, or on another one.
-        ChainError: The node does not answer, or there is no contract of ours.
+        ConfigError: `url` is not an HTTP(S) URL.
+        InvalidQueryError: The channel is unfunded or on another chain.
+        ChainError: The chain is unreachable or lacks the channel contract.
     """
     import trio
 
     if terms.contract == ZERO_ADDRESS:
-        raise InvalidQueryError("--chain: this channel is unfunded; no chain knows it")
+        raise InvalidQueryError(
+            "--chain: this channel is unfunded and not on any chain"
+        )
 
-    async def ask() -> ChainAnswer:
+    async def query_state() -> ChainAnswer:
         from zerostate.payment.chain import ChainConfig
         from zerostate.payment.chain.account import open_chain
 
@@ -202,10 +199,10 @@ def ask_chain(url: str, terms: ChannelTerms, tx_hashes: tuple[str, ...]) -> Chai
                         f"is on {terms.chain_id}"
                     )
                 await chain.use_contract(terms.contract)
-                return await _answer(chain, terms.channel_id, tx_hashes)
+                return await _read_chain_state(chain, terms.channel_id, tx_hashes)
 
     try:
-        return trio.run(ask)
+        return trio.run(query_state)
     except ChainUnreachableError as exc:
         raise ChainUnreachableError(f"--chain: {exc}") from exc
 
@@ -218,7 +215,7 @@ async def _settlements(query: QueryClient, trace_id: str) -> AsyncIterator[Trace
                 yield await query.trace(linked.trace_id)
                 count += 1
             except TraceNotFoundError:
-                # Retention may take it between the two questions.
+                # Retention may have deleted it since the links were fetched.
                 continue
 
 
@@ -227,30 +224,30 @@ async def _read(trace_id: str, url: str) -> StoredStory:
         return await read_story(query, trace_id)
 
 
-def _asked(
+def _with_chain_state(
     url: str, payment: ChannelStateEvidence, settlement: Settlement
 ) -> Settlement:
-    answer = ask_chain(url, payment.terms, settlement.tx_hashes)
-    return replace(settlement, answer=answer)
+    state = ask_chain(url, payment.terms, settlement.tx_hashes)
+    return replace(settlement, answer=state)
 
 
-def _unsettled(answer: ChainAnswer, channel_id: ChannelId) -> Iterator[str]:
-    """Yield what the chain says of a channel that has not paid out yet."""
-    if answer.status == "open":
+def _unsettled(state: ChainAnswer, channel_id: ChannelId) -> Iterator[str]:
+    """Describe a channel that is not yet settled on chain."""
+    if state.status == "open":
         yield (
-            f"The channel is still open on the chain, with a deposit of {answer.deposit}."
+            f"The channel is still open on the chain, with a deposit of {state.deposit}."
         )
-        yield f"It pays out when it is settled: zerostate channel close {channel_id}"
-    elif answer.status == "closing":
+        yield f"To settle it and pay out, run: zerostate channel close {channel_id}"
+    elif state.status == "closing":
         yield "The channel is closing on the chain, and pays out after its dispute window."
 
 
-def _payment_json(found: TraceVerdict) -> dict[str, object] | None:
-    if found.payment is None:
+def _payment_json(verdict: TraceVerdict) -> dict[str, object] | None:
+    if verdict.payment is None:
         return None
-    terms, update = found.payment.terms, found.payment.update
+    terms, update = verdict.payment.terms, verdict.payment.update
     return {
-        "channel_id": found.payment.channel_id,
+        "channel_id": verdict.payment.channel_id,
         "nonce": update.nonce,
         "net": update.net,
         "task_id": update.task_id,
@@ -264,27 +261,29 @@ def _payment_json(found: TraceVerdict) -> dict[str, object] | None:
 
 
 def _table(rows: tuple[Row, ...]) -> Iterator[tuple[str, bool]]:
-    shown = [_HEADS, *(_cells(row) for row in rows)]
-    # A column in which nobody says anything is left out.
+    table = [_HEADERS, *(_cells(row) for row in rows)]
+    # Omit empty columns.
     columns = [
-        index for index in range(len(_HEADS)) if any(line[index] for line in shown[1:])
+        index
+        for index in range(len(_HEADERS))
+        if any(line[index] for line in table[1:])
     ]
-    widths = {index: max(len(line[index]) for line in shown) for index in columns}
+    widths = {index: max(len(line[index]) for line in table) for index in columns}
     verdicts = ["", *(row.verdict for row in rows)]
-    for line, verdict in zip(shown, verdicts, strict=True):
+    for line, verdict in zip(table, verdicts, strict=True):
         cells = [line[index].ljust(widths[index]) for index in columns]
         yield "  ".join(["", *cells, verdict]).rstrip(), verdict == "differs"
 
 
 def _cells(row: Row) -> tuple[str, ...]:
-    claimed = _short(row.claimed[0]) if row.claimed else ""
+    claimed = _elide(row.claimed[0]) if row.claimed else ""
     if len(row.claimed) > 1:
         claimed += f" (+{len(row.claimed) - 1})"
     others = (row.signed, row.paid, row.settled)
-    return (row.name, claimed, *(_short(each or "") for each in others))
+    return (row.name, claimed, *(_elide(value or "") for value in others))
 
 
-def _short(value: str) -> str:
+def _elide(value: str) -> str:
     text = one_line(value)
     if len(text) <= MAX_VALUE_CHARS:
         return text
@@ -292,7 +291,7 @@ def _short(value: str) -> str:
     return f"{text[:half]}…{text[-half:]}"
 
 
-async def _answer(
+async def _read_chain_state(
     chain: "Chain", channel_id: ChannelId, tx_hashes: tuple[str, ...]
 ) -> ChainAnswer:
     channel = await chain.channel(channel_id)
@@ -315,7 +314,7 @@ async def _answer(
 async def _receipt(chain: "Chain", tx_hashes: tuple[str, ...]) -> "TxReceipt | None":
     from zerostate.payment.chain import TxHash
 
-    # Of more than one the verdict is clear already, whatever the chain says.
+    # Several claimed transactions are a mismatch regardless of the chain's state.
     return await chain.receipt(TxHash(tx_hashes[0])) if len(tx_hashes) == 1 else None
 
 
