@@ -16,7 +16,7 @@ from e2e.demo_of_stubs import FAKES
 from e2e.demo_process import TASKS, span_named
 from zerostate.cli.demo.fork_server import nursery
 from zerostate.cli.demo.inputs import prepare_task
-from zerostate.cli.demo.network import connect_all, nurseries, start_network
+from zerostate.cli.demo.network import connect_all, fork_servers, start_network
 from zerostate.cli.demo.plan import (
     CHAIN_PROGRAM,
     DEFAULT_PORTS,
@@ -27,7 +27,7 @@ from zerostate.cli.demo.plan import (
 )
 from zerostate.cli.demo.processes import Supervisor
 from zerostate.cli.demo.run_dir import run_directory
-from zerostate.cli.demo.scenario import Story
+from zerostate.cli.demo.scenario import Scenario
 from zerostate.cli.failures import EXIT_ENVIRONMENT, EXIT_TASK, failure_of
 from zerostate.cli.report import Report
 from zerostate.errors import ZeroStateError
@@ -78,7 +78,7 @@ class Desk:
             self._run_dir, module=module, task_input=task_input, members=2
         )
         report = Report()
-        story = Story(self._network, report, self._heard)
+        story = Scenario(self._network, report, self._heard)
         try:
             await story.run({**submission, "manifest": manifest})
         except ZeroStateError as exc:
@@ -91,7 +91,7 @@ class Desk:
             self._run_dir, module=module, task_input=None, members=2
         )
         report = Report()
-        story = Story(self._network, report, self._heard)
+        story = Scenario(self._network, report, self._heard)
         telling = asyncio.create_task(story.run(submission))
         await self.wait_until_taken()
         telling.cancel()
@@ -133,7 +133,7 @@ async def open_desk(traces, forks):
         plan = NetworkPlan(
             peers=3,
             data_dir=traces,
-            data_dir_is_named=True,
+            is_data_dir_explicit=True,
             run_dir=run_dir,
             programs=PROGRAMS,
         )
@@ -218,7 +218,7 @@ def test_each_failure_is_told_where_it_happened(tmp_path, monkeypatch):
             await a_task_that_is_given_up_leaves_its_trace_so_far(desk)
 
     with (
-        nurseries(PROGRAMS) as (of_network, of_stack),
+        fork_servers(PROGRAMS) as (of_network, of_stack),
         nursery([CHAIN_PROGRAM], dict(os.environ)) as of_chain,
     ):
         asyncio.run(walk([of_network, of_stack, of_chain]))

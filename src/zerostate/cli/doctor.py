@@ -337,9 +337,9 @@ async def find_test_span(
     Raises:
         QueryError: The stack is unreachable.
     """
-    url = query.page_url(trace_id)
+    url = query.trace_url(trace_id)
     stored = Check("query", is_good=True, finding=url)
-    if (await query.whole_trace(trace_id, timeout_s=timeout_s))[1]:
+    if (await query.wait_for_trace(trace_id, timeout_s=timeout_s))[1]:
         return stored
     # Check the stages in pipeline order, so that a span that advances is not missed.
     buffering = await _buffering_pipelines(query)
@@ -349,7 +349,7 @@ async def find_test_span(
         outcome = "sampled it out" if is_intended else f"dropped it: {reason}"
         finding = f"the stack received the span, and {component} {outcome}"
         return Check("pipelines", is_good=is_intended, finding=finding)
-    if (await query.whole_trace(trace_id, timeout_s=0))[1]:
+    if (await query.wait_for_trace(trace_id, timeout_s=0))[1]:
         return stored
     if buffering:
         finding = (
@@ -389,7 +389,7 @@ async def _dropped_by(query: QueryClient, trace_id: str) -> tuple[str, str] | No
 async def _request_optional(query: QueryClient, path: str) -> object:
     """Return the response, or None from Jaeger or an older stack that lacks the route."""
     try:
-        return await query.ask(path)
+        return await query.request(path)
     except (QueryError, TraceNotFoundError):
         return None
 

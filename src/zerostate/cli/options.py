@@ -42,7 +42,7 @@ class FileFormat(StrEnum):
     JAEGER = "jaeger"
 
 
-def from_home(path: Path | None) -> Path | None:
+def expand_home(path: Path | None) -> Path | None:
     """Expand a leading ``~``, which systemd and shells (in ``--data=~/x``) leave as is."""
     try:
         return path and path.expanduser()
@@ -57,7 +57,7 @@ DataDir = Annotated[
         metavar="DIR",
         # Errors are reported when the path is opened, which honours --json.
         readable=False,
-        callback=from_home,
+        callback=expand_home,
         help="Directory to store traces in. Default: $XDG_DATA_HOME/zerostate, or"
         " ~/.local/share/zerostate.",
     ),

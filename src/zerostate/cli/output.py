@@ -22,16 +22,16 @@ _TERMINAL_CONTROLS: Final = re.compile(
 """Control and bidirectional characters that `json.dumps` leaves unescaped."""
 
 
-Answer = Mapping[str, object]
+Response = Mapping[str, object]
 """Result of a control request."""
 
-Lines = Callable[[Answer], Iterable[str]]
+Lines = Callable[[Response], Iterable[str]]
 """Function that renders a response as text lines."""
 
 
-def part_of(answer: Answer, name: str) -> Answer | None:
+def object_field(response: Response, name: str) -> Response | None:
     """Return the JSON object under `name`, or None if it is absent or not an object."""
-    value = answer.get(name)
+    value = response.get(name)
     return value if isinstance(value, dict) else None
 
 
@@ -102,11 +102,11 @@ def print_bytes(data: bytes) -> bool:
     """
     if not sys.stdout.isatty():
         return _write(data)
-    text = harmless(data)
+    text = escape_bytes(data)
     return _write(text if text.endswith("\n") or not text else f"{text}\n")
 
 
-def harmless(data: bytes) -> str:
+def escape_bytes(data: bytes) -> str:
     """Decode `data` and escape control characters other than newline and tab."""
     return "".join(
         char if char.isprintable() or char in "\n\t" else ascii(char)[1:-1]
@@ -127,7 +127,7 @@ def print_notes(lines: Iterable[str]) -> None:
 
 
 @contextmanager
-def failing_as_json(*, as_json: bool) -> Iterator[None]:
+def json_errors(*, as_json: bool) -> Iterator[None]:
     """If `as_json`, print a `ZeroStateError` from the block as JSON before re-raising it."""
     try:
         yield
@@ -138,7 +138,7 @@ def failing_as_json(*, as_json: bool) -> Iterator[None]:
 
 
 @contextmanager
-def reporting_end(*, as_json: bool) -> Iterator[None]:
+def json_exit_event(*, as_json: bool) -> Iterator[None]:
     """Wrap a server's run and, if `as_json`, print its final event.
 
     The event is ``{"event": "ended"}`` or ``{"event": "failed", "error": {"code",
@@ -163,24 +163,24 @@ def reporting_end(*, as_json: bool) -> Iterator[None]:
 
 
 def run_async(command: Coroutine[object, object, int], *, as_json: bool) -> int:
-    """Run an async command under `failing_as_json` and return its exit code."""
+    """Run an async command under `json_errors` and return its exit code."""
     import asyncio  # noqa: PLC0415  # would slow down --help
 
-    with failing_as_json(as_json=as_json):
+    with json_errors(as_json=as_json):
         return asyncio.run(command)
 
 
-def show_answer(
-    call: Coroutine[object, object, Answer], lines: Lines, *, as_json: bool
+def print_response(
+    call: Coroutine[object, object, Response], lines: Lines, *, as_json: bool
 ) -> int:
     """Await a response, print it as JSON or through `lines`, and return the exit code."""
 
     async def show() -> int:
-        answer = await call
+        response = await call
         if as_json:
-            print_json(answer)
+            print_json(response)
         else:
-            print_text(lines(answer))
+            print_text(lines(response))
         return EXIT_OK
 
     return run_async(show(), as_json=as_json)

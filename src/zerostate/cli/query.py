@@ -32,7 +32,7 @@ TIMEOUT_S: Final = 10.0
 SEARCH_TIMEOUT_S: Final = 40.0
 """Timeout for searches. The stack stops a search after 30 s and returns partial results."""
 
-MAX_ANSWER_BYTES: Final = 64 << 20
+MAX_RESPONSE_BYTES: Final = 64 << 20
 """Maximum response size, enough for about 100,000 spans."""
 
 INITIAL_BACKOFF_S: Final = 0.03
@@ -75,12 +75,12 @@ class QueryClient:
         self.warning = ""
         """The stack's latest warning that stored files are damaged, if any."""
 
-    async def ask(
+    async def request(
         self,
         path: str,
         params: Mapping[str, str] | None = None,
         *,
-        max_bytes: int = MAX_ANSWER_BYTES,
+        max_bytes: int = MAX_RESPONSE_BYTES,
         content: str | None = None,
         timeout_s: float = SEARCH_TIMEOUT_S,
     ) -> object:
@@ -132,7 +132,7 @@ class QueryClient:
         status, body = await self._get("/api/zs/ledger")
         return [] if status == _NOT_FOUND else _losses(self._document(status, body))
 
-    async def whole_trace(
+    async def wait_for_trace(
         self, trace_id: str, *, timeout_s: float
     ) -> tuple[Trace | None, bool]:
         """Poll until the trace has a root and no missing parents, or `timeout_s` expires.
@@ -157,7 +157,7 @@ class QueryClient:
             await asyncio.sleep(backoff_s)
             backoff_s = min(2 * backoff_s, MAX_BACKOFF_S)
 
-    def page_url(self, trace_id: str) -> str:
+    def trace_url(self, trace_id: str) -> str:
         """Return the trace's URL in the web UI."""
         return f"{self.base_url}/trace/{trace_id}"
 
@@ -165,7 +165,7 @@ class QueryClient:
         self,
         path: str,
         params: Mapping[str, str] | None = None,
-        max_bytes: int = MAX_ANSWER_BYTES,
+        max_bytes: int = MAX_RESPONSE_BYTES,
         timeout_s: float = TIMEOUT_S,
         content: str | None = None,
     ) -> tuple[int, bytes]:
@@ -252,7 +252,7 @@ async def open_query(url: str) -> AsyncIterator[QueryClient]:
         base_url=base_url,
         headers=headers,
         timeout=TIMEOUT_S,
-        verify=trusting(base_url),
+        verify=ssl_context_for(base_url),
         # A proxy cannot reach this machine's loopback interface.
         trust_env=False,
     ) as client:
@@ -267,7 +267,7 @@ def token_headers(
     return {"Authorization": f"Bearer {secret}"} if secret else {}
 
 
-def trusting(
+def ssl_context_for(
     url: str, environ: Mapping[str, str] = os.environ
 ) -> "ssl.SSLContext | bool":
     """Return httpx's ``verify`` argument: the system CAs plus the configured CA file.
@@ -332,10 +332,10 @@ async def _read_bounded(response: "httpx.Response", max_bytes: int) -> bytes:
 def _api_error(body: bytes) -> str | None:
     """Extract the message of a query API error; return None for any other body."""
     try:
-        answer = json.loads(body)
+        response = json.loads(body)
     except (RecursionError, ValueError):
         return None
-    match answer:
+    match response:
         case {"error": {**error}}:
             return str(error.get("message"))
         case {"errors": [{"msg": str(message)}, *_]}:
@@ -359,8 +359,8 @@ def _losses(counters: object) -> list[str]:
     return lost
 
 
-def _parse_links(answer: object) -> tuple[LinkedTrace, ...]:
-    match answer:
+def _parse_links(response: object) -> tuple[LinkedTrace, ...]:
+    match response:
         case {"links": list(links)}:
             parsed = [_parse_link(raw) for raw in links]
         case _:

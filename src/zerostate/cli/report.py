@@ -10,7 +10,7 @@ from typing import Final
 from zerostate.cli.failures import Failure, one_line
 from zerostate.cli.options import DEFAULT_UI_URL
 from zerostate.cli.query import LinkedTrace
-from zerostate.cli.text import shown_name
+from zerostate.cli.text import display_name
 from zerostate.cli.tree import MAX_NAME_CHARS, path_shares, render_tree
 from zerostate.execution.captured_output import MAX_SHOWN_BYTES
 from zerostate.verification.traces import Trace, TraceSpan
@@ -51,7 +51,7 @@ class Report:
     linked_traces: tuple[LinkedTrace, ...] = ()
     urls: Mapping[str, str | None] = dataclasses.field(default_factory=dict)
     failure: Failure | None = None
-    how_to_see: str | None = None
+    footer: str | None = None
     """Last line of the text report. None prints the trace URL, and "" prints nothing."""
     shows_critical_path: bool = False
     """Whether to show each span's share of the critical path."""
@@ -92,14 +92,14 @@ class Report:
         yield from _peers(self.processes)
         url = self.urls.get("trace") or self.urls.get("ui")
         footer = f"View it at {url}" if url else ""
-        if self.how_to_see is not None:
-            footer = self.how_to_see
+        if self.footer is not None:
+            footer = self.footer
         if footer:
             yield "", False
             yield footer, False
 
 
-def how_to_see_again(
+def view_instructions(
     trace: Trace | None, kept_in: Path | None, *, is_default: bool
 ) -> str:
     """Return instructions for viewing the trace after the demo exits, or "" without a trace.
@@ -193,7 +193,9 @@ def _linked(linked: tuple[LinkedTrace, ...]) -> Iterator[tuple[str, bool]]:
     if linked:
         yield from _section("Linked traces")
     for link in linked:
-        names = ", ".join(shown_name(name, MAX_NAME_CHARS) for name in link.span_names)
+        names = ", ".join(
+            display_name(name, MAX_NAME_CHARS) for name in link.span_names
+        )
         service = one_line(link.service)
         yield f"  {one_line(link.trace_id)}  {service}  {names}", False
 

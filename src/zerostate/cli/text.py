@@ -35,7 +35,7 @@ def value_text(value: object) -> str:
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
-def shown_name(name: str, max_columns: int, empty: str = "(no name)") -> str:
+def display_name(name: str, max_columns: int, empty: str = "(no name)") -> str:
     """Escape and truncate an untrusted name for display.
 
     Leading and trailing spaces are made visible, and an empty name is shown as `empty`.
@@ -51,7 +51,7 @@ def counted(count: int, noun: str) -> str:
     return f"{count:,} {noun}{'' if count == 1 else 's'}"
 
 
-def span_of(seconds: float) -> str:
+def format_age(seconds: float) -> str:
     """Format a duration in its largest unit, rounded down."""
     for name, size_s in _UNITS:
         if seconds >= size_s:
@@ -59,7 +59,7 @@ def span_of(seconds: float) -> str:
     return f"{max(0, seconds):.0f} s"
 
 
-def time_text(time_ns: int) -> str:
+def format_time(time_ns: int) -> str:
     """Format a Unix timestamp as local time, to the second."""
     moment = dt.datetime.fromtimestamp(time_ns // NS_PER_S, dt.UTC).astimezone()
     return moment.strftime("%Y-%m-%d %H:%M:%S")

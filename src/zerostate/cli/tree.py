@@ -8,7 +8,7 @@ from typing import Final
 from rich.cells import cell_len
 
 from zerostate.cli.failures import one_line
-from zerostate.cli.text import fill, shown_name
+from zerostate.cli.text import display_name, fill
 from zerostate.trace_analysis.clock_skew import TimedSpan, host_of
 from zerostate.trace_analysis.critical_path import critical_path, time_on_path
 from zerostate.units import format_duration
@@ -74,16 +74,18 @@ def render_tree(
 ) -> list[tuple[str, bool]]:
     """Render the tree as ``(line, is_error)`` pairs, with a column for `path_shares` if set."""
     rows = list(tree_rows(trace))
-    shown = rows[:MAX_ROWS]
+    visible = rows[:MAX_ROWS]
     width = max(
-        (cell_len(row.branch + _name(row)) for row in shown if row.span), default=0
+        (cell_len(row.branch + _name(row)) for row in visible if row.span), default=0
     )
     services = max(
-        (cell_len(_service(row.span)) for row in shown if row.span), default=0
+        (cell_len(_service(row.span)) for row in visible if row.span), default=0
     )
-    lines = [_line(row, width, services, shares) for row in shown]
-    if len(rows) > len(shown):
-        lines.append((f"… {len(rows) - len(shown)} more spans; see the web UI", False))
+    lines = [_line(row, width, services, shares) for row in visible]
+    if len(rows) > len(visible):
+        lines.append(
+            (f"… {len(rows) - len(visible)} more spans; see the web UI", False)
+        )
     return lines
 
 
@@ -145,11 +147,11 @@ def _branches(
 
 
 def _name(row: TreeRow) -> str:
-    return shown_name(row.name, MAX_NAME_CHARS)
+    return display_name(row.name, MAX_NAME_CHARS)
 
 
 def _service(span: TraceSpan) -> str:
-    return shown_name(span.service, MAX_SERVICE_CHARS)
+    return display_name(span.service, MAX_SERVICE_CHARS)
 
 
 def _line(

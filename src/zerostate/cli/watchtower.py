@@ -7,7 +7,7 @@ import typer
 
 from zerostate.cli.failures import EXIT_OK, require_linux
 from zerostate.cli.options import JsonLines, Verbose
-from zerostate.cli.output import print_json, print_text, reporting_end
+from zerostate.cli.output import json_exit_event, print_json, print_text
 
 if TYPE_CHECKING:
     from zerostate.payment.watchtower.app import Ready
@@ -67,7 +67,7 @@ def run_watchtower(path: Path, *, as_json: bool) -> int:
     from zerostate.telemetry.logs import configure_stdlib_logs
     from zerostate.telemetry.sanitising import build_sanitiser
 
-    with reporting_end(as_json=as_json):
+    with json_exit_event(as_json=as_json):
         require_linux()
         config = WatchtowerConfig.load(path)
         configure_stdlib_logs(service=config.service_name, sanitise=build_sanitiser())

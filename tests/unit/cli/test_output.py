@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from zerostate.cli.node.control import ControlError
-from zerostate.cli.output import failing_as_json, harmless, print_bytes, print_json
+from zerostate.cli.output import escape_bytes, json_errors, print_bytes, print_json
 from zerostate.errors import ConfigError
 
 
@@ -25,7 +25,7 @@ class Terminal(io.TextIOWrapper):
     ],
 )
 def test_no_terminal_obeys_what_is_shown(data, shown):
-    assert harmless(data) == shown
+    assert escape_bytes(data) == shown
 
 
 def test_a_terminal_gets_text_that_ends_its_line(monkeypatch):
@@ -58,7 +58,7 @@ def test_no_terminal_obeys_json_which_stays_the_same(capsys):
     "error", [ConfigError("--node: no"), ControlError("trap", "it stopped", {})]
 )
 def test_an_error_is_printed_as_json_and_goes_through(error, capsys):
-    with pytest.raises(type(error)), failing_as_json(as_json=True):
+    with pytest.raises(type(error)), json_errors(as_json=True):
         raise error
 
     told = json.loads(capsys.readouterr().out)["error"]
@@ -67,7 +67,7 @@ def test_an_error_is_printed_as_json_and_goes_through(error, capsys):
 
 
 def test_without_json_an_error_goes_through_and_nothing_is_printed(capsys):
-    with pytest.raises(ConfigError), failing_as_json(as_json=False):
+    with pytest.raises(ConfigError), json_errors(as_json=False):
         raise ConfigError("--node: no")
 
     assert capsys.readouterr().out == ""

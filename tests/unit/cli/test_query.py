@@ -183,7 +183,7 @@ def test_a_trace_is_looked_for_until_it_is_whole():
     ]
 
     (trace, whole), requests = asked(
-        answers, lambda c: c.whole_trace(TRACE, timeout_s=10)
+        answers, lambda c: c.wait_for_trace(TRACE, timeout_s=10)
     )
 
     assert whole
@@ -193,7 +193,7 @@ def test_a_trace_is_looked_for_until_it_is_whole():
 
 def test_a_trace_that_stays_broken_is_given_as_it_is():
     (trace, whole), _ = asked(
-        [trace_of(("02", "01"))], lambda c: c.whole_trace(TRACE, timeout_s=0.05)
+        [trace_of(("02", "01"))], lambda c: c.wait_for_trace(TRACE, timeout_s=0.05)
     )
 
     assert not whole
@@ -209,7 +209,7 @@ def test_a_trace_that_stays_broken_is_given_as_it_is():
 )
 def test_a_trace_is_not_whole_without_its_root_or_with_a_parent_missing(spans):
     (trace, whole), _ = asked(
-        [trace_of(*spans)], lambda c: c.whole_trace(TRACE, timeout_s=0.05)
+        [trace_of(*spans)], lambda c: c.wait_for_trace(TRACE, timeout_s=0.05)
     )
 
     assert not whole
@@ -217,7 +217,7 @@ def test_a_trace_is_not_whole_without_its_root_or_with_a_parent_missing(spans):
 
 
 def test_a_trace_that_never_comes_is_none():
-    result, _ = asked([NOT_FOUND], lambda c: c.whole_trace(TRACE, timeout_s=0.05))
+    result, _ = asked([NOT_FOUND], lambda c: c.wait_for_trace(TRACE, timeout_s=0.05))
 
     assert result == (None, False)
 

@@ -7,7 +7,7 @@ import pytest
 
 from zerostate.cli.failures import Failure
 from zerostate.cli.query import LinkedTrace
-from zerostate.cli.report import ProcessEntry, Report, how_to_see_again
+from zerostate.cli.report import ProcessEntry, Report, view_instructions
 from zerostate.verification.traces import SpanEvent, SpanLink, Trace, TraceSpan
 
 TRACE = "ab" * 16
@@ -115,7 +115,7 @@ def test_people_see_tree_task_receipt_payment_links_and_url():
 
 @pytest.mark.parametrize("told", ["The stack has ended.", ""])
 def test_another_last_line_takes_the_place_of_an_address_that_is_no_more(told):
-    text = "\n".join(line for line, _ in full_report(how_to_see=told).lines())
+    text = "\n".join(line for line, _ in full_report(footer=told).lines())
 
     assert "See it at" not in text
     assert text.endswith(told)
@@ -151,7 +151,7 @@ def test_a_trace_whose_stack_has_ended_is_where_its_data_is(
     kept = None if kept_in is None else Path(kept_in)
 
     page = f"http://127.0.0.1:16686/trace/{TRACE}"
-    text = how_to_see_again(trace, kept, is_default=is_default)
+    text = view_instructions(trace, kept, is_default=is_default)
     assert text == told.replace("PAGE", page)
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from zerostate.cli.text import columns, fill, shown_name
+from zerostate.cli.text import columns, display_name, fill
 
 
 @pytest.mark.parametrize(
@@ -24,7 +24,7 @@ from zerostate.cli.text import columns, fill, shown_name
     ids=ascii,
 )
 def test_nothing_is_hidden_in_a_name(name, shown):
-    assert shown_name(name, 10) == shown
+    assert display_name(name, 10) == shown
 
 
 @pytest.mark.parametrize(

@@ -12,13 +12,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, final
 
-from zerostate.cli.demo.fork_server import Nursery
+from zerostate.cli.demo.fork_server import ForkServer
 from zerostate.cli.demo.inputs import prepare_task
-from zerostate.cli.demo.network import Network, connect_all, nurseries, start_network
+from zerostate.cli.demo.network import Network, connect_all, fork_servers, start_network
 from zerostate.cli.demo.plan import MAX_PEERS, MIN_PEERS, NetworkPlan, Programs
 from zerostate.cli.demo.processes import Supervisor
 from zerostate.cli.demo.run_dir import run_directory
-from zerostate.cli.demo.scenario import Story
+from zerostate.cli.demo.scenario import Scenario
 from zerostate.cli.failures import (
     EXIT_ENVIRONMENT,
     EXIT_OK,
@@ -28,7 +28,7 @@ from zerostate.cli.failures import (
 )
 from zerostate.cli.output import print_json, print_lines
 from zerostate.cli.progress import Progress
-from zerostate.cli.report import Report, how_to_see_again
+from zerostate.cli.report import Report, view_instructions
 from zerostate.errors import (
     ConfigError,
     InternalError,
@@ -38,7 +38,7 @@ from zerostate.errors import (
 )
 from zerostate.stack import default_data_dir
 
-STORY_LIMIT_S: Final = 240.0
+DEMO_TIMEOUT_S: Final = 240.0
 """Overall timeout. It exceeds the sum of all step timeouts, so it only catches unforeseen hangs."""
 
 _SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
@@ -73,7 +73,7 @@ class DemoOptions:
     """Show the logs of all processes."""
 
     @property
-    def runs_on(self) -> bool:
+    def keeps_running(self) -> bool:
         """Whether the stack keeps serving the trace after the result is printed."""
         return not self.once and not self.as_json
 
@@ -91,7 +91,7 @@ def run_demo(options: DemoOptions, programs: Programs = Programs()) -> int:
             _check(options)
             # Fork before the event loop starts and before taking a lock that children
             # would inherit.
-            forks = cleanup.enter_context(nurseries(programs))
+            forks = cleanup.enter_context(fork_servers(programs))
             run_dir = cleanup.enter_context(run_directory())
         except ZeroStateError as exc:
             report.failure = failure_of(exc)
@@ -166,7 +166,7 @@ class _Demo:
         programs: Programs,
         run_dir: Path,
         report: Report,
-        forks: Iterable[Nursery],
+        forks: Iterable[ForkServer],
     ) -> None:
         self._options = options
         self._programs = programs
@@ -176,34 +176,34 @@ class _Demo:
         echo = self._progress.line if options.verbose else None
         self._supervisor = Supervisor(*forks, echo=echo)
         self._network: Network | None = None
-        self._shown = False
+        self._is_printed = False
 
     async def run(self) -> int:
         """Run the scenario and print the report; always stop every process."""
-        story = asyncio.create_task(self._live())
-        with stop_requests(_canceller(story), self._supervisor.kill_now) as stop:
+        scenario = asyncio.create_task(self._main())
+        with stop_requests(_canceller(scenario), self._supervisor.kill_now) as stop:
             try:
-                failure = await _outcome(story, stop)
+                failure = await _outcome(scenario, stop)
                 if failure is not None:
                     await self._salvage()
                 return self._conclude(failure)
             finally:
-                story.cancel()
+                scenario.cancel()
                 await self._supervisor.stop()
 
-    async def _live(self) -> None:
+    async def _main(self) -> None:
         with self._progress.shown():
             try:
-                async with asyncio.timeout(STORY_LIMIT_S):
-                    network = await self._run_story()
+                async with asyncio.timeout(DEMO_TIMEOUT_S):
+                    network = await self._run_scenario()
             except TimeoutError:
-                message = f"the demo timed out after {STORY_LIMIT_S:g} s"
+                message = f"the demo timed out after {DEMO_TIMEOUT_S:g} s"
                 raise ProcessError(message) from None
-        self._show(runs_on=self._options.runs_on)
-        if self._options.runs_on:
-            await self._run_on(network)
+        self._show(keeps_running=self._options.keeps_running)
+        if self._options.keeps_running:
+            await self._serve_until_stopped(network)
 
-    async def _run_story(self) -> Network:
+    async def _run_scenario(self) -> Network:
         options = self._options
         self._progress.doing("checking module and input")
         submission = await prepare_task(
@@ -213,7 +213,7 @@ class _Demo:
             members=options.peers - 1,
         )
         network = self._network = await self._start()
-        await Story(network, self._report, self._progress).run(
+        await Scenario(network, self._report, self._progress).run(
             submission, settles=options.settle
         )
         return network
@@ -224,7 +224,7 @@ class _Demo:
         plan = NetworkPlan(
             peers=options.peers,
             data_dir=(options.data_dir or default_data_dir()).absolute(),
-            data_dir_is_named=options.data_dir is not None,
+            is_data_dir_explicit=options.data_dir is not None,
             run_dir=self._run_dir,
             verbose=options.verbose,
             programs=self._programs,
@@ -248,25 +248,25 @@ class _Demo:
             return
         await self._supervisor.stop_clients()
         if network.stack.exit_code is None:
-            await Story(network, report, self._progress).salvage()
+            await Scenario(network, report, self._progress).salvage()
 
-    async def _run_on(self, network: Network) -> None:
+    async def _serve_until_stopped(self, network: Network) -> None:
         self._progress.line(f"\nStill running at {network.ui}. Press Ctrl-C to stop.")
-        await network.stack.wait_ended()
+        await network.stack.wait()
         raise ProcessError("the tracing stack exited unexpectedly")
 
     def _conclude(self, failure: Failure | None) -> int:
         """Print any pending report and error, and return the exit code."""
         if failure is None:
             return EXIT_OK
-        if self._shown and failure.code == "interrupted":
+        if self._is_printed and failure.code == "interrupted":
             # Ctrl-C is the normal way to stop a demo that keeps running.
             self._progress.line("Stopping.")
             return EXIT_OK
-        if not self._shown:
+        if not self._is_printed:
             self._report.failure = failure
             try:
-                self._show(runs_on=False)
+                self._show(keeps_running=False)
             except OutputError as exc:
                 self._progress.step(str(exc))
         if failure.exit_code == EXIT_ENVIRONMENT and not self._options.verbose:
@@ -274,14 +274,14 @@ class _Demo:
         self._progress.show_failure(failure)
         return failure.exit_code
 
-    def _show(self, *, runs_on: bool) -> None:
-        self._shown = True
+    def _show(self, *, keeps_running: bool) -> None:
+        self._is_printed = True
         if self._options.as_json:
             print_json(self._report.as_json())
             return
-        if not runs_on and self._network is not None:
-            data_dir = self._network.data_dir if self._network.keeps_traces else None
-            self._report.how_to_see = how_to_see_again(
+        if not keeps_running and self._network is not None:
+            data_dir = self._network.data_dir if self._network.is_persistent else None
+            self._report.footer = view_instructions(
                 self._report.trace,
                 data_dir,
                 is_default=self._options.data_dir is None,
@@ -301,9 +301,9 @@ def _check(options: DemoOptions) -> None:
         )
 
 
-async def _outcome(story: asyncio.Task[None], stop: StopRequest) -> Failure | None:
+async def _outcome(scenario: asyncio.Task[None], stop: StopRequest) -> Failure | None:
     try:
-        await story
+        await scenario
     except asyncio.CancelledError:
         if stop.reason is None:
             raise
@@ -317,9 +317,9 @@ async def _outcome(story: asyncio.Task[None], stop: StopRequest) -> Failure | No
     return None
 
 
-def _canceller(story: asyncio.Task[None]) -> Callable[[], None]:
+def _canceller(scenario: asyncio.Task[None]) -> Callable[[], None]:
     def cancel() -> None:
-        story.cancel()
+        scenario.cancel()
 
     return cancel
 

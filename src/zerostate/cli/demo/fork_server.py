@@ -35,7 +35,7 @@ MAX_READY_LINE_BYTES: Final = 64 << 10
 
 
 @final
-class Nursery:
+class ForkServer:
     """Client handle of a fork server; see `nursery`."""
 
     def __init__(self, requests: socket.socket, programs: Sequence[str]) -> None:
@@ -80,7 +80,7 @@ def nursery(
     programs: Sequence[str],
     environ: Mapping[str, str],
     lazy_imports: Iterable[str] = (),
-) -> Iterator[Nursery]:
+) -> Iterator[ForkServer]:
     """Run a fork server that preloads `programs` for the duration of the block.
 
     Call this before starting any thread or event loop. Remaining children are killed
@@ -102,7 +102,7 @@ def nursery(
         _run_and_exit(partial(_server_main, parent_pid, theirs, modules, environ))
     theirs.close()
     try:
-        yield Nursery(ours, programs)
+        yield ForkServer(ours, programs)
     finally:
         ours.close()
         # The server may still be importing and would not notice the closed socket.
@@ -133,7 +133,7 @@ class Child:
 
     @classmethod
     async def start(
-        cls, nursery: Nursery, program: str, arguments: Sequence[str]
+        cls, nursery: ForkServer, program: str, arguments: Sequence[str]
     ) -> Self:
         """Fork a child and wait for its pid.
 

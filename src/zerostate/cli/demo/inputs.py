@@ -30,7 +30,7 @@ paid, and what went wrong where.
 MAX_COPY_BYTES: Final = (15 << 20) + 1
 """One byte above the task size limit, so that the requester rejects an oversized copy."""
 
-MAX_SILENCE_S: Final = 10.0
+IDLE_TIMEOUT_S: Final = 10.0
 """Idle timeout when reading from a terminal or a pipe."""
 
 MAX_LINKS: Final = 40
@@ -101,7 +101,7 @@ def default_module(run_dir: Path) -> Path:
 
 
 async def sendable_path(
-    path: Path, copy_to: Path, *, max_silence_s: float = MAX_SILENCE_S
+    path: Path, copy_to: Path, *, idle_timeout_s: float = IDLE_TIMEOUT_S
 ) -> Path:
     """Return a path from which another process can read the contents of `path`.
 
@@ -110,16 +110,16 @@ async def sendable_path(
     absolute form for the requester to validate.
 
     Raises:
-        InputFileError: A stream was idle for `max_silence_s`, or `path` refers to a
+        InputFileError: A stream was idle for `idle_timeout_s`, or `path` refers to a
             closed descriptor.
     """
     path, source = _locate(path)
     if source is None:
         return path
     try:
-        data = await _read(source, max_silence_s)
+        data = await _read(source, idle_timeout_s)
     except TimeoutError:
-        problem = f"{path}: no data received for {max_silence_s:g} s"
+        problem = f"{path}: no data received for {idle_timeout_s:g} s"
         raise InputFileError(problem) from None
     except OSError as exc:
         raise InputFileError(f"{path}: {exc.strerror}") from exc
@@ -189,7 +189,7 @@ def _own_descriptor(path: Path) -> int | None:
     return None
 
 
-async def _read(source: int, max_silence_s: float) -> bytes:
+async def _read(source: int, idle_timeout_s: float) -> bytes:
     """Read until EOF or `MAX_COPY_BYTES`; raise TimeoutError if the source stays idle.
 
     This polls because event loop readers reject regular files and some devices, and a
@@ -208,7 +208,7 @@ async def _read(source: int, max_silence_s: float) -> bytes:
             data += chunk
             last_read_s, backoff_s = loop.time(), _INITIAL_BACKOFF_S
             await asyncio.sleep(0)
-        elif loop.time() - last_read_s > max_silence_s:
+        elif loop.time() - last_read_s > idle_timeout_s:
             raise TimeoutError
         else:
             await asyncio.sleep(backoff_s)

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from zerostate.cli.demo.fork_server import Nursery, nursery
+from zerostate.cli.demo.fork_server import ForkServer, nursery
 from zerostate.cli.demo.plan import (
     CHAIN,
     MIN_PEERS,
@@ -81,7 +81,7 @@ class Network:
     ui: str
     data_dir: Path
     """The stack's data directory."""
-    keeps_traces: bool
+    is_persistent: bool
     """Whether `data_dir` outlives the demo."""
     peers: tuple[Peer, ...]
 
@@ -118,14 +118,14 @@ class Network:
 
 
 @contextmanager
-def nurseries(programs: Programs) -> Iterator[tuple[Nursery, Nursery]]:
+def fork_servers(programs: Programs) -> Iterator[tuple[ForkServer, ForkServer]]:
     """Run two fork servers, one for the peers and the chain and one for the stack.
 
     Both take about equally long to import, so they load in parallel.
     """
     environ = child_environment(os.environ)
 
-    def server_for(*names: str) -> AbstractContextManager[Nursery]:
+    def server_for(*names: str) -> AbstractContextManager[ForkServer]:
         lazy = (module for name in names for module in LOADED_LATER.get(name, ()))
         return nursery(names, environ, lazy)
 
@@ -208,7 +208,7 @@ async def _start_all(
         otlp_http=str(stack.ready.get("otlp_http")),
         ui=str(stack.ready.get("ui")),
         data_dir=data_dir,
-        keeps_traces=data_dir == plan.data_dir,
+        is_persistent=data_dir == plan.data_dir,
         peers=tuple(starting.result() for starting in starting_peers),
     )
 
@@ -220,7 +220,7 @@ async def _start_stack(
     try:
         stack = await supervisor.start(stack_spec(plan, data_dir, ports))
     except ReportedError as exc:
-        if exc.reported.code != StoreLockedError.code or plan.data_dir_is_named:
+        if exc.reported.code != StoreLockedError.code or plan.is_data_dir_explicit:
             raise
         progress.step(
             f"{plan.data_dir} is locked by another process; storing traces in a "
@@ -239,7 +239,7 @@ async def _start_chain(
     supervisor: Supervisor,
     progress: Progress,
 ) -> ManagedProcess:
-    funded = [plan.run_dir / role.service for role in peer_roles if role.has_money]
+    funded = [plan.run_dir / role.service for role in peer_roles if role.is_funded]
     spec = chain_spec(plan.run_dir, ports.chain, funded, program=plan.programs.chain)
     chain = await supervisor.start(spec)
     progress.step(f"chain is ready (pid {chain.pid}, {chain.ready.get('url')})")

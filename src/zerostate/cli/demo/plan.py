@@ -73,7 +73,7 @@ class Role:
     role: str
     service: str
     capabilities: tuple[str, ...] = ()
-    has_money: bool = False
+    is_funded: bool = False
     """Whether the peer needs a funded account on the chain."""
 
 
@@ -96,7 +96,7 @@ class NetworkPlan:
     data_dir: Path
     """The stack's data directory."""
 
-    data_dir_is_named: bool
+    is_data_dir_explicit: bool
     """Whether the user chose `data_dir`. If not, a locked one is replaced by a temporary one."""
 
     run_dir: Path
@@ -114,8 +114,8 @@ def roles(peers: int) -> tuple[Role, ...]:
         for number in range(1, peers - 1)
     )
     return (
-        Role("requester", "requester", has_money=True),
-        Role("executor", "executor", ("wasm",), has_money=True),
+        Role("requester", "requester", is_funded=True),
+        Role("executor", "executor", ("wasm",), is_funded=True),
         *members,
     )
 
@@ -142,7 +142,7 @@ def peer_spec(
         "jaeger_ui": f"http://{LOOPBACK}:{ports.ui}",
         "export_delay_s": EXPORT_DELAY_S,
         "die_with_parent": True,
-        **(chain_settings(ports.chain) if role.has_money else {}),
+        **(chain_settings(ports.chain) if role.is_funded else {}),
     }
     config_path = peer_dir / "config.json"
     config_path.write_text(json.dumps(config, indent=2), encoding="utf-8")
@@ -191,7 +191,7 @@ def stack_spec(plan: NetworkPlan, data_dir: Path, ports: DemoPorts) -> ProcessSp
         program=plan.programs.stack,
         arguments=(*pairs, "--supervised"),
         log_path=plan.run_dir / "stack.log",
-        serves_others=True,
+        is_server=True,
     )
 
 
@@ -214,7 +214,7 @@ def chain_spec(
         program=program,
         arguments=options,
         log_path=run_dir / "chain.log",
-        serves_others=True,
+        is_server=True,
     )
 
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, TypeVar, final
 
-from zerostate.cli.demo.fork_server import Child, Nursery
+from zerostate.cli.demo.fork_server import Child, ForkServer
 from zerostate.cli.failures import ReportedError, one_line
 from zerostate.errors import ProcessError
 
@@ -62,7 +62,7 @@ class ProcessSpec:
     log_path: Path
     """File that receives stderr."""
 
-    serves_others: bool = False
+    is_server: bool = False
     """Whether to stop it last because other processes use it until they exit."""
 
 
@@ -143,7 +143,7 @@ class ManagedProcess:
             except ProcessLookupError:
                 return
 
-    async def wait_ended(self) -> int:
+    async def wait(self) -> int:
         """Wait for the process to exit and return its exit code."""
         return await self._child.wait()
 
@@ -202,11 +202,11 @@ class Supervisor:
     """Owner of the child processes. Callers must call `stop` in a ``finally`` block."""
 
     def __init__(
-        self, *nurseries: Nursery, echo: Callable[[str], None] | None = None
+        self, *fork_servers: ForkServer, echo: Callable[[str], None] | None = None
     ) -> None:
         """The fork servers must outlive the processes. `echo` receives every log line."""
         self._nurseries = {
-            name: server for server in nurseries for name in server.programs
+            name: server for server in fork_servers for name in server.programs
         }
         self._echo = echo
         self._processes: list[ManagedProcess] = []
@@ -240,9 +240,7 @@ class Supervisor:
 
     async def stop_clients(self) -> None:
         """Stop all processes except servers, within `CLIENT_GRACE_S` plus a few seconds."""
-        clients = [
-            process for process in self._processes if not process.spec.serves_others
-        ]
+        clients = [process for process in self._processes if not process.spec.is_server]
         await self._terminate(clients, CLIENT_GRACE_S)
 
     async def stop(self) -> None:
@@ -252,8 +250,8 @@ class Supervisor:
         `SERVER_GRACE_S` plus a few seconds.
         """
         processes, self._processes = self._processes, []
-        servers = [process for process in processes if process.spec.serves_others]
-        clients = [process for process in processes if not process.spec.serves_others]
+        servers = [process for process in processes if process.spec.is_server]
+        clients = [process for process in processes if not process.spec.is_server]
         self._stopping = processes
         await self._terminate(clients, CLIENT_GRACE_S)
         await self._terminate(servers, SERVER_GRACE_S)
@@ -350,7 +348,7 @@ async def _discard(stream: asyncio.StreamReader) -> None:
 
 async def _wait_all(processes: Iterable[ManagedProcess], timeout_s: float) -> None:
     waiters = [
-        asyncio.create_task(process.wait_ended())
+        asyncio.create_task(process.wait())
         for process in processes
         if process.exit_code is None
     ]

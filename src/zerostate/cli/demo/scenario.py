@@ -8,7 +8,7 @@ from typing import Final, TypeVar, final
 from zerostate.cli.demo.network import Network, Peer
 from zerostate.cli.demo.processes import ManagedProcess, concurrently
 from zerostate.cli.node.control import ControlError
-from zerostate.cli.output import part_of
+from zerostate.cli.output import object_field
 from zerostate.cli.progress import Progress
 from zerostate.cli.query import QueryClient, open_query
 from zerostate.cli.report import Report
@@ -40,7 +40,7 @@ _POLL_INTERVAL_S: Final = 0.1
 
 
 @final
-class Story:
+class Scenario:
     """Runs one task on a network, updating the report as results arrive."""
 
     def __init__(
@@ -136,8 +136,8 @@ class Story:
         trace_id = result.get("trace_id")
         report.trace_id = trace_id if isinstance(trace_id, str) else report.trace_id
         report.task = _without_archive_path(result.get("task")) or report.task
-        report.receipt = part_of(result, "receipt")
-        payment = part_of(result, "payment")
+        report.receipt = object_field(result, "receipt")
+        payment = object_field(result, "payment")
         if payment is not None:
             report.payment = {**payment, "settled": False, "settlement_tx": None}
 
@@ -174,13 +174,13 @@ class Story:
         service = peer.role.service
         params = {"timeout_s": FLUSH_TIMEOUT_S}
         try:
-            answer = await peer.control.call(
+            response = await peer.control.call(
                 "flush", params, timeout_s=FLUSH_TIMEOUT_S + 1
             )
         except ZeroStateError as exc:
             reason = f"{service} failed to flush: {exc}"
         else:
-            if answer.get("flushed") is not False:
+            if response.get("flushed") is not False:
                 return None
             reason = f"{service} could not export all of its spans"
         self._progress.step(reason)
@@ -191,7 +191,9 @@ class Story:
         if not trace_id:
             raise TraceIncompleteError("the requester returned no trace id")
         async with open_query(self._network.ui) as query:
-            trace, is_complete = await query.whole_trace(trace_id, timeout_s=timeout_s)
+            trace, is_complete = await query.wait_for_trace(
+                trace_id, timeout_s=timeout_s
+            )
             self._report.trace = trace
             gaps = [] if is_complete else [_describe_gap(trace_id, trace)]
             if trace is not None:
@@ -209,7 +211,9 @@ class Story:
         """Describe each incomplete settlement trace."""
         gaps = []
         for trace_id in self._settlements:
-            trace, is_complete = await query.whole_trace(trace_id, timeout_s=timeout_s)
+            trace, is_complete = await query.wait_for_trace(
+                trace_id, timeout_s=timeout_s
+            )
             if not is_complete:
                 missing = _describe_gap(trace_id, trace)
                 gaps.append(f"settlement: {missing}")
@@ -255,7 +259,7 @@ async def _while_running(
 ) -> T:
     """Await `work`; cancel it and raise `ProcessError` if the stack exits first."""
     working = asyncio.create_task(work)
-    ending = asyncio.create_task(stack.wait_ended())
+    ending = asyncio.create_task(stack.wait())
     try:
         await asyncio.wait({working, ending}, return_when=asyncio.FIRST_COMPLETED)
         if working.done():

@@ -8,16 +8,16 @@ from typing import Annotated, Final, NamedTuple
 import typer
 
 from zerostate.cli.node.client import (
-    ANSWER_S,
+    RESPONSE_TIMEOUT_S,
     NodeOption,
-    ask_node,
+    call_node,
     parsed,
     show_from_node,
 )
 from zerostate.cli.options import Json, Verbose
-from zerostate.cli.output import Answer, print_notes, show_answer
+from zerostate.cli.output import Response, print_notes, print_response
 from zerostate.cli.progress import Progress
-from zerostate.cli.text import columns, span_of
+from zerostate.cli.text import columns, format_age
 from zerostate.units import NS_PER_S
 
 CHAIN_TIMEOUT_S: Final = 1800.0
@@ -86,7 +86,7 @@ def close_channel(
     the dispute window. Ctrl-C stops only this command.
     """
     closing = _close(node, channel_id, force=force, wait=wait)
-    return show_answer(closing, _close_lines, as_json=as_json)
+    return print_response(closing, _close_lines, as_json=as_json)
 
 
 @channel_app.command("dispute")
@@ -236,7 +236,7 @@ def details(channel: ChannelEntry, *, now_unix_ns: int) -> Iterator[str]:
             " and sends its latest state"
         )
     if channel.funded or channel.window_s:
-        fields["Window"] = span_of(channel.window_s)
+        fields["Window"] = format_age(channel.window_s)
         fields["Expires"] = _format_deadline(channel.expires_unix_s, now_unix_ns)
     if channel.deadline_s and not channel.is_settled:
         fields["Deadline"] = _format_deadline(channel.deadline_s, now_unix_ns)
@@ -259,14 +259,16 @@ def transaction(raw: object) -> Iterator[str]:
 
 async def _close(
     node: Path | None, channel_id: str, *, force: bool, wait: bool
-) -> Answer:
+) -> Response:
     params = {"channel_id": channel_id}
-    channel = await ask_node(node, "channel_show", params, timeout_s=ANSWER_S)
+    channel = await call_node(
+        node, "channel_show", params, timeout_s=RESPONSE_TIMEOUT_S
+    )
     window_s = _channel(channel).window_s if wait else 0
     progress = Progress()
     with progress.shown():
         progress.doing(f"closing {channel_id}")
-        return await ask_node(
+        return await call_node(
             node,
             "channel_close",
             {**params, "force": force, "wait": wait},
@@ -275,35 +277,35 @@ async def _close(
         )
 
 
-def _channel(answer: Answer) -> ChannelEntry:
-    return parsed(ChannelEntry, answer, "a channel")
+def _channel(response: Response) -> ChannelEntry:
+    return parsed(ChannelEntry, response, "a channel")
 
 
-def _list_lines(answer: Answer) -> Iterable[str]:
-    channels = parsed(_Channels, answer, "a list of channels").channels
+def _list_lines(response: Response) -> Iterable[str]:
+    channels = parsed(_Channels, response, "a list of channels").channels
     return table(channels, now_unix_ns=time.time_ns())
 
 
-def _show_lines(answer: Answer) -> Iterable[str]:
-    return details(_channel(answer), now_unix_ns=time.time_ns())
+def _show_lines(response: Response) -> Iterable[str]:
+    return details(_channel(response), now_unix_ns=time.time_ns())
 
 
-def _close_lines(answer: Answer) -> Iterable[str]:
-    channel = _channel(answer)
+def _close_lines(response: Response) -> Iterable[str]:
+    channel = _channel(response)
     if not channel.is_settled:
         pending = "the node will settle it after the dispute window, if it is running"
         print_notes([f"not settled yet: {pending}"])
     return details(channel, now_unix_ns=time.time_ns())
 
 
-def _dispute_lines(answer: Answer) -> Iterable[str]:
-    if answer.get("tx") is None:
+def _dispute_lines(response: Response) -> Iterable[str]:
+    if response.get("tx") is None:
         return ["Nothing to dispute: the on-chain state is not outdated."]
-    return _transaction_lines(answer)
+    return _transaction_lines(response)
 
 
-def _transaction_lines(answer: Answer) -> Iterable[str]:
-    return transaction(answer.get("tx"))
+def _transaction_lines(response: Response) -> Iterable[str]:
+    return transaction(response.get("tx"))
 
 
 def _settlement(settlement: SettlementEntry | None) -> dict[str, str]:
@@ -342,10 +344,10 @@ def _time(channel: ChannelEntry, now_unix_ns: int) -> str:
     end_s = channel.deadline_s or channel.expires_unix_s
     left_s = end_s - now_unix_ns / NS_PER_S
     label = "window" if channel.deadline_s else "expires"
-    return f"{label}: {span_of(left_s)} left" if left_s > 0 else f"{label}: elapsed"
+    return f"{label}: {format_age(left_s)} left" if left_s > 0 else f"{label}: elapsed"
 
 
 def _format_deadline(unix_s: int, now_unix_ns: int) -> str:
     left_s = unix_s - now_unix_ns / NS_PER_S
     at = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(unix_s))
-    return f"{at} ({span_of(left_s)} left)" if left_s > 0 else f"{at} (elapsed)"
+    return f"{at} ({format_age(left_s)} left)" if left_s > 0 else f"{at} (elapsed)"

@@ -18,7 +18,7 @@ from typing import (
 
 import typer
 
-from zerostate.cli.output import Lines, show_answer
+from zerostate.cli.output import Lines, print_response
 from zerostate.errors import ConfigError, NodeNotRunningError, ProcessError
 from zerostate.node.storage.data_dir import SOCKET_NAME
 
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 NODE_VARIABLE: Final = "ZEROSTATE_NODE"
 """Environment variable that provides the default for ``--node``."""
 
-ANSWER_S: Final = 15.0
+RESPONSE_TIMEOUT_S: Final = 15.0
 """Timeout for requests that the node can serve immediately."""
 
 MAX_SETTINGS_BYTES: Final = 1 << 20
@@ -50,7 +50,7 @@ NodeOption = Annotated[
 
 
 @dataclass(frozen=True, slots=True)
-class NodePlace:
+class NodePaths:
     """File system locations of a node."""
 
     data_dir: Path
@@ -58,7 +58,7 @@ class NodePlace:
     """Passphrase file of the payment key, if configured."""
 
 
-async def ask_node(
+async def call_node(
     node: Path | None,
     method: str,
     params: Mapping[str, object],
@@ -91,17 +91,17 @@ def show_from_node(
     lines: Lines,
     *,
     as_json: bool,
-    timeout_s: float = ANSWER_S,
+    timeout_s: float = RESPONSE_TIMEOUT_S,
 ) -> int:
-    """Call `ask_node`, print the result as JSON or through `lines`, and return the exit code.
+    """Call `call_node`, print the result as JSON or through `lines`, and return the exit code.
 
     With `as_json`, errors are printed as JSON before they propagate.
     """
-    call = ask_node(node, method, params, timeout_s=timeout_s)
-    return show_answer(call, lines, as_json=as_json)
+    call = call_node(node, method, params, timeout_s=timeout_s)
+    return print_response(call, lines, as_json=as_json)
 
 
-def parsed(kind: type[T], answer: object, expected: str) -> T:
+def parsed(kind: type[T], response: object, expected: str) -> T:
     """Validate a decoded JSON value and convert it to the named tuple `kind`.
 
     Unknown keys are ignored, since a newer node may report more. Named tuples are used
@@ -118,7 +118,7 @@ def parsed(kind: type[T], answer: object, expected: str) -> T:
         ProcessError: The value does not match `kind`.
     """
     try:
-        return _object(kind, answer)
+        return _object(kind, response)
     except TypeError as exc:
         raise ProcessError(
             f"invalid response from the node: expected {expected}"
@@ -145,12 +145,12 @@ def control_socket(node: Path | None, environ: Mapping[str, str] = os.environ) -
     return path
 
 
-def place_of(node: Path | None, environ: Mapping[str, str] = os.environ) -> NodePlace:
+def node_paths(node: Path | None, environ: Mapping[str, str] = os.environ) -> NodePaths:
     """Return the locations of a node, running or not; `node` is as for `control_socket`."""
     path, mode = _selected_path(node, environ)
     if stat.S_ISDIR(mode):
-        return NodePlace(path)
-    return NodePlace(path.parent) if stat.S_ISSOCK(mode) else _from_settings(path)
+        return NodePaths(path)
+    return NodePaths(path.parent) if stat.S_ISSOCK(mode) else _from_settings(path)
 
 
 def _selected_path(node: Path | None, environ: Mapping[str, str]) -> tuple[Path, int]:
@@ -169,7 +169,7 @@ def _selected_path(node: Path | None, environ: Mapping[str, str]) -> tuple[Path,
         raise ConfigError(f"--node: {path}: {reason}") from exc
 
 
-def _from_settings(settings: Path) -> NodePlace:
+def _from_settings(settings: Path) -> NodePaths:
     """Read a node's locations from its settings; paths are relative to the working directory."""
     # This import would slow down --help.
     from zerostate._base.settings_file import read_settings  # noqa: PLC0415  # see above
@@ -183,7 +183,7 @@ def _from_settings(settings: Path) -> NodePlace:
     match document:
         case {"data_dir": str(data_dir), **others}:
             passphrase_file = others.get("payment_passphrase_file")
-            return NodePlace(
+            return NodePaths(
                 Path(data_dir),
                 Path(passphrase_file) if isinstance(passphrase_file, str) else None,
             )

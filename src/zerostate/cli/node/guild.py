@@ -7,10 +7,15 @@ from typing import Annotated, NamedTuple
 import typer
 
 from zerostate.cli.failures import one_line
-from zerostate.cli.node.client import ANSWER_S, NodeOption, parsed, show_from_node
+from zerostate.cli.node.client import (
+    RESPONSE_TIMEOUT_S,
+    NodeOption,
+    parsed,
+    show_from_node,
+)
 from zerostate.cli.options import Json, Verbose, parse_seconds
-from zerostate.cli.output import Answer, print_notes
-from zerostate.cli.text import columns, span_of
+from zerostate.cli.output import Response, print_notes
+from zerostate.cli.text import columns, format_age
 from zerostate.units import NS_PER_S
 
 guild_app = typer.Typer(help="List, create and leave the guilds of a running node.")
@@ -104,7 +109,7 @@ def create_guild(
         params,
         _show_lines,
         as_json=as_json,
-        timeout_s=ANSWER_S + max(0.0, wait_s),
+        timeout_s=RESPONSE_TIMEOUT_S + max(0.0, wait_s),
     )
 
 
@@ -197,18 +202,18 @@ def details(guild: GuildEntry, *, now_unix_ns: int) -> Iterator[str]:
     yield from columns(rows)
 
 
-def _list_lines(answer: Answer) -> Iterable[str]:
-    guilds = parsed(_Guilds, answer, "a list of guilds").guilds
+def _list_lines(response: Response) -> Iterable[str]:
+    guilds = parsed(_Guilds, response, "a list of guilds").guilds
     return table(guilds, now_unix_ns=time.time_ns())
 
 
-def _show_lines(answer: Answer) -> Iterable[str]:
-    guild = parsed(GuildEntry, answer, "a guild")
+def _show_lines(response: Response) -> Iterable[str]:
+    guild = parsed(GuildEntry, response, "a guild")
     return details(guild, now_unix_ns=time.time_ns())
 
 
-def _leave_lines(answer: Answer) -> Iterable[str]:
-    left = parsed(_LeaveResult, answer, "a leave result")
+def _leave_lines(response: Response) -> Iterable[str]:
+    left = parsed(_LeaveResult, response, "a leave result")
     if left.untold is not None:
         print_notes(
             [f"warning: could not notify the other members: {one_line(left.untold)}"]
@@ -239,8 +244,8 @@ def _size(guild: GuildEntry) -> str:
 
 def _time(guild: GuildEntry, now_unix_ns: int) -> str:
     if guild.ended_unix_ns is not None:
-        return f"{span_of((now_unix_ns - guild.ended_unix_ns) / NS_PER_S)} ago"
-    return f"{span_of((guild.expires_unix_ns - now_unix_ns) / NS_PER_S)} left"
+        return f"{format_age((now_unix_ns - guild.ended_unix_ns) / NS_PER_S)} ago"
+    return f"{format_age((guild.expires_unix_ns - now_unix_ns) / NS_PER_S)} left"
 
 
 def _price(member: MemberEntry) -> str:
@@ -251,4 +256,4 @@ def _price(member: MemberEntry) -> str:
 
 def _last_seen(member: MemberEntry) -> str:
     age_s = member.heartbeat_age_s
-    return "-" if age_s is None else f"{span_of(age_s)} ago"
+    return "-" if age_s is None else f"{format_age(age_s)} ago"

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from zerostate.cli.failures import EXIT_OK, one_line
-from zerostate.cli.node.client import NodePlace, place_of
+from zerostate.cli.node.client import NodePaths, node_paths
 from zerostate.cli.options import Json, Verbose
-from zerostate.cli.output import Answer, failing_as_json, print_json, print_lines
+from zerostate.cli.output import Response, json_errors, print_json, print_lines
 from zerostate.errors import ConfigError
 from zerostate.node.storage.data_dir import IDENTITY_NAME, hold_data_dir
 
@@ -55,10 +55,10 @@ def show_key(
 ) -> int:
     """Show the key's address and encryption status."""
 
-    def work() -> Answer:
+    def work() -> Response:
         from zerostate.payment.keys.key_file import look_at_key
 
-        return _key_json(look_at_key(place_of(node).data_dir))
+        return _key_json(look_at_key(node_paths(node).data_dir))
 
     return _run(work, as_json=as_json)
 
@@ -73,10 +73,10 @@ def encrypt(
 ) -> int:
     """Encrypt a key that is stored unencrypted. Stop the node first."""
 
-    def work() -> Answer:
+    def work() -> Response:
         from zerostate.payment.keys.key_file import encrypt_key
 
-        paths = place_of(node)
+        paths = node_paths(node)
         passphrase = _passphrase(paths, passphrase_file)
         with _lock_data_dir(paths):
             return _key_json(encrypt_key(paths.data_dir, passphrase))
@@ -108,11 +108,11 @@ def back_up(
     The format is Web3 Secret Storage, which wallets can read.
     """
 
-    def work() -> Answer:
+    def work() -> Response:
         from zerostate.payment.keys.key_file import back_up_key
         from zerostate.payment.store.backup import back_up_store
 
-        paths = place_of(node)
+        paths = node_paths(node)
         passphrase = _passphrase(paths, passphrase_file)
         if channels is None:
             return _key_json(back_up_key(paths.data_dir, target, passphrase))
@@ -149,8 +149,8 @@ def restore(
 ) -> int:
     """Restore a key to a node that has none. Stop the node first."""
 
-    def work() -> Answer:
-        paths = place_of(node)
+    def work() -> Response:
+        paths = node_paths(node)
         passphrase = _passphrase(paths, passphrase_file)
         with hold_data_dir(paths.data_dir):
             return _restore(paths.data_dir, source, channels, passphrase)
@@ -160,7 +160,7 @@ def restore(
 
 def _restore(
     data_dir: Path, source: Path, channels: Path | None, passphrase: "Passphrase"
-) -> Answer:
+) -> Response:
     from zerostate.node.storage.identity import load_or_create
     from zerostate.payment.config import STORE_FILE
     from zerostate.payment.keys.key_file import restore_key
@@ -188,7 +188,7 @@ def _restore(
     return {**_key_json(facts), "channels": {"path": str(path), "count": count}}
 
 
-def _lock_data_dir(paths: NodePlace) -> AbstractContextManager[None]:
+def _lock_data_dir(paths: NodePaths) -> AbstractContextManager[None]:
     if not paths.data_dir.is_dir():
         raise ConfigError(f"--node: {paths.data_dir}: no such directory")
     return hold_data_dir(paths.data_dir)
@@ -200,7 +200,7 @@ def _check_absent(*targets: Path) -> None:
             raise ConfigError(f"{target}: already exists and will not be overwritten")
 
 
-def _passphrase(paths: NodePlace, file: Path | None) -> "Passphrase":
+def _passphrase(paths: NodePaths, file: Path | None) -> "Passphrase":
     from zerostate.payment.keys.keystore import PASSPHRASE_VARIABLE, Passphrase
 
     passphrase = Passphrase.find(file or paths.passphrase_file)
@@ -212,7 +212,7 @@ def _passphrase(paths: NodePlace, file: Path | None) -> "Passphrase":
     return passphrase
 
 
-def _key_json(facts: "KeyFacts") -> Answer:
+def _key_json(facts: "KeyFacts") -> Response:
     return {
         "address": facts.address,
         "path": str(facts.path),
@@ -220,20 +220,20 @@ def _key_json(facts: "KeyFacts") -> Answer:
     }
 
 
-def _lines(answer: Answer) -> Iterator[str]:
-    yield f"Address   {answer['address']}"
-    yield f"Key       {answer['path']}"
-    yield f"Storage   {'encrypted' if answer['encrypted'] else 'unencrypted, mode 0600'}"
-    match answer:
+def _lines(response: Response) -> Iterator[str]:
+    yield f"Address   {response['address']}"
+    yield f"Key       {response['path']}"
+    yield f"Storage   {'encrypted' if response['encrypted'] else 'unencrypted, mode 0600'}"
+    match response:
         case {"channels": {"path": str(path), "count": int(count)}}:
             yield f"Channels  {path} ({count})"
 
 
-def _run(work: Callable[[], Answer], *, as_json: bool) -> int:
-    with failing_as_json(as_json=as_json):
-        answer = work()
+def _run(work: Callable[[], Response], *, as_json: bool) -> int:
+    with json_errors(as_json=as_json):
+        response = work()
     if as_json:
-        print_json(answer)
+        print_json(response)
     else:
-        print_lines((one_line(line), False) for line in _lines(answer))
+        print_lines((one_line(line), False) for line in _lines(response))
     return EXIT_OK

@@ -12,14 +12,14 @@ from zerostate.cli.failures import EXIT_OK, one_line, require_linux
 from zerostate.cli.node.client import NodeOption, parsed, show_from_node
 from zerostate.cli.options import Json, JsonLines, Verbose, parse_seconds
 from zerostate.cli.output import (
-    Answer,
-    failing_as_json,
+    Response,
+    json_errors,
+    json_exit_event,
     print_json,
     print_notes,
     print_text,
-    reporting_end,
 )
-from zerostate.cli.text import columns, span_of
+from zerostate.cli.text import columns, format_age
 from zerostate.errors import ConfigError
 from zerostate.units import NS_PER_S
 
@@ -79,7 +79,7 @@ def list_peers(
         node,
         "peer_list",
         {},
-        lambda answer: peers_and_bans(answer, time.time_ns()),
+        lambda response: peers_and_bans(response, time.time_ns()),
         as_json=as_json,
     )
 
@@ -102,7 +102,7 @@ def ban_peer(
     _verbose: Verbose = False,
 ) -> int:
     """Disconnect a peer and reject its connections."""
-    with failing_as_json(as_json=as_json):
+    with json_errors(as_json=as_json):
         # The negated comparison also rejects NaN.
         if for_s is not None and not 0 < for_s <= MAX_BAN_S:
             raise ConfigError(
@@ -142,7 +142,7 @@ def run_node(path: Path, *, as_json: bool, verbose: bool) -> int:
         StoreLockedError: Another node is using the data directory.
     """
     parent_pid = os.getppid()
-    with reporting_end(as_json=as_json):
+    with json_exit_event(as_json=as_json):
         require_linux()
         from zerostate.node.process import ready_facts, run_until_signalled
 
@@ -186,9 +186,9 @@ class _UnbanResult(NamedTuple):
     was_banned: bool
 
 
-def peers_and_bans(answer: Mapping[str, object], now_unix_ns: int) -> Iterator[str]:
+def peers_and_bans(response: Mapping[str, object], now_unix_ns: int) -> Iterator[str]:
     """Yield the tables of connected and banned peers."""
-    listing = parsed(_Peers, answer, "a list of peers")
+    listing = parsed(_Peers, response, "a list of peers")
     yield from _peers(listing.peers, listing.count)
     if listing.bans:
         yield ""
@@ -197,9 +197,9 @@ def peers_and_bans(answer: Mapping[str, object], now_unix_ns: int) -> Iterator[s
         yield from columns(rows)
 
 
-def ban_line(answer: Mapping[str, object], now_unix_ns: int) -> str:
+def ban_line(response: Mapping[str, object], now_unix_ns: int) -> str:
     """Return the confirmation message for a ban."""
-    ban = parsed(BanEntry, answer, "a ban")
+    ban = parsed(BanEntry, response, "a ban")
     return f"banned {ban.peer_id}; expires {_expiry(ban, now_unix_ns)}"
 
 
@@ -214,23 +214,23 @@ def _lines(config: "NodeConfig", ready: "Ready") -> Iterator[str]:
     yield "Press Ctrl-C to stop."
 
 
-def _ban_lines(answer: Answer) -> Iterable[str]:
-    _warn_if_not_persisted(answer)
-    return [one_line(ban_line(answer, time.time_ns()))]
+def _ban_lines(response: Response) -> Iterable[str]:
+    _warn_if_not_persisted(response)
+    return [one_line(ban_line(response, time.time_ns()))]
 
 
-def _unban_lines(answer: Answer) -> Iterable[str]:
-    _warn_if_not_persisted(answer)
-    result = parsed(_UnbanResult, answer, "an unban result")
+def _unban_lines(response: Response) -> Iterable[str]:
+    _warn_if_not_persisted(response)
+    result = parsed(_UnbanResult, response, "an unban result")
     prefix = "unbanned" if result.was_banned else "was not banned:"
     return [one_line(f"{prefix} {result.peer_id}")]
 
 
-def _warn_if_not_persisted(answer: Answer) -> None:
-    if answer.get("unkept") is not None:
+def _warn_if_not_persisted(response: Response) -> None:
+    if response.get("unkept") is not None:
         print_notes(
             [
-                f"warning: the change will not survive a restart: {one_line(str(answer['unkept']))}"
+                f"warning: the change will not survive a restart: {one_line(str(response['unkept']))}"
             ]
         )
 
@@ -264,4 +264,4 @@ def _clock(peer: PeerEntry) -> str:
 def _expiry(ban: BanEntry, now_unix_ns: int) -> str:
     if ban.until_unix_ns is None:
         return "never"
-    return f"in {span_of((ban.until_unix_ns - now_unix_ns) / NS_PER_S)}"
+    return f"in {format_age((ban.until_unix_ns - now_unix_ns) / NS_PER_S)}"

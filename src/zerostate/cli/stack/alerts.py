@@ -10,7 +10,14 @@ from zerostate.cli.failures import EXIT_OK, one_line
 from zerostate.cli.options import seconds_of
 from zerostate.cli.output import print_json, print_lines, print_notes, print_text
 from zerostate.cli.query import QueryClient, open_query
-from zerostate.cli.text import columns, counted, number, shown_name, span_of, time_text
+from zerostate.cli.text import (
+    columns,
+    counted,
+    display_name,
+    format_age,
+    format_time,
+    number,
+)
 from zerostate.errors import QueryError
 from zerostate.stack.alerts.rules import parse_rules
 from zerostate.units import NS_PER_S
@@ -32,12 +39,12 @@ MAX_SHOWN: Final = 20
 async def list_alerts(*, url: str, as_json: bool) -> int:
     """Print the stack's alerts and return the exit code."""
     async with open_query(url) as query:
-        status = await alerts_of(query)
+        status = await fetch_alerts(query)
     if as_json:
         print_json(status)
         return EXIT_OK
     if status["file"]:
-        print_text(lines_of_alerts(status))
+        print_text(alert_table(status))
     else:
         print_notes(["no alerting rules are loaded; use 'zerostate up --alerts FILE'"])
     if status["problem"]:
@@ -50,15 +57,15 @@ async def list_alerts(*, url: str, as_json: bool) -> int:
     return EXIT_OK
 
 
-async def alerts_of(query: QueryClient) -> AlertStatus:
+async def fetch_alerts(query: QueryClient) -> AlertStatus:
     """Fetch the rules and their alerts; raise `QueryError` if that is not supported."""
-    answer = await query.ask("/api/zs/alerts")
-    if isinstance(answer, dict) and {"file", "problem", "rules"} <= answer.keys():
-        return answer
+    response = await query.request("/api/zs/alerts")
+    if isinstance(response, dict) and {"file", "problem", "rules"} <= response.keys():
+        return response
     raise QueryError("invalid response from the stack: expected a list of alerts")
 
 
-def lines_of_alerts(status: AlertStatus) -> Iterator[str]:
+def alert_table(status: AlertStatus) -> Iterator[str]:
     """Yield a table row for each alert and for each inactive or failed rule."""
     rows = [("STATE", "SINCE", "VALUE", "ALERT", "")]
     for rule in status["rules"]:
@@ -67,7 +74,7 @@ def lines_of_alerts(status: AlertStatus) -> Iterator[str]:
             rows.append(
                 (
                     alert["state"],
-                    time_text(int(since) * NS_PER_S),
+                    format_time(int(since) * NS_PER_S),
                     "" if alert["state"] == "resolved" else number(alert["value"]),
                     rule["alert"],
                     alert_text(alert),
@@ -93,7 +100,7 @@ def alert_text(alert: Mapping[str, Any]) -> str:
             if name != "alertname"
         )
     )
-    return shown_name(text, _MAX_TEXT_COLUMNS) if text else ""
+    return display_name(text, _MAX_TEXT_COLUMNS) if text else ""
 
 
 async def check_rules(file: Path, *, since: str | None, url: str, as_json: bool) -> int:
@@ -133,13 +140,13 @@ async def check_rules(file: Path, *, since: str | None, url: str, as_json: bool)
 
 async def backtest(query: QueryClient, rules: str, since_s: int) -> list[Any]:
     """Evaluate the text of a rules file against the stack's stored traces."""
-    answer = await query.ask(
+    response = await query.request(
         "/api/zs/alerts/check",
         {"since": f"{since_s}s"},
         content=rules,
         timeout_s=CHECK_TIMEOUT_S,
     )
-    match answer:
+    match response:
         case {"rules": list(results)}:
             return results
     raise QueryError("invalid response from the stack: expected a list of rules")
@@ -149,7 +156,7 @@ def report(rules: list[Any], since: str) -> Iterator[str]:
     """Yield the backtest result of each rule."""
     yield f"In the last {since}:"
     for rule in rules:
-        name, fired = shown_name(rule["alert"], _MAX_TEXT_COLUMNS), rule["fired"]
+        name, fired = display_name(rule["alert"], _MAX_TEXT_COLUMNS), rule["fired"]
         if rule["error"]:
             yield f"{name}: {one_line(rule['error'])}"
             continue
@@ -169,4 +176,4 @@ def _format_period(alert: Mapping[str, Any]) -> str:
     if not alert["endsAt"]:
         return f"{started}, still firing"
     end = dt.datetime.fromisoformat(alert["endsAt"])
-    return f"{started} for {span_of((end - start).total_seconds())}"
+    return f"{started} for {format_age((end - start).total_seconds())}"

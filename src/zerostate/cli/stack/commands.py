@@ -11,10 +11,10 @@ from zerostate.cli.options import (
     Json,
     StackUrl,
     Verbose,
-    from_home,
+    expand_home,
 )
 from zerostate.cli.output import (
-    failing_as_json,
+    json_errors,
     print_json,
     print_notes,
     print_text,
@@ -36,7 +36,7 @@ StackDataDir = Annotated[
         envvar="ZEROSTATE_DATA",
         # Errors are reported when the path is opened.
         readable=False,
-        callback=from_home,
+        callback=expand_home,
         help="The stack's data directory. Default: $XDG_DATA_HOME/zerostate, or"
         " ~/.local/share/zerostate.",
     ),
@@ -165,7 +165,7 @@ def backup(
             metavar="DIR",
             # Errors are reported when the path is opened.
             readable=False,
-            callback=from_home,
+            callback=expand_home,
             help="Backup directory to create.",
         ),
     ],
@@ -184,7 +184,7 @@ def backup(
     from zerostate.stack.config.settings import default_data_dir
     from zerostate.stack.store.segments.write.backup import back_up
 
-    with failing_as_json(as_json=as_json):
+    with json_errors(as_json=as_json):
         result = back_up(
             data or default_data_dir(), to.absolute(), (TOKENS_FILE, RETENTION_FILE)
         )
@@ -215,7 +215,7 @@ def repair(
     from zerostate.stack.config.settings import default_data_dir
     from zerostate.stack.store.segments.write.repair import repair as repair_directory
 
-    with failing_as_json(as_json=as_json):
+    with json_errors(as_json=as_json):
         reports = repair_directory(
             (data or default_data_dir()).absolute(),
             on_loss=lambda loss: print_notes([f"warning: {loss}"]),

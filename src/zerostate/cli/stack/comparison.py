@@ -8,7 +8,7 @@ from zerostate.cli.failures import EXIT_OK
 from zerostate.cli.options import seconds_of
 from zerostate.cli.output import print_json, print_text
 from zerostate.cli.query import QueryClient, open_query
-from zerostate.cli.text import columns, counted, number, shown_name
+from zerostate.cli.text import columns, counted, display_name, number
 from zerostate.errors import ConfigError, QueryError
 from zerostate.units import NS_PER_S, NS_PER_US, format_duration
 
@@ -38,14 +38,14 @@ async def show_comparison(
     since_s = seconds_of("--since", since)
     ago_s = seconds_of("--ago", ago) if ago else 0
     async with open_query(url) as query:
-        answer = await compare(
+        response = await compare(
             query, selection, others=others, since_s=since_s, ago_s=ago_s
         )
     if as_json:
-        print_json(answer)
+        print_json(response)
     else:
         headers = ("NOW", "BEFORE") if ago else ("SELECTED", "OTHERS")
-        print_text(table(answer, headers))
+        print_text(table(response, headers))
     return EXIT_OK
 
 
@@ -68,22 +68,24 @@ async def compare(
         if others:
             # The newlines terminate any trailing comment in a filter.
             params["q"] = f"({selection}\n) || ({others}\n)"
-    answer = await query.ask("/api/zs/compare", params)
+    response = await query.request("/api/zs/compare", params)
     required = {"attributes", "selection", "baseline"}
-    if isinstance(answer, dict) and required <= answer.keys():
-        return answer
+    if isinstance(response, dict) and required <= response.keys():
+        return response
     raise QueryError("invalid response from the stack: expected a comparison")
 
 
-def table(answer: Mapping[str, Any], headers: tuple[str, str]) -> Iterator[str]:
+def table(response: Mapping[str, Any], headers: tuple[str, str]) -> Iterator[str]:
     """Yield a table of attribute values and their shares in both sets."""
-    selected, others = (answer[side]["spans"] for side in ("selection", "baseline"))
+    selected, others = (response[side]["spans"] for side in ("selection", "baseline"))
     yield f"{counted(selected, 'span')}, compared with {counted(others, 'other')}"
     attributes = [
-        item for item in answer["attributes"] if not item["restatesSelection"]
+        item for item in response["attributes"] if not item["restatesSelection"]
     ]
     redundant = [
-        item["attribute"] for item in answer["attributes"] if item["restatesSelection"]
+        item["attribute"]
+        for item in response["attributes"]
+        if item["restatesSelection"]
     ]
     if attributes:
         yield from columns(_rows(attributes[:MAX_SHOWN], headers))
@@ -95,10 +97,10 @@ def table(answer: Mapping[str, Any], headers: tuple[str, str]) -> Iterator[str]:
         yield f"… {counted(len(attributes) - MAX_SHOWN, 'more attribute')}; use --json to see all"
     if redundant:
         names = ", ".join(
-            shown_name(name, _MAX_COLUMNS) for name in redundant[:MAX_SHOWN]
+            display_name(name, _MAX_COLUMNS) for name in redundant[:MAX_SHOWN]
         )
         yield f"Redundant attributes: {names}"
-    if operations := answer.get("operations"):
+    if operations := response.get("operations"):
         yield ""
         yield from columns(_operation_rows(operations[:MAX_SHOWN]))
         if len(operations) > MAX_SHOWN:
@@ -110,7 +112,8 @@ def _operation_rows(operations: list[Any]) -> Iterator[tuple[str, ...]]:
     yield "SERVICE", "OPERATION", "KIND", "CALLS/S", "ERRORS", "P95"
     for operation in operations:
         names = (
-            shown_name(operation[key], _MAX_COLUMNS) for key in ("service", "operation")
+            display_name(operation[key], _MAX_COLUMNS)
+            for key in ("service", "operation")
         )
         before, now = operation["baseline"], operation["selection"]
         yield (
@@ -136,12 +139,12 @@ def _rows(attributes: list[Any], headers: tuple[str, str]) -> Iterator[tuple[str
     for attribute in attributes:
         first = (
             f"{attribute['score']:.0%}",
-            shown_name(attribute["attribute"], _MAX_COLUMNS),
+            display_name(attribute["attribute"], _MAX_COLUMNS),
         )
         for index, value in enumerate(attribute["values"]):
             yield (
                 *(("", "") if index else first),
-                shown_name(str(value["value"]), _MAX_COLUMNS, empty="(empty)"),
+                display_name(str(value["value"]), _MAX_COLUMNS, empty="(empty)"),
                 f"{value['selection']['share']:.1%}",
                 f"{value['baseline']['share']:.1%}",
             )

@@ -8,7 +8,7 @@ from typing import Final
 from zerostate.cli.failures import EXIT_OK
 from zerostate.cli.output import print_json, print_lines, print_notes
 from zerostate.cli.query import open_query
-from zerostate.cli.text import columns, shown_name
+from zerostate.cli.text import columns, display_name
 from zerostate.errors import QueryError
 from zerostate.units import NS_PER_S
 
@@ -22,12 +22,12 @@ _SEVERITIES: Final = ("TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL")
 async def show_logs(params: Mapping[str, str], *, url: str, as_json: bool) -> int:
     """Print the matching log records and return the exit code."""
     async with open_query(url) as query:
-        answer = await query.ask("/api/zs/logs", params)
-    if not isinstance(answer, dict) or not isinstance(answer.get("logs"), list):
+        response = await query.request("/api/zs/logs", params)
+    if not isinstance(response, dict) or not isinstance(response.get("logs"), list):
         raise QueryError("invalid response from the stack: expected a list of logs")
-    records = answer["logs"]
+    records = response["logs"]
     if as_json:
-        print_json(answer)
+        print_json(response)
         return EXIT_OK
     if not records:
         print_notes(["no matching log records; try a longer --since"])
@@ -35,7 +35,7 @@ async def show_logs(params: Mapping[str, str], *, url: str, as_json: bool) -> in
             ["if logs are being dropped, the stack reports it in its own output"]
         )
     print_lines(lines_of(records))
-    if "nextPageToken" in answer:
+    if "nextPageToken" in response:
         print_notes(
             [f"showing the newest {len(records)} records; increase --limit for more"]
         )
@@ -61,9 +61,9 @@ def _row(record: Mapping[str, object]) -> tuple[str, ...]:
     return (
         datetime.fromtimestamp(time_s, UTC).strftime("%Y-%m-%d %H:%M:%S.%f")[:-3],
         severity,
-        shown_name(str(record.get("service")), 40),
+        display_name(str(record.get("service")), 40),
         trace_id[:8],
-        shown_name(_message(record), _MAX_COLUMNS, "(empty)"),
+        display_name(_message(record), _MAX_COLUMNS, "(empty)"),
     )
 
 

@@ -1,6 +1,6 @@
 """``zerostate mcp``: a read-only Model Context Protocol server for traces.
 
-The docstrings of `Assistant`'s public methods are the tool descriptions that clients
+The docstrings of `TraceTools`'s public methods are the tool descriptions that clients
 receive.
 """
 
@@ -21,14 +21,14 @@ from zerostate.cli.options import seconds_of
 from zerostate.cli.query import QueryClient, open_query, trace_prefix
 from zerostate.cli.stack import services
 from zerostate.cli.stack.comparison import compare, table
-from zerostate.cli.stack.metrics import Series, compute, fitting_step_s, times_of
-from zerostate.cli.stack.services import lines_of_calls, service_calls
+from zerostate.cli.stack.metrics import Series, compute, default_step_s, times_of
+from zerostate.cli.stack.services import service_calls, service_graph_table
 from zerostate.cli.text import (
     columns,
     counted,
+    display_name,
+    format_time,
     number,
-    shown_name,
-    time_text,
     value_text,
 )
 from zerostate.cli.trace.search import Conditions, lines_of, search
@@ -37,7 +37,7 @@ from zerostate.errors import InvalidQueryError, ZeroStateError
 from zerostate.units import NS_PER_MS, NS_PER_S, format_duration
 from zerostate.verification.traces import Trace
 
-MAX_ANSWER_CHARS: Final = 20_000
+MAX_RESPONSE_CHARS: Final = 20_000
 """Response size limit: about 7,000 tokens, a small part of a model's context window."""
 
 MAX_TRACES: Final = 100
@@ -54,24 +54,24 @@ _INSTRUCTIONS: Final = (
 
 def serve(url: str) -> int:
     """Serve MCP on stdin and stdout until the client disconnects; return the exit code."""
-    server_of(Assistant(partial(open_query, url))).run()
+    build_server(TraceTools(partial(open_query, url))).run()
     return EXIT_OK
 
 
-def server_of(assistant: "Assistant") -> MCPServer:
+def build_server(tools: "TraceTools") -> MCPServer:
     """Build an MCP server that exposes the tool methods."""
     server = MCPServer(
         "zerostate", version=__version__, instructions=_INSTRUCTIONS, log_level=None
     )
     for tool in (
-        assistant.list_services,
-        assistant.find_traces,
-        assistant.show_trace,
-        assistant.show_span,
-        assistant.critical_path,
-        assistant.query_metrics,
-        assistant.service_graph,
-        assistant.compare_spans,
+        tools.list_services,
+        tools.find_traces,
+        tools.show_trace,
+        tools.show_span,
+        tools.critical_path,
+        tools.query_metrics,
+        tools.service_graph,
+        tools.compare_spans,
     ):
         server.add_tool(
             _reporting_errors(tool),
@@ -82,7 +82,7 @@ def server_of(assistant: "Assistant") -> MCPServer:
 
 
 @final
-class Assistant:
+class TraceTools:
     """MCP tool implementations. Each call opens a new connection to the stack."""
 
     def __init__(
@@ -182,8 +182,8 @@ class Assistant:
             (
                 f"{share:.1%}".rjust(6),
                 format_duration(spans[span_id].duration_ns).rjust(8),
-                shown_name(spans[span_id].name, _MAX_NAME_COLUMNS),
-                shown_name(spans[span_id].service, _MAX_NAME_COLUMNS),
+                display_name(spans[span_id].name, _MAX_NAME_COLUMNS),
+                display_name(spans[span_id].service, _MAX_NAME_COLUMNS),
             )
             for span_id, share in sorted(shares.items(), key=lambda item: -item[1])
         ]
@@ -200,7 +200,7 @@ class Assistant:
         since: lookback period, such as 15m or 7d. step: query resolution, such as 5m.
         """
         since_s = seconds_of("since", since)
-        step_s = seconds_of("step", step) if step else fitting_step_s(since_s)
+        step_s = seconds_of("step", step) if step else default_step_s(since_s)
         async with self._stack() as query:
             results, warning = await compute(
                 query, traceql, since_s=since_s, step_s=step_s
@@ -208,7 +208,7 @@ class Assistant:
         times_ms = times_of(results, step_s)
         if not times_ms:
             return "no data"
-        start = time_text(times_ms[0] * NS_PER_MS)
+        start = format_time(times_ms[0] * NS_PER_MS)
         lines = [f"One value every {step_s} s from {start}; - means no data"]
         lines += [_series_line(series, times_ms) for series in results]
         return bounded(
@@ -224,7 +224,7 @@ class Assistant:
         since_s = seconds_of("since", since)
         async with self._stack() as query:
             calls = await service_calls(query, since_s=since_s)
-        return bounded(lines_of_calls(calls) if calls else ["no calls"], "")
+        return bounded(service_graph_table(calls) if calls else ["no calls"], "")
 
     async def compare_spans(
         self, selection: str, others: str = "", since: str = "1h"
@@ -238,10 +238,10 @@ class Assistant:
         """
         since_s = seconds_of("since", since)
         async with self._stack() as query:
-            answer = await compare(
+            response = await compare(
                 query, selection, others=others, since_s=since_s, ago_s=0
             )
-        return bounded(table(answer, ("SELECTED", "OTHERS")), "")
+        return bounded(table(response, ("SELECTED", "OTHERS")), "")
 
     async def _trace(self, trace_id: str) -> Trace:
         prefix = trace_prefix(trace_id)
@@ -250,13 +250,13 @@ class Assistant:
 
 
 def bounded(lines: Iterable[str], advice: str) -> str:
-    """Join `lines`, truncating at about `MAX_ANSWER_CHARS` with a notice that ends in `advice`."""
+    """Join `lines`, truncating at about `MAX_RESPONSE_CHARS` with a notice that ends in `advice`."""
     escaped = [escape(line, keep="\t") for line in lines]
     included: Sequence[str] = escaped
     size = 0
     for index, line in enumerate(escaped):
         size += len(line) + 1
-        if size > MAX_ANSWER_CHARS:
+        if size > MAX_RESPONSE_CHARS:
             included = escaped[:index]
             break
     if len(included) == len(escaped):

@@ -14,7 +14,7 @@ from zerostate.cli.failures import EXIT_OK
 from zerostate.cli.options import seconds_of
 from zerostate.cli.output import print_json, print_notes, print_text
 from zerostate.cli.query import QueryClient, open_query
-from zerostate.cli.text import fill, number, shown_name, value_text
+from zerostate.cli.text import display_name, fill, number, value_text
 from zerostate.errors import QueryError, QuerySyntaxError
 from zerostate.stack.traceql import parse, syntax
 from zerostate.units import NS_PER_S, format_duration
@@ -92,7 +92,7 @@ async def show_metrics(
         QueryError: The stack is unreachable.
     """
     since_s = seconds_of("--since", since)
-    step_s = seconds_of("--step", step) if step else fitting_step_s(since_s)
+    step_s = seconds_of("--step", step) if step else default_step_s(since_s)
     async with open_query(url) as query:
         results, warning = await compute(query, traceql, since_s=since_s, step_s=step_s)
     if as_json:
@@ -103,14 +103,16 @@ async def show_metrics(
         print_json({"series": series, "step_s": step_s, "missing": warning})
         return EXIT_OK
     columns = shutil.get_terminal_size().columns
-    lines = draw(results, step_s=step_s, columns=columns, write=writer_of(traceql))
+    lines = draw(
+        results, step_s=step_s, columns=columns, write=value_formatter(traceql)
+    )
     print_text(lines)
     if warning:
         print_notes([warning])
     return EXIT_OK
 
 
-def fitting_step_s(since_s: int) -> int:
+def default_step_s(since_s: int) -> int:
     """Return the smallest round step that yields at most `_MAX_POINTS` points."""
     shortest_s = max(1, math.ceil(since_s / _MAX_POINTS))
     return next(
@@ -123,8 +125,8 @@ async def compute(
 ) -> tuple[list[Series], str]:
     """Run a range query up to now; return the series and any partial-result warning."""
     params = {"q": traceql, "since": f"{since_s}s", "step": f"{step_s}s"}
-    answer = await query.ask("/tempo/api/metrics/query_range", params)
-    match answer:
+    response = await query.request("/tempo/api/metrics/query_range", params)
+    match response:
         case {"series": list(series), **rest}:
             return [_series(raw) for raw in series], str(rest.get("message", ""))
     raise QueryError("invalid response from the stack: expected a list of series")
@@ -153,7 +155,7 @@ def draw(
     if len(results) == 1:
         width = max(columns - _NUMBER_COLUMNS - 2, _MIN_CHART_COLUMNS)
         values = fitted(results[0].values(times_ms), width)
-        yield shown_name(results[0].name(("__name__",)), columns)
+        yield display_name(results[0].name(("__name__",)), columns)
         scale = [write(top), *[""] * (_HEIGHT - 2), "0"]
         for mark, row in zip(scale, bars(values, _HEIGHT, top), strict=True):
             yield f"{mark.rjust(_NUMBER_COLUMNS)} ┤{row}".rstrip()
@@ -165,7 +167,7 @@ def draw(
         if all(key in series.labels for series in results)
     ]
     names = [
-        shown_name(name, _MAX_LABEL_COLUMNS)
+        display_name(name, _MAX_LABEL_COLUMNS)
         for name in (
             ", ".join(shared) or "SERIES",
             *(series.name(shared) for series in plotted),
@@ -214,7 +216,7 @@ def bars(values: Values, height: int, top: float) -> list[str]:
     ]
 
 
-def writer_of(traceql: str) -> Callable[[float], str]:
+def value_formatter(traceql: str) -> Callable[[float], str]:
     """Return the formatter for a metrics query's values: durations or plain numbers."""
     try:
         root = parse(traceql).root

@@ -12,7 +12,7 @@ from zerostate.cli.failures import EXIT_OK
 from zerostate.cli.options import seconds_of
 from zerostate.cli.output import print_json, print_notes, print_text
 from zerostate.cli.query import QueryClient, open_query
-from zerostate.cli.text import columns, number, shown_name
+from zerostate.cli.text import columns, display_name, number
 from zerostate.errors import QueryError, TraceNotFoundError
 from zerostate.units import NS_PER_S, NS_PER_US, format_duration
 
@@ -75,20 +75,22 @@ async def operations(
 
     async def list_operations(name: str) -> list[Operation]:
         async with semaphore:
-            answer = await query.ask("/api/v3/operations", {"service": name})
+            response = await query.request("/api/v3/operations", {"service": name})
         return [
             Operation(
                 service=name,
                 name=str(operation["name"]),
                 kind=str(operation["spanKind"]),
             )
-            for operation in _list(answer, "operations")
+            for operation in _list(response, "operations")
             if isinstance(operation, dict)
         ]
 
     names = [service]
     if not service:
-        names = list(map(str, _list(await query.ask("/api/v3/services"), "services")))
+        names = list(
+            map(str, _list(await query.request("/api/v3/services"), "services"))
+        )
     listings = await asyncio.gather(*map(list_operations, names))
     measured = await _operation_metrics(query, service, since_s)
     merged = {_key(operation): operation for listed in listings for operation in listed}
@@ -108,7 +110,7 @@ def lines_of(operations: Sequence[Operation]) -> Iterator[str]:
     }
     for service, members in by_service.items():
         limit = MAX_SHOWN if len(by_service) > 1 else len(members)
-        label = shown_name(service, _MAX_NAME_COLUMNS)
+        label = display_name(service, _MAX_NAME_COLUMNS)
         for operation in members[:limit]:
             rows.append((label, *_cells(operation)))
             label = ""
@@ -151,7 +153,7 @@ async def show_calls(service: str, *, url: str, since: str, as_json: bool) -> in
     if as_json:
         print_json({"calls": [dataclasses.asdict(edge) for edge in edges]})
     elif edges:
-        print_text(lines_of_calls(edges))
+        print_text(service_graph_table(edges))
         print_notes([_PERIOD.format(since)])
     else:
         print_notes([f"no calls to or from {service}" if service else "no calls"])
@@ -167,17 +169,19 @@ async def service_calls(
         QueryError: The stack is unreachable or has no service graph.
     """
     try:
-        answer = await query.ask("/api/zs/service-graph", _params(service, since_s))
+        response = await query.request(
+            "/api/zs/service-graph", _params(service, since_s)
+        )
     except TraceNotFoundError as exc:
         raise QueryError("this version of the stack has no service graph") from exc
-    match answer:
+    match response:
         case {"calls": list(calls)}:
             edges = [_parse_edge(raw) for raw in calls]
             return sorted(edges, key=lambda edge: (edge.client, edge.server))
     raise QueryError("invalid response from the stack: expected a list of calls")
 
 
-def lines_of_calls(edges: Sequence[ServiceCalls]) -> Iterator[str]:
+def service_graph_table(edges: Sequence[ServiceCalls]) -> Iterator[str]:
     """Yield a table with one row per service graph edge."""
     headers = ("CLIENT", "SERVER", "TYPE", "CALLS/S", "ERRORS", "P50", "P95")
     return columns(
@@ -185,8 +189,8 @@ def lines_of_calls(edges: Sequence[ServiceCalls]) -> Iterator[str]:
             headers,
             *(
                 (
-                    shown_name(edge.client, _MAX_NAME_COLUMNS),
-                    shown_name(edge.server, _MAX_NAME_COLUMNS),
+                    display_name(edge.client, _MAX_NAME_COLUMNS),
+                    display_name(edge.server, _MAX_NAME_COLUMNS),
                     edge.connection,
                     *measured_cells(
                         edge.calls_per_second,
@@ -202,7 +206,7 @@ def lines_of_calls(edges: Sequence[ServiceCalls]) -> Iterator[str]:
 
 
 def _cells(operation: Operation) -> tuple[str, str, str, str, str, str]:
-    name = shown_name(operation.name, _MAX_NAME_COLUMNS)
+    name = display_name(operation.name, _MAX_NAME_COLUMNS)
     if not operation.calls:
         return name, operation.kind, "", "", "", ""
     return (
@@ -221,10 +225,10 @@ async def _operation_metrics(
     query: QueryClient, service: str, since_s: int
 ) -> list[Operation]:
     try:
-        answer = await query.ask("/api/zs/operations", _params(service, since_s))
+        response = await query.request("/api/zs/operations", _params(service, since_s))
     except TraceNotFoundError:
         return []
-    return [_parse_operation(raw) for raw in _list(answer, "operations")]
+    return [_parse_operation(raw) for raw in _list(response, "operations")]
 
 
 def _params(service: str, since_s: int) -> dict[str, str]:
@@ -261,8 +265,8 @@ def _key(operation: Operation) -> tuple[str, str, str]:
     return operation.service, operation.name, operation.kind
 
 
-def _list(answer: object, key: str) -> list[object]:
-    items = answer.get(key) if isinstance(answer, Mapping) else None
+def _list(response: object, key: str) -> list[object]:
+    items = response.get(key) if isinstance(response, Mapping) else None
     if not isinstance(items, list):
         raise QueryError(f"invalid response from the stack: expected a list of {key}")
     return items

@@ -8,7 +8,7 @@ import typer
 from zerostate.cli.failures import EXIT_OK
 from zerostate.cli.options import Json, Verbose
 from zerostate.cli.output import (
-    failing_as_json,
+    json_errors,
     print_json,
     print_notes,
     print_text,
@@ -57,7 +57,7 @@ def add(
 
     chosen: dict[Permission, bool] = {"read": read, "write": write}
     permissions = [permission for permission, is_set in chosen.items() if is_set]
-    with failing_as_json(as_json=as_json):
+    with json_errors(as_json=as_json):
         if not permissions:
             raise ConfigError(
                 "no permission specified; use --read to query traces, --write to send "
@@ -89,7 +89,7 @@ def list_(
     from zerostate.cli.text import columns
     from zerostate.stack.access.tokens import TOKENS_FILE, read_tokens
 
-    with failing_as_json(as_json=as_json):
+    with json_errors(as_json=as_json):
         tokens = read_tokens(_directory(data) / TOKENS_FILE)
     if as_json:
         entries = [
@@ -127,7 +127,7 @@ def revoke(
     """
     from zerostate.stack.access.token_file import revoke_token
 
-    with failing_as_json(as_json=as_json):
+    with json_errors(as_json=as_json):
         revoke_token(_directory(data), name)
     if as_json:
         print_json({"revoked": name})

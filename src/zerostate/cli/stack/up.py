@@ -9,7 +9,7 @@ from typing import Annotated, Final
 import typer
 
 from zerostate.cli.failures import EXIT_OK, require_linux
-from zerostate.cli.options import from_home
+from zerostate.cli.options import expand_home
 from zerostate.cli.stack.commands import StackDataDir
 from zerostate.errors import ConfigError
 from zerostate.stack.access.variables import (
@@ -51,7 +51,7 @@ TlsCert = Annotated[
         envvar=TLS_CERT_VARIABLE,
         # Errors are reported when the path is opened.
         readable=False,
-        callback=from_home,
+        callback=expand_home,
         help="TLS certificate (PEM) for all ports. Requires --tls-key.",
     ),
 ]
@@ -61,7 +61,7 @@ TlsKey = Annotated[
         metavar="FILE",
         envvar=TLS_KEY_VARIABLE,
         readable=False,
-        callback=from_home,
+        callback=expand_home,
         help="TLS private key (PEM).",
     ),
 ]
@@ -71,7 +71,7 @@ TlsClientCa = Annotated[
         metavar="FILE",
         envvar=TLS_CLIENT_CA_VARIABLE,
         readable=False,
-        callback=from_home,
+        callback=expand_home,
         help="Accept spans only from clients with a certificate signed by this CA (PEM).",
     ),
 ]
@@ -187,7 +187,7 @@ def up(
             envvar=ALERTS_VARIABLE,
             # Errors are reported when the path is opened.
             readable=False,
-            callback=from_home,
+            callback=expand_home,
             help="Alerting rules file (docs/alerts.md). Default: no alerts.",
         ),
     ] = None,
@@ -198,7 +198,7 @@ def up(
             envvar=CONFIG_VARIABLE,
             # Errors are reported when the path is opened.
             readable=False,
-            callback=from_home,
+            callback=expand_home,
             help="Pipeline configuration in OpenTelemetry Collector format"
             " (docs/pipelines.md). Default: store all spans.",
         ),

@@ -6,10 +6,10 @@ from pathlib import Path
 from typing import Final
 
 from zerostate.cli.failures import EXIT_OK, failure_of, one_line
-from zerostate.cli.node.client import ANSWER_S, ask_node, show_from_node
+from zerostate.cli.node.client import RESPONSE_TIMEOUT_S, call_node, show_from_node
 from zerostate.cli.output import (
-    Answer,
-    part_of,
+    Response,
+    object_field,
     print_json,
     print_lines,
     print_notes,
@@ -18,14 +18,14 @@ from zerostate.cli.output import (
 from zerostate.cli.progress import Progress
 from zerostate.cli.task.files import (
     STANDARD,
-    OutputPlaces,
+    OutputTargets,
     TaskOptions,
-    chosen_fields,
+    build_manifest_fields,
+    copy_archived_output,
+    default_deadline_s,
     has_piped_input,
-    named_files,
+    parse_file_options,
     readable_by_node,
-    save_kept,
-    usual_deadline_s,
 )
 from zerostate.cli.task.text import (
     Line,
@@ -58,13 +58,13 @@ class Request:
     details: bool = False
     """Whether to print every stage and the full report."""
 
-    def lines(self, answer: Answer) -> Iterator[Line]:
+    def lines(self, response: Response) -> Iterator[Line]:
         """Yield the task's result in full or summary form."""
-        return all_lines(answer) if self.details else short_lines(answer)
+        return all_lines(response) if self.details else short_lines(response)
 
 
 def submit(
-    options: TaskOptions, request: Request, outputs: OutputPlaces, *, detach: bool
+    options: TaskOptions, request: Request, outputs: OutputTargets, *, detach: bool
 ) -> int:
     """Submit a task and, unless `detach` is set, wait for its result and print it.
 
@@ -75,10 +75,10 @@ def submit(
 
     async def run() -> None:
         outputs.check(as_json=request.as_json)
-        fields = chosen_fields(options, outputs)
+        fields = build_manifest_fields(options, outputs)
         deadline_s = options.deadline_s
         if deadline_s is None:
-            deadline_s = usual_deadline_s(options.module, fields)
+            deadline_s = default_deadline_s(options.module, fields)
         if options.input is None and has_piped_input():
             print_notes(
                 ["note: piped input is ignored; use --input - to pass it to the task"]
@@ -90,27 +90,27 @@ def submit(
             "deadline_s": deadline_s,
             "queue_s": options.queue_s,
             "manifest": fields,
-            "files": named_files(options.files),
+            "files": parse_file_options(options.files),
         }
         with readable_by_node(options.input) as path:
             task["input_path"] = path
-            answer = await ask_node(
-                request.node, "task_submit", task, timeout_s=ANSWER_S
+            response = await call_node(
+                request.node, "task_submit", task, timeout_s=RESPONSE_TIMEOUT_S
             )
-        accepted.update(answer)
-        task_id = text_of(answer, "task_id")
-        if answer.get("trace_url"):
+        accepted.update(response)
+        task_id = text_of(response, "task_id")
+        if response.get("trace_url"):
             # Print it now, in case the command is interrupted.
-            print_notes([f"Follow it at {one_line(text_of(answer, 'trace_url'))}"])
+            print_notes([f"Follow it at {one_line(text_of(response, 'trace_url'))}"])
         if not detach:
             total_s = options.queue_s + deadline_s + TASK_OVERHEAD_S
             wait_s = min(total_s, MAX_WAIT_S)
             await wait_for(task_id, request, outputs, wait_s=wait_s)
             return
-        if outputs != OutputPlaces():
+        if outputs != OutputTargets():
             print_notes([_save_hint(task_id, "the output", outputs)])
         if request.as_json:
-            print_json(answer)
+            print_json(response)
         else:
             print_text([one_line(task_id)])
 
@@ -130,11 +130,13 @@ def list_newest(request: Request, *, limit: int) -> int:
 
 def cancel(task_id: str, request: Request) -> int:
     """Cancel a task; raise `ZeroStateError` if it is unknown or has already ended."""
-    return _show("task_cancel", task_id, request, lambda answer: [state_line(answer)])
+    return _show(
+        "task_cancel", task_id, request, lambda response: [state_line(response)]
+    )
 
 
 def result(
-    task_id: str, request: Request, outputs: OutputPlaces, *, wait_s: float
+    task_id: str, request: Request, outputs: OutputTargets, *, wait_s: float
 ) -> int:
     """Wait for a task and print its result; raise `ZeroStateError` on failure or timeout."""
 
@@ -149,15 +151,17 @@ def _show(
     method: str,
     task_id: str,
     request: Request,
-    lines: Callable[[Answer], Iterable[Line]],
+    lines: Callable[[Response], Iterable[Line]],
 ) -> int:
     async def run() -> None:
         params = {"task_id": task_id}
-        answer = await ask_node(request.node, method, params, timeout_s=ANSWER_S)
+        response = await call_node(
+            request.node, method, params, timeout_s=RESPONSE_TIMEOUT_S
+        )
         if request.as_json:
-            print_json(answer)
+            print_json(response)
         else:
-            print_lines(lines(answer))
+            print_lines(lines(response))
 
     return _run(run(), request)
 
@@ -165,7 +169,7 @@ def _show(
 def _run(
     work: Coroutine[object, object, None],
     request: Request,
-    accepted: Answer | None = None,
+    accepted: Response | None = None,
 ) -> int:
     """Run `work`; on failure, print the task details from `accepted` and from the error.
 
@@ -193,7 +197,7 @@ def _run(
 
 
 async def wait_for(
-    task_id: str, request: Request, outputs: OutputPlaces, *, wait_s: float
+    task_id: str, request: Request, outputs: OutputTargets, *, wait_s: float
 ) -> None:
     """Wait for a task while reporting its progress, then print its result.
 
@@ -224,28 +228,28 @@ async def wait_for(
 
     with progress.shown():
         progress.doing(f"waiting for {task_id}")
-        answer = await ask_node(
+        response = await call_node(
             request.node,
             "task_result",
             {"task_id": task_id, "wait_s": wait_s},
-            timeout_s=wait_s + ANSWER_S,
+            timeout_s=wait_s + RESPONSE_TIMEOUT_S,
             on_progress=step,
         )
-    task = part_of(answer, "task") or {}
-    if outputs != OutputPlaces():
-        save_kept(task, output=outputs.output, directory=outputs.directory)
+    task = object_field(response, "task") or {}
+    if outputs != OutputTargets():
+        copy_archived_output(task, output=outputs.output, directory=outputs.directory)
     if request.as_json:
-        print_json(answer)
+        print_json(response)
     elif outputs.output == STANDARD:
         # Stdout is reserved for the task's output.
-        print_notes(line for line, _ in request.lines(answer))
+        print_notes(line for line, _ in request.lines(response))
     else:
-        print_lines(request.lines(answer))
+        print_lines(request.lines(response))
     if task.get("files") and outputs.directory is None and not request.as_json:
-        example = OutputPlaces(directory=Path("DIR"))
+        example = OutputTargets(directory=Path("DIR"))
         print_notes([_save_hint(task_id, "the files", example)])
 
 
-def _save_hint(task_id: str, subject: str, outputs: OutputPlaces) -> str:
+def _save_hint(task_id: str, subject: str, outputs: OutputTargets) -> str:
     command = f"zerostate task result {task_id} {outputs.as_options()}"
     return one_line(f"note: to save {subject}, run: {command}")

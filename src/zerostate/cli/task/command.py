@@ -7,12 +7,12 @@ import typer
 
 from zerostate.cli.node.client import NodeOption
 from zerostate.cli.options import Json, Verbose, parse_seconds
-from zerostate.cli.output import failing_as_json, print_json, print_lines
+from zerostate.cli.output import json_errors, print_json, print_lines
 from zerostate.cli.task.files import (
-    BEYOND_WALL_S,
     COMPILE_S_PER_MIB,
-    USUAL_DEADLINE_S,
-    OutputPlaces,
+    DEFAULT_DEADLINE_S,
+    WALL_MARGIN_S,
+    OutputTargets,
     TaskOptions,
 )
 
@@ -123,8 +123,8 @@ def submit(
             "--deadline",
             metavar="SECONDS",
             parser=parse_seconds,
-            help=f"Task timeout. Default: {USUAL_DEADLINE_S:.0f}, or"
-            f" limits.wall_s + {BEYOND_WALL_S:.0f} if greater, plus"
+            help=f"Task timeout. Default: {DEFAULT_DEADLINE_S:.0f}, or"
+            f" limits.wall_s + {WALL_MARGIN_S:.0f} if greater, plus"
             f" {COMPILE_S_PER_MIB} per MiB of module size.",
         ),
     ] = None,
@@ -166,7 +166,7 @@ def submit(
         deadline_s=deadline_s,
         queue_s=queue_s,
     )
-    outputs = OutputPlaces(output, output_dir)
+    outputs = OutputTargets(output, output_dir)
     request = client.Request(node, as_json, details)
     return client.submit(options, request, outputs, detach=detach)
 
@@ -201,7 +201,7 @@ def try_(
         env=env or (),
         manifest=manifest,
     )
-    return try_module(options, OutputPlaces(output, output_dir), as_json=as_json)
+    return try_module(options, OutputTargets(output, output_dir), as_json=as_json)
 
 
 @task_app.command("list")
@@ -272,7 +272,7 @@ def result(
     from zerostate.cli.task import client
 
     request = client.Request(node, as_json, details)
-    outputs = OutputPlaces(output, output_dir)
+    outputs = OutputTargets(output, output_dir)
     return client.result(task_id, request, outputs, wait_s=wait_s)
 
 
@@ -348,7 +348,7 @@ def verify(
         output=output,
         witness=witness,
     )
-    with failing_as_json(as_json=as_json):
+    with json_errors(as_json=as_json):
         verdict = verify_files(files, rerun=rerun)
     if as_json:
         print_json(verdict.as_json())

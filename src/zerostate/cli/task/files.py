@@ -26,10 +26,10 @@ OUTPUT_NAME: Final = "output"
 MAX_MANIFEST_BYTES: Final = 16 << 10
 """Maximum size of a manifest file, matching the node's limit."""
 
-USUAL_DEADLINE_S: Final = 60.0
+DEFAULT_DEADLINE_S: Final = 60.0
 """Default deadline for a small module with the default limits."""
 
-BEYOND_WALL_S: Final = 30.0
+WALL_MARGIN_S: Final = 30.0
 """Margin that the default deadline adds to the ``wall_s`` limit."""
 
 COMPILE_S_PER_MIB: Final = 4
@@ -53,13 +53,13 @@ class TaskOptions:
     """JSON or TOML file with manifest fields."""
     members: int = 1
     deadline_s: float | None = None
-    """Defaults to `usual_deadline_s`."""
+    """Defaults to `default_deadline_s`."""
     queue_s: float = 0.0
     """Maximum wait for a free executor."""
 
 
 @dataclass(frozen=True, slots=True)
-class OutputPlaces:
+class OutputTargets:
     """Destinations for a task's output."""
 
     output: Path | None = None
@@ -91,7 +91,9 @@ class OutputPlaces:
             check_empty(self.directory)
 
 
-def chosen_fields(options: TaskOptions, outputs: OutputPlaces) -> dict[str, object]:
+def build_manifest_fields(
+    options: TaskOptions, outputs: OutputTargets
+) -> dict[str, object]:
     """Merge the manifest file and the command-line options into manifest fields.
 
     Raises:
@@ -110,19 +112,19 @@ def chosen_fields(options: TaskOptions, outputs: OutputPlaces) -> dict[str, obje
     return fields
 
 
-def usual_deadline_s(module: Path, fields: Mapping[str, object]) -> float:
+def default_deadline_s(module: Path, fields: Mapping[str, object]) -> float:
     """Return a deadline that covers compilation and the wall time limit.
 
     An invalid module or manifest is left for the node to report.
     """
     from zerostate.execution.manifest import MAX_WALL_S
 
-    deadline_s = USUAL_DEADLINE_S
+    deadline_s = DEFAULT_DEADLINE_S
     match fields:
         case {"limits": {"wall_s": int(wall_s) | float(wall_s)}} if (
             wall_s <= MAX_WALL_S
         ):
-            deadline_s = max(deadline_s, wall_s + BEYOND_WALL_S)
+            deadline_s = max(deadline_s, wall_s + WALL_MARGIN_S)
     with suppress(OSError):
         deadline_s += COMPILE_S_PER_MIB * (module.stat().st_size >> 20)
     return deadline_s
@@ -165,7 +167,7 @@ def manifest_fields(path: Path | None) -> dict[str, object]:
         raise ConfigError(f"--manifest: {exc}") from exc
 
 
-def named_files(values: Iterable[str]) -> dict[str, str]:
+def parse_file_options(values: Iterable[str]) -> dict[str, str]:
     """Parse ``[NAME=]PATH`` values into absolute paths by name; reject duplicate names."""
     files: dict[str, str] = {}
     for text in values:
@@ -218,7 +220,7 @@ def readable_by_node(path: Path | None) -> Iterator[str | None]:
         yield copy.name
 
 
-def save_kept(
+def copy_archived_output(
     task: Mapping[str, object], *, output: Path | None, directory: Path | None
 ) -> None:
     """Copy a task's output from the node's archive to the requested destinations.

@@ -10,18 +10,18 @@ from typing import TYPE_CHECKING, Final
 
 from zerostate.cli.failures import EXIT_OK, failure_of, require_linux
 from zerostate.cli.output import (
-    failing_as_json,
-    harmless,
+    escape_bytes,
+    json_errors,
     print_bytes,
     print_json,
     print_notes,
 )
 from zerostate.cli.task.files import (
     STANDARD,
-    OutputPlaces,
+    OutputTargets,
     TaskOptions,
-    chosen_fields,
-    named_files,
+    build_manifest_fields,
+    parse_file_options,
     readable_by_node,
 )
 from zerostate.errors import ConfigError
@@ -45,7 +45,7 @@ KEY_NAME: Final = "modules.key"
 _MIB: Final = 1 << 20
 
 
-def try_module(options: TaskOptions, outputs: OutputPlaces, *, as_json: bool) -> int:
+def try_module(options: TaskOptions, outputs: OutputTargets, *, as_json: bool) -> int:
     """Run a module as an executor would, and print its output and resource usage.
 
     The input defaults to stdin, unless that is a terminal. The output goes to stdout
@@ -62,7 +62,7 @@ def try_module(options: TaskOptions, outputs: OutputPlaces, *, as_json: bool) ->
     from zerostate.execution.captured_output import end_of
     from zerostate.node.outputs import save_output
 
-    with failing_as_json(as_json=as_json):
+    with json_errors(as_json=as_json):
         require_linux()
         outputs.check(as_json=as_json)
         task = _read_task(options, outputs)
@@ -79,7 +79,7 @@ def try_module(options: TaskOptions, outputs: OutputPlaces, *, as_json: bool) ->
     else:
         if path is None:
             print_bytes(stream if run.failure is None else end_of(stream))
-        print_notes(harmless(run.stderr).splitlines())
+        print_notes(escape_bytes(run.stderr).splitlines())
         print_notes(_lines(task.manifest, run))
         if has_files and outputs.directory is None and unpack(output).files:
             print_notes(
@@ -98,7 +98,7 @@ def module_cache_dir(environ: Mapping[str, str] = os.environ) -> Path | None:
     return caches / "zerostate" / "modules" if caches.is_absolute() else None
 
 
-def _read_task(options: TaskOptions, outputs: OutputPlaces) -> "TaskFiles":
+def _read_task(options: TaskOptions, outputs: OutputTargets) -> "TaskFiles":
     from zerostate.node.submission import TaskSubmission, load_files
 
     source = options.input
@@ -111,9 +111,9 @@ def _read_task(options: TaskOptions, outputs: OutputPlaces) -> "TaskFiles":
                 input_path=None if path is None else Path(path),
                 files={
                     name: Path(file)
-                    for name, file in named_files(options.files).items()
+                    for name, file in parse_file_options(options.files).items()
                 },
-                manifest=chosen_fields(options, outputs),
+                manifest=build_manifest_fields(options, outputs),
                 members=options.members,
                 deadline_s=0.0,
             )

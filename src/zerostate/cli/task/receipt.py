@@ -32,18 +32,18 @@ if TYPE_CHECKING:
 
 RERUN_REQUIREMENT: Final = "--module and --input are required"
 
-NOT_SHOWN: Final = (
+ORDER_CAVEAT: Final = (
     "Not proven: that the requester ordered this specific task. The signed manifest "
     "contains no task id or input; only the submitter knows the id."
 )
 """Caveat that applies to every receipt."""
 
-NOT_SIGNED: Final = (
+UNSIGNED_CAVEAT: Final = (
     "Not proven: that the requester ordered anything. The manifest is not signed."
 )
 """Caveat for an unsigned manifest."""
 
-EXIT_OF: Final[Mapping["Verdict", int]] = {
+VERDICT_EXIT_CODES: Final[Mapping["Verdict", int]] = {
     "confirmed": EXIT_OK,
     "contradicted": EXIT_CONTRADICTED,
     "undecided": EXIT_UNDECIDED,
@@ -138,7 +138,7 @@ class ReceiptVerdict:
 
     @property
     def exit_code(self) -> int:
-        return EXIT_OF[self.verdict]
+        return VERDICT_EXIT_CODES[self.verdict]
 
     def as_json(self) -> dict[str, object]:
         run = None if self.rerun is None else self.rerun.run
@@ -244,7 +244,7 @@ def _verify_proof(proof: ProofBytes, *, rerun: bool | None) -> ReceiptVerdict:
     static = _check_static(proof)
     if static.verdict == "contradicted":
         return static
-    caveat = NOT_SHOWN if is_sealed(proof.manifest) else NOT_SIGNED
+    caveat = ORDER_CAVEAT if is_sealed(proof.manifest) else UNSIGNED_CAVEAT
     reason = _rerun_skip_reason(proof, rerun=rerun)
     if reason or proof.module is None or proof.input is None:
         return replace(static, notes=(f"Rerun skipped: {reason}.", caveat))

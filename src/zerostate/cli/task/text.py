@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 
 from zerostate.cli.failures import one_line
 from zerostate.cli.node.client import parsed
-from zerostate.cli.output import Answer, part_of
+from zerostate.cli.output import Response, object_field
 from zerostate.cli.report import Report, printed_lines
 from zerostate.cli.text import columns
 from zerostate.errors import ProcessError
@@ -49,22 +49,22 @@ class _Status(NamedTuple):
     error: _Error | None
 
 
-def all_lines(answer: Answer) -> Iterator[Line]:
+def all_lines(response: Response) -> Iterator[Line]:
     """Yield the full report of a task."""
     return Report(
-        task=part_of(answer, "task"),
-        receipt=part_of(answer, "receipt"),
-        payment=part_of(answer, "payment"),
-        urls={"trace": _trace_url(answer)},
+        task=object_field(response, "task"),
+        receipt=object_field(response, "receipt"),
+        payment=object_field(response, "payment"),
+        urls={"trace": _trace_url(response)},
     ).lines()
 
 
-def short_lines(answer: Answer) -> Iterator[Line]:
+def short_lines(response: Response) -> Iterator[Line]:
     """Yield a summary of a task: program, outcome, price and trace URL."""
-    task = part_of(answer, "task") or {}
-    receipt = part_of(answer, "receipt")
+    task = object_field(response, "task") or {}
+    receipt = object_field(response, "receipt")
     outcome = task.get("outcome")
-    task_id = one_line(str(task.get("id") or answer.get("task_id")))
+    task_id = one_line(str(task.get("id") or response.get("task_id")))
     if outcome is None:
         yield task_id, False
     elif outcome == "ok":
@@ -78,17 +78,17 @@ def short_lines(answer: Answer) -> Iterator[Line]:
     if task.get("output_bytes"):
         yield from _output(task, task_id)
     if receipt is not None:
-        yield _price(receipt, part_of(answer, "payment"))
+        yield _price(receipt, object_field(response, "payment"))
     yield from printed_lines(task)
-    url = _trace_url(answer)
+    url = _trace_url(response)
     if url is not None:
         yield f"View it at {one_line(url)}", False
 
 
-def status_lines(answer: Answer) -> Iterator[Line]:
+def status_lines(response: Response) -> Iterator[Line]:
     """Yield a task's state and stages."""
-    yield state_line(answer)
-    status = parsed(_Status, answer, "a task's status")
+    yield state_line(response)
+    status = parsed(_Status, response, "a task's status")
     for stage in status.stages:
         at = time.strftime("%H:%M:%S", time.localtime(stage.at_unix_ns // NS_PER_S))
         yield one_line(f"  {at}  {stage.text}"), False
@@ -96,28 +96,28 @@ def status_lines(answer: Answer) -> Iterator[Line]:
         yield one_line(f"  {status.error.code}: {status.error.message}"), True
 
 
-def state_line(answer: Answer) -> Line:
+def state_line(response: Response) -> Line:
     """Return a task's id and state, with its queue position or transfer progress."""
-    state, ahead = text_of(answer, "state"), answer.get("tasks_ahead")
-    detail = answer.get("transfer")
+    state, ahead = text_of(response, "state"), response.get("tasks_ahead")
+    detail = response.get("transfer")
     if ahead is not None:
         detail = f"behind {ahead} of your tasks" if ahead else "next in the queue"
     text = state if detail is None else f"{state}, {detail}"
-    return one_line(f"{text_of(answer, 'task_id')}  {text}"), state == "failed"
+    return one_line(f"{text_of(response, 'task_id')}  {text}"), state == "failed"
 
 
-def list_lines(answer: Answer) -> Iterator[str]:
+def list_lines(response: Response) -> Iterator[str]:
     """Yield a table of tasks."""
-    tasks = parsed(_Tasks, answer, "a list of tasks").tasks
+    tasks = parsed(_Tasks, response, "a list of tasks").tasks
     if tasks:
         yield from columns([_TITLES, *map(_row, tasks)])
     else:
         yield "No tasks. Use 'zerostate task submit' to submit one."
 
 
-def text_of(answer: Answer, name: str) -> str:
+def text_of(response: Response, name: str) -> str:
     """Return a required string field; raise `ProcessError` if it is missing."""
-    value = answer.get(name)
+    value = response.get(name)
     if not isinstance(value, str):
         raise ProcessError(f"invalid response from the node: missing {name}")
     return value
@@ -135,7 +135,7 @@ def _row(task: _Task) -> tuple[str, ...]:
     )
 
 
-def _program_summary(task: Answer, receipt: Answer | None) -> str:
+def _program_summary(task: Response, receipt: Response | None) -> str:
     wall_time_ns = (receipt or {}).get("wall_time_ns")
     duration = (
         f" in {wall_time_ns / NS_PER_S:.3f} s" if isinstance(wall_time_ns, int) else ""
@@ -143,7 +143,7 @@ def _program_summary(task: Answer, receipt: Answer | None) -> str:
     return f"{task.get('program') or 'ran'}{duration} on {task['executor']}"
 
 
-def _output(task: Answer, task_id: str) -> Iterator[Line]:
+def _output(task: Response, task_id: str) -> Iterator[Line]:
     lines = str(task.get("output_preview") or "").splitlines()
     title = "output   "
     for line in lines[:MAX_OUTPUT_LINES]:
@@ -158,7 +158,7 @@ def _output(task: Answer, task_id: str) -> Iterator[Line]:
         yield f"{title}… {task['output_bytes']} bytes in total; run: {command}", False
 
 
-def _price(receipt: Answer, payment: Answer | None) -> Line:
+def _price(receipt: Response, payment: Response | None) -> Line:
     price = receipt.get("price")
     if not receipt.get("verified"):
         return "price    not paid: the receipt failed verification", True
@@ -173,6 +173,6 @@ def _price(receipt: Answer, payment: Answer | None) -> Line:
     )
 
 
-def _trace_url(answer: Answer) -> str | None:
-    url = answer.get("trace_url")
+def _trace_url(response: Response) -> str | None:
+    url = response.get("trace_url")
     return url if isinstance(url, str) else None

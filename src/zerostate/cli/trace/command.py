@@ -13,7 +13,7 @@ from zerostate.cli.options import (
     StackUrl,
     Verbose,
 )
-from zerostate.cli.output import failing_as_json, print_json, print_lines, run_async
+from zerostate.cli.output import json_errors, print_json, print_lines, run_async
 
 # Heavy modules are imported lazily to keep --help fast.
 # ruff: noqa: PLC0415
@@ -61,7 +61,7 @@ def trace_verify(
     """
     from zerostate.cli.trace.verification import verify_trace
 
-    with failing_as_json(as_json=as_json):
+    with json_errors(as_json=as_json):
         verdict = verify_trace(trace_id, url=url, chain=chain)
     if as_json:
         print_json(verdict.as_json())
@@ -99,11 +99,11 @@ def trace_import(
     Accepts OTLP (JSON or protobuf), OpenTelemetry Collector file exports, Jaeger JSON
     and Zipkin v2 JSON, optionally compressed with gzip or zstd.
     """
-    from zerostate.cli.trace.importer import import_files, receiver_of
+    from zerostate.cli.trace.importer import discover_receiver, import_files
 
-    with failing_as_json(as_json=as_json):
+    with json_errors(as_json=as_json):
         if endpoint is None:
-            endpoint = receiver_of(url) if url else DEFAULT_OTLP_URL
+            endpoint = discover_receiver(url) if url else DEFAULT_OTLP_URL
         return import_files(files, endpoint=endpoint, as_json=as_json, url=url)
 
 

@@ -58,7 +58,7 @@ async def export(
             matches, _ = await search(client, conditions, start_ns=0, limit=limit)
             if not matches:
                 raise TraceNotFoundError("no traces match the query")
-            note_if_more(limit, found=len(matches))
+            note_if_more(limit, count=len(matches))
             prefixes += [match.trace_id for match in matches]
         with TraceWriter(output, file_format) as writer:
             for trace_id in dict.fromkeys(prefixes):
@@ -75,12 +75,12 @@ async def fetch_trace(
     is_jaeger = file_format is FileFormat.JAEGER
     path, raw = ("/api/traces", "raw") if is_jaeger else ("/api/v3/traces", "rawTraces")
     try:
-        answer = await client.ask(
+        response = await client.request(
             f"{path}/{trace_id}", {raw: "true"}, max_bytes=MAX_TRACE_BYTES
         )
     except TraceNotFoundError as exc:
         raise TraceNotFoundError(f"the stack has no trace {trace_id}") from exc
-    match answer:
+    match response:
         case {"data": [trace]} | {"result": trace}:
             return trace
     raise QueryError("invalid response from the stack: expected a trace")

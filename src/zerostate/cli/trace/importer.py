@@ -39,10 +39,10 @@ _MAX_SHOWN: Final = 3
 TIMEOUT_S: Final = 60.0
 """Request timeout, which allows for a receiver that is busy writing."""
 
-MAX_TRIES: Final = 60
+MAX_ATTEMPTS: Final = 60
 """Maximum number of attempts per request on retryable responses."""
 
-MAX_PAUSE_S: Final = 10
+MAX_RETRY_DELAY_S: Final = 10
 """Upper limit for the receiver's ``Retry-After``."""
 
 _PATH: Final = "/v1/traces"
@@ -116,11 +116,11 @@ class SpanSender:
         self,
         client: httpx.Client,
         url: str,
-        pause: Callable[[float], None] = time.sleep,
+        sleep: Callable[[float], None] = time.sleep,
     ) -> None:
         self._client = client
         self._url = url
-        self._pause = pause
+        self._sleep = sleep
 
     def send(self, request: bytes) -> tuple[int, str]:
         """Send an ``ExportTraceServiceRequest``, retrying while the receiver is busy.
@@ -133,8 +133,8 @@ class SpanSender:
         """
         attempts = 1
         response = self._post(request)
-        while response.status_code in _RETRYABLE and attempts < MAX_TRIES:
-            self._pause(_retry_delay_s(response))
+        while response.status_code in _RETRYABLE and attempts < MAX_ATTEMPTS:
+            self._sleep(_retry_delay_s(response))
             attempts += 1
             response = self._post(request)
         if response.status_code == _OK:
@@ -192,7 +192,7 @@ def open_sender(endpoint: str) -> Iterator[SpanSender]:
         yield SpanSender(client, base + _PATH)
 
 
-def receiver_of(url: str) -> str:
+def discover_receiver(url: str) -> str:
     """Look up the OTLP/HTTP endpoint of the stack whose web UI is at `url`.
 
     Raises:
@@ -204,15 +204,15 @@ def receiver_of(url: str) -> str:
     async def look_up() -> str:
         async with open_query(url) as query:
             try:
-                about = await query.ask("/api/zs/about")
+                about = await query.request("/api/zs/about")
             except TraceNotFoundError:
                 about = None
-            return receiver_in(about, query.base_url)
+            return receiver_from_about(about, query.base_url)
 
     return asyncio.run(look_up())
 
 
-def receiver_in(about: object, ui_url: str) -> str:
+def receiver_from_about(about: object, ui_url: str) -> str:
     """Return the receiver from ``/api/zs/about`` as seen from here, or raise `QueryError`."""
     match about:
         case {"otlpHttp": str(endpoint)} if endpoint:
@@ -292,4 +292,4 @@ def _text(path: Path | None) -> str | None:
 
 def _retry_delay_s(response: httpx.Response) -> int:
     retry_after = response.headers.get("Retry-After", "")
-    return min(int(retry_after), MAX_PAUSE_S) if retry_after.isdecimal() else 1
+    return min(int(retry_after), MAX_RETRY_DELAY_S) if retry_after.isdecimal() else 1

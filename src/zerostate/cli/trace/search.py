@@ -13,11 +13,11 @@ from zerostate.cli.failures import EXIT_OK
 from zerostate.cli.options import duration_ns_of, seconds_of
 from zerostate.cli.output import print_json, print_notes, print_text
 from zerostate.cli.query import QueryClient, open_query
-from zerostate.cli.text import columns, shown_name, time_text
+from zerostate.cli.text import columns, display_name, format_time
 from zerostate.errors import ConfigError, QueryError
 from zerostate.units import GO_UNITS, NS_PER_S, format_duration
 
-PAUSE_S: Final = 1.0
+POLL_INTERVAL_S: Final = 1.0
 """Minimum interval between polls for new traces."""
 
 _IDLE_RATIO: Final = 4
@@ -84,7 +84,7 @@ class Conditions:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class FoundTrace:
+class TraceSummary:
     """Summary of a matching trace."""
 
     trace_id: str
@@ -122,7 +122,7 @@ class FoundTrace:
 
 async def search(
     query: QueryClient, conditions: Conditions, *, start_ns: int, limit: int
-) -> tuple[list[FoundTrace], bool]:
+) -> tuple[list[TraceSummary], bool]:
     """Return matching traces, newest first, and whether the result is partial.
 
     Raises:
@@ -131,10 +131,10 @@ async def search(
         QueryError: The stack is unreachable.
     """
     params = conditions.params(start_ns, limit)
-    answer = await query.ask("/api/v3/trace-summaries", params)
-    match answer:
+    response = await query.request("/api/v3/trace-summaries", params)
+    match response:
         case {"summaries": list(summaries), **rest}:
-            return [FoundTrace.parse(raw) for raw in summaries], bool(
+            return [TraceSummary.parse(raw) for raw in summaries], bool(
                 rest.get("partial")
             )
     raise QueryError("invalid response from the stack: expected a list of traces")
@@ -157,15 +157,15 @@ async def find(
         print_text(lines_of(matches, has_header=True))
     else:
         print_notes(["no traces found"])
-    note_if_more(limit, found=len(matches))
+    note_if_more(limit, count=len(matches))
     if is_partial and not query.warning:
         print_notes(["the search timed out; newer traces may be missing"])
     return EXIT_OK
 
 
-def note_if_more(limit: int, *, found: int) -> None:
+def note_if_more(limit: int, *, count: int) -> None:
     """Print a note if the result may have been truncated at `limit`."""
-    if found == limit:
+    if count == limit:
         print_notes([f"showing the newest {limit}; increase --limit for more"])
 
 
@@ -188,7 +188,7 @@ async def follow(conditions: Conditions, *, url: str, as_json: bool) -> int:
                 has_warned = True
                 print_notes(["too many new traces to show all: add filters"])
             elapsed_s = time.monotonic() - started_s
-            await asyncio.sleep(max(PAUSE_S, _IDLE_RATIO * elapsed_s))
+            await asyncio.sleep(max(POLL_INTERVAL_S, _IDLE_RATIO * elapsed_s))
 
 
 @final
@@ -198,11 +198,11 @@ class Tail:
     def __init__(self) -> None:
         self.has_missed = False
         """Whether the last two polls had no trace in common, so some may have been missed."""
-        self._seen: dict[str, FoundTrace] = {}
+        self._seen: dict[str, TraceSummary] = {}
         self._reported: set[str] = set()
         self._is_first = True
 
-    def fresh(self, traces: Iterable[FoundTrace]) -> list[FoundTrace]:
+    def fresh(self, traces: Iterable[TraceSummary]) -> list[TraceSummary]:
         """Return the unreported traces that are unchanged since the last poll, oldest first.
 
         `traces` holds all traces with a recent span. Those present in the first poll
@@ -228,13 +228,13 @@ class Tail:
         return sorted(fresh, key=lambda trace: trace.start_ns)
 
 
-def lines_of(traces: Iterable[FoundTrace], *, has_header: bool) -> Iterator[str]:
+def lines_of(traces: Iterable[TraceSummary], *, has_header: bool) -> Iterator[str]:
     """Yield table rows whose columns stay aligned across calls."""
     rows = [_HEADER] if has_header else []
     return columns([*rows, *map(_row, traces)])
 
 
-def _print_all(traces: list[FoundTrace], *, as_json: bool) -> bool:
+def _print_all(traces: list[TraceSummary], *, as_json: bool) -> bool:
     if as_json:
         return all(print_json(dataclasses.asdict(trace)) for trace in traces)
     return print_text(lines_of(traces, has_header=False))
@@ -262,16 +262,16 @@ def _rfc3339(time_ns: int) -> str:
     return f"{moment:%Y-%m-%dT%H:%M:%S}.{time_ns % NS_PER_S:09d}Z"
 
 
-def _row(trace: FoundTrace) -> tuple[str, ...]:
+def _row(trace: TraceSummary) -> tuple[str, ...]:
     has_root = bool(trace.service or trace.name)
     return (
-        time_text(trace.start_ns),
+        format_time(trace.start_ns),
         trace.trace_id,
         format_duration(trace.duration_ns).rjust(8),
         str(trace.spans).rjust(5),
         (str(trace.errors) if trace.errors else "").rjust(6),
-        shown_name(trace.service, MAX_NAME_CHARS)
+        display_name(trace.service, MAX_NAME_CHARS)
         if has_root
         else "(root span missing)",
-        shown_name(trace.name, MAX_NAME_CHARS) if has_root else "",
+        display_name(trace.name, MAX_NAME_CHARS) if has_root else "",
     )

@@ -23,7 +23,7 @@ async def show_trace(trace_id: str, *, url: str, as_json: bool = False) -> int:
     async with open_query(url) as query:
         trace = await query.trace(prefix)
         linked = await query.linked_traces(trace.trace_id)
-        trace_url = query.page_url(trace.trace_id)
+        trace_url = query.trace_url(trace.trace_id)
         has_logs = not as_json and await _has_logs(query, trace.trace_id)
     if as_json:
         shares = path_shares(trace)
@@ -56,7 +56,9 @@ async def show_trace(trace_id: str, *, url: str, as_json: bool = False) -> int:
 async def _has_logs(query: QueryClient, trace_id: str) -> bool:
     """Return whether the trace has log records; False if the stack does not support logs."""
     try:
-        answer = await query.ask("/api/zs/logs", {"traceId": trace_id, "limit": "1"})
+        response = await query.request(
+            "/api/zs/logs", {"traceId": trace_id, "limit": "1"}
+        )
     except (InvalidQueryError, QueryError, TraceNotFoundError):
         return False
-    return isinstance(answer, dict) and bool(answer.get("logs"))
+    return isinstance(response, dict) and bool(response.get("logs"))

@@ -45,7 +45,7 @@ MAX_SETTLEMENTS: Final = 8
 MAX_VALUE_CHARS: Final = 24
 """Longer table values are elided in the middle. Mismatches are listed in full below it."""
 
-EXIT_OF: Final[Mapping[Verdict, int]] = {
+VERDICT_EXIT_CODES: Final[Mapping[Verdict, int]] = {
     "verified": EXIT_OK,
     "differs": EXIT_CONTRADICTED,
     "no evidence": EXIT_UNDECIDED,
@@ -76,50 +76,50 @@ but the channel's state still shows how it was settled.
 class VerifiedTrace:
     """A trace verdict with its text and JSON renderings."""
 
-    found: TraceVerdict
+    result: TraceVerdict
     chain: str | None = None
     """URL from ``--chain``, if set."""
 
     @property
     def exit_code(self) -> int:
-        return EXIT_OF[self.found.verdict]
+        return VERDICT_EXIT_CODES[self.result.verdict]
 
     def as_json(self) -> dict[str, object]:
         """Return the object that ``--json`` prints."""
-        found = self.found
-        settlement = found.settlement
+        result = self.result
+        settlement = result.settlement
         return {
-            "trace_id": found.trace_id,
-            "verdict": found.verdict,
-            "reasons": list(found.reasons),
-            "rows": [asdict(row) for row in found.rows],
-            "receipt": found.receipt and asdict(found.receipt.receipt),
-            "payment": _payment_json(found),
+            "trace_id": result.trace_id,
+            "verdict": result.verdict,
+            "reasons": list(result.reasons),
+            "rows": [asdict(row) for row in result.rows],
+            "receipt": result.receipt and asdict(result.receipt.receipt),
+            "payment": _payment_json(result),
             "settlement": settlement and asdict(settlement),
         }
 
     def lines(self) -> Iterator[tuple[str, bool]]:
         """Yield the text report as ``(line, is_error)`` pairs."""
-        found = self.found
-        yield f"Trace {found.trace_id}", False
-        yield from _table(found.rows)
-        verdict = _VERDICT_TEXT[found.verdict]
-        if found.verdict == "verified" and found.payment is None:
+        result = self.result
+        yield f"Trace {result.trace_id}", False
+        yield from _table(result.rows)
+        verdict = _VERDICT_TEXT[result.verdict]
+        if result.verdict == "verified" and result.payment is None:
             verdict = "verified: signed as claimed, with nothing to pay"
         yield "", False
-        yield f"The trace is {verdict}.", found.verdict != "verified"
-        for reason in found.reasons:
+        yield f"The trace is {verdict}.", result.verdict != "verified"
+        for reason in result.reasons:
             yield f"  {one_line(reason)}", True
-        settlement = found.settlement
-        if self.chain is not None and found.payment is None:
+        settlement = result.settlement
+        if self.chain is not None and result.payment is None:
             yield "Chain not queried: no signed state identifies a channel.", False
         elif settlement and settlement.trace_ids and settlement.answer is None:
             yield (
                 "On-chain claims were not checked; use --chain URL.",
                 False,
             )
-        elif settlement and settlement.answer and found.payment:
-            for line in _unsettled(settlement.answer, found.payment.channel_id):
+        elif settlement and settlement.answer and result.payment:
+            for line in _unsettled(settlement.answer, result.payment.channel_id):
                 yield line, False
 
 
@@ -164,7 +164,9 @@ async def read_story(query: QueryClient, trace_id: str) -> StoredStory:
     return StoredStory(trace, tuple(settlements))
 
 
-def ask_chain(url: str, terms: ChannelTerms, tx_hashes: tuple[str, ...]) -> ChainAnswer:
+def query_chain(
+    url: str, terms: ChannelTerms, tx_hashes: tuple[str, ...]
+) -> ChainAnswer:
     """Query the channel's state at the latest block.
 
     Only read calls are made, from a throwaway account.
@@ -227,7 +229,7 @@ async def _read(trace_id: str, url: str) -> StoredStory:
 def _with_chain_state(
     url: str, payment: ChannelStateEvidence, settlement: Settlement
 ) -> Settlement:
-    state = ask_chain(url, payment.terms, settlement.tx_hashes)
+    state = query_chain(url, payment.terms, settlement.tx_hashes)
     return replace(settlement, answer=state)
 
 

@@ -135,7 +135,7 @@ def test_a_pipe_into_which_nobody_writes_is_given_up(copied, tmp_path):
     os.mkfifo(path)
 
     with pytest.raises(InputFileError, match=r"pipe: nothing came for 0\.05 s"):
-        copied(path, max_silence_s=0.05)
+        copied(path, idle_timeout_s=0.05)
 
 
 def test_an_endless_device_is_copied_to_one_byte_too_many(copied, tmp_path):

@@ -40,7 +40,7 @@ def test_each_peers_config_names_the_others_and_the_stack(tmp_path):
     cast = roles(3)
     peer_ids = {role: make_identity(tmp_path / role.service) for role in cast}
     plan = NetworkPlan(
-        peers=3, data_dir=tmp_path, data_dir_is_named=False, run_dir=tmp_path
+        peers=3, data_dir=tmp_path, is_data_dir_explicit=False, run_dir=tmp_path
     )
 
     spec = peer_spec(plan, DemoPorts(otlp_http=1), cast[1], peer_ids)
@@ -59,7 +59,7 @@ def test_the_node_takes_the_config(tmp_path):
     cast = roles(3)
     peer_ids = {role: make_identity(tmp_path / role.service) for role in cast}
     plan = NetworkPlan(
-        peers=3, data_dir=tmp_path, data_dir_is_named=False, run_dir=tmp_path
+        peers=3, data_dir=tmp_path, is_data_dir_explicit=False, run_dir=tmp_path
     )
     peer_spec(plan, DemoPorts(), cast[0], peer_ids)
 

@@ -34,13 +34,13 @@ def _fake_modules(monkeypatch):
 
 @pytest.fixture
 def make_spec(tmp_path):
-    def make(behaviour, *arguments, name="p", serves_others=False):
+    def make(behaviour, *arguments, name="p", is_server=False):
         return ProcessSpec(
             name=name,
             program="fake_process",
             arguments=(behaviour, *arguments),
             log_path=tmp_path / f"{name}.log",
-            serves_others=serves_others,
+            is_server=is_server,
         )
 
     return make
@@ -179,16 +179,16 @@ def test_who_serves_the_others_is_stopped_last(make_spec, tmp_path):
     order = tmp_path / "order"
 
     async def story(supervisor):
-        def spec(name, *, serves_others):
+        def spec(name, *, is_server):
             return make_spec(
-                "tells order", str(order), name, name=name, serves_others=serves_others
+                "tells order", str(order), name, name=name, is_server=is_server
             )
 
         await concurrently(
             supervisor.start(each)
             for each in (
-                spec("stack", serves_others=True),
-                spec("peer", serves_others=False),
+                spec("stack", is_server=True),
+                spec("peer", is_server=False),
             )
         )
 
@@ -202,7 +202,7 @@ def test_a_process_that_has_died_is_noticed(make_spec):
         process = await supervisor.start(make_spec("good"))
         assert supervisor.failed() == []
         os.kill(process.pid, signal.SIGKILL)
-        assert await process.wait_ended() == -signal.SIGKILL
+        assert await process.wait() == -signal.SIGKILL
         assert supervisor.failed() == [process]
 
     supervised(story)
@@ -214,7 +214,7 @@ def test_all_end_with_what_forked_them(make_spec):
         ended = os.pidfd_open(process.pid)
         stat = Path(f"/proc/{process.pid}/stat").read_text()  # noqa: ASYNC240  # no disk
         os.kill(int(stat.rpartition(")")[2].split()[1]), signal.SIGKILL)
-        assert await process.wait_ended() == -signal.SIGKILL
+        assert await process.wait() == -signal.SIGKILL
         with pytest.raises(ProcessError):
             await supervisor.start(make_spec("good"))
         return ended
@@ -308,7 +308,7 @@ def test_clients_can_be_ended_before_those_who_serve_them(make_spec):
     async def story(supervisor):
         client = await supervisor.start(make_spec("good", name="client"))
         server = await supervisor.start(
-            make_spec("good", name="server", serves_others=True)
+            make_spec("good", name="server", is_server=True)
         )
         await supervisor.stop_clients()
         return client.exit_code, server.exit_code, is_running(server.pid), server

@@ -12,7 +12,7 @@ from zerostate.cli.demo.fork_server import nursery
 from zerostate.cli.demo.network import Network, Peer
 from zerostate.cli.demo.plan import roles
 from zerostate.cli.demo.processes import ProcessSpec, Supervisor
-from zerostate.cli.demo.scenario import Story
+from zerostate.cli.demo.scenario import Scenario
 from zerostate.cli.node.control import ControlClient, ControlError
 from zerostate.cli.progress import Progress
 from zerostate.cli.report import Report
@@ -162,10 +162,10 @@ def told(
                 otlp_http="",
                 ui=f"http://127.0.0.1:{api.sockets[0].getsockname()[1]}",
                 data_dir=tmp_path,
-                keeps_traces=True,
+                is_persistent=True,
                 peers=tuple(peers),
             )
-            story = Story(network, report, Progress(), trace_timeout_s=0.05)
+            story = Scenario(network, report, Progress(), trace_timeout_s=0.05)
             telling = asyncio.create_task(story.run({}, settles=settling is not None))
             while act is not None and report.trace_id is None:  # noqa: ASYNC110  # a report tells nobody
                 await asyncio.sleep(0.001)

@@ -6,7 +6,7 @@ import socket
 
 import pytest
 
-from zerostate.cli.node.client import ask_node, control_socket
+from zerostate.cli.node.client import call_node, control_socket
 from zerostate.errors import ConfigError, NodeNotRunningError
 from zerostate.node.config import NodeConfig
 
@@ -73,7 +73,7 @@ def test_a_socket_that_was_left_behind_has_no_running_node(tmp_path):
         listener.bind(str(path))
 
     with pytest.raises(NodeNotRunningError, match="no node answers at"):
-        asyncio.run(ask_node(path, "guild_list", {}, timeout_s=5))
+        asyncio.run(call_node(path, "guild_list", {}, timeout_s=5))
 
 
 def test_a_node_is_asked_on_one_connection(tmp_path):
@@ -89,7 +89,7 @@ def test_a_node_is_asked_on_one_connection(tmp_path):
     async def run():
         path = tmp_path / "control.sock"
         async with await asyncio.start_unix_server(answer, path):
-            got = await ask_node(path, "info", {}, timeout_s=5)
+            got = await call_node(path, "info", {}, timeout_s=5)
             await asyncio.gather(*connections)
             return got
 

@@ -4,7 +4,7 @@ import pytest
 
 from zerostate.cli.node.client import parsed
 from zerostate.cli.node.guild import GuildEntry, details, table
-from zerostate.cli.text import span_of
+from zerostate.cli.text import format_age
 from zerostate.errors import ProcessError
 from zerostate.units import NS_PER_S
 
@@ -130,4 +130,4 @@ def test_what_a_newer_node_tells_beside_is_let_pass():
     ],
 )
 def test_time_is_told_in_its_largest_unit(seconds, told):
-    assert span_of(seconds) == told
+    assert format_age(seconds) == told

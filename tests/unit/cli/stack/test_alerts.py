@@ -13,8 +13,8 @@ from kit.stack.spans import batch, of_service, span
 from zerostate.cli.main import main
 from zerostate.cli.stack.alerts import (
     MAX_SHOWN,
-    alerts_of,
-    lines_of_alerts,
+    alert_table,
+    fetch_alerts,
     report,
     tried,
 )
@@ -63,7 +63,7 @@ def _listed(stack):
     """Return what the stack's API says, in lines."""
     api = AlertsApi(stack.alerting, stack.reader, lambda: 0, stack.clock)
     answer = AppClient(Starlette(routes=api.routes())).get("/api/zs/alerts")
-    return [line.split() for line in lines_of_alerts(answer.json())]
+    return [line.split() for line in alert_table(answer.json())]
 
 
 def test_alerts_are_listed_with_their_states(watching):
@@ -80,7 +80,7 @@ def test_alerts_are_listed_with_their_states(watching):
 
 
 def test_a_stack_without_rules_says_nothing_of_alerts():
-    standing = asked(alerts_of)
+    standing = asked(fetch_alerts)
 
     assert (standing["file"], standing["rules"]) == (None, [])
 

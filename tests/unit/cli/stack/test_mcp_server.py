@@ -9,7 +9,7 @@ import pytest
 import kit.stack.spans as kit
 from kit.stack.asked import stack_of
 from kit.stack.spans import batch, of_service, span, trace_id
-from zerostate.cli.stack.mcp_server import MAX_ANSWER_CHARS, Assistant, bounded
+from zerostate.cli.stack.mcp_server import MAX_RESPONSE_CHARS, TraceTools, bounded
 from zerostate.errors import InvalidQueryError
 from zerostate.stack.otlp import Event, SpanKind
 
@@ -59,7 +59,7 @@ _ID = trace_id(0xAB).hex()
 
 
 def _answer(tool, *batches, **arguments):
-    assistant = Assistant(partial(stack_of, *(batches or (_stored(),))))
+    assistant = TraceTools(partial(stack_of, *(batches or (_stored(),))))
     return asyncio.run(getattr(assistant, tool)(**arguments)).splitlines()
 
 
@@ -161,7 +161,7 @@ def test_a_long_answer_is_cut_and_says_so():
     )
     answer = _answer("show_trace", many, trace_id="1")
 
-    assert sum(len(line) + 1 for line in answer[:-1]) <= MAX_ANSWER_CHARS
+    assert sum(len(line) + 1 for line in answer[:-1]) <= MAX_RESPONSE_CHARS
     assert answer[-1].startswith("… cut: ")
     assert answer[-1].endswith(" more lines; critical_path shows what took the time")
     assert bounded(["a", "b"], "never said") == "a\nb"

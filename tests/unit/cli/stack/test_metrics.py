@@ -15,7 +15,7 @@ from zerostate.cli.stack.metrics import (
     compute,
     draw,
     fitted,
-    writer_of,
+    value_formatter,
 )
 from zerostate.cli.text import number
 from zerostate.errors import InvalidQueryError
@@ -107,10 +107,12 @@ def test_steps_without_a_value_are_gaps_and_many_series_are_cut():
 )
 def test_durations_are_written_with_their_unit(traceql, high, low):
     series = [Series({"n": "a"}, _minutes(1.5, 0.02)), Series({"n": "b"}, _minutes(0))]
-    lines = draw(series, step_s=60, columns=60, write=writer_of(traceql))
+    lines = draw(series, step_s=60, columns=60, write=value_formatter(traceql))
 
     assert list(lines)[1].startswith(f"a  {high.rjust(7)}  {low.rjust(7)}  █")
-    assert writer_of(traceql)(7_200) == ("7.2k s" if high.endswith("s") else "7.2k")
+    assert value_formatter(traceql)(7_200) == (
+        "7.2k s" if high.endswith("s") else "7.2k"
+    )
 
 
 def test_labels_that_not_all_have_are_named():

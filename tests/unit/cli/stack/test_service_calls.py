@@ -5,7 +5,7 @@ import time
 import kit.stack.spans as kit
 from kit.stack.asked import asked
 from kit.stack.spans import batch, of_service, span
-from zerostate.cli.stack.services import lines_of_calls, service_calls
+from zerostate.cli.stack.services import service_calls, service_graph_table
 from zerostate.stack.otlp import SpanKind
 
 _AGO_MS = (time.time_ns() - kit.T0_NS) // kit.MS_NS - 60_000
@@ -39,7 +39,7 @@ def test_calls_between_services_are_counted():
 
 def test_each_pair_of_services_is_a_line():
     found = asked(lambda query: service_calls(query, since_s=3_600), _STORED)
-    head, *rows = lines_of_calls(found)
+    head, *rows = service_graph_table(found)
 
     assert head.split()[:3] == ["CALLER", "CALLED", "BY"]
     assert [row.split()[:3] for row in rows] == [

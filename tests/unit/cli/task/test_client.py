@@ -304,7 +304,7 @@ def result_of(tmp_path, stages):
     async def run():
         async with await asyncio.start_unix_server(answer, path):
             request = client.Request(path, as_json=True, details=True)
-            await client.wait_for("task-1", request, client.OutputPlaces(), wait_s=5)
+            await client.wait_for("task-1", request, client.OutputTargets(), wait_s=5)
 
     asyncio.run(run())
 

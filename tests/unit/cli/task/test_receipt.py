@@ -7,7 +7,7 @@ import json
 import pytest
 
 from zerostate.cli.main import main
-from zerostate.cli.task.receipt import NOT_SHOWN, NOT_SIGNED
+from zerostate.cli.task.receipt import ORDER_CAVEAT, UNSIGNED_CAVEAT
 from zerostate.evidence.identity import Identity
 from zerostate.evidence.receipt import Receipt, seal_receipt
 from zerostate.evidence.witness import seal_witness
@@ -95,7 +95,7 @@ def test_a_receipt_that_agrees_with_all_files_is_confirmed(verify):
     assert lines(told)[-3:] == [
         "The receipt is confirmed.",
         "Not run again: --no-rerun.",
-        NOT_SHOWN,
+        ORDER_CAVEAT,
     ]
     assert "beside" not in told.out
     assert f"executor              {EXECUTOR.peer_id}" in told.out
@@ -111,7 +111,7 @@ def test_the_manifest_alone_is_enough(verify):
     assert verdict["receipt"] == json.loads(json.dumps(dataclasses.asdict(RECEIPT)))
     assert verdict["rerun"] is None
     again = "Not run again: name the --module and the --input."
-    assert verdict["notes"] == [again, NOT_SHOWN]
+    assert verdict["notes"] == [again, ORDER_CAVEAT]
     assert verdict["beside"] == []
 
 
@@ -123,7 +123,7 @@ def test_a_manifest_that_nobody_signed_proves_no_order_at_all(verify):
     code, told = verify("manifest", receipt=receipt, manifest=manifest)
 
     assert code == 0
-    assert lines(told)[-1] == NOT_SIGNED
+    assert lines(told)[-1] == UNSIGNED_CAVEAT
 
 
 def test_files_that_are_not_named_are_taken_from_beside_the_receipt(verify):
@@ -209,7 +209,7 @@ def test_with_module_and_input_the_task_is_run_again_unless_told_not_to(verify, 
     assert verdict["verdict"] == "undecided"
     # Another engine than the one that the receipt names.
     assert verdict["reasons"][0].startswith("engine_version: wasmtime 50.0.1 there")
-    assert verdict["notes"] == [NOT_SHOWN]
+    assert verdict["notes"] == [ORDER_CAVEAT]
 
 
 @pytest.mark.parametrize("name", ["module", "input", "output", "manifest"])

@@ -11,11 +11,11 @@ from kit.stack.spans import batch, of_service, span, trace_id
 from zerostate.cli.main import main
 from zerostate.cli.progress import Progress
 from zerostate.cli.trace.importer import (
-    MAX_TRIES,
+    MAX_ATTEMPTS,
     ImportedFile,
     SpanSender,
     import_file,
-    receiver_in,
+    receiver_from_about,
 )
 from zerostate.errors import QueryError
 from zerostate.stack.otlp import (
@@ -111,7 +111,7 @@ def test_a_receiver_that_refuses_ends_the_import(tmp_path):
     assert imported.failure.message == "http://stack/v1/traces said 400: no thanks"
     always_busy = _Receiver(httpx.Response(503))
     assert not _imported(tmp_path, always_busy, _LINE)[1]
-    assert len(always_busy.requests) == MAX_TRIES
+    assert len(always_busy.requests) == MAX_ATTEMPTS
 
 
 def test_what_came_before_the_damage_is_sent(tmp_path):
@@ -174,13 +174,13 @@ def test_an_endpoint_that_is_no_address_is_refused(endpoint, capsys):
     ],
 )
 def test_the_receiver_of_a_stack_is_on_the_host_of_its_page(page, receiver):
-    assert receiver_in({"otlpHttp": "https://127.0.0.1:5318"}, page) == receiver
+    assert receiver_from_about({"otlpHttp": "https://127.0.0.1:5318"}, page) == receiver
 
 
 @pytest.mark.parametrize("about", [{"otlpHttp": ""}, None])
 def test_a_stack_that_names_no_receiver_needs_an_endpoint(about):
     with pytest.raises(QueryError, match="give --endpoint"):
-        receiver_in(about, "http://stack")
+        receiver_from_about(about, "http://stack")
 
 
 def test_an_endpoint_counts_for_more_than_the_variable(monkeypatch, nowhere, capsys):

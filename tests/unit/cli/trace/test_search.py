@@ -10,8 +10,8 @@ from zerostate.cli.main import main
 from zerostate.cli.options import seconds_of
 from zerostate.cli.trace.search import (
     Conditions,
-    FoundTrace,
     Tail,
+    TraceSummary,
     lines_of,
     note_if_more,
     search,
@@ -88,7 +88,7 @@ def test_a_trace_is_one_line_with_what_people_compare():
 
 
 def _trace(number, spans=1):
-    return FoundTrace(
+    return TraceSummary(
         trace_id=str(number),
         start_ns=number,
         duration_ns=1,
