@@ -1,4 +1,4 @@
-"""Runs ``zerostate demo`` as its users do, and knows what it leaves behind."""
+"""Harness that runs ``zerostate demo`` as a process and detects leaked children."""
 
 import os
 import re
@@ -19,7 +19,7 @@ REPOSITORY = Path(__file__).parents[2]
 TASKS = REPOSITORY / "examples" / "tasks"
 
 LIMIT_S = 60.0
-"""Longest run of one demo here, in seconds; this machine may be busy with others."""
+"""Timeout for one demo run, generous enough for a loaded machine."""
 
 
 class Demo:
@@ -33,7 +33,7 @@ class Demo:
         self._errors = errors
 
     def wait_for(self, text: str) -> str:
-        """Read progress until a line holds `text`; return that line."""
+        """Read progress lines until one contains `text`, and return it."""
         for line in self._errors:
             self.progress.append(line)
             if text in line:
@@ -44,37 +44,34 @@ class Demo:
         self.process.send_signal(number)
 
     def finish(self) -> tuple[int, str]:
-        """Return exit code and standard output, once it has ended."""
-        # Not communicate(): it would lose what `wait_for` has read ahead.
-        with ThreadPoolExecutor(1) as other:
-            errors = other.submit(self._errors.read)
+        """Wait for the demo to exit and return its exit code and stdout."""
+        # communicate() would lose the data that `wait_for` has buffered.
+        with ThreadPoolExecutor(1) as pool:
+            errors = pool.submit(self._errors.read)
             out = "" if self.process.stdout.closed else self.process.stdout.read()
             self.progress.append(errors.result(LIMIT_S))
         return self.process.wait(LIMIT_S), out
 
     def pid_of(self, service: str) -> int:
-        """Return the pid of a peer, as progress told it last.
-
-        A demo whose port was taken after its look at it starts all its processes anew.
-        """
+        """Return the last pid reported for `service`; the demo restarts on port conflicts."""
         for line in reversed(self.progress):
-            if found := re.search(rf" {service} is ready \(pid (\d+)", line):
-                return int(found.group(1))
+            if match := re.search(rf" {service} is ready \(pid (\d+)", line):
+                return int(match.group(1))
         raise AssertionError(f"{service} was not ready:\n{''.join(self.progress)}")
 
     def ui(self) -> str:
-        """Return the page's address, as progress told it last; see `pid_of`."""
+        """Return the last reported URL of the web UI; see `pid_of`."""
         lines = [line for line in self.progress if " stack is ready " in line]
         return lines[-1].split()[-1].rstrip(")")
 
     def processes_left(self) -> list[str]:
-        """Return the command lines of processes that this demo started and left."""
+        """Return the command lines of the processes remaining in the demo's session."""
         left = []
         for folder in Path("/proc").glob("[0-9]*"):
             with suppress(OSError):
                 if os.getsid(int(folder.name)) == self.process.pid:
                     left.append((folder / "cmdline").read_text().replace("\0", " "))
-        # Who has ended, and only waits to be told so, has none.
+        # Zombies have an empty command line.
         return list(filter(None, left))
 
 
@@ -87,9 +84,9 @@ def demo(data_home: Path, *options: str) -> Iterator[Demo]:
 
 @contextmanager
 def stub_demo(data_home: Path, *options: str, task: str = "") -> Iterator[Demo]:
-    """Start a demo whose peers and chain are stubs; see `demo`.
+    """Start a demo with stub peers and chain, and a real supervisor and stack.
 
-    Supervisor, stack and trace are real. `task` says how it ends; see ``stub_peer.py``.
+    `task` selects the task's outcome; see ``stub_peer.py``.
     """
     environ = _environment(data_home) | {"STUB_TASK": task}
     with _forked(_demo_of_stubs, options, environ) as running:
@@ -98,7 +95,7 @@ def stub_demo(data_home: Path, *options: str, task: str = "") -> Iterator[Demo]:
 
 @contextmanager
 def demo_program(data_home: Path, *options: str) -> Iterator[Demo]:
-    """Start a demo as `demo` does, but from the very start of a process."""
+    """Like `demo`, but in a fresh interpreter instead of a fork."""
     with subprocess.Popen(
         [
             *(sys.executable, "-c"),
@@ -123,11 +120,11 @@ def _forked(
     main: Main, arguments: Sequence[str], environ: Mapping[str, str]
 ) -> Iterator[Demo]:
     reader, writer = os.pipe()
-    with os.fdopen(reader) as errors, ExitStack() as ending:
-        with os.fdopen(writer, "wb") as told:
-            process = ending.enter_context(
+    with os.fdopen(reader) as errors, ExitStack() as cleanup:
+        with os.fdopen(writer, "wb") as stderr:
+            process = cleanup.enter_context(
                 ForkedProcess(
-                    main, *arguments, cwd=REPOSITORY, env=environ, stderr=told
+                    main, *arguments, cwd=REPOSITORY, env=environ, stderr=stderr
                 )
             )
         yield Demo(process, errors)
@@ -147,12 +144,12 @@ def _environment(data_home: Path) -> dict[str, str]:
     return {
         **os.environ,
         "XDG_DATA_HOME": str(data_home),
-        # What a demo that was killed leaves behind goes with the test's own files.
+        # Keep the leftovers of a killed demo inside the test's directory.
         "TMPDIR": str(data_home),
     }
 
 
 def span_named(report: dict[str, Any], name: str) -> dict[str, Any]:
-    """Return the one span of that name."""
-    [span] = [each for each in report["spans"] if each["name"] == name]
+    """Return the only span with that name."""
+    [span] = [span for span in report["spans"] if span["name"] == name]
     return span

@@ -1,4 +1,4 @@
-"""One task across real processes: what ``zerostate demo --json`` promises."""
+"""End-to-end checks of the report from ``zerostate demo --json``."""
 
 import hashlib
 import json
@@ -34,7 +34,7 @@ PHASES = [
 ]
 
 
-def it_is_one_trace_under_one_root(report):
+def check_single_root(report):
     roots = [span for span in report["spans"] if span["parent_span_id"] is None]
 
     assert [root["name"] for root in roots] == ["task.run"]
@@ -43,7 +43,7 @@ def it_is_one_trace_under_one_root(report):
     assert "error" not in report
 
 
-def no_span_is_without_its_parent_and_none_failed(report):
+def check_no_orphans_or_errors(report):
     present = {span["span_id"] for span in report["spans"]}
     parents = {span["parent_span_id"] for span in report["spans"]} - {None}
 
@@ -52,19 +52,19 @@ def no_span_is_without_its_parent_and_none_failed(report):
     assert {span["status"] for span in report["spans"]} <= {"UNSET", "OK"}
 
 
-def the_spans_come_from_three_peer_processes(report):
+def check_three_peer_processes(report):
     assert {span["service"] for span in report["spans"]} == {
         "requester",
         "executor",
         "member",
     }
-    peers = [each for each in report["processes"] if each["peer_id"]]
-    assert [each["role"] for each in peers] == ["requester", "executor", "member"]
-    assert len({each["pid"] for each in report["processes"]}) == 5
-    assert len({each["peer_id"] for each in peers}) == 3
+    peers = [entry for entry in report["processes"] if entry["peer_id"]]
+    assert [entry["role"] for entry in peers] == ["requester", "executor", "member"]
+    assert len({entry["pid"] for entry in report["processes"]}) == 5
+    assert len({entry["peer_id"] for entry in peers}) == 3
 
 
-def the_six_phases_are_brothers_in_order_under_the_task(report):
+def check_phases_are_ordered_siblings(report):
     task = span_named(report, "execution.task")
 
     children = [
@@ -75,11 +75,11 @@ def the_six_phases_are_brothers_in_order_under_the_task(report):
     assert {span["service"] for span in children} == {"executor"}
 
 
-def each_step_of_the_story_is_there(report):
+def check_all_steps_present(report):
     assert {span["name"] for span in report["spans"]} >= STEPS
 
 
-def each_member_got_the_guilds_key_while_the_guild_formed(report):
+def check_key_exchange_during_formation(report):
     create = span_named(report, "guild.create")
     exchanges = [
         span for span in report["spans"] if span["name"] == "guild.key_exchange"
@@ -92,7 +92,7 @@ def each_member_got_the_guilds_key_while_the_guild_formed(report):
     assert [span["attributes"]["guild.key.recipients"] for span in exchanges] == [1, 2]
 
 
-def each_hop_joins_one_sender_with_its_receivers(report):
+def check_remote_parent_kinds(report):
     kinds = {span["span_id"]: span["kind"] for span in report["spans"]}
     services = {span["span_id"]: span["service"] for span in report["spans"]}
     hops = {"SERVER": "CLIENT", "CONSUMER": "PRODUCER"}
@@ -105,7 +105,7 @@ def each_hop_joins_one_sender_with_its_receivers(report):
         assert services[span["parent_span_id"]] != span["service"]
 
 
-def the_output_is_what_the_same_computation_gives_by_hand(report):
+def check_output_hash(report):
     readme = (REPOSITORY / "README.md").read_bytes()
     output = hashlib.sha256(readme).hexdigest()
 
@@ -118,7 +118,7 @@ def the_output_is_what_the_same_computation_gives_by_hand(report):
     }
 
 
-def receipt_and_payment_are_verified_and_agree(report):
+def check_receipt_and_payment(report):
     receipt, payment = report["receipt"], report["payment"]
 
     assert receipt["verified"] is True
@@ -128,7 +128,7 @@ def receipt_and_payment_are_verified_and_agree(report):
     assert payment["amount"] == receipt["price"]
 
 
-def the_channel_was_funded_on_the_chain_before_the_payment(report):
+def check_channel_funded_before_payment(report):
     opened = span_named(report, "payment.channel.open")
     funded = span_named(report, "payment.chain.open_channel")
     paid = span_named(report, "payment.transaction")
@@ -139,16 +139,16 @@ def the_channel_was_funded_on_the_chain_before_the_payment(report):
     assert funded["start_ns"] + funded["duration_ns"] <= paid["start_ns"]
 
 
-def a_settled_payment_is_on_the_chain_and_in_the_linked_traces(report):
+def check_settlement(report):
     payment = report["payment"]
     assert payment["settled"] is True
     assert re.fullmatch(r"0x[0-9a-f]{64}", payment["settlement_tx"])
     settlements = {
-        each["service"]: each["span_names"]
-        for each in report["linked_traces"]
-        if each["root"] == SETTLE
+        entry["service"]: entry["span_names"]
+        for entry in report["linked_traces"]
+        if entry["root"] == SETTLE
     }
-    # Who closes also sends the transaction; each end claims its own share.
+    # The closing party sends the transaction; each party claims its own share.
     assert settlements == {
         "requester": [SETTLE, "payment.chain.close", "payment.chain.claim"],
         "executor": [SETTLE, "payment.chain.claim"],
@@ -156,56 +156,56 @@ def a_settled_payment_is_on_the_chain_and_in_the_linked_traces(report):
     assert report["trace_id"] not in {e["trace_id"] for e in report["linked_traces"]}
 
 
-def the_evidence_travels_on_the_spans(report):
+def check_receipt_event(report):
     issued = span_named(report, "execution.receipt.generate")["events"]
 
     assert [event["name"] for event in issued] == ["receipt.issued"]
     assert issued[0]["attributes"]["receipt.envelope"]
 
 
-def the_member_that_was_not_addressed_recorded_a_linked_delivery(report):
+def check_linked_gossip_delivery(report):
     linked = report["linked_traces"]
 
     assert "p2p.gossip.deliver" in {
-        name for each in linked for name in each["span_names"]
+        name for entry in linked for name in entry["span_names"]
     }
-    assert len({each["trace_id"] for each in linked}) == len(linked)
-    assert report["trace_id"] not in {each["trace_id"] for each in linked}
+    assert len({entry["trace_id"] for entry in linked}) == len(linked)
+    assert report["trace_id"] not in {entry["trace_id"] for entry in linked}
 
 
-def the_urls_belong_together(report):
+def check_urls(report):
     urls = report["urls"]
 
     assert urls["trace"] == f"{urls['ui']}/trace/{report['trace_id']}"
     assert urls["otlp_http"].startswith("http://127.0.0.1:")
 
 
-PROMISES = [
-    it_is_one_trace_under_one_root,
-    no_span_is_without_its_parent_and_none_failed,
-    the_spans_come_from_three_peer_processes,
-    the_six_phases_are_brothers_in_order_under_the_task,
-    each_step_of_the_story_is_there,
-    each_member_got_the_guilds_key_while_the_guild_formed,
-    each_hop_joins_one_sender_with_its_receivers,
-    the_output_is_what_the_same_computation_gives_by_hand,
-    receipt_and_payment_are_verified_and_agree,
-    the_channel_was_funded_on_the_chain_before_the_payment,
-    a_settled_payment_is_on_the_chain_and_in_the_linked_traces,
-    the_evidence_travels_on_the_spans,
-    the_member_that_was_not_addressed_recorded_a_linked_delivery,
-    the_urls_belong_together,
+CHECKS = [
+    check_single_root,
+    check_no_orphans_or_errors,
+    check_three_peer_processes,
+    check_phases_are_ordered_siblings,
+    check_all_steps_present,
+    check_key_exchange_during_formation,
+    check_remote_parent_kinds,
+    check_output_hash,
+    check_receipt_and_payment,
+    check_channel_funded_before_payment,
+    check_settlement,
+    check_receipt_event,
+    check_linked_gossip_delivery,
+    check_urls,
 ]
 
 
-def test_a_demo_keeps_its_promises(tmp_path):
-    """All on one run: a network is the most expensive thing that tests start."""
+def test_demo_report_passes_all_checks(tmp_path):
+    """All checks share one run, because starting a network is expensive."""
     with demo_program(tmp_path, "--json", "--settle") as running:
         code, out = running.finish()
 
     assert code == 0, "".join(running.progress)
     assert out.count("\n") == 1
     report = json.loads(out)
-    for promise in PROMISES:
-        promise(report)
+    for check in CHECKS:
+        check(report)
     assert running.processes_left() == []

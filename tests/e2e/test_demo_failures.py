@@ -1,4 +1,4 @@
-"""One network of the demo, task after task: what each failure leaves in its trace."""
+"""Traces of failing tasks, run one after another on a single demo network."""
 
 import asyncio
 import hashlib
@@ -34,7 +34,7 @@ from zerostate.errors import ZeroStateError
 
 pytestmark = pytest.mark.e2e
 
-COUNTS = """(module
+COUNTDOWN = """(module
   (memory (export "memory") 1)
   (func (export "_start") (local $n i32)
     (local.set $n (i32.const 800000000))
@@ -42,35 +42,35 @@ COUNTS = """(module
       (br_if $again
         (local.tee $n (i32.sub (local.get $n) (i32.const 1)))))))
 """
-"""Ends well, after some two seconds: long enough to kill somebody meanwhile."""
+"""Succeeds after about two seconds, long enough to kill a process meanwhile."""
 
 INPUT = b"from a pipe"
 
 PROGRAMS = Programs(chain="stub_chain")
 
 
-class Heard:
-    """Hears a demo's progress, in place of a terminal."""
+class FakeProgress:
+    """Progress stub that signals when an executor accepts a task."""
 
     def __init__(self):
-        self.was_taken = asyncio.Event()
+        self.accepted = asyncio.Event()
 
     def step(self, text):
         if " took task-" in text:
-            self.was_taken.set()
+            self.accepted.set()
 
     def doing(self, text):
-        """Nobody waits."""
+        """Ignore spinner updates."""
 
 
-class Desk:
-    """Has one network run tasks, each as a demo would."""
+class Harness:
+    """Runs tasks on one network the way the demo does."""
 
-    def __init__(self, run_dir, supervisor, network, heard):
+    def __init__(self, run_dir, supervisor, network, progress):
         self._run_dir = run_dir
         self._supervisor = supervisor
         self._network = network
-        self._heard = heard
+        self._progress = progress
 
     async def run(self, module, task_input=None, **manifest):
         """Run a task; return the demo's report as JSON, and its exit code."""
@@ -78,44 +78,44 @@ class Desk:
             self._run_dir, module=module, task_input=task_input, members=2
         )
         report = Report()
-        story = Scenario(self._network, report, self._heard)
+        scenario = Scenario(self._network, report, self._progress)
         try:
-            await story.run({**submission, "manifest": manifest})
+            await scenario.run({**submission, "manifest": manifest})
         except ZeroStateError as exc:
             report.failure = failure_of(exc)
         return report.as_json(), report.failure and report.failure.exit_code
 
-    async def give_up(self, module):
-        """Begin a task and end the peers, as Ctrl-C does; return what is left of it."""
+    async def abort(self, module):
+        """Start a task, stop the peers as Ctrl-C does, and return the partial report."""
         submission = await prepare_task(
             self._run_dir, module=module, task_input=None, members=2
         )
         report = Report()
-        story = Scenario(self._network, report, self._heard)
-        telling = asyncio.create_task(story.run(submission))
-        await self.wait_until_taken()
-        telling.cancel()
+        scenario = Scenario(self._network, report, self._progress)
+        task = asyncio.create_task(scenario.run(submission))
+        await self.wait_until_accepted()
+        task.cancel()
         await self._supervisor.stop_clients()
-        await story.salvage()
+        await scenario.salvage()
         return report.as_json()
 
-    async def wait_until_taken(self):
-        self._heard.was_taken.clear()
-        await self._heard.was_taken.wait()
+    async def wait_until_accepted(self):
+        self._progress.accepted.clear()
+        await self._progress.accepted.wait()
 
     async def start_chain(self):
-        """Start a chain where the peers look for it."""
-        places = [self._run_dir / name for name in ("requester", "executor")]
-        config = json.loads((places[0] / "config.json").read_text())
+        """Start a chain on the port that the peers are configured with."""
+        peer_dirs = [self._run_dir / name for name in ("requester", "executor")]
+        config = json.loads((peer_dirs[0] / "config.json").read_text())
         port = urlsplit(config["chain"]["url"]).port
-        return await self._supervisor.start(chain_spec(self._run_dir, port, places))
+        return await self._supervisor.start(chain_spec(self._run_dir, port, peer_dirs))
 
 
 @contextmanager
 def _usual_chain_port_taken():
-    """Have the network choose another one, where nobody else starts a chain.
+    """Occupy the default chain port so that the network picks a private one.
 
-    Once ours is killed, the peers would ask another demo's.
+    Otherwise the peers could reach another demo's chain after this one is killed.
     """
     with socket.socket() as bound:
         bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -126,9 +126,9 @@ def _usual_chain_port_taken():
 
 
 @asynccontextmanager
-async def open_desk(traces, forks):
-    """Start the demo's network with all but a chain."""
-    heard, supervisor = Heard(), Supervisor(*forks)
+async def open_harness(traces, forks):
+    """Start the demo network with a stub chain."""
+    progress, supervisor = FakeProgress(), Supervisor(*forks)
     with run_directory() as run_dir:
         plan = NetworkPlan(
             peers=3,
@@ -139,15 +139,15 @@ async def open_desk(traces, forks):
         )
         try:
             with _usual_chain_port_taken():
-                network = await start_network(plan, supervisor, heard)
+                network = await start_network(plan, supervisor, progress)
             await connect_all(network)
-            yield Desk(run_dir, supervisor, network, heard)
+            yield Harness(run_dir, supervisor, network, progress)
         finally:
             await supervisor.stop()
 
 
-async def nobody_works_without_a_chain(desk):
-    report, exit_code = await desk.run(TASKS / "word_count.wasm")
+async def check_task_fails_without_chain(harness):
+    report, exit_code = await harness.run(TASKS / "word_count.wasm")
 
     assert exit_code == EXIT_ENVIRONMENT
     assert report["error"]["code"] == "chain_unreachable"
@@ -157,26 +157,26 @@ async def nobody_works_without_a_chain(desk):
     assert run["attributes"]["error.type"] == "chain_unreachable"
 
 
-async def a_module_fails_in_its_execution(desk, name, code, **manifest):
-    report, exit_code = await desk.run(TASKS / name, **manifest)
+async def check_module_failure(harness, name, code, **manifest):
+    report, exit_code = await harness.run(TASKS / name, **manifest)
 
     assert exit_code == EXIT_TASK
     assert report["error"]["code"] == report["task"]["outcome"] == code
     failed = ("execution.wasm.execute", "execution.task", "task.result", "task.run")
-    for span in (span_named(report, each) for each in failed):
+    for span in (span_named(report, span_name) for span_name in failed):
         assert span["status"] == "ERROR"
         assert span["attributes"]["error.type"] == code
     assert report["payment"] is None
 
 
-async def a_chain_that_dies_fails_the_payment_and_not_the_task(desk, directory, chain):
+async def check_chain_crash_fails_only_payment(harness, directory, chain):
     module, pipe = directory / "counts.wasm", directory / "pipe"
-    module.write_bytes(wasmtime.wat2wasm(COUNTS))
+    module.write_bytes(wasmtime.wat2wasm(COUNTDOWN))
     # As in --input <(command): only the demo itself can read it.
     os.mkfifo(pipe)
     writing = asyncio.create_task(asyncio.to_thread(pipe.write_bytes, INPUT))
-    running = asyncio.create_task(desk.run(module, pipe))
-    await desk.wait_until_taken()
+    running = asyncio.create_task(harness.run(module, pipe))
+    await harness.wait_until_accepted()
     os.kill(chain.pid, signal.SIGKILL)
     await writing
     report, exit_code = await running
@@ -191,34 +191,30 @@ async def a_chain_that_dies_fails_the_payment_and_not_the_task(desk, directory, 
     assert opening["attributes"]["error.type"] == "chain_unreachable"
 
 
-async def a_task_that_is_given_up_leaves_its_trace_so_far(desk):
-    report = await desk.give_up(TASKS / "loop.wasm")
+async def check_aborted_task_has_partial_trace(harness):
+    report = await harness.abort(TASKS / "loop.wasm")
 
     root = span_named(report, "task.run")
     assert root["attributes"]["task.id"] == report["task"]["id"]
 
 
-def test_each_failure_is_told_where_it_happened(tmp_path, monkeypatch):
+def test_each_failure_is_recorded_on_the_failing_span(tmp_path, monkeypatch):
     monkeypatch.syspath_prepend(FAKES)
 
-    async def walk(forks):
-        async with open_desk(tmp_path / "traces", forks) as desk:
-            await nobody_works_without_a_chain(desk)
-            chain = await desk.start_chain()
-            await a_module_fails_in_its_execution(desk, "trap.wasm", "trap")
-            await a_module_fails_in_its_execution(
-                desk, "memory_bomb.wasm", "memory_limit"
+    async def run_checks(forks):
+        async with open_harness(tmp_path / "traces", forks) as harness:
+            await check_task_fails_without_chain(harness)
+            chain = await harness.start_chain()
+            await check_module_failure(harness, "trap.wasm", "trap")
+            await check_module_failure(harness, "memory_bomb.wasm", "memory_limit")
+            await check_module_failure(
+                harness, "loop.wasm", "out_of_fuel", limits={"fuel": 1000}
             )
-            await a_module_fails_in_its_execution(
-                desk, "loop.wasm", "out_of_fuel", limits={"fuel": 1000}
-            )
-            await a_chain_that_dies_fails_the_payment_and_not_the_task(
-                desk, tmp_path, chain
-            )
-            await a_task_that_is_given_up_leaves_its_trace_so_far(desk)
+            await check_chain_crash_fails_only_payment(harness, tmp_path, chain)
+            await check_aborted_task_has_partial_trace(harness)
 
     with (
-        fork_servers(PROGRAMS) as (of_network, of_stack),
-        nursery([CHAIN_PROGRAM], dict(os.environ)) as of_chain,
+        fork_servers(PROGRAMS) as (network_server, stack_server),
+        nursery([CHAIN_PROGRAM], dict(os.environ)) as chain_server,
     ):
-        asyncio.run(walk([of_network, of_stack, of_chain]))
+        asyncio.run(run_checks([network_server, stack_server, chain_server]))

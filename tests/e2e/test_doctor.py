@@ -1,4 +1,4 @@
-"""``zerostate doctor`` as a person runs it: against no stack, a stack, bad settings."""
+"""``zerostate doctor`` as a process: with and without a stack, and with invalid settings."""
 
 import os
 import re
@@ -14,7 +14,7 @@ from zerostate.execution.confinement_report import confinement_report
 pytestmark = pytest.mark.e2e
 
 NODE_ONLY = ["coincurve", "cryptography", "libp2p", "trio", "wasmtime", "web3"]
-"""What the extra "stack" does not install; the doctor must do without."""
+"""Packages outside the "stack" extra, which the command must not need."""
 
 COMMAND = f"""
 import sys
@@ -36,17 +36,17 @@ def doctor(*arguments, **environ):
     )
 
 
-def test_it_sends_a_span_and_finds_it_again(tmp_path):
+def test_test_span_is_sent_and_queried_back(tmp_path):
     with StackProcess(tmp_path) as stack:
-        page, endpoint = stack.ready["ui"], stack.ready["otlp_http"]
-        done = doctor("--url", page, OTEL_EXPORTER_OTLP_ENDPOINT=endpoint)
+        ui, endpoint = stack.ready["ui"], stack.ready["otlp_http"]
+        result = doctor("--url", ui, OTEL_EXPORTER_OTLP_ENDPOINT=endpoint)
 
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert f"{endpoint}  (OTEL_EXPORTER_OTLP_ENDPOINT)" in done.stdout
-    assert "ok   test span" in done.stdout
-    assert f"ok   found again: {page}/trace/" in done.stdout
-    assert "hot paths: " in done.stdout
-    assert done.stdout.endswith("\nAll is well: a span sent from here arrives.\n")
+    assert result.returncode == 0, result.stdout + result.stderr
+    assert f"{endpoint}  (OTEL_EXPORTER_OTLP_ENDPOINT)" in result.stdout
+    assert "ok   test span" in result.stdout
+    assert f"ok   query: {ui}/trace/" in result.stdout
+    assert "hot paths: " in result.stdout
+    assert result.stdout.endswith("\nAll checks passed: the test span was delivered.\n")
 
 
 TAIL_SAMPLING = """
@@ -75,55 +75,57 @@ service:
             "1s",
             "ok   pipelines: the stack received the span, and tail_sampling sampled",
         ),
-        ("300s", "-    found again: not stored yet: the pipeline traces holds spans"),
+        ("300s", "-    query: not stored yet: pipeline traces is waiting"),
     ],
-    ids=["sampled out", "held back"],
+    ids=["sampled out", "buffered"],
 )
-def test_tail_sampling_is_no_fault(tmp_path, wait, finding):
+def test_tail_sampling_is_not_a_failure(tmp_path, wait, finding):
     config = tmp_path / "pipelines.yaml"
     config.write_text(TAIL_SAMPLING.format(wait=wait))
     with StackProcess(tmp_path / "data", "--config", str(config)) as stack:
-        page, endpoint = stack.ready["ui"], stack.ready["otlp_http"]
-        done = doctor("--url", page, OTEL_EXPORTER_OTLP_ENDPOINT=endpoint)
+        ui, endpoint = stack.ready["ui"], stack.ready["otlp_http"]
+        result = doctor("--url", ui, OTEL_EXPORTER_OTLP_ENDPOINT=endpoint)
 
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert finding in done.stdout
+    assert result.returncode == 0, result.stdout + result.stderr
+    assert finding in result.stdout
 
 
-def test_it_tells_what_keeps_a_module_in_and_that_is_no_matter_of_spans():
-    done = doctor(OTEL_EXPORTER_OTLP_ENDPOINT=f"http://{NOBODY}")
+def test_sandbox_measures_are_listed_without_a_stack():
+    result = doctor(OTEL_EXPORTER_OTLP_ENDPOINT=f"http://{NOBODY}")
 
     measures = confinement_report()
-    section = done.stdout.partition("\nSandbox for tasks")[2].splitlines()[1:]
-    told = section[: len(measures)]
-    assert told == [
-        f"  {'ok ' if one.is_in_force else 'off'}  {one.name}: {one.finding}"
-        for one in measures
+    section = result.stdout.partition("\nTask sandbox")[2].splitlines()[1:]
+    lines = section[: len(measures)]
+    assert lines == [
+        f"  {'ok ' if measure.is_in_force else 'off'}  {measure.name}: {measure.finding}"
+        for measure in measures
     ]
-    assert "ok   empty environment" in done.stdout
+    assert "ok   empty environment" in result.stdout
 
 
-def test_an_endpoint_that_nobody_serves_is_named_with_what_to_do():
-    done = doctor(OTEL_EXPORTER_OTLP_ENDPOINT=f"http://{NOBODY}")
+def test_unreachable_endpoint_is_reported_with_remedy():
+    result = doctor(OTEL_EXPORTER_OTLP_ENDPOINT=f"http://{NOBODY}")
 
-    assert done.returncode == 3
-    assert "see the lines marked BAD" in done.stdout
-    assert f"BAD  endpoint: nobody answers at http://{NOBODY}/v1/traces" in done.stdout
-    assert "zerostate up" in done.stdout
+    assert result.returncode == 3
+    assert "see the lines marked BAD" in result.stdout
+    assert (
+        f"BAD  endpoint: cannot connect to http://{NOBODY}/v1/traces" in result.stdout
+    )
+    assert "zerostate up" in result.stdout
 
 
-def test_an_address_without_its_path_is_told_what_to_check(tmp_path):
+def test_endpoint_without_path_is_reported_with_remedy(tmp_path):
     with StackProcess(tmp_path) as stack:
-        done = doctor(OTEL_EXPORTER_OTLP_TRACES_ENDPOINT=stack.ready["otlp_http"])
+        result = doctor(OTEL_EXPORTER_OTLP_TRACES_ENDPOINT=stack.ready["otlp_http"])
 
-    assert done.returncode == 3
-    assert "HTTP 404" in done.stderr
-    assert "BAD  test span: not delivered: refused" in done.stdout
-    assert "the path, which is /v1/traces for a stack" in done.stdout
+    assert result.returncode == 3
+    assert "HTTP 404" in result.stderr
+    assert "BAD  test span: not delivered: refused" in result.stdout
+    assert "the path (/v1/traces for a stack)" in result.stdout
 
 
-def test_every_variable_that_is_left_out_is_listed_once():
-    done = doctor(
+def test_each_invalid_variable_is_listed_once():
+    result = doctor(
         OTEL_TRACES_SAMPLER="sometimes",
         OTEL_BSP_MAX_QUEUE_SIZE="0",
         OTEL_TRACES_EXPORTER="none",
@@ -131,35 +133,35 @@ def test_every_variable_that_is_left_out_is_listed_once():
         OTEL_SERVICENAME="shop",
     )
 
-    assert done.returncode == 3
-    assert "BAD  OTEL_TRACES_SAMPLER: 'sometimes' is not one of" in done.stdout
-    assert "BAD  OTEL_BSP_MAX_QUEUE_SIZE: '0' is not" in done.stdout
-    assert "BAD  OTEL_PROPAGATORS: 'b33' is left out" in done.stdout
+    assert result.returncode == 3
+    assert "BAD  OTEL_TRACES_SAMPLER: 'sometimes' is not one of" in result.stdout
+    assert "BAD  OTEL_BSP_MAX_QUEUE_SIZE: '0' is not" in result.stdout
+    assert "BAD  OTEL_PROPAGATORS: 'b33' is left out" in result.stdout
     assert (
         "BAD  OTEL_SERVICENAME: unknown variable; did you mean OTEL_SERVICE_NAME?"
-        in (done.stdout)
+        in (result.stdout)
     )
-    assert "BAD  endpoint: OTEL_TRACES_EXPORTER says where spans go: nowhere" in (
-        done.stdout
+    assert "BAD  endpoint: OTEL_TRACES_EXPORTER sends spans to: nowhere" in (
+        result.stdout
     )
-    assert "OTEL" not in done.stderr
+    assert "OTEL" not in result.stderr
 
 
-def test_no_span_is_said_to_arrive_if_none_was_sent():
-    done = doctor(OTEL_TRACES_EXPORTER="console")
+def test_console_exporter_does_not_report_delivery():
+    result = doctor(OTEL_TRACES_EXPORTER="console")
 
-    assert done.returncode == 0
-    assert re.search("spans go to +console\n", done.stdout)
-    assert "All is well" not in done.stdout
+    assert result.returncode == 0
+    assert re.search("exporting to +console\n", result.stdout)
+    assert "All checks passed" not in result.stdout
 
 
 @pytest.mark.parametrize(("sampler", "code"), [("always_off", 3), ("traceidratio", 0)])
-def test_a_sampler_that_drops_every_trace_is_pointed_out(sampler, code):
-    done = doctor(
+def test_sampler_that_drops_all_traces_is_reported(sampler, code):
+    result = doctor(
         OTEL_TRACES_EXPORTER="console",
         OTEL_TRACES_SAMPLER=sampler,
         OTEL_TRACES_SAMPLER_ARG="0.0001",
     )
 
-    assert done.returncode == code
-    assert ("BAD  sampling: OTEL_TRACES_SAMPLER" in done.stdout) == bool(code)
+    assert result.returncode == code
+    assert ("BAD  sampling: OTEL_TRACES_SAMPLER" in result.stdout) == bool(code)

@@ -1,4 +1,4 @@
-"""``python -m zerostate.node`` as a process: what it says, and how it ends."""
+"""Startup output and shutdown of ``python -m zerostate.node``."""
 
 import json
 import signal
@@ -15,7 +15,7 @@ from zerostate.node.__main__ import main
 pytestmark = pytest.mark.e2e
 
 
-def save(tmp_path, **fields):
+def write_config(tmp_path, **fields):
     config = tmp_path / "node.json"
     settings = {
         "service_name": "peer-1",
@@ -29,11 +29,11 @@ def save(tmp_path, **fields):
 
 
 def start(tmp_path, **fields):
-    return ForkedProcess(main, "--config", save(tmp_path, **fields))
+    return ForkedProcess(main, "--config", write_config(tmp_path, **fields))
 
 
-def test_it_tells_when_it_is_ready_and_drains_when_told_to_end(tmp_path):
-    config = save(tmp_path)
+def test_prints_ready_line_and_drains_on_sigterm(tmp_path):
+    config = write_config(tmp_path)
     with subprocess.Popen(
         [sys.executable, "-m", "zerostate.node", "--config", str(config)],
         stdout=subprocess.PIPE,
@@ -57,12 +57,12 @@ def test_it_tells_when_it_is_ready_and_drains_when_told_to_end(tmp_path):
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_however_often_it_is_told_to_end_it_drains(tmp_path, number):
+def test_repeated_signals_do_not_interrupt_drain(tmp_path, number):
     with start(tmp_path) as node:
         json.loads(node.stdout.readline())
         while node.poll() is None:
             node.send_signal(number)
-            time.sleep(0.005)  # real time of another process
+            time.sleep(0.005)  # polls another process
         _, errors = node.communicate(timeout=20)
 
     assert node.returncode == 0, errors
@@ -71,7 +71,7 @@ def test_however_often_it_is_told_to_end_it_drains(tmp_path, number):
         assert json.loads(line)["service"] == "peer-1"
 
 
-def test_settings_that_cannot_be_used_are_told_as_one_line_and_in_the_log(tmp_path):
+def test_invalid_settings_are_reported_on_stdout_and_in_log(tmp_path):
     with start(tmp_path, known=["nobody"], unknown=1) as node:
         output, errors = node.communicate(timeout=20)
 
@@ -85,7 +85,7 @@ def test_settings_that_cannot_be_used_are_told_as_one_line_and_in_the_log(tmp_pa
     assert "unknown" in failed["error"]["message"]
 
 
-def test_a_port_in_use_is_told(tmp_path):
+def test_port_in_use_is_reported(tmp_path):
     first = tmp_path / "first"
     first.mkdir()
     with start(first) as holder:

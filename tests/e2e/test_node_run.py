@@ -1,4 +1,4 @@
-"""``zerostate node run`` as a process: what it says, how it is, and how it ends."""
+"""Output, health endpoints and shutdown of ``zerostate node run``."""
 
 import json
 import signal
@@ -39,25 +39,25 @@ def write_config(directory, **fields):
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_it_tells_what_a_person_needs_and_ends_when_told(tmp_path, number):
+def test_prints_banner_and_exits_on_signal(tmp_path, number):
     with running(*RUN, write_config(tmp_path)) as node:
-        told = [node.stdout.readline() for _ in range(5)]
-        url = told[2].split()[-1]
+        lines = [node.stdout.readline() for _ in range(5)]
+        url = lines[2].split()[-1]
         assert ask(url, "/healthz")[0] == ask(url, "/readyz")[0] == 200
         code, rest, errors = end(node, number)
 
     assert code == 0, errors
-    assert told[0].startswith("Peer id")
-    assert told[0].split()[-1] in told[1]
-    assert told[3].split()[-1] == str(tmp_path / "data" / "control.sock")
-    assert told[4] == "Ctrl-C ends it.\n"
+    assert lines[0].startswith("Peer id")
+    assert lines[0].split()[-1] in lines[1]
+    assert lines[3].split()[-1] == str(tmp_path / "data" / "control.sock")
+    assert lines[4] == "Press Ctrl-C to stop.\n"
     assert rest == ""
     for line in errors.splitlines():
         assert json.loads(line)["service"] == "peer-1"
 
 
-def test_lines_of_json_tell_its_beginning_and_its_end(tmp_path):
-    # As it is installed, and from the very start of a process.
+def test_json_output_has_ready_and_ended_events(tmp_path):
+    # Use the installed script and a fresh interpreter.
     command = Path(sys.executable).with_name("zerostate")
     config = write_config(tmp_path, ops_listen=None)
     with running_program(command, *RUN, config, "--json") as node:
@@ -72,7 +72,7 @@ def test_lines_of_json_tell_its_beginning_and_its_end(tmp_path):
     assert json.loads(rest) == {"event": "ended"}
 
 
-def test_every_problem_of_the_settings_is_told(tmp_path):
+def test_all_settings_errors_are_reported(tmp_path):
     config = write_config(
         tmp_path,
         listen=["nowhere"],
@@ -95,7 +95,7 @@ def test_every_problem_of_the_settings_is_told(tmp_path):
     assert errors.startswith("error: ")
 
 
-def test_a_second_node_on_the_same_directory_is_refused(tmp_path):
+def test_second_node_on_same_directory_is_rejected(tmp_path):
     config = write_config(tmp_path)
     with running(*RUN, config, "--json") as first:
         ready = ready_line(first)
@@ -109,7 +109,7 @@ def test_a_second_node_on_the_same_directory_is_refused(tmp_path):
     assert f"(process {first.pid})" in errors
 
 
-def test_a_port_that_is_taken_is_told(tmp_path):
+def test_port_in_use_is_reported(tmp_path):
     with running(*RUN, write_config(tmp_path / "a"), "--json") as first:
         taken = ready_line(first)["ops"].removeprefix("http://")
         config = write_config(tmp_path / "b", ops_listen=taken)
@@ -120,7 +120,7 @@ def test_a_port_that_is_taken_is_told(tmp_path):
     assert json.loads(output)["error"]["code"] == "port_in_use"
 
 
-def test_it_is_ready_once_a_bootstrap_peer_was_reached(tmp_path):
+def test_readyz_succeeds_after_bootstrap_peer_connects(tmp_path):
     with running(*RUN, write_config(tmp_path / "a"), "--json") as node:
         address = ready_line(node)["addresses"][0]
         end(node)
@@ -128,22 +128,22 @@ def test_it_is_ready_once_a_bootstrap_peer_was_reached(tmp_path):
     config = write_config(tmp_path / "b", bootstrap=[address], health_interval_s=1)
     with running(*RUN, config, "--json") as node:
         url = ready_line(node)["ops"]
-        answer = ask_until(url, "/readyz", 503)
-        assert "bootstrap" in answer.json()["reasons"][0]
+        response = ask_until(url, "/readyz", 503)
+        assert "bootstrap" in response.json()["reasons"][0]
         assert ask(url, "/healthz")[0] == 200
 
         with running(*RUN, again, "--json") as bootstrap:
-            found = ready_line(bootstrap)["peer_id"]
+            peer_id = ready_line(bootstrap)["peer_id"]
             ask_until(url, "/readyz", 200)
             reports = ask_peers_until(url, lambda peers: peers["reports"])["reports"]
     (report,) = reports
-    assert report["peer_id"] == found
-    # One machine, one clock: the true offset is none.
+    assert report["peer_id"] == peer_id
+    # Both peers share a clock, so the true offset is zero.
     assert abs(report["clock_offset_ns"]) <= report["clock_error_ns"]
     assert 0 < report["round_trip_s"] < 5
 
 
-def test_it_says_so_while_its_loop_stands_still(tmp_path):
+def test_blocked_event_loop_fails_health_checks(tmp_path):
     config = write_config(tmp_path, loop_stuck_after_s=1.0)
     program = Path(__file__).parent / "node_that_blocks.py"
     with running_program(sys.executable, program, config) as node:
@@ -154,9 +154,9 @@ def test_it_says_so_while_its_loop_stands_still(tmp_path):
         node.stdin.flush()
         stuck = ask_until(url, "/healthz", 503)
         metrics = ask(url, "/metrics")
-        assert "has not turned for" in stuck.json()["reasons"][0]
+        assert "has been blocked for" in stuck.json()["reasons"][0]
         assert ask(url, "/readyz")[0] == ask(url, "/health")[0] == 503
         assert metrics[0] == 200
 
-        assert node.stdout.readline() == "turns again\n"
+        assert node.stdout.readline() == "resumed\n"
         ask_until(url, "/healthz", 200)

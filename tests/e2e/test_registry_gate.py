@@ -1,4 +1,4 @@
-"""What tasks emit, when they succeed and when they fail, is what is registered."""
+"""Conformance of the telemetry from successful and failing tasks to the registry."""
 
 import re
 from collections import defaultdict
@@ -25,19 +25,19 @@ from zerostate.node.task.executor_selection import WANTED
 from zerostate.p2p.types import REGISTERED_TYPES
 from zerostate.semconv import attributes as attr
 
-ENDINGS = {attr.ERROR_TYPE, attr.CANCELLED}
-"""Any span may end so; that each one does is not asked."""
+STATUS_ATTRIBUTES = {attr.ERROR_TYPE, attr.CANCELLED}
+"""Attributes that any span may carry but that are not required of each."""
 
 NOT_SEEN = {
-    # what: why no task of this test can emit it
+    # Attribute: reason why no scenario emits it.
     "exception.escaped": "only OpenTelemetry's SDK writes it, which deprecates it",
 }
 
 ENDLESS = {"limits": {"fuel": 10**14, "wall_s": 0.5}}
-"""Limits of a task that only its wall clock ends."""
+"""Limits under which only the wall time limit ends a task."""
 
 
-async def tasks_end_in_every_way(world):
+async def task_outcomes_scenario(world):
     outcomes = [
         await world.run(sha256_module()),
         await world.run((TASKS / "trap.wasm").read_bytes()),
@@ -70,7 +70,7 @@ async def tasks_end_in_every_way(world):
     ]
 
 
-async def a_stranger_becomes_a_fellow_member(world):
+async def member_trust_scenario(world):
     report = await world.run(sha256_module())
     assert report.error_code is None
     requester, member = world.layers["requester"], world.layers["member"]
@@ -92,26 +92,26 @@ async def a_stranger_becomes_a_fellow_member(world):
         )
 
 
-async def until(happened):
-    while not happened():  # noqa: ASYNC110  # what is looked at has no event
+async def until(condition):
+    while not condition():  # noqa: ASYNC110  # no event to wait on
         await trio.sleep(0.01)
 
 
-async def a_task_is_given_up(world):
+async def cancellation_scenario(world):
     with trio.CancelScope() as scope:
 
-        async def give_up(stage, text, data=None):
+        async def cancel_on_accept(stage, text, data=None):
             if stage == "task.accepted":
                 scope.cancel()
 
-        world.progress = give_up
+        world.progress = cancel_on_accept
         await world.run((TASKS / "loop.wasm").read_bytes())
     assert scope.cancelled_caught
 
 
-async def a_doctor_sends_its_test_span(world):
+async def doctor_scenario(world):
     with DoctorTracer(world.recorders["member"].provider).trace_test():
-        """That it arrives is all."""
+        """The span needs no content."""
 
 
 async def run_scenarios(directory):
@@ -122,9 +122,9 @@ async def run_scenarios(directory):
             "trusted",
             {"requester": {"heartbeat_interval_s": 1.0, "health_interval_s": 2.0}},
             (
-                tasks_end_in_every_way,
+                task_outcomes_scenario,
                 guild_scenario,
-                a_doctor_sends_its_test_span,
+                doctor_scenario,
                 health_scenario,
                 messages_scenario,
                 relay_scenario,
@@ -132,22 +132,22 @@ async def run_scenarios(directory):
             ),
         ),
         ("bidding", BIDDERS, (bids_scenario,)),
-        # Giving up comes last: that task goes on running where nobody waits for it.
+        # Cancellation comes last, because the task keeps running on the executor.
         (
             "strange",
             {"member": {"known": KNOWN[:0]}},
-            (a_stranger_becomes_a_fellow_member, a_task_is_given_up),
+            (member_trust_scenario, cancellation_scenario),
         ),
     ):
-        place = directory / name
-        place.mkdir()
-        async with open_world(place, **settings) as world:
+        world_dir = directory / name
+        world_dir.mkdir()
+        async with open_world(world_dir, **settings) as world:
             for scenario in scenarios:
                 await scenario(world)
         spans += world.all_spans()
-    place = directory / "chain"
-    place.mkdir()
-    async with open_world_on_chain(place) as world:
+    world_dir = directory / "chain"
+    world_dir.mkdir()
+    async with open_world_on_chain(world_dir) as world:
         await channels_scenario(world)
     return spans + world.all_spans()
 
@@ -158,23 +158,23 @@ def spans(tmp_path_factory):
 
 
 def pattern(name):
-    """Return what a span's name must match; a placeholder stands for one word."""
+    """Compile a span name to a pattern in which each placeholder matches one word."""
     return re.compile(re.sub(r"\\\{\w+\\\}", r"\\w+", re.escape(name)))
 
 
 def spec_of(span):
-    """Return the registered span that `span` is one of, or None."""
-    found = [
+    """Return the registry entry that `span` matches, or None."""
+    matches = [
         spec
         for spec in registry().spans
         if pattern(spec.name).fullmatch(span.name)
         and spec.kind.upper() == span.kind.name
     ]
-    return found[0] if len(found) == 1 else None
+    return matches[0] if len(matches) == 1 else None
 
 
 def by_spec(spans):
-    """Return the attribute keys of each emitted span, under its registered span."""
+    """Group the attribute keys of the emitted spans by registry entry."""
     emitted = defaultdict(list)
     for span in spans:
         emitted[spec_of(span)].append(set(span.attributes))
@@ -182,7 +182,7 @@ def by_spec(spans):
 
 
 def disagreements(signal, emitted):
-    """Yield how what was emitted as `signal` differs from what is registered."""
+    """Yield the differences between the emitted and registered attributes of `signal`."""
     registered = {use.key for use in signal.uses}
     required = {use.key for use in signal.uses if use.level == "required"}
     seen = set().union(*emitted)
@@ -191,11 +191,11 @@ def disagreements(signal, emitted):
     for keys in emitted:
         if missing := required - keys:
             yield f"{signal.name}: {sorted(missing)} are required, but missing"
-    if unseen := registered - seen - ENDINGS - NOT_SEEN.keys():
+    if unseen := registered - seen - STATUS_ATTRIBUTES - NOT_SEEN.keys():
         yield f"{signal.name}: {sorted(unseen)} are registered, never emitted"
 
 
-def test_every_span_is_registered_and_every_registered_span_is_emitted(spans):
+def test_emitted_and_registered_spans_match(spans):
     unregistered = {s.name for s in spans if spec_of(s) is None}
     emitted = set(by_spec(spans))
 
@@ -203,7 +203,7 @@ def test_every_span_is_registered_and_every_registered_span_is_emitted(spans):
     assert [spec.name for spec in registry().spans if spec not in emitted] == []
 
 
-def test_spans_carry_the_attributes_that_are_registered_for_them(spans):
+def test_span_attributes_match_registry(spans):
     emitted = by_spec(spans)
 
     assert [
@@ -213,10 +213,10 @@ def test_spans_carry_the_attributes_that_are_registered_for_them(spans):
     ] == []
     assert {
         key for keys in emitted.values() for span in keys for key in span
-    } >= ENDINGS
+    } >= STATUS_ATTRIBUTES
 
 
-def test_events_and_their_attributes_are_registered_and_emitted(spans):
+def test_events_match_registry(spans):
     emitted = defaultdict(list)
     for span in spans:
         for event in span.events:
@@ -230,14 +230,14 @@ def test_events_and_their_attributes_are_registered_and_emitted(spans):
     ] == []
 
 
-def test_links_carry_what_is_registered_for_links(spans):
+def test_link_attributes_match_registry(spans):
     (group,) = [group for group in registry().groups if group.name == "zerostate.link"]
     emitted = [set(link.attributes) for span in spans for link in span.links]
 
     assert list(disagreements(group, emitted)) == []
 
 
-def test_closed_lists_hold_what_is_emitted_and_no_more(spans):
+def test_closed_enums_match_emitted_values(spans):
     closed = {
         key: set(attribute.examples)
         for key, attribute in registry().attributes.items()
@@ -277,7 +277,7 @@ def test_values_have_the_registered_type(spans):
     assert wrong == {}
 
 
-def test_a_peer_says_on_its_resource_what_is_registered(tmp_path):
+def test_peer_resource_attributes_match_registry(tmp_path):
     config = NodeConfig(service_name="executor-1", data_dir=tmp_path)
     telemetry = _telemetry_config(config, IDENTITIES["executor"])
     (entity,) = registry().entities

@@ -1,4 +1,4 @@
-"""The commands about traces, and an AI assistant, against a real stack."""
+"""The trace commands and the MCP server against a real stack."""
 
 import asyncio
 import json
@@ -32,30 +32,28 @@ def stack(tmp_path_factory):
         yield running
 
 
-def test_traces_are_imported_into_the_stack_that_the_variable_names(
-    tmp_path, monkeypatch
-):
+def test_import_uses_stack_from_url_variable(tmp_path, monkeypatch):
     sent = batch(of_service("shop", span(0xABC, 1, "page")))
     path = tmp_path / "trace.json"
     path.write_text(json.dumps(resource_spans_to_json(sent.resource_spans)))
-    with StackProcess(tmp_path / "data") as named:
-        monkeypatch.setenv("ZEROSTATE_URL", named.ready["ui"])
+    with StackProcess(tmp_path / "data") as target:
+        monkeypatch.setenv("ZEROSTATE_URL", target.ready["ui"])
 
         assert main(["trace", "import", str(path)]) == 0
         assert main(["trace", "show", _ID]) == 0
 
 
-def test_an_imported_trace_is_found_shown_and_exported(stack, tmp_path, capsys):
+def test_imported_trace_can_be_found_shown_and_exported(stack, tmp_path, capsys):
     url = ["--url", stack.ready["ui"]]
 
     assert main(["trace", "find", '{ name = "price" }', "--json", *url]) == 0
-    [found] = json.loads(capsys.readouterr().out)["traces"]
-    assert found["trace_id"] == _ID
+    [summary] = json.loads(capsys.readouterr().out)["traces"]
+    assert summary["trace_id"] == _ID
     assert main(["trace", "show", "abc", *url]) == 0
     assert "└─ price" in capsys.readouterr().out
     assert main(["trace", "show", "abc", "--json", *url]) == 0
     shown = json.loads(capsys.readouterr().out)
-    assert [one["critical_path_share"] for one in shown["spans"]] == [0, 1]
+    assert [entry["critical_path_share"] for entry in shown["spans"]] == [0, 1]
     assert main(["trace", "export", "abc", "-o", str(tmp_path / "out"), *url]) == 0
     assert (tmp_path / "out").read_text().count(_ID) == 2
     assert main(["services", *url]) == 0
@@ -63,22 +61,22 @@ def test_an_imported_trace_is_found_shown_and_exported(stack, tmp_path, capsys):
     assert rows[1:] == [["shop", "page", "internal"], ["price", "internal"]]
 
 
-def test_an_assistant_reads_traces_over_standard_input_and_output(stack):
+def test_mcp_server_serves_traces_over_stdio(stack):
     command = ["-c", _COMMAND, "mcp", "--url", stack.ready["ui"]]
 
-    async def talk():
+    async def run_session():
         server = StdioServerParameters(command=sys.executable, args=command)
-        # Its own choice is what standard error was when the tests were collected.
+        # The default errlog is the stderr from collection time, which may be closed.
         async with Client(stdio_client(server, errlog=sys.stderr)) as client:
             tools = (await client.list_tools()).tools
             shown = await client.call_tool("show_trace", {"trace_id": "abc"})
-            refused = await client.call_tool("show_trace", {"trace_id": "zz"})
-        return tools, shown, refused
+            rejected = await client.call_tool("show_trace", {"trace_id": "zz"})
+        return tools, shown, rejected
 
-    tools, shown, refused = asyncio.run(talk())
+    tools, shown, rejected = asyncio.run(run_session())
 
     assert all(tool.annotations.read_only_hint and tool.description for tool in tools)
     assert not shown.is_error
     assert shown.content[0].text.startswith(f"Trace {_ID}, 2 spans\npage ")
-    assert refused.is_error
-    assert "not a trace id" in refused.content[0].text
+    assert rejected.is_error
+    assert "not a trace id" in rejected.content[0].text

@@ -1,4 +1,4 @@
-"""``zerostate up``: the stack as a person starts it."""
+"""``zerostate up`` as a process."""
 
 import json
 import re
@@ -15,7 +15,7 @@ FREE = ("--otlp-http", "0", "--otlp-grpc", "0", "--ui", "0")
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_it_prints_where_it_is_and_ends_when_told(tmp_path, monkeypatch, number):
+def test_prints_banner_and_exits_on_signal(tmp_path, monkeypatch, number):
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
     with running("up", *FREE) as process:
         lines = [process.stdout.readline() for _ in range(7)]
@@ -23,17 +23,17 @@ def test_it_prints_where_it_is_and_ends_when_told(tmp_path, monkeypatch, number)
 
     text = "".join(lines)
     address = r"127\.0\.0\.1:\d+"
-    assert re.search(rf"^Look at traces   http://{address}$", text, re.MULTILINE)
+    assert re.search(rf"^Web UI           http://{address}$", text, re.MULTILINE)
     assert re.search(
         rf"^Send traces to   http://{address} \(OTLP over HTTP\)$", text, re.MULTILINE
     )
     assert re.search(rf"^ +{address} \(OTLP over gRPC\)$", text, re.MULTILINE)
-    assert f"Traces are in    {tmp_path / 'zerostate'}\n" in text
+    assert f"Storage          {tmp_path / 'zerostate'}\n" in text
     assert "Retention        --keep 7d --max-disk " in text
     assert (code, rest) == (0, "")
 
 
-def test_with_json_logs_a_program_can_read_all_it_says(tmp_path, monkeypatch):
+def test_json_logs_writes_only_json_and_notifies_systemd(tmp_path, monkeypatch):
     monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as supervisor:
         supervisor.bind(str(tmp_path / "notify"))
@@ -49,7 +49,7 @@ def test_with_json_logs_a_program_can_read_all_it_says(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("option", ["--otlp-http", "--otlp-grpc", "--ui"])
-def test_a_port_in_use_is_told_with_port_and_option(tmp_path, option):
+def test_port_in_use_error_names_port_and_option(tmp_path, option):
     with socket.create_server(("127.0.0.1", 0)) as holder:
         port = holder.getsockname()[1]
         options = dict(zip(FREE[::2], FREE[1::2], strict=True)) | {option: str(port)}
@@ -63,22 +63,22 @@ def test_a_port_in_use_is_told_with_port_and_option(tmp_path, option):
     assert f"change {option} " in error
 
 
-def test_a_misspelt_variable_is_pointed_out(tmp_path):
+def test_misspelt_variable_gets_suggestion(tmp_path):
     (tmp_path / "file").write_text("")
 
-    words = ("up", "--data", tmp_path / "file", *FREE)
-    _, _, errors = zerostate(*words, cwd=tmp_path, ZEROSTATE_MAX_DISC="1GB")
+    args = ("up", "--data", tmp_path / "file", *FREE)
+    _, _, errors = zerostate(*args, cwd=tmp_path, ZEROSTATE_MAX_DISC="1GB")
 
     assert "did you mean ZEROSTATE_MAX_DISK?" in errors
 
 
 @pytest.mark.parametrize("home", ["", "~"])
-def test_a_data_directory_that_cannot_be_made_is_told(tmp_path, home):
+def test_uncreatable_data_directory_is_reported(tmp_path, home):
     file = tmp_path / "file"
     file.write_text("")
 
-    words = ("up", f"--data={home or tmp_path}/file/data", *FREE)
-    code, _, errors = zerostate(*words, cwd=tmp_path, HOME=str(tmp_path))
+    args = ("up", f"--data={home or tmp_path}/file/data", *FREE)
+    code, _, errors = zerostate(*args, cwd=tmp_path, HOME=str(tmp_path))
 
     assert code == 3
     assert errors.startswith("error: ")

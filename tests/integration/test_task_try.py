@@ -1,4 +1,4 @@
-"""``zerostate task try``: a module in the real sandbox, from files to what is shown."""
+"""``zerostate task try`` with the real sandbox."""
 
 import io
 import json
@@ -35,8 +35,7 @@ ECHO = """
     (if (i32.eq (i32.load8_u (i32.const 1024)) (i32.const 33))
       (then (call $exit (i32.const 3))))))
 """
-"""Writes its arguments, each with a zero byte after it, and its input. Exits with 3 if
-that begins with an exclamation mark."""
+"""Echoes its NUL-terminated arguments and its input. Exits with 3 if the input starts with "!"."""
 
 
 RENAME = """
@@ -54,7 +53,7 @@ RENAME = """
 """Renames the file ``before`` to ``after``."""
 
 
-AGAIN = """
+FLOOD = """
 (module
   (import "wasi_snapshot_preview1" "fd_write"
     (func $write (param i32 i32 i32 i32) (result i32)))
@@ -66,7 +65,7 @@ AGAIN = """
       (drop (call $write (i32.const 1) (i32.const 0) (i32.const 1) (i32.const 32)))
       (br $forever))))
 """
-"""Prints the same line until it has printed too much."""
+"""Prints one line repeatedly until it hits the output limit."""
 
 
 @pytest.fixture(scope="module")
@@ -76,7 +75,7 @@ def caches(tmp_path_factory):
 
 @pytest.fixture(autouse=True)
 def _own_cache(caches, monkeypatch):
-    """Leave the user's own compiled modules alone."""
+    """Isolate the tests from the user's module cache."""
     monkeypatch.setenv("XDG_CACHE_HOME", str(caches))
 
 
@@ -88,28 +87,28 @@ def module(tmp_path):
 
 
 @pytest.fixture
-def given(tmp_path):
+def input_file(tmp_path):
     path = tmp_path / "input"
     path.write_bytes(b"\x00\xff\r\n")
     return path
 
 
-def test_standard_output_gets_the_output_alone(module, given, capsysbinary):
-    assert main(["task", "try", str(module), "--input", str(given), "--", "-v"]) == 0
+def test_stdout_contains_only_module_output(module, input_file, capsysbinary):
+    assert (
+        main(["task", "try", str(module), "--input", str(input_file), "--", "-v"]) == 0
+    )
 
-    told = capsysbinary.readouterr()
-    assert told.out == b"echo-it\0-v\0" + given.read_bytes()
-    facts = dict(line.split(maxsplit=1) for line in told.err.decode().splitlines())
-    assert facts["outcome"] == "ok"
-    assert facts["memory"] == "0.1 MiB of 64.0 MiB"
-    assert facts["output"] == "15 bytes of 1,048,576"
-    assert int(facts["price"].replace(",", "")) > 1000
+    captured = capsysbinary.readouterr()
+    assert captured.out == b"echo-it\0-v\0" + input_file.read_bytes()
+    usage = dict(line.split(maxsplit=1) for line in captured.err.decode().splitlines())
+    assert usage["outcome"] == "ok"
+    assert usage["memory"] == "0.1 MiB of 64.0 MiB"
+    assert usage["output"] == "15 bytes of 1,048,576"
+    assert int(usage["price"].replace(",", "")) > 1000
 
 
 @pytest.mark.parametrize("options", [[], ["--input", "-"]], ids=["no option", "-"])
-def test_the_input_may_come_from_standard_input(
-    module, options, capsysbinary, monkeypatch
-):
+def test_input_is_read_from_stdin(module, options, capsysbinary, monkeypatch):
     monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(b"piped")))
 
     assert main(["task", "try", str(module), *options]) == 0
@@ -117,125 +116,142 @@ def test_the_input_may_come_from_standard_input(
     assert capsysbinary.readouterr().out == b"echo-it\0piped"
 
 
-def test_a_failed_module_is_told_as_json_too(module, tmp_path, capsys):
+def test_module_failure_is_reported_as_json(module, tmp_path, capsys):
     (tmp_path / "input").write_text("!")
     (tmp_path / "fields.json").write_text(
         '{"args": ["x"], "price": {"base": 7, "per_gigafuel": 0, "max_total": 9,'
         ' "on_failure": {"exit_code": "base"}}}'
     )
     files = ["--input", "input", "--manifest", "fields.json"]
-    named = [str(tmp_path / each) if "--" not in each else each for each in files]
+    options = [str(tmp_path / item) if "--" not in item else item for item in files]
 
-    assert main(["task", "try", str(module), *named, "--json"]) == 1
+    assert main(["task", "try", str(module), *options, "--json"]) == 1
 
-    found = json.loads(capsys.readouterr().out)
-    assert (found["outcome"], found["exit_code"]) == ("exit_code", 3)
-    assert found["error"]["code"] == "exit_code"
-    assert found["price"] == 7
-    assert 0 < found["run_time_ns"] < found["wall_time_ns"]
+    document = json.loads(capsys.readouterr().out)
+    assert (document["outcome"], document["exit_code"]) == ("exit_code", 3)
+    assert document["error"]["code"] == "exit_code"
+    assert document["price"] == 7
+    assert 0 < document["run_time_ns"] < document["wall_time_ns"]
 
 
-def test_the_output_can_go_to_a_file(module, given, tmp_path, capsysbinary):
+def test_output_option_writes_file(module, input_file, tmp_path, capsysbinary):
     target = tmp_path / "output"
-    named = ["--input", str(given), "--output", str(target)]
+    options = ["--input", str(input_file), "--output", str(target)]
 
-    assert main(["task", "try", str(module), *named]) == 0
+    assert main(["task", "try", str(module), *options]) == 0
 
-    assert target.read_bytes() == b"echo-it\0" + given.read_bytes()
+    assert target.read_bytes() == b"echo-it\0" + input_file.read_bytes()
     assert capsysbinary.readouterr().out == b""
 
 
-def test_files_go_in_and_come_out(given, tmp_path, capsysbinary):
+def test_input_and_output_files(input_file, tmp_path, capsysbinary):
     module, target = tmp_path / "rename.wasm", tmp_path / "made"
     module.write_bytes(wasmtime.wat2wasm(RENAME))
-    named = ["--input", str(given), "--output-dir", str(target)]
+    options = ["--input", str(input_file), "--output-dir", str(target)]
 
-    assert main(["task", "try", str(module), *named, "--file", f"before={given}"]) == 0
+    assert (
+        main(["task", "try", str(module), *options, "--file", f"before={input_file}"])
+        == 0
+    )
 
     assert capsysbinary.readouterr().out == b""
-    assert {each.name: each.read_bytes() for each in target.iterdir()} == {
-        "after": given.read_bytes()
+    assert {item.name: item.read_bytes() for item in target.iterdir()} == {
+        "after": input_file.read_bytes()
     }
-    assert main(["task", "try", str(module), "--input", str(given)]) == 1
+    assert main(["task", "try", str(module), "--input", str(input_file)]) == 1
 
 
-def test_what_an_executor_would_refuse_is_refused(module, given, tmp_path, capsys):
+def test_unsupported_capability_is_rejected(module, input_file, tmp_path, capsys):
     fields = tmp_path / "fields.json"
     fields.write_text('{"capabilities": ["gpu"]}')
-    named = ["--input", str(given), "--manifest", str(fields)]
+    options = ["--input", str(input_file), "--manifest", str(fields)]
 
-    assert main(["task", "try", str(module), *named]) == 2
+    assert main(["task", "try", str(module), *options]) == 2
 
     assert "does not offer 'gpu'" in capsys.readouterr().err
 
 
-def test_a_file_that_is_no_module_has_used_nothing(given, capsys):
-    assert main(["task", "try", str(given), "--input", str(given)]) == 2
+def test_invalid_module_prints_no_usage_report(input_file, capsys):
+    assert main(["task", "try", str(input_file), "--input", str(input_file)]) == 2
 
-    told = capsys.readouterr().err.splitlines()
-    assert [line.split(":")[0] for line in told] == ["error", "hint"]
+    captured = capsys.readouterr().err.splitlines()
+    assert [line.split(":")[0] for line in captured] == ["error", "hint"]
 
 
-def test_what_a_module_printed_before_it_failed_is_shown(tmp_path, capsys):
+def test_output_before_failure_is_printed(tmp_path, capsys):
     module = tmp_path / "prints.wasm"
     module.write_bytes(PRINTS_AND_TRAPS)
 
     assert main(["task", "try", str(module), "--input", str(module)]) == 1
 
-    told = capsys.readouterr()
-    assert told.out == "half"
-    assert told.err.startswith("panic\noutcome")
+    captured = capsys.readouterr()
+    assert captured.out == "half"
+    assert captured.err.startswith("panic\noutcome")
 
 
-def test_of_much_that_a_failed_module_had_put_out_the_end_is_shown(
-    given, tmp_path, capsysbinary
+def test_long_output_of_failed_module_is_truncated_to_tail(
+    input_file, tmp_path, capsysbinary
 ):
     module = tmp_path / "again.wasm"
-    module.write_bytes(wasmtime.wat2wasm(AGAIN))
+    module.write_bytes(wasmtime.wat2wasm(FLOOD))
 
-    assert main(["task", "try", str(module), "--input", str(given)]) == 1
+    assert main(["task", "try", str(module), "--input", str(input_file)]) == 1
 
-    shown = capsysbinary.readouterr().out
-    assert len(shown) <= MAX_SHOWN_BYTES
-    assert shown.startswith(b"again\nagain\n")
+    stdout = capsysbinary.readouterr().out
+    assert len(stdout) <= MAX_SHOWN_BYTES
+    assert stdout.startswith(b"again\nagain\n")
 
 
-def test_what_a_failed_module_had_put_out_can_go_to_a_file(tmp_path):
+def test_output_of_failed_module_is_written_to_file(tmp_path):
     module, target = tmp_path / "prints.wasm", tmp_path / "output"
     module.write_bytes(PRINTS_AND_TRAPS)
-    named = ["--input", str(module), "--output", str(target)]
+    options = ["--input", str(module), "--output", str(target)]
 
-    assert main(["task", "try", str(module), *named]) == 1
+    assert main(["task", "try", str(module), *options]) == 1
 
     assert target.read_bytes() == b"half"
 
 
-def test_a_module_is_compiled_once(module, given, tmp_path, monkeypatch, capsysbinary):
+def test_compiled_module_is_cached(
+    module, input_file, tmp_path, monkeypatch, capsysbinary
+):
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
-    words = ["task", "try", str(module), "--input", str(given)]
-    assert main(words) == 0
-    (kept,) = (tmp_path / "zerostate" / "modules").glob("*.native")
-    written = kept.stat()
-    assert main(words) == 0
-    assert kept.stat().st_ino == written.st_ino
+    args = ["task", "try", str(module), "--input", str(input_file)]
+    assert main(args) == 0
+    (cached,) = (tmp_path / "zerostate" / "modules").glob("*.native")
+    written = cached.stat()
+    assert main(args) == 0
+    assert cached.stat().st_ino == written.st_ino
 
-    # Without a place for it, it is compiled each time.
-    monkeypatch.setenv("XDG_CACHE_HOME", str(given))
-    assert main(words) == 0
+    # An unusable cache directory only disables caching.
+    monkeypatch.setenv("XDG_CACHE_HOME", str(input_file))
+    assert main(args) == 0
 
 
-def test_after_a_trap_the_fuel_is_not_known(tmp_path, capsys):
+def test_fuel_is_unknown_after_trap(tmp_path, capsys):
     module = tmp_path / "prints.wasm"
     module.write_bytes(PRINTS_AND_TRAPS)
     main(["task", "try", str(module), "--input", str(module)])
     assert "fuel     unknown after a trap" in capsys.readouterr().err
 
 
-def test_too_much_output_is_not_shown_as_used_up_fuel(module, given, tmp_path, capsys):
+def test_output_limit_is_not_reported_as_fuel_exhaustion(
+    module, input_file, tmp_path, capsys
+):
     fields = tmp_path / "fields.json"
     fields.write_text('{"limits": {"output_bytes": 1}}')
 
-    main(["task", "try", str(module), "--input", str(given), "--manifest", str(fields)])
+    main(
+        [
+            "task",
+            "try",
+            str(module),
+            "--input",
+            str(input_file),
+            "--manifest",
+            str(fields),
+        ]
+    )
 
     errors = capsys.readouterr().err
     assert "fuel     unknown after output_limit" in errors

@@ -1,4 +1,4 @@
-"""``zerostate task verify --rerun``: receipts of real runs, run again by real workers."""
+"""``zerostate task verify --rerun`` on real receipts with real workers."""
 
 import dataclasses
 import hashlib
@@ -27,7 +27,7 @@ INPUT = b"one two\nthree\n"
 
 
 def run(name, **limits):
-    """Run an example; return its receipt and all that belongs to it, by name."""
+    """Run an example module and return its receipt, manifest, module and input by name."""
     module = (TASKS / f"{name}.wasm").read_bytes()
     manifest = Manifest(
         name=name,
@@ -68,21 +68,21 @@ def verify(tmp_path, capsys):
     def run(files):
         for name, data in files.items():
             (tmp_path / name).write_bytes(data)
-        named = [f"--{name}={tmp_path / name}" for name in files if name != "receipt"]
+        options = [f"--{name}={tmp_path / name}" for name in files if name != "receipt"]
         receipt = str(tmp_path / "receipt")
-        code = main(["task", "verify", receipt, *named, "--rerun", "--json"])
+        code = main(["task", "verify", receipt, *options, "--rerun", "--json"])
         return code, json.loads(capsys.readouterr().out)
 
     return run
 
 
 def changed(files, **fields):
-    """Return `files` with another receipt that the executor signed, too."""
-    lie = dataclasses.replace(open_receipt(files["receipt"]), **fields)
-    return files | {"receipt": seal_receipt(EXECUTOR, lie)}
+    """Return `files` with a modified receipt, validly signed by the executor."""
+    modified = dataclasses.replace(open_receipt(files["receipt"]), **fields)
+    return files | {"receipt": seal_receipt(EXECUTOR, modified)}
 
 
-def test_an_honest_receipt_is_confirmed_and_a_lie_about_the_output_is_not(verify):
+def test_rerun_confirms_honest_receipt_and_contradicts_wrong_output(verify):
     files = run("word_count")
     code, verdict = verify(files)
     assert (code, verdict["verdict"], verdict["reasons"]) == (0, "confirmed", [])
@@ -95,7 +95,7 @@ def test_an_honest_receipt_is_confirmed_and_a_lie_about_the_output_is_not(verify
     assert verdict["rerun"]["outcome"] == "ok"
 
 
-def test_a_trap_is_confirmed_and_a_deadline_cannot_be_decided(verify):
+def test_rerun_confirms_trap_and_leaves_deadline_undecided(verify):
     files = run("trap")
     assert verify(files)[0] == 0
 

@@ -1,4 +1,4 @@
-"""`zerostate trace verify` on a real task's trace, and on what became of it in a store."""
+"""`zerostate trace verify` on a real task's trace and on tampered copies of it."""
 
 import json
 from dataclasses import replace
@@ -26,11 +26,11 @@ EXECUTOR = IDENTITIES["executor"]
 
 
 def verdict(story, *more):
-    return story.verify(*more).found.verdict
+    return story.verify(*more).result.verdict
 
 
-def rows(found):
-    return {row.name: row for row in found.rows}
+def rows(result):
+    return {row.name: row for row in result.rows}
 
 
 def resigned(story, **changed):
@@ -38,13 +38,13 @@ def resigned(story, **changed):
     return seal_receipt(EXECUTOR, replace(story.receipt, **changed))
 
 
-def test_a_trace_as_it_was_recorded_is_verified(story):
-    found = story.verify().found
+def test_unmodified_trace_is_verified(story):
+    result = story.verify().result
 
-    assert (found.verdict, found.reasons) == ("verified", ())
-    assert found.receipt.receipt == story.receipt
-    assert found.payment.update == story.state.update
-    by_name = rows(found)
+    assert (result.verdict, result.reasons) == ("verified", ())
+    assert result.receipt.receipt == story.receipt
+    assert result.payment.update == story.state.update
+    by_name = rows(result)
     price = str(story.receipt.price)
     assert by_name["price"].claimed == (price,)
     assert (by_name["price"].signed, by_name["price"].paid) == (price, price)
@@ -66,12 +66,12 @@ def test_a_trace_as_it_was_recorded_is_verified(story):
     } <= by_name.keys()
 
 
-def test_a_failed_task_is_verified_by_its_receipt_alone(failed_story):
-    found = failed_story.verify().found
+def test_failed_task_is_verified_by_receipt_alone(failed_story):
+    result = failed_story.verify().result
 
-    assert (found.verdict, found.reasons) == ("verified", ())
-    assert rows(found)["trap"].signed == "unreachable"
-    assert "channel_id" not in rows(found)
+    assert (result.verdict, result.reasons) == ("verified", ())
+    assert rows(result)["trap"].signed == "unreachable"
+    assert "channel_id" not in rows(result)
 
 
 @pytest.mark.parametrize(
@@ -91,25 +91,28 @@ def test_a_failed_task_is_verified_by_its_receipt_alone(failed_story):
     ],
     ids=lambda value: value if isinstance(value, str) else next(iter(value.values())),
 )
-def test_an_altered_claim_differs(story, span, claim, row):
-    found = story.claiming(span, **claim).verify().found
+def test_altered_attribute_differs(story, span, claim, row):
+    result = story.claiming(span, **claim).verify().result
 
-    assert found.verdict == "differs"
-    assert rows(found)[row].verdict == "differs"
+    assert result.verdict == "differs"
+    assert rows(result)[row].verdict == "differs"
     (value,) = claim.values()
-    assert any(row in reason and str(value) in reason for reason in found.reasons)
+    assert any(row in reason and str(value) in reason for reason in result.reasons)
 
 
-def refusing(story, key, *, is_payer, is_failed):
-    """Return the story with one party's check saying that it found something wrong."""
+def with_rejection(story, key, *, is_payer, is_failed):
+    """Return the story with one party's verification attribute set to false."""
 
     def change(span):
-        said = dict(span.attributes)
-        # The payer looks at the receipt, too.
-        if span.name != "payment.verify" or (attr.RECEIPT_VERIFIED in said) != is_payer:
+        attributes = dict(span.attributes)
+        # Only the payer also verifies the receipt.
+        if (
+            span.name != "payment.verify"
+            or (attr.RECEIPT_VERIFIED in attributes) != is_payer
+        ):
             return span
         status = replace(span.status, code=2) if is_failed else span.status
-        claimed = tuple((said | {key: False}).items())
+        claimed = tuple((attributes | {key: False}).items())
         return replace(span, attributes=claimed, status=status)
 
     return story.map(change)
@@ -117,44 +120,46 @@ def refusing(story, key, *, is_payer, is_failed):
 
 @pytest.mark.parametrize("is_failed", [True, False])
 @pytest.mark.parametrize("key", [attr.PAYMENT_VERIFIED, attr.RECEIPT_VERIFIED])
-def test_a_payer_that_found_wrong_what_is_right_differs(story, key, is_failed):
+def test_payer_rejecting_valid_evidence_differs(story, key, is_failed):
     name = key.replace(".", "_")
-    assert rows(story.verify().found)[name].claimed == ("true",)
+    assert rows(story.verify().result)[name].claimed == ("true",)
 
-    found = refusing(story, key, is_payer=True, is_failed=is_failed).verify().found
+    result = (
+        with_rejection(story, key, is_payer=True, is_failed=is_failed).verify().result
+    )
 
-    assert found.verdict == "differs"
-    (reason,) = found.reasons
+    assert result.verdict == "differs"
+    (reason,) = result.reasons
     assert reason.startswith(f"{name}: spans claim")
     assert "false" in reason
 
 
 @pytest.mark.parametrize("is_failed", [True, False])
-def test_a_payee_may_refuse_a_payment_that_it_takes_later(story, is_failed):
-    refused = refusing(
+def test_payee_rejection_is_allowed_only_on_failed_span(story, is_failed):
+    rejected = with_rejection(
         story, attr.PAYMENT_VERIFIED, is_payer=False, is_failed=is_failed
     )
 
-    assert verdict(refused) == ("verified" if is_failed else "differs")
+    assert verdict(rejected) == ("verified" if is_failed else "differs")
 
 
-def test_what_is_verified_by_claim_alone_is_not_signed(story):
-    found = story.without_events(RECEIPT, STATE).verify().found
+def test_verified_attributes_without_evidence_are_not_signed(story):
+    result = story.without_events(RECEIPT, STATE).verify().result
 
     for name in ("payment_verified", "receipt_verified"):
-        row = rows(found)[name]
+        row = rows(result)[name]
         assert (row.claimed, row.verdict) == (("true",), "not signed")
 
 
 @pytest.mark.parametrize("span", ["payment.transaction", "payment.channel.update"])
-def test_an_altered_nonce_differs_from_the_state_beside_it(story, span):
-    found = story.claiming(span, payment__nonce=7).verify().found
+def test_altered_nonce_differs_from_attached_state(story, span):
+    result = story.claiming(span, payment__nonce=7).verify().result
 
-    assert found.verdict == "differs"
-    assert any("nonce" in reason and "7" in reason for reason in found.reasons)
+    assert result.verdict == "differs"
+    assert any("nonce" in reason and "7" in reason for reason in result.reasons)
 
 
-def test_a_span_that_says_the_task_ran_at_another_time_differs(story):
+def test_shifted_execution_time_differs(story):
     def later(span):
         if span.name != "execution.task":
             return span
@@ -163,144 +168,146 @@ def test_a_span_that_says_the_task_ran_at_another_time_differs(story):
             span, start_ns=span.start_ns + shift_ns, end_ns=span.end_ns + shift_ns
         )
 
-    found = story.map(later).verify().found
+    result = story.map(later).verify().result
 
-    assert found.verdict == "differs"
-    assert rows(found)["run_unix_ns"].verdict == "differs"
+    assert result.verdict == "differs"
+    assert rows(result)["run_unix_ns"].verdict == "differs"
 
 
-def test_missing_spans_are_not_held_against_the_evidence(story):
-    """Sampling and dead processes take spans; what was signed is signed."""
-    kept = story.map(
+def test_missing_spans_do_not_invalidate_evidence(story):
+    """Sampling and crashes lose spans, but the signatures remain valid."""
+    sampled = story.map(
         lambda span: (
             span if any(e.name in {RECEIPT, STATE} for e in span.events) else None
         )
     )
 
-    found = kept.verify().found
+    result = sampled.verify().result
 
-    assert found.verdict == "verified"
-    assert rows(found)["fuel_used"].verdict == "not claimed"
+    assert result.verdict == "verified"
+    assert rows(result)["fuel_used"].verdict == "not claimed"
 
 
-def test_a_trace_without_a_receipt_has_no_evidence(story):
-    found = story.without_events(RECEIPT, STATE).verify().found
+def test_trace_without_receipt_has_no_evidence(story):
+    result = story.without_events(RECEIPT, STATE).verify().result
 
-    assert found.verdict == "no evidence"
-    by_name = rows(found)
+    assert result.verdict == "no evidence"
+    by_name = rows(result)
     assert by_name["fuel_used"].claimed
-    assert {row.verdict for row in found.rows} == {"not signed"}
+    assert {row.verdict for row in result.rows} == {"not signed"}
 
 
-def test_a_payment_alone_does_not_prove_the_task(story):
-    found = story.without_events(RECEIPT).verify().found
+def test_payment_without_receipt_has_no_evidence(story):
+    result = story.without_events(RECEIPT).verify().result
 
-    assert found.verdict == "no evidence"
-    assert found.payment is not None
-
-
-def test_a_receipt_alone_does_not_prove_the_payment(story):
-    found = story.without_events(STATE).verify().found
-
-    assert found.verdict == "unpaid"
-    assert rows(found)["nonce"].verdict == "not signed"
+    assert result.verdict == "no evidence"
+    assert result.payment is not None
 
 
-def test_a_receipt_of_another_trace_differs(story):
+def test_receipt_without_payment_is_unpaid(story):
+    result = story.without_events(STATE).verify().result
+
+    assert result.verdict == "unpaid"
+    assert rows(result)["nonce"].verdict == "not signed"
+
+
+def test_receipt_for_other_trace_differs(story):
     data = resigned(story, trace_id="ab" * 16)
     update = replace(story.state.update, receipt_sha256=receipt_sha256(data))
 
-    found = (
+    result = (
         story.with_evidence(RECEIPT, data)
         .with_evidence(STATE, story.signed(update))
         .claiming("execution.receipt.generate", receipt__sha256=receipt_sha256(data))
         .verify()
-        .found
+        .result
     )
 
-    assert found.verdict == "differs"
-    assert [row.name for row in found.rows if row.verdict == "differs"] == ["trace_id"]
+    assert result.verdict == "differs"
+    assert [row.name for row in result.rows if row.verdict == "differs"] == ["trace_id"]
 
 
-def test_two_receipts_of_one_task_conflict(story):
-    found = story.and_evidence(RECEIPT, resigned(story, price=Minor(1))).verify().found
+def test_two_receipts_for_one_task_conflict(story):
+    result = (
+        story.and_evidence(RECEIPT, resigned(story, price=Minor(1))).verify().result
+    )
 
-    assert found.verdict == "conflicting"
-    assert "2 different receipts" in found.reasons[0]
+    assert result.verdict == "conflicting"
+    assert "2 different receipts" in result.reasons[0]
 
 
-def test_a_receipt_of_another_task_beside_the_right_one_differs(story):
+def test_extra_receipt_for_other_task_differs(story):
     other = resigned(story, task_id=new_task_id())
 
     assert verdict(story.and_evidence(RECEIPT, other)) == "differs"
 
 
-def test_a_receipt_that_another_peer_signed_is_forged(story):
-    stranger = Identity.generate()
-    sealed = seal_receipt(stranger, replace(story.receipt, executor=stranger.peer_id))
-    # The stranger's own receipt is well signed, but nobody in this trace is paid for it.
+def test_foreign_receipt_differs_and_bad_signature_is_forged(story):
+    outsider = Identity.generate()
+    sealed = seal_receipt(outsider, replace(story.receipt, executor=outsider.peer_id))
+    # The signature is valid, but the signer is not the executor in this trace.
     assert verdict(story.with_evidence(RECEIPT, sealed)) == "differs"
 
     broken = bytearray(story.sealed_receipt)
     broken[broken.index(story.receipt.task_id.encode()) + 8] ^= 1
-    found = story.with_evidence(RECEIPT, bytes(broken)).verify().found
-    assert found.verdict == "forged"
-    assert "signature" in found.reasons[0]
+    result = story.with_evidence(RECEIPT, bytes(broken)).verify().result
+    assert result.verdict == "forged"
+    assert "signature" in result.reasons[0]
 
 
 @pytest.mark.parametrize("role", ["requester", "executor"])
-def test_a_state_that_another_key_signed_is_forged(story, role):
+def test_state_signed_by_other_key_is_forged(story, role):
     signed = story.signed(story.state.update, **{role: EthKey.generate()})
 
-    found = story.with_evidence(STATE, signed).verify().found
+    result = story.with_evidence(STATE, signed).verify().result
 
-    assert found.verdict == "forged"
-    assert "did not sign this state" in found.reasons[0]
+    assert result.verdict == "forged"
+    assert "did not sign this state" in result.reasons[0]
 
 
-def test_a_state_with_one_signature_only_is_forged(story):
+def test_state_with_one_signature_is_forged(story):
     signed = encode_state(replace(story.state, payee_signature=b""))
 
     assert verdict(story.with_evidence(STATE, signed)) == "forged"
 
 
-def test_a_payment_for_another_task_differs(story):
+def test_payment_for_other_task_differs(story):
     update = replace(story.state.update, task_id=new_task_id())
 
-    found = story.with_evidence(STATE, story.signed(update)).verify().found
+    result = story.with_evidence(STATE, story.signed(update)).verify().result
 
-    assert found.verdict == "differs"
-    assert any("pays for another task" in reason for reason in found.reasons)
+    assert result.verdict == "differs"
+    assert any("pays for another task" in reason for reason in result.reasons)
 
 
-def test_a_payment_for_another_receipt_differs(story):
+def test_payment_for_other_receipt_differs(story):
     update = replace(story.state.update, receipt_sha256="1" * 64)
 
-    found = story.with_evidence(STATE, story.signed(update)).verify().found
+    result = story.with_evidence(STATE, story.signed(update)).verify().result
 
-    assert found.verdict == "differs"
-    assert rows(found)["receipt_sha256"].paid == "1" * 64
+    assert result.verdict == "differs"
+    assert rows(result)["receipt_sha256"].paid == "1" * 64
 
 
-def test_a_payment_of_less_than_the_price_differs(story):
+def test_underpayment_differs(story):
     update = replace(story.state.update, net=Minor(1), amount=Minor(1))
 
-    found = story.with_evidence(STATE, story.signed(update)).verify().found
+    result = story.with_evidence(STATE, story.signed(update)).verify().result
 
-    assert found.verdict == "differs"
-    assert rows(found)["price"].paid == "1"
+    assert result.verdict == "differs"
+    assert rows(result)["price"].paid == "1"
 
 
-def test_a_payment_to_another_peer_differs(story):
+def test_payment_to_other_peer_differs(story):
     thief, key = Identity.generate(), EthKey.generate()
     terms = replace(story.terms, payee=thief.peer_id, payee_address=None)
     terms = with_payee(terms, make_binding(thief, key))
     signed = story.signed(story.state.update, terms, executor=key)
 
-    found = story.with_evidence(STATE, signed).verify().found
+    result = story.with_evidence(STATE, signed).verify().result
 
-    assert found.verdict == "differs"
-    assert rows(found)["executor"].paid == thief.peer_id
+    assert result.verdict == "differs"
+    assert rows(result)["executor"].paid == thief.peer_id
 
 
 @pytest.fixture(scope="module")
@@ -315,24 +322,24 @@ def stack(story, tmp_path_factory):
         yield stack
 
 
-def test_a_task_that_cost_nothing_is_not_called_paid(story):
+def test_free_task_is_not_reported_as_paid(story):
     free = (
         story.with_evidence(RECEIPT, resigned(story, price=Minor(0)))
         .without_events(STATE)
         .map(lambda span: replace(span, attributes=()))
     )
 
-    told = [line for line, _ in free.verify().lines()]
+    lines = [line for line, _ in free.verify().lines()]
 
-    assert told[-1] == "The trace is verified: signed as claimed, with nothing to pay."
+    assert lines[-1] == "The trace is verified: signed as claimed, with nothing to pay."
 
 
-def test_the_command_prints_a_table_and_ends_with_0(story, stack, capsys):
+def test_command_prints_table_and_exits_0(story, stack, capsys):
     code = main(["trace", "verify", story.trace_id, "--url", stack.ready["ui"]])
 
-    told = capsys.readouterr()
-    assert (code, told.err) == (0, "")
-    lines = told.out.splitlines()
+    captured = capsys.readouterr()
+    assert (code, captured.err) == (0, "")
+    lines = captured.out.splitlines()
     assert lines[0] == f"Trace {story.trace_id}"
     price = str(story.receipt.price)
     assert [line.split() for line in lines if line.startswith("  price ")] == [
@@ -342,7 +349,7 @@ def test_the_command_prints_a_table_and_ends_with_0(story, stack, capsys):
 
 
 @pytest.mark.parametrize("command", ["verify", "show"])
-def test_the_first_digits_of_its_id_name_a_trace(story, stack, capsys, command):
+def test_command_accepts_trace_id_prefix(story, stack, capsys, command):
     typed = f" {story.trace_id[:10].upper()} "
 
     assert main(["trace", command, typed, "--url", stack.ready["ui"]]) == 0
@@ -350,7 +357,7 @@ def test_the_first_digits_of_its_id_name_a_trace(story, stack, capsys, command):
     assert f"Trace {story.trace_id}" in capsys.readouterr().out.splitlines()
 
 
-def test_the_command_gives_all_of_it_as_json(story, stack, capsys):
+def test_command_prints_json_verdict(story, stack, capsys):
     arguments = [
         "trace",
         "verify",
@@ -362,14 +369,14 @@ def test_the_command_gives_all_of_it_as_json(story, stack, capsys):
 
     assert main(arguments) == 0
 
-    told = json.loads(capsys.readouterr().out)
-    assert (told["trace_id"], told["verdict"]) == (story.trace_id, "verified")
-    assert told["receipt"]["task_id"] == story.receipt.task_id
-    assert told["payment"]["channel_id"] == story.terms.channel_id
-    assert told["payment"]["amount"] == story.receipt.price
+    document = json.loads(capsys.readouterr().out)
+    assert (document["trace_id"], document["verdict"]) == (story.trace_id, "verified")
+    assert document["receipt"]["task_id"] == story.receipt.task_id
+    assert document["payment"]["channel_id"] == story.terms.channel_id
+    assert document["payment"]["amount"] == story.receipt.price
 
 
-def test_a_trace_that_is_not_there_is_told_as_json_too(stack, capsys):
+def test_missing_trace_is_reported_as_json(stack, capsys):
     arguments = ["trace", "verify", "ab" * 16, "--url", stack.ready["ui"], "--json"]
 
     assert main(arguments) == 2
@@ -377,10 +384,10 @@ def test_a_trace_that_is_not_there_is_told_as_json_too(stack, capsys):
     assert json.loads(capsys.readouterr().out)["error"]["code"] == "trace_not_found"
 
 
-def test_a_chain_is_not_asked_about_an_unfunded_channel(story, stack, capsys):
+def test_chain_option_is_rejected_for_unfunded_channel(story, stack, capsys):
     ui = stack.ready["ui"]
     arguments = ["trace", "verify", story.trace_id, "--url", ui, "--chain", "http://x"]
 
     assert main(arguments) == 2
 
-    assert "this channel is unfunded; no chain knows it" in capsys.readouterr().err
+    assert "this channel is unfunded and not on any chain" in capsys.readouterr().err

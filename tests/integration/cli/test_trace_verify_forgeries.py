@@ -1,4 +1,4 @@
-"""`zerostate trace verify` on states that do not go together, and on no evidence."""
+"""`zerostate trace verify` on conflicting channel states and malformed evidence."""
 
 from dataclasses import replace
 
@@ -14,46 +14,46 @@ RECEIPT, STATE = attr.EVENT_RECEIPT_ISSUED, attr.EVENT_PAYMENT_STATE
 
 
 def verdict(story, *more):
-    return story.verify(*more).found.verdict
+    return story.verify(*more).result.verdict
 
 
-def rows(found):
-    return {row.name: row for row in found.rows}
+def rows(result):
+    return {row.name: row for row in result.rows}
 
 
 def test_two_states_with_one_nonce_conflict(story):
     update = story.state.update
     other = replace(update, net=Minor(update.net + 5), amount=Minor(update.amount + 5))
 
-    found = story.and_evidence(STATE, story.signed(other)).verify().found
+    result = story.and_evidence(STATE, story.signed(other)).verify().result
 
-    assert found.verdict == "conflicting"
-    assert "two states with nonce 1" in found.reasons[0]
+    assert result.verdict == "conflicting"
+    assert "two states with nonce 1" in result.reasons[0]
 
 
-def test_a_state_that_takes_money_back_conflicts(story):
+def test_state_that_decreases_net_conflicts(story):
     update = story.state.update
     later = replace(update, nonce=update.nonce + 1, net=Minor(1), amount=Minor(1))
     added = story.and_evidence(STATE, story.signed(later), payment__nonce=2)
 
-    found = added.verify().found
+    result = added.verify().result
 
-    assert found.verdict == "conflicting"
-    assert "takes back" in found.reasons[0]
+    assert result.verdict == "conflicting"
+    assert "takes back" in result.reasons[0]
 
 
-def test_a_task_that_is_paid_on_two_channels_conflicts(story):
+def test_payment_on_two_channels_conflicts(story):
     terms = replace(story.terms, salt=b"\7" * 32)
     twice = story.signed(story.state.update, terms)
 
-    found = story.and_evidence(STATE, twice).verify().found
+    result = story.and_evidence(STATE, twice).verify().result
 
-    assert found.verdict == "conflicting"
-    assert "2 channels" in found.reasons[0]
+    assert result.verdict == "conflicting"
+    assert "2 channels" in result.reasons[0]
 
 
 def streamed(story, *amounts):
-    """Return the story with a state for each amount before the one it has."""
+    """Return the story with an interim state for each amount before the final state."""
     last = story.state.update
     added = story.without_events(STATE)
     updates = [
@@ -84,12 +84,12 @@ def streamed(story, *amounts):
         )
     )
     for update in updates:
-        # Interim states stand on spans of their own; what those claim is their own.
-        added = added.map(_beside(story, added, update))
+        # Attach interim states to a span that does not claim the final nonce.
+        added = added.map(_attach_state(story, added, update))
     return added
 
 
-def _beside(story, added, update):
+def _attach_state(story, added, update):
     transaction = added.named("payment.transaction")
     done = []
 
@@ -98,25 +98,25 @@ def _beside(story, added, update):
             return span
         done.append(span)
         event = next(e for e in transaction.events if e.name == STATE)
-        said = dict(event.attributes) | {
+        attributes = dict(event.attributes) | {
             attr.PAYMENT_STATE_BYTES: story.signed(update),
             attr.PAYMENT_NONCE: update.nonce,
         }
-        carried = replace(event, attributes=tuple(said.items()))
+        carried = replace(event, attributes=tuple(attributes.items()))
         return replace(span, events=(*span.events, carried))
 
     return change
 
 
-def test_a_stream_of_payments_is_verified_by_its_last_state(story):
-    found = streamed(story, 100, 700).verify().found
+def test_streamed_payment_is_verified_by_last_state(story):
+    result = streamed(story, 100, 700).verify().result
 
-    assert (found.verdict, found.reasons) == ("verified", ())
-    assert found.payment.update.nonce == 3
-    assert rows(found)["price"].paid == str(story.receipt.price)
+    assert (result.verdict, result.reasons) == ("verified", ())
+    assert result.payment.update.nonce == 3
+    assert rows(result)["price"].paid == str(story.receipt.price)
 
 
-def test_a_stream_that_never_names_the_receipt_is_unpaid(story):
+def test_streamed_payment_without_receipt_hash_is_unpaid(story):
     manifest = story.receipt.manifest_sha256
     update = replace(
         story.state.update, amount=Minor(9), net=Minor(9), receipt_sha256=manifest
@@ -125,26 +125,26 @@ def test_a_stream_that_never_names_the_receipt_is_unpaid(story):
         "payment.transaction", payment__amount=9
     )
 
-    found = partly.verify().found
+    result = partly.verify().result
 
-    assert found.verdict == "unpaid"
-    assert any("signed states pay 9" in reason for reason in found.reasons)
+    assert result.verdict == "unpaid"
+    assert any("signed states pay 9" in reason for reason in result.reasons)
 
 
-def test_a_stream_whose_states_do_not_add_up_conflicts(story):
+def test_streamed_payment_with_inconsistent_amounts_conflicts(story):
     update = story.state.update
     more = replace(
         update, nonce=2, net=Minor(update.net + 50), amount=Minor(update.amount + 1)
     )
 
-    found = (
-        story.and_evidence(STATE, story.signed(more), payment__nonce=2).verify().found
+    result = (
+        story.and_evidence(STATE, story.signed(more), payment__nonce=2).verify().result
     )
 
-    assert found.verdict == "conflicting"
+    assert result.verdict == "conflicting"
 
 
-def test_the_opening_state_of_the_channel_is_no_payment(story):
+def test_opening_state_is_not_a_payment(story):
     added = story.and_evidence(STATE, story.signed(OPENING), payment__nonce=0)
 
     assert verdict(added) == "differs"  # its span claims nonce 1
@@ -156,23 +156,23 @@ def test_the_opening_state_of_the_channel_is_no_payment(story):
     ids=["empty", "zeros", "garbage", "oversized"],
 )
 @pytest.mark.parametrize("event", [RECEIPT, STATE])
-def test_bytes_that_are_no_evidence_are_forged(story, event, data):
-    found = story.with_evidence(event, data).verify().found
+def test_malformed_evidence_is_forged(story, event, data):
+    result = story.with_evidence(event, data).verify().result
 
-    assert found.verdict == "forged"
-    assert event in found.reasons[0]
+    assert result.verdict == "forged"
+    assert event in result.reasons[0]
 
 
-def test_evidence_that_grew_beyond_its_bound_is_not_looked_at(story):
+def test_oversized_evidence_is_forged(story):
     padded = story.sealed_receipt + b"\0" * MAX_RECEIPT_BYTES
 
-    found = story.with_evidence(RECEIPT, padded).verify().found
+    result = story.with_evidence(RECEIPT, padded).verify().result
 
-    assert found.verdict == "forged"
-    assert "4096" in found.reasons[0]
+    assert result.verdict == "forged"
+    assert "4096" in result.reasons[0]
 
 
-def test_evidence_of_another_type_than_bytes_is_forged(story):
+def test_non_bytes_evidence_is_forged(story):
     def number(event):
         if event.name != RECEIPT:
             return event
@@ -181,12 +181,12 @@ def test_evidence_of_another_type_than_bytes_is_forged(story):
     assert verdict(story.with_events(number)) == "forged"
 
 
-def test_reasons_stay_few_however_much_is_forged(story):
+def test_number_of_reasons_is_limited(story):
     added = story
     for number in range(3 * MAX_TOLD):
         added = added.and_evidence(RECEIPT, bytes([number]))
 
-    found = added.verify().found
+    result = added.verify().result
 
-    assert found.verdict == "forged"
-    assert len(found.reasons) <= MAX_TOLD + 2
+    assert result.verdict == "forged"
+    assert len(result.reasons) <= MAX_TOLD + 2

@@ -42,8 +42,8 @@ def backend(tmp_path_factory):
 
 
 @dataclass
-class Ended:
-    """A task that is paid on a channel of the chain, and how the channel ended."""
+class PaidChannel:
+    """A task paid on an on-chain channel, with the channel's settlement if any."""
 
     story: Story
     url: str
@@ -51,8 +51,8 @@ class Ended:
     block_number: int | None
 
     def settlement(self, **changed: object) -> ResourceSpans:
-        """Return the trace in which the requester tells of the settlement."""
-        said = {
+        """Return the requester's settlement trace."""
+        attributes = {
             attr.CHANNEL_ID: self.story.terms.channel_id,
             attr.PAYMENT_TX_HASH: self.tx_hash,
             attr.PAYMENT_BLOCK_NUMBER: self.block_number,
@@ -65,41 +65,41 @@ class Ended:
             name="payment.channel.settle",
             start_ns=paid.end_ns,
             end_ns=paid.end_ns + 1,
-            attributes=tuple(said.items()),
+            attributes=tuple(attributes.items()),
             links=(Link(paid.trace_id, paid.span_id),),
         )
         return of_service("requester", root)
 
     def verify(self, *more: ResourceSpans):
-        return self.story.verify(*more, chain=self.url).found
+        return self.story.verify(*more, chain=self.url).result
 
 
 @pytest.fixture
-def ended(backend, story, tmp_path):
-    """Open a channel, pay the task on it and end it in one of several ways."""
+def make_channel(backend, story, tmp_path):
+    """Return a factory that opens a channel, pays the task and closes it as specified."""
 
-    def end(how: str) -> Ended:
-        return trio.run(_end, backend, story, tmp_path, how)
+    def end(mode: str) -> PaidChannel:
+        return trio.run(_end, backend, story, tmp_path, mode)
 
     return end
 
 
-async def _end(backend, recorded, folder, how):
+async def _end(backend, recorded, folder, mode):
     payer_key, payee_key = EthKey.generate(), EthKey.generate()
     keys = {"requester": payer_key, "executor": payee_key}
     async with AsyncExitStack() as stack:
 
-        async def reach(key, name):
+        async def connect(key, name):
             opened = open_chain(config(backend.url, folder / name), key)
             return await stack.enter_async_context(opened)
 
-        bank = await reach(next(backend.keys), "bank")
+        bank = await connect(next(backend.keys), "bank")
         if backend.contract is None:
             receipt = await bank.confirm(await bank.deploy())
             backend.contract = receipt.contract
         await bank.confirm(await bank.transfer(payer_key.address, GAS_MONEY))
         await bank.use_contract(backend.contract)
-        payer = await reach(payer_key, "payer")
+        payer = await connect(payer_key, "payer")
         await payer.use_contract(backend.contract)
 
         terms = _terms(payer, payer_key, payee_key)
@@ -109,14 +109,16 @@ async def _end(backend, recorded, folder, how):
         for name in ("payment.transaction", "payment.verify", "payment.channel.update"):
             story = story.claiming(name, channel__id=terms.channel_id)
         receipt = None
-        if how != "never opened":
+        if mode != "never opened":
             await _open(payer, terms)
-        if how == "together":
+        if mode == "together":
             receipt = await _close(payer, story)
-        elif how == "stale":
+        elif mode == "stale":
             receipt = await _close_stale(payer, terms, backend)
         tx_hash = receipt and receipt.tx_hash
-        return Ended(story, backend.url, tx_hash, receipt and receipt.block.number)
+        return PaidChannel(
+            story, backend.url, tx_hash, receipt and receipt.block.number
+        )
 
 
 def _terms(chain, payer_key, payee_key) -> ChannelTerms:
@@ -167,53 +169,53 @@ async def _close_stale(chain, terms, backend):
     return await chain.confirm(await chain.settle(terms.channel_id))
 
 
-def rows(found):
-    return {row.name: row for row in found.rows}
+def rows(result):
+    return {row.name: row for row in result.rows}
 
 
-def test_a_channel_that_was_closed_by_both_is_settled_as_paid(ended):
-    channel = ended("together")
+def test_cooperative_close_is_verified(make_channel):
+    channel = make_channel("together")
 
-    found = channel.verify(channel.settlement())
+    result = channel.verify(channel.settlement())
 
-    assert (found.verdict, found.reasons) == ("verified", ())
-    by_name = rows(found)
+    assert (result.verdict, result.reasons) == ("verified", ())
+    by_name = rows(result)
     assert by_name["settlement_tx"].claimed == (channel.tx_hash,)
     assert by_name["settlement_tx"].settled == channel.tx_hash
     assert by_name["settlement_block"].settled == str(channel.block_number)
     assert by_name["settled_net"].settled == str(channel.story.state.update.net)
     assert {by_name[name].verdict for name in by_name if "settle" in name} == {"agrees"}
-    assert found.settlement.answer.status == "settled"
-    assert found.settlement.trace_ids == (f"{SETTLEMENT_TRACE:032x}",)
+    assert result.settlement.answer.status == "settled"
+    assert result.settlement.trace_ids == (f"{SETTLEMENT_TRACE:032x}",)
 
 
-def test_without_the_chain_the_settlement_is_only_claimed(ended):
-    channel = ended("together")
+def test_settlement_is_unchecked_without_chain_option(make_channel):
+    channel = make_channel("together")
 
-    shown = channel.story.verify(channel.settlement())
+    verified = channel.story.verify(channel.settlement())
 
-    assert shown.found.verdict == "verified"
-    assert rows(shown.found)["settlement_tx"].verdict == "not signed"
-    assert "was not asked there" in [line for line, _ in shown.lines()][-1]
-
-
-def test_the_chain_is_asked_also_where_no_span_tells_of_a_settlement(ended):
-    found = ended("together").verify()
-
-    assert found.verdict == "verified"
-    assert rows(found)["settlement_tx"].settled
+    assert verified.result.verdict == "verified"
+    assert rows(verified.result)["settlement_tx"].verdict == "not signed"
+    assert "were not checked" in [line for line, _ in verified.lines()][-1]
 
 
-def test_an_open_channel_with_its_deposit_is_verified_and_not_settled(ended):
-    found = ended("left open").verify()
+def test_chain_is_queried_without_settlement_trace(make_channel):
+    result = make_channel("together").verify()
 
-    assert found.verdict == "verified"
-    assert found.settlement.answer.status == "open"
-    assert "settled_net" not in rows(found)
+    assert result.verdict == "verified"
+    assert rows(result)["settlement_tx"].settled
 
 
-def test_an_open_channel_is_reported_with_its_deposit_and_how_to_settle_it(ended):
-    channel = ended("left open")
+def test_open_funded_channel_is_verified_but_unsettled(make_channel):
+    result = make_channel("left open").verify()
+
+    assert result.verdict == "verified"
+    assert result.settlement.answer.status == "open"
+    assert "settled_net" not in rows(result)
+
+
+def test_open_channel_report_shows_deposit_and_close_command(make_channel):
+    channel = make_channel("left open")
 
     *_, state, advice = (
         line for line, _ in channel.story.verify(chain=channel.url).lines()
@@ -223,34 +225,34 @@ def test_an_open_channel_is_reported_with_its_deposit_and_how_to_settle_it(ended
     assert advice.endswith(f"zerostate channel close {channel.story.terms.channel_id}")
 
 
-def test_a_channel_that_was_settled_by_an_older_state_differs(ended):
-    channel = ended("stale")
+def test_settlement_with_stale_state_differs(make_channel):
+    channel = make_channel("stale")
 
-    found = channel.verify(channel.settlement(payment__nonce=0))
+    result = channel.verify(channel.settlement(payment__nonce=0))
 
-    assert found.verdict == "differs"
-    assert rows(found)["settled_nonce"].settled == "0"
-    assert any("older than the payment's" in reason for reason in found.reasons)
+    assert result.verdict == "differs"
+    assert rows(result)["settled_nonce"].settled == "0"
+    assert any("older than the payment's" in reason for reason in result.reasons)
 
 
-def test_a_settlement_that_never_was_differs(ended):
-    channel = ended("left open")
+def test_claimed_settlement_missing_on_chain_differs(make_channel):
+    channel = make_channel("left open")
     claimed = channel.settlement(
         payment__tx_hash="0x" + "1" * 64, payment__block_number=3
     )
 
-    found = channel.verify(claimed)
+    result = channel.verify(claimed)
 
-    assert found.verdict == "differs"
-    assert any("no such transaction" in reason for reason in found.reasons)
-    assert any("not settled, but open" in reason for reason in found.reasons)
+    assert result.verdict == "differs"
+    assert any("no such transaction" in reason for reason in result.reasons)
+    assert any("not settled, but open" in reason for reason in result.reasons)
 
 
-def test_a_channel_without_money_behind_it_differs(ended):
-    found = ended("never opened").verify()
+def test_channel_missing_on_chain_differs(make_channel):
+    result = make_channel("never opened").verify()
 
-    assert found.verdict == "differs"
-    assert any("nothing is locked" in reason for reason in found.reasons)
+    assert result.verdict == "differs"
+    assert any("nothing is locked" in reason for reason in result.reasons)
 
 
 @pytest.mark.parametrize(
@@ -263,34 +265,34 @@ def test_a_channel_without_money_behind_it_differs(ended):
     ],
     ids=["transaction", "block", "nonce", "endless nonce"],
 )
-def test_an_altered_claim_of_the_settlement_differs(ended, changed, row):
-    channel = ended("together")
+def test_altered_settlement_attribute_differs(make_channel, changed, row):
+    channel = make_channel("together")
 
-    found = channel.verify(channel.settlement(**changed))
+    result = channel.verify(channel.settlement(**changed))
 
-    assert found.verdict == "differs"
-    assert rows(found)[row].verdict == "differs"
+    assert result.verdict == "differs"
+    assert rows(result)[row].verdict == "differs"
 
 
-def test_the_settlement_of_another_channel_differs(ended):
-    channel = ended("together")
+def test_settlement_of_other_channel_differs(make_channel):
+    channel = make_channel("together")
     other = channel.settlement(channel__id="0x" + "1" * 64)
 
-    found = channel.story.verify(other).found
+    result = channel.story.verify(other).result
 
-    assert found.verdict == "differs"
-    assert "another channel" in found.reasons[0]
+    assert result.verdict == "differs"
+    assert "another channel" in result.reasons[0]
 
 
-def test_a_chain_that_does_not_answer_is_no_verdict(ended):
-    channel = ended("left open")
+def test_unreachable_chain_raises(make_channel):
+    channel = make_channel("left open")
 
     with pytest.raises(ChainUnreachableError):
         channel.story.verify(chain=f"http://{NOBODY}")
 
 
-def test_an_unreachable_chain_is_named_with_its_port_and_without_secrets(ended):
-    channel = ended("left open")
+def test_unreachable_chain_error_omits_credentials(make_channel):
+    channel = make_channel("left open")
 
     with pytest.raises(ChainUnreachableError) as caught:
         channel.story.verify(chain=f"http://ann:secret@{NOBODY}/secret?key=secret")
@@ -299,8 +301,8 @@ def test_an_unreachable_chain_is_named_with_its_port_and_without_secrets(ended):
     assert "secret" not in str(caught.value)
 
 
-def test_the_channel_of_another_chain_is_not_looked_for_here(ended):
-    channel = ended("left open")
+def test_channel_on_other_chain_is_rejected(make_channel):
+    channel = make_channel("left open")
     terms = replace(channel.story.terms, chain_id=1)
     signed = channel.story.signed(channel.story.state.update, terms)
 
@@ -308,8 +310,8 @@ def test_the_channel_of_another_chain_is_not_looked_for_here(ended):
         channel.story.with_evidence(STATE, signed).verify(chain=channel.url)
 
 
-def test_a_trace_without_a_signed_state_is_judged_though_no_chain_can_be_asked(story):
-    shown = story.without_events(STATE).verify(chain=f"http://{NOBODY}")
+def test_trace_without_signed_state_skips_chain_query(story):
+    verified = story.without_events(STATE).verify(chain=f"http://{NOBODY}")
 
-    assert (shown.found.verdict, shown.exit_code) == ("unpaid", 6)
-    assert "No chain was asked" in [line for line, _ in shown.lines()][-1]
+    assert (verified.result.verdict, verified.exit_code) == ("unpaid", 6)
+    assert "Chain not queried" in [line for line, _ in verified.lines()][-1]

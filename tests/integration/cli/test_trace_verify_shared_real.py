@@ -1,4 +1,4 @@
-"""`zerostate trace verify` on what both ends record of payments that share a state."""
+"""`zerostate trace verify` on real payer and payee spans of batched payments."""
 
 from dataclasses import dataclass, replace
 
@@ -34,7 +34,7 @@ class Task:
 
 
 def run_task(pair, price):
-    """Let the payee issue a receipt, in a trace of the task's own."""
+    """Issue a receipt from the payee in a new trace."""
     tracer = pair.spans.provider.get_tracer("test")
     with tracer.start_as_current_span("task") as span:
         trace_id = TraceIdHex(f"{span.get_span_context().trace_id:032x}")
@@ -66,13 +66,13 @@ async def pay(pair, channel_id, task) -> Payment:
 
 
 async def pay_together(pair, channel_id, tasks):
-    """Pay for all while the channel is held, so that they wait for it together.
+    """Queue all payments while holding the channel lock, so that they share one state.
 
-    Returns which were not paid.
+    Returns the tasks that were not paid.
     """
     unpaid = []
 
-    async def begin(task):
+    async def try_pay(task):
         try:
             await pay(pair, channel_id, task)
         except PeerUnreachableError:
@@ -83,13 +83,13 @@ async def pay_together(pair, channel_id, tasks):
         pair.payer._ledger.locks.hold(channel_id),
     ):
         for task in tasks:
-            nursery.start_soon(begin, task)
+            nursery.start_soon(try_pay, task)
             await trio.testing.wait_all_tasks_blocked()
     return unpaid
 
 
 def verified(pair, task, *, is_recorded=lambda _span: True):
-    """Return the verdict on what was recorded of one task."""
+    """Return the verdict on one task's recorded spans."""
     spans = [
         span
         for span in pair.spans.spans
@@ -97,11 +97,11 @@ def verified(pair, task, *, is_recorded=lambda _span: True):
     ]
     encoded = encode_spans(spans).SerializeToString()
     groups = tuple(decode_protobuf(encoded).batch.resource_spans)
-    return Story(task.trace_id, groups, {}).verify().found
+    return Story(task.trace_id, groups, {}).verify().result
 
 
 async def paid_together(directory, again=()):
-    """Pay for all; if they are paid again, the first state's answer was lost."""
+    """Pay for all tasks. With `again`, lose the first response and retry in that order."""
     async with open_pair(directory) as pair:
         channel_id = await pair.payer.open_channel(PAYEE.peer_id, Minor(1000))
         tasks = [run_task(pair, 10 + number) for number in range(TASKS)]
@@ -119,35 +119,41 @@ async def _lost():
 
 
 def is_payees(span):
-    """Whether the payee recorded it, or it has the receipt."""
+    """Return whether the span comes from the payee or carries the receipt."""
     name = span.name
     return name in {"task", "payment.channel.update"} or (
         name == "payment.verify" and attr.RECEIPT_VERIFIED not in span.attributes
     )
 
 
-def test_each_task_of_a_shared_state_is_verified_by_its_own_trace(tmp_path):
+def test_each_batched_task_is_verified_by_its_trace(tmp_path):
     pair, tasks = trio.run(paid_together, tmp_path)
 
-    found = [verified(pair, task) for task in tasks]
+    results = [verified(pair, task) for task in tasks]
 
-    assert [(one.verdict, one.reasons) for one in found] == [("verified", ())] * TASKS
-    assert {one.payment.update.nonce for one in found} == {1}
-    assert [one.payment.update.amount for one in found] == [10, 11, 12]
+    assert [(result.verdict, result.reasons) for result in results] == [
+        ("verified", ())
+    ] * TASKS
+    assert {result.payment.update.nonce for result in results} == {1}
+    assert [result.payment.update.amount for result in results] == [10, 11, 12]
 
 
-def test_what_the_payee_alone_recorded_verifies_each_task(tmp_path):
+def test_payee_spans_alone_verify_each_task(tmp_path):
     pair, tasks = trio.run(paid_together, tmp_path)
 
-    found = [verified(pair, task, is_recorded=is_payees) for task in tasks]
+    results = [verified(pair, task, is_recorded=is_payees) for task in tasks]
 
-    assert [(one.verdict, one.reasons) for one in found] == [("verified", ())] * TASKS
+    assert [(result.verdict, result.reasons) for result in results] == [
+        ("verified", ())
+    ] * TASKS
 
 
 @pytest.mark.parametrize("again", [(0, 1, 2), (1, 0, 2), (2, 1, 0)])
-def test_tasks_are_verified_though_their_state_was_sent_again(tmp_path, again):
+def test_tasks_are_verified_after_state_is_resent(tmp_path, again):
     pair, tasks = trio.run(paid_together, tmp_path, again)
 
-    found = [verified(pair, task) for task in tasks]
+    results = [verified(pair, task) for task in tasks]
 
-    assert [(one.verdict, one.reasons) for one in found] == [("verified", ())] * TASKS
+    assert [(result.verdict, result.reasons) for result in results] == [
+        ("verified", ())
+    ] * TASKS

@@ -1,4 +1,4 @@
-"""What tests of commands share."""
+"""Shared fixtures for CLI tests."""
 
 import socket
 

@@ -1,4 +1,4 @@
-"""cli.doctor: what it says of a peer's settings, and of its test span."""
+"""The peer settings, installation and test span checks of ``zerostate doctor``."""
 
 import asyncio
 import json
@@ -13,14 +13,16 @@ CHAIN = {"url": "http://127.0.0.1:8545", "contract": f"0x{'1' * 40}"}
 
 
 @pytest.mark.parametrize(
-    ("confirmations", "found"),
+    ("confirmations", "expected"),
     [
         (127, [True]),
         (128, [True, None]),
         (257, [False]),
     ],
 )
-def test_a_peer_that_needs_an_archive_node_is_told_so(tmp_path, confirmations, found):
+def test_peer_checks_warn_when_archive_node_is_needed(
+    tmp_path, confirmations, expected
+):
     settings = {
         "service_name": "ann",
         "data_dir": str(tmp_path),
@@ -30,13 +32,13 @@ def test_a_peer_that_needs_an_archive_node_is_told_so(tmp_path, confirmations, f
     path.write_text(json.dumps(settings))
 
     checks = list(peer_checks(path))
-    assert [check.is_good for check in checks] == found
+    assert [check.is_good for check in checks] == expected
     if confirmations > 127:
         assert str(confirmations) in checks[-1].finding
-        assert ("archive node" in checks[-1].finding) is (None in found)
+        assert ("archive node" in checks[-1].finding) is (None in expected)
 
 
-def test_what_is_missing_is_told_with_its_use_and_how_to_install_it():
+def test_missing_extras_are_listed_with_install_commands():
     versions = {"grpcio": "1.2", "libp2p": "0.3"}
 
     lines = list(installed(versions.get))
@@ -45,15 +47,15 @@ def test_what_is_missing_is_told_with_its_use_and_how_to_install_it():
     assert lines[4:] == [
         "  grpcio 1.2",
         "  libp2p 0.3",
-        "Not installed, and needed for this only",
+        "Optional, not installed",
         "  zstd compression: pip install 'zerostate[zstd]'",
         "  structured logs: pip install 'zerostate[logs]'",
-        "  peers and tasks of the network: pip install 'zerostate[node]'",
+        "  task network: pip install 'zerostate[node]'",
     ]
 
 
-def test_nothing_is_said_to_be_missing_where_all_is_installed():
-    assert "Not installed, and needed for this only" not in installed(lambda _: "1")
+def test_complete_installation_lists_no_missing_extras():
+    assert "Optional, not installed" not in installed(lambda _: "1")
 
 
 TRACE_ID = "ab" * 16
@@ -69,28 +71,36 @@ def queued(count):
 
 
 @pytest.mark.parametrize(
-    ("answers", "is_good", "finding"),
+    ("responses", "is_good", "finding"),
     [
         (dropped("sampled_out") | queued(9), True, "tail_sampling sampled it out"),
-        (dropped("disk_full") | queued(9), False, "tail_sampling lost it: disk_full"),
-        (queued(1), None, f"it will be at http://stack/trace/{TRACE_ID}"),
-        (dropped("sampled_out", "cd" * 16) | queued(0), False, "not at http://stack"),
-        ({}, False, "not at http://stack"),
+        (
+            dropped("disk_full") | queued(9),
+            False,
+            "tail_sampling dropped it: disk_full",
+        ),
+        (queued(1), None, f"will appear at http://stack/trace/{TRACE_ID}"),
+        (
+            dropped("sampled_out", "cd" * 16) | queued(0),
+            False,
+            "not found at http://stack",
+        ),
+        ({}, False, "not found at http://stack"),
     ],
-    ids=["sampled out", "lost", "held back", "never received", "older stack"],
+    ids=["sampled out", "dropped", "buffered", "never received", "older stack"],
 )
-def test_a_span_that_is_not_stored_is_bad_only_if_it_is_lost(answers, is_good, finding):
-    def answer(request):
-        if request.url.path in answers:
-            return httpx.Response(200, json=answers[request.url.path])
+def test_unstored_span_fails_check_only_if_lost(responses, is_good, finding):
+    def respond(request):
+        if request.url.path in responses:
+            return httpx.Response(200, json=responses[request.url.path])
         return httpx.Response(404, json={"error": {"message": "not found"}})
 
     async def find():
-        transport = httpx.MockTransport(answer)
+        transport = httpx.MockTransport(respond)
         async with httpx.AsyncClient(
             transport=transport, base_url="http://stack"
-        ) as to:
-            query = QueryClient(to, "http://stack")
+        ) as client:
+            query = QueryClient(client, "http://stack")
             return await find_test_span(query, TRACE_ID, timeout_s=0)
 
     check = asyncio.run(find())

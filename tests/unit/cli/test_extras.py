@@ -1,4 +1,4 @@
-"""A package that is not installed is named with the line that installs it."""
+"""Installation hints for missing optional dependencies."""
 
 import json
 import subprocess
@@ -15,7 +15,7 @@ def missing(module: str) -> ModuleNotFoundError:
 
 
 @pytest.mark.parametrize(
-    ("arguments", "module", "told"),
+    ("arguments", "module", "expected"),
     [
         (["up"], "uvicorn", ("zerostate up", "uvicorn", "[stack]")),
         (["-v", "up"], "google.protobuf", ("zerostate up", "google", "[stack]")),
@@ -33,11 +33,11 @@ def missing(module: str) -> ModuleNotFoundError:
         ([], "typer", ("zerostate", "typer", "[cli]")),
     ],
 )
-def test_the_command_decides_what_to_install(arguments, module, told):
-    command, module, extras = told
+def test_hint_names_extra_for_command(arguments, module, expected):
+    command, module, extras = expected
 
     assert missing_package(missing(module), arguments) == (
-        f"{command} needs the module {module}, which is not installed: "
+        f"{command} requires {module}, which is not installed; run: "
         f"pip install 'zerostate{extras}'"
     )
 
@@ -61,11 +61,11 @@ def test_only_peer_commands_reject_python_3_14(arguments, module, expected):
     [missing("zerostate.nowhere"), missing("sqlite3"), ImportError("x"), ValueError()],
     ids=["ours", "python's", "no module", "no import"],
 )
-def test_what_no_installation_mends_is_no_missing_package(error):
+def test_other_import_errors_get_no_hint(error):
     assert missing_package(error, ["up"]) is None
 
 
-def test_a_module_is_looked_for_without_being_imported():
+def test_require_modules_does_not_import():
     require_modules("this", "antigravity")
     with pytest.raises(ModuleNotFoundError) as caught:
         require_modules("this", "zerostate_nowhere")
@@ -79,19 +79,17 @@ def test_a_module_is_looked_for_without_being_imported():
     [(["demo", "--once"], "libp2p"), (["trace", "show", "ab"], "httpx")],
     ids=["demo", "trace show"],
 )
-def test_a_command_without_its_packages_ends_with_one_line(
-    arguments, module, monkeypatch, capsys
-):
+def test_missing_package_prints_one_error_line(arguments, module, monkeypatch, capsys):
     monkeypatch.setitem(sys.modules, module, None)
 
     assert main(arguments) == 3
 
     [line] = capsys.readouterr().err.splitlines()
     assert line.startswith("error: zerostate")
-    assert f"needs the module {module}" in line
+    assert f"requires {module}" in line
 
 
-def test_a_missing_package_is_one_json_object_with_json(monkeypatch, capsys):
+def test_missing_package_is_reported_as_json(monkeypatch, capsys):
     monkeypatch.setitem(sys.modules, "libp2p", None)
 
     assert main(["demo", "--json"]) == 3
@@ -101,8 +99,8 @@ def test_a_missing_package_is_one_json_object_with_json(monkeypatch, capsys):
 
 
 @pytest.mark.parametrize("module", ["typer", "uvicorn"])
-def test_what_is_needed_to_begin_is_named_too(module):
-    # In a process of its own: here these modules are in use already.
+def test_package_missing_at_startup_gets_hint(module):
+    # Use a subprocess, because this process has already imported these modules.
     script = f"""
 import sys
 sys.modules[{module!r}] = None
@@ -118,6 +116,6 @@ entry_point()
 
     assert (done.returncode, done.stdout) == (3, "")
     assert done.stderr == (
-        f"error: zerostate up needs the module {module}, which is not installed: "
+        f"error: zerostate up requires {module}, which is not installed; run: "
         "pip install 'zerostate[stack]'\n"
     )

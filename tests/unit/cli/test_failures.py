@@ -41,46 +41,46 @@ def test_every_code_in_the_table_exists():
         ("terminated", 143),
     ],
 )
-def test_a_code_decides_the_exit_code(code, exit_code):
+def test_error_code_maps_to_exit_code(code, exit_code):
     assert Failure(code, "x").exit_code == exit_code
 
 
-def test_an_error_of_ours_keeps_its_code_and_message():
+def test_failure_of_preserves_code_and_message():
     assert failure_of(TrapError("unreachable")) == Failure("trap", "unreachable")
 
 
-def test_an_error_that_a_process_reported_keeps_that_processs_code():
+def test_reported_error_preserves_original_code():
     assert failure_of(ReportedError("store_locked", "held")) == Failure(
         "store_locked", "held"
     )
 
 
-def test_an_error_without_words_is_named():
+def test_empty_message_falls_back_to_class_name():
     assert failure_of(PortInUseError()).message == "PortInUseError"
 
 
-def test_a_failure_is_told_in_one_line_and_a_hint():
+def test_failure_prints_error_line_and_hint():
     error, hint = Failure("query", "nobody\nanswers").lines()
 
     assert error == "error: nobody\\nanswers"
     assert hint.startswith("hint: ")
 
 
-def test_a_long_text_is_cut_and_stays_one_line():
+def test_one_line_truncates_and_escapes():
     assert len(one_line("a" * 5000)) == 1000
     assert one_line("a" * 1000) == "a" * 1000
     assert one_line("tab\tnew\nbell\x07") == "tab\\tnew\\nbell\\x07"
 
 
-def test_the_hint_on_a_file_names_no_option_as_each_command_has_its_own():
+def test_input_file_hint_names_no_option():
     assert "--" not in Failure("input_file", "module /x: no").hint
 
 
-def test_a_directory_that_cannot_take_the_output_is_not_blamed_on_a_full_disk():
+def test_output_hint_mentions_path():
     assert "path" in Failure("output", "out: not empty; name a new directory").hint
 
 
-def test_a_lost_trace_is_no_good_end():
+def test_incomplete_trace_is_environment_error():
     assert Failure("trace_incomplete", "x").exit_code == EXIT_ENVIRONMENT
 
 
@@ -103,34 +103,34 @@ def test_hint_of_an_error_replaces_the_hint_for_its_code():
 
 
 @pytest.mark.parametrize(
-    ("code", "says"),
+    ("code", "fragment"),
     [
         ("guild_not_formed", "bootstrap"),
         ("guild_not_formed", "zerostate node peers"),
         ("guild_not_formed", "zerostate node unban"),
-        ("task_not_found", "even after a restart"),
+        ("task_not_found", "across restarts"),
         ("guild_full", "zerostate guild show"),
         ("no_executor", "price"),
         ("peer_unreachable", "relay"),
         ("peer_denied", "zerostate node unban"),
     ],
 )
-def test_who_finds_nobody_to_work_with_is_told_what_to_look_at(code, says):
-    assert says in Failure(code, "x").hint
+def test_network_hints_name_remedy(code, fragment):
+    assert fragment in Failure(code, "x").hint
 
 
-def test_who_is_refused_for_what_it_cannot_pay_is_told_whom_to_ask():
+def test_unpaid_tasks_hint_names_alternatives():
     hint = Failure("unpaid_tasks", "3 tasks of yours are not paid").hint
 
     assert "use another executor" in hint
-    assert "ask this one's operator" in hint
+    assert "contact the operator" in hint
 
 
 @pytest.mark.parametrize("platform", ["darwin", "win32"])
-def test_other_systems_are_refused(platform):
+def test_require_linux_rejects_other_platforms(platform):
     with pytest.raises(UnsupportedPlatformError, match=platform):
         require_linux(platform)
 
 
-def test_linux_is_not_refused():
+def test_require_linux_accepts_linux():
     require_linux("linux")

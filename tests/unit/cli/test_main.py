@@ -1,4 +1,4 @@
-"""The command: usage, exit codes, messages."""
+"""Usage errors, exit codes and stream handling of the ``zerostate`` command."""
 
 import json
 import os
@@ -12,7 +12,7 @@ from zerostate.cli.main import main
 from zerostate.cli.output import print_json, print_lines
 
 
-def test_the_version_is_printed(capsys):
+def test_version_option(capsys):
     assert main(["--version"]) == 0
     assert capsys.readouterr().out == f"zerostate {__version__}\n"
 
@@ -35,7 +35,7 @@ def test_help_shows_the_commands(arguments, capsys):
         ["trace", "show"],
     ],
 )
-def test_wrong_usage_is_told_on_standard_error_with_exit_code_2(arguments, capsys):
+def test_usage_error_goes_to_stderr_and_exits_2(arguments, capsys):
     assert main(arguments) == 2
     captured = capsys.readouterr()
     assert captured.out == ""
@@ -43,23 +43,24 @@ def test_wrong_usage_is_told_on_standard_error_with_exit_code_2(arguments, capsy
     assert len(captured.err.splitlines()) == 2
 
 
-def test_wrong_usage_points_to_the_help_of_that_command(capsys):
+def test_usage_error_points_to_command_help(capsys):
     main(["trace", "show"])
-    assert "hint: zerostate trace show --help" in capsys.readouterr().err
+    assert "hint: run 'zerostate trace show --help'" in capsys.readouterr().err
 
 
-def test_a_port_that_cannot_be_is_told_with_its_option(capsys):
+def test_invalid_port_error_names_option(capsys):
     assert main(["up", "--ui", "70000"]) == 2
     assert "must be 0 to 65535, is 70000; change --ui" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("peers", ["-1", "2", "13"])
-def test_too_few_or_too_many_peers_are_refused(peers, capsys):
+def test_peer_count_out_of_range_is_rejected(peers, capsys):
     assert main(["demo", "--once", "--peers", peers]) == 2
-    assert f"error: --peers: {peers} is not from 3 to 12" in capsys.readouterr().err
+    expected = f"error: --peers: must be between 3 and 12, got {peers}"
+    assert expected in capsys.readouterr().err
 
 
-def test_a_refusal_is_one_json_object_with_json(capsys):
+def test_invalid_option_is_reported_as_json(capsys):
     assert main(["demo", "--once", "--json", "--peers", "2"]) == 2
     report = json.loads(capsys.readouterr().out)
     assert report["error"]["code"] == "config"
@@ -67,37 +68,35 @@ def test_a_refusal_is_one_json_object_with_json(capsys):
 
 
 @pytest.mark.parametrize("trace_id", ["xyz", "0" * 32, "a" * 33])
-def test_what_is_no_trace_id_is_refused(trace_id, capsys):
+def test_invalid_trace_id_is_rejected(trace_id, capsys):
     assert main(["trace", "show", trace_id]) == 2
     assert "error: not a trace id" in capsys.readouterr().err
 
 
-def test_no_stack_to_ask_is_told_with_what_to_do(nowhere, capsys):
+def test_unreachable_stack_prints_hint(nowhere, capsys):
     assert main(["trace", "show", "ab", "--url", nowhere]) == 3
     assert capsys.readouterr().err.splitlines() == [
-        f"error: no tracing stack answers at {nowhere}",
-        "hint: is the stack running (zerostate up), and is this the address that it printed?",
+        f"error: cannot connect to a tracing stack at {nowhere}",
+        "hint: check that the stack is running (zerostate up) and that the URL is the one it printed",
     ]
 
 
 @pytest.mark.parametrize(
     "command", [["services"], ["trace", "find"], ["compare", "{}"]]
 )
-def test_a_variable_names_the_stack_for_all_commands(
-    command, nowhere, monkeypatch, capsys
-):
+def test_url_variable_applies_to_all_commands(command, nowhere, monkeypatch, capsys):
     monkeypatch.setenv("ZEROSTATE_URL", nowhere)
 
     assert main(command) == 3
-    assert f"no tracing stack answers at {nowhere}" in capsys.readouterr().err
+    assert f"cannot connect to a tracing stack at {nowhere}" in capsys.readouterr().err
 
 
-def test_a_wrong_choice_is_refused_with_the_right_ones(capsys):
+def test_invalid_choice_error_lists_choices(capsys):
     assert main(["trace", "export", "ab", "--format", "zipkin"]) == 2
     assert "'--format': 'zipkin' is not one of 'otlp-json'" in capsys.readouterr().err
 
 
-def test_help_loads_nothing_heavy():
+def test_help_imports_no_heavy_modules():
     script = """
 import sys
 from zerostate.cli.main import main
@@ -121,7 +120,7 @@ print(sorted(heavy & set(sys.modules)), file=sys.stderr)
         ["demo", "--json", "--input"],
     ],
 )
-def test_wrong_usage_is_one_json_object_too_with_json(arguments, capsys):
+def test_usage_error_is_reported_as_json(arguments, capsys):
     assert main(arguments) == 2
     captured = capsys.readouterr()
     report = json.loads(captured.out)
@@ -131,17 +130,17 @@ def test_wrong_usage_is_one_json_object_too_with_json(arguments, capsys):
 
 
 @pytest.mark.parametrize("option", ["--input", "--module", "--data"])
-def test_a_path_that_cannot_be_read_is_left_to_whoever_opens_it(
+def test_unreadable_path_is_not_rejected_by_parser(
     option, tmp_path, monkeypatch, capsys
 ):
     file = tmp_path / "file"
     file.write_text("x")
-    # Root may read everything; this is what anybody else would be told.
+    # Root can read everything, so simulate an unprivileged user.
     monkeypatch.setattr(os, "access", lambda *_args, **_options: False)
 
     assert main(["demo", "--once", option, str(file), "--peers", "2"]) == 2
 
-    assert "error: --peers: 2 is not" in capsys.readouterr().err
+    assert "error: --peers: must be between" in capsys.readouterr().err
 
 
 COMMAND = "from zerostate.cli import entry_point; entry_point()"
@@ -161,7 +160,9 @@ COMMAND = "from zerostate.cli import entry_point; entry_point()"
         ("demo --bogus 2>/dev/full", 2, "", ""),
     ],
 )
-def test_a_closed_or_full_stream_is_no_bug_of_ours(redirection, code, out, err):
+def test_closed_or_full_stream_is_handled_without_traceback(
+    redirection, code, out, err
+):
     line = f'"$0" -c "$1" {redirection}'
 
     done = subprocess.run(
@@ -173,14 +174,14 @@ def test_a_closed_or_full_stream_is_no_bug_of_ours(redirection, code, out, err):
 
     assert done.returncode == code
     assert out in done.stdout
-    # Nothing that was meant for the other stream.
+    # Nothing meant for stderr ends up on stdout.
     assert done.stdout.count("\n") == bool(out)
     assert err in done.stderr
     assert bool(err) == bool(done.stderr)
     assert "Traceback" not in done.stderr
 
 
-def test_output_that_nobody_reads_is_no_crash():
+def test_print_lines_returns_false_on_closed_pipe():
     script = """
 import os, sys
 from zerostate.cli.output import print_lines
@@ -196,11 +197,11 @@ print(print_lines([("a", False)]), file=sys.stderr)
     assert done.stderr == "False\n"
 
 
-def test_json_is_one_line_and_keeps_letters(capsys):
+def test_json_is_one_line_without_ascii_escapes(capsys):
     assert print_json({"a": "µ"})
     assert capsys.readouterr().out == '{"a": "µ"}\n'
 
 
-def test_a_file_gets_no_colours(capsys):
+def test_non_terminal_output_has_no_colour(capsys):
     assert print_lines([("bad", True), ("good", False)])
     assert capsys.readouterr().out == "bad\ngood\n"

@@ -1,4 +1,4 @@
-"""cli.output: answers, errors as JSON, and what a module or a peer wrote."""
+"""Escaping of untrusted output, and JSON error reporting."""
 
 import io
 import json
@@ -17,18 +17,18 @@ class Terminal(io.TextIOWrapper):
 
 
 @pytest.mark.parametrize(
-    ("data", "shown"),
+    ("data", "escaped"),
     [
         (b"\x1b[31mred\x07\x7f", r"\x1b[31mred\x07\x7f"),
         ("a\tä\r\n\u202eb\n".encode(), "a\tä\n\\u202eb\n"),
         (b"\xff\rover", r"\xff\rover"),
     ],
 )
-def test_no_terminal_obeys_what_is_shown(data, shown):
-    assert escape_bytes(data) == shown
+def test_escape_bytes_escapes_control_characters(data, escaped):
+    assert escape_bytes(data) == escaped
 
 
-def test_a_terminal_gets_text_that_ends_its_line(monkeypatch):
+def test_print_bytes_escapes_and_ends_line_on_terminal(monkeypatch):
     terminal = Terminal(io.BytesIO(), encoding="utf-8")
     monkeypatch.setattr(sys, "stdout", terminal)
 
@@ -37,36 +37,36 @@ def test_a_terminal_gets_text_that_ends_its_line(monkeypatch):
     assert terminal.buffer.getvalue() == b"\\x1b[2Jdone\n"
 
 
-def test_elsewhere_every_byte_is_kept(capsysbinary):
+def test_print_bytes_is_verbatim_without_terminal(capsysbinary):
     print_bytes(b"\x1b\x00\xff\r")
 
     assert capsysbinary.readouterr().out == b"\x1b\x00\xff\r"
 
 
-def test_no_terminal_obeys_json_which_stays_the_same(capsys):
+def test_print_json_escapes_control_characters_losslessly(capsys):
     document = {"text": "\x1b[2J \x9b2J \x7f \u202e ä \N{GRINNING FACE}"}
 
     print_json(document)
 
-    shown = capsys.readouterr().out
-    assert json.loads(shown) == document
-    assert shown.rstrip("\n").isprintable()
-    assert "ä \N{GRINNING FACE}" in shown
+    escaped = capsys.readouterr().out
+    assert json.loads(escaped) == document
+    assert escaped.rstrip("\n").isprintable()
+    assert "ä \N{GRINNING FACE}" in escaped
 
 
 @pytest.mark.parametrize(
     "error", [ConfigError("--node: no"), ControlError("trap", "it stopped", {})]
 )
-def test_an_error_is_printed_as_json_and_goes_through(error, capsys):
+def test_json_errors_prints_and_reraises(error, capsys):
     with pytest.raises(type(error)), json_errors(as_json=True):
         raise error
 
-    told = json.loads(capsys.readouterr().out)["error"]
-    assert told["message"] == str(error)
-    assert told["code"] == ("config" if isinstance(error, ConfigError) else "trap")
+    printed = json.loads(capsys.readouterr().out)["error"]
+    assert printed["message"] == str(error)
+    assert printed["code"] == ("config" if isinstance(error, ConfigError) else "trap")
 
 
-def test_without_json_an_error_goes_through_and_nothing_is_printed(capsys):
+def test_json_errors_only_reraises_without_json(capsys):
     with pytest.raises(ConfigError), json_errors(as_json=False):
         raise ConfigError("--node: no")
 

@@ -1,4 +1,4 @@
-"""The query API's client against a small server."""
+"""`QueryClient` against a scripted HTTP server."""
 
 import asyncio
 import json
@@ -24,13 +24,13 @@ def trace_of(*spans):
 NOT_FOUND = (404, {"error": {"httpCode": 404, "message": "No traces found"}})
 
 
-def asked(answers, story, *, suffix=""):
-    """Run `story(client)` against a server that gives `answers` in turn, then the last.
+def with_server(responses, scenario, *, suffix=""):
+    """Run `scenario(client)` against a server that sends `responses`, repeating the last.
 
     Returns:
-        The story's result and the requests as (path, authorization).
+        The scenario's result, and the requests as (path, authorization).
     """
-    answers = list(answers)
+    responses = list(responses)
     requests = []
     serving = set()
 
@@ -41,7 +41,7 @@ def asked(answers, story, *, suffix=""):
             if header.lower().startswith(b"authorization:"):
                 token = header.split(b":", 1)[1].strip().decode()
         requests.append((path, token))
-        status, body = answers.pop(0) if len(answers) > 1 else answers[0]
+        status, body = responses.pop(0) if len(responses) > 1 else responses[0]
         data = body if isinstance(body, bytes) else json.dumps(body).encode()
         head = f"HTTP/1.1 {status} X\r\nConnection: close\r\n\r\n"
         writer.write(head.encode() + data)
@@ -53,7 +53,7 @@ def asked(answers, story, *, suffix=""):
         port = server.sockets[0].getsockname()[1]
         try:
             async with open_query(f"http://127.0.0.1:{port}{suffix}") as client:
-                return await story(client)
+                return await scenario(client)
         finally:
             server.close()
             await asyncio.gather(*serving)
@@ -61,40 +61,46 @@ def asked(answers, story, *, suffix=""):
     return asyncio.run(run()), requests
 
 
-def test_a_trace_is_read():
-    trace, requests = asked([trace_of(("01", ""))], lambda c: c.trace(TRACE))
+def test_trace_is_fetched():
+    trace, requests = with_server([trace_of(("01", ""))], lambda c: c.trace(TRACE))
 
     assert [span.span_id for span in trace.spans] == ["01"]
     assert requests == [(f"/api/v3/traces/{TRACE}", None)]
 
 
-def test_the_token_of_the_printed_address_is_sent_as_a_header():
-    _, requests = asked(
+def test_url_token_is_sent_as_header():
+    _, requests = with_server(
         [trace_of(("01", ""))], lambda c: c.trace(TRACE), suffix="/?token=s3cret"
     )
 
     assert requests == [(f"/api/v3/traces/{TRACE}", "Bearer s3cret")]
 
 
-def test_the_token_of_the_environment_is_sent_where_the_address_has_none(monkeypatch):
+def test_environment_token_is_used_without_url_token(monkeypatch):
     monkeypatch.setenv("ZEROSTATE_TOKEN", "s3cret")
-    _, requests = asked([trace_of(("01", ""))], lambda c: c.trace(TRACE))
+    _, requests = with_server([trace_of(("01", ""))], lambda c: c.trace(TRACE))
 
     assert requests == [(f"/api/v3/traces/{TRACE}", "Bearer s3cret")]
 
 
-def test_a_token_that_is_missing_is_asked_for():
-    with pytest.raises(InvalidQueryError, match="needs a token: set ZEROSTATE_TOKEN"):
-        asked([(401, b"A token is needed.")], lambda c: c.trace(TRACE))
+def test_401_error_explains_how_to_set_token():
+    with pytest.raises(
+        InvalidQueryError, match="requires a token; set ZEROSTATE_TOKEN"
+    ):
+        with_server([(401, b"A token is needed.")], lambda c: c.trace(TRACE))
 
 
-def test_a_token_that_may_not_read_is_told_without_doubting_the_address():
-    with pytest.raises(InvalidQueryError, match="refuses: The token shop may not read"):
-        asked([(403, b"The token shop may not read here.")], lambda c: c.trace(TRACE))
+def test_403_error_includes_server_message():
+    with pytest.raises(
+        InvalidQueryError, match="denied access: The token shop may not read"
+    ):
+        with_server(
+            [(403, b"The token shop may not read here.")], lambda c: c.trace(TRACE)
+        )
 
 
-def test_a_port_that_hangs_up_may_want_https():
-    async def ask():
+def test_closed_connection_suggests_https():
+    async def run():
         def hang_up(_, writer):
             writer.close()
 
@@ -103,34 +109,34 @@ def test_a_port_that_hangs_up_may_want_https():
             async with open_query(f"http://127.0.0.1:{port}") as query:
                 await query.trace(TRACE)
 
-    with pytest.raises(QueryError, match="its address begins with https://"):
-        asyncio.run(ask())
+    with pytest.raises(QueryError, match="the URL must start with https://"):
+        asyncio.run(run())
 
 
-def test_a_trace_named_by_its_first_digits_has_its_whole_id():
+def test_trace_fetched_by_prefix_has_full_id():
     span = {"spanId": "01", "traceId": TRACE.upper()}
-    answer = {"result": {"resourceSpans": [{"scopeSpans": [{"spans": [span]}]}]}}
+    response = {"result": {"resourceSpans": [{"scopeSpans": [{"spans": [span]}]}]}}
 
-    trace, _ = asked([(200, answer)], lambda c: c.trace("ab"))
+    trace, _ = with_server([(200, response)], lambda c: c.trace("ab"))
 
     assert trace.trace_id == TRACE
 
 
-def test_what_the_stack_says_against_a_question_is_told():
-    refusal = {"error": {"httpCode": 400, "message": "several begin with ab: …"}}
+def test_400_raises_invalid_query_with_server_message():
+    error = {"error": {"httpCode": 400, "message": "several begin with ab: …"}}
 
     with pytest.raises(InvalidQueryError, match="several begin with ab"):
-        asked([(400, refusal)], lambda c: c.trace("ab"))
+        with_server([(400, error)], lambda c: c.trace("ab"))
 
 
-@pytest.mark.parametrize("answer", [NOT_FOUND, trace_of()])
-def test_a_trace_that_is_not_stored_is_told(answer):
+@pytest.mark.parametrize("response", [NOT_FOUND, trace_of()])
+def test_missing_trace_raises_not_found(response):
     with pytest.raises(TraceNotFoundError, match=TRACE):
-        asked([answer], lambda c: c.trace(TRACE))
+        with_server([response], lambda c: c.trace(TRACE))
 
 
 @pytest.mark.parametrize(
-    "answer",
+    "response",
     [
         (500, b"oops"),
         (200, b"<html>"),
@@ -141,32 +147,34 @@ def test_a_trace_that_is_not_stored_is_told(answer):
         (404, {"detail": "x"}),
     ],
 )
-def test_another_answer_is_a_query_error(answer):
+def test_unexpected_response_raises_query_error(response):
     with pytest.raises(QueryError) as caught:
-        asked([answer], lambda c: c.trace(TRACE))
+        with_server([response], lambda c: c.trace(TRACE))
 
     assert not isinstance(caught.value, TraceNotFoundError)
 
 
-def test_a_server_without_a_query_api_does_not_count_as_a_stack_without_the_trace():
-    with pytest.raises(QueryError, match="is no query API") as caught:
-        asked([(404, b"Not Found")], lambda c: c.trace(TRACE))
+def test_generic_404_is_not_trace_not_found():
+    with pytest.raises(QueryError, match="does not serve the query API") as caught:
+        with_server([(404, b"Not Found")], lambda c: c.trace(TRACE))
 
     assert not isinstance(caught.value, TraceNotFoundError)
 
 
-def test_nobody_there_is_told_with_the_address(nowhere):
+def test_connection_error_names_url(nowhere):
     async def run(url):
         async with open_query(url) as client:
             await client.trace(TRACE)
 
     for url in (nowhere, nowhere.removeprefix("http://")):
-        with pytest.raises(QueryError, match=f"no tracing stack answers at {nowhere}"):
+        with pytest.raises(
+            QueryError, match=f"cannot connect to a tracing stack at {nowhere}"
+        ):
             asyncio.run(run(url))
 
 
 @pytest.mark.parametrize("url", ["", "ftp://x", "http://", "http://x:99999"])
-def test_what_is_no_url_is_refused(url):
+def test_invalid_url_is_rejected(url):
     async def run():
         async with open_query(url):
             raise AssertionError
@@ -175,28 +183,28 @@ def test_what_is_no_url_is_refused(url):
         asyncio.run(run())
 
 
-def test_a_trace_is_looked_for_until_it_is_whole():
-    answers = [
+def test_wait_for_trace_polls_until_complete():
+    responses = [
         NOT_FOUND,
         trace_of(("02", "01")),
         trace_of(("02", "01"), ("01", "")),
     ]
 
-    (trace, whole), requests = asked(
-        answers, lambda c: c.wait_for_trace(TRACE, timeout_s=10)
+    (trace, is_complete), requests = with_server(
+        responses, lambda c: c.wait_for_trace(TRACE, timeout_s=10)
     )
 
-    assert whole
+    assert is_complete
     assert len(trace.spans) == 2
     assert len(requests) == 3
 
 
-def test_a_trace_that_stays_broken_is_given_as_it_is():
-    (trace, whole), _ = asked(
+def test_wait_for_trace_returns_partial_trace_on_timeout():
+    (trace, is_complete), _ = with_server(
         [trace_of(("02", "01"))], lambda c: c.wait_for_trace(TRACE, timeout_s=0.05)
     )
 
-    assert not whole
+    assert not is_complete
     assert len(trace.spans) == 1
 
 
@@ -207,22 +215,24 @@ def test_a_trace_that_stays_broken_is_given_as_it_is():
         pytest.param([("01", "02"), ("02", "01")], id="there is no root"),
     ],
 )
-def test_a_trace_is_not_whole_without_its_root_or_with_a_parent_missing(spans):
-    (trace, whole), _ = asked(
+def test_trace_with_missing_root_or_parent_is_incomplete(spans):
+    (trace, is_complete), _ = with_server(
         [trace_of(*spans)], lambda c: c.wait_for_trace(TRACE, timeout_s=0.05)
     )
 
-    assert not whole
+    assert not is_complete
     assert len(trace.spans) == 2
 
 
-def test_a_trace_that_never_comes_is_none():
-    result, _ = asked([NOT_FOUND], lambda c: c.wait_for_trace(TRACE, timeout_s=0.05))
+def test_wait_for_trace_returns_none_without_spans():
+    result, _ = with_server(
+        [NOT_FOUND], lambda c: c.wait_for_trace(TRACE, timeout_s=0.05)
+    )
 
     assert result == (None, False)
 
 
-def test_linked_traces_come_once_each_with_all_their_names():
+def test_linked_traces_are_merged_by_id():
     def link(trace_id, *names):
         return {
             "traceId": trace_id,
@@ -235,7 +245,7 @@ def test_linked_traces_come_once_each_with_all_their_names():
 
     links = {"links": [link("cd", "a"), link("ef", "c"), link("cd", "a", "b")]}
 
-    linked, requests = asked([(200, links)], lambda c: c.linked_traces(TRACE))
+    linked, requests = with_server([(200, links)], lambda c: c.linked_traces(TRACE))
 
     assert linked == (
         LinkedTrace("cd", "a", "member", ("a", "b")),
@@ -244,46 +254,48 @@ def test_linked_traces_come_once_each_with_all_their_names():
     assert requests == [(f"/api/zs/links/{TRACE}", None)]
 
 
-def test_a_stack_without_a_links_api_has_no_links():
-    assert asked([NOT_FOUND], lambda c: c.linked_traces(TRACE))[0] == ()
+def test_missing_links_api_yields_no_links():
+    assert with_server([NOT_FOUND], lambda c: c.linked_traces(TRACE))[0] == ()
 
 
-def test_links_that_are_none_are_refused():
+def test_malformed_links_are_rejected():
     with pytest.raises(QueryError):
-        asked([(200, {"links": [{"spanId": "1"}]})], lambda c: c.linked_traces(TRACE))
+        with_server(
+            [(200, {"links": [{"spanId": "1"}]})], lambda c: c.linked_traces(TRACE)
+        )
 
 
-def test_the_books_tell_what_was_lost():
-    books = {
+def test_losses_describes_counters():
+    counters = {
         "droppedSpans": {"store_unavailable": 7},
         "refusedRequests": {"busy": 2, "too_large": 1},
         "store": {"failedWrites": 3},
     }
 
-    told, requests = asked([(200, books)], lambda c: c.losses())
+    losses, requests = with_server([(200, counters)], lambda c: c.losses())
 
-    assert told == [
-        "the disk refused 3 writes",
+    assert losses == [
+        "3 disk writes failed",
         "spans dropped: store_unavailable 7",
-        "requests refused: busy 2, too_large 1",
+        "requests rejected: busy 2, too_large 1",
     ]
     assert requests == [("/api/zs/ledger", None)]
 
 
 @pytest.mark.parametrize(
-    "answer",
+    "response",
     [
-        (404, b"no books"),
+        (404, b"not found"),
         (200, []),
         (200, {"droppedSpans": {}, "store": {"failedWrites": 0}}),
     ],
 )
-def test_books_that_tell_of_no_loss_tell_nothing(answer):
-    assert asked([answer], lambda c: c.losses())[0] == []
+def test_losses_is_empty_without_loss_counts(response):
+    assert with_server([response], lambda c: c.losses())[0] == []
 
 
 @pytest.mark.parametrize(("typed", "is_hinted"), [("task-01ab", True), ("xyz", False)])
-def test_a_task_id_given_for_a_trace_leads_to_the_right_command(typed, is_hinted):
+def test_task_id_as_trace_id_gets_hint(typed, is_hinted):
     with pytest.raises(InvalidQueryError) as failure:
         trace_prefix(typed)
 

@@ -1,4 +1,4 @@
-"""What a demo shows: JSON and text."""
+"""JSON and text rendering of `Report`."""
 
 import json
 from pathlib import Path
@@ -43,7 +43,7 @@ def full_report(**changes) -> Report:
     return Report(**{**fields, **changes})
 
 
-def test_the_object_has_the_documented_fields_and_survives_json():
+def test_json_report_has_documented_fields():
     report = json.loads(json.dumps(full_report().as_json()))
 
     assert list(report) == [
@@ -81,13 +81,13 @@ def test_the_object_has_the_documented_fields_and_survives_json():
     assert report["linked_traces"][0]["span_names"] == ["a", "b"]
 
 
-def test_a_failure_adds_its_code_and_message():
+def test_failure_adds_error_object():
     report = full_report(failure=Failure("trap", "unreachable")).as_json()
 
     assert report["error"] == {"code": "trap", "message": "unreachable"}
 
 
-def test_a_report_of_nothing_has_every_field():
+def test_empty_report_has_default_fields():
     report = Report(failure=Failure("config", "no")).as_json()
 
     assert report["spans"] == []
@@ -95,7 +95,7 @@ def test_a_report_of_nothing_has_every_field():
     assert report["error"]["code"] == "config"
 
 
-def test_people_see_tree_task_receipt_payment_links_and_url():
+def test_text_report_has_all_sections():
     lines = list(full_report().lines())
     text = "\n".join(line for line, _ in lines)
 
@@ -109,53 +109,53 @@ def test_people_see_tree_task_receipt_payment_links_and_url():
     assert "ef" * 16 in text
     assert "stack      pid 10  tracing stack" in text
     assert "chain      pid 12  development chain" in text
-    assert text.endswith("See it at http://127.0.0.1:1/trace/x")
+    assert text.endswith("View it at http://127.0.0.1:1/trace/x")
     assert any(is_error for line, is_error in lines if "0x1" in line)
 
 
-@pytest.mark.parametrize("told", ["The stack has ended.", ""])
-def test_another_last_line_takes_the_place_of_an_address_that_is_no_more(told):
-    text = "\n".join(line for line, _ in full_report(footer=told).lines())
+@pytest.mark.parametrize("expected", ["The stack has ended.", ""])
+def test_footer_replaces_trace_url(expected):
+    text = "\n".join(line for line, _ in full_report(footer=expected).lines())
 
-    assert "See it at" not in text
-    assert text.endswith(told)
+    assert "View it at" not in text
+    assert text.endswith(expected)
 
 
 @pytest.mark.parametrize(
-    ("trace", "kept_in", "is_default", "told"),
+    ("trace", "kept_in", "is_default", "expected"),
     [
         (
             Trace(TRACE, ()),
             "/data/zerostate",
             True,
-            "The tracing stack has ended; `zerostate up` shows the trace again, at PAGE",
+            "The tracing stack has stopped. Run `zerostate up` to view the trace at PAGE",
         ),
         (
             Trace(TRACE, ()),
             "/my data",
             False,
-            "The tracing stack has ended; `zerostate up --data '/my data'` shows the trace again, at PAGE",
+            "The tracing stack has stopped. Run `zerostate up --data '/my data'` to view the trace at PAGE",
         ),
         (
             Trace(TRACE, ()),
             None,
             True,
-            "The tracing stack has ended, and its temporary traces with it.",
+            "The tracing stack has stopped, and its temporary traces were deleted.",
         ),
         (None, "/data/zerostate", True, ""),
     ],
 )
-def test_a_trace_whose_stack_has_ended_is_where_its_data_is(
-    trace, kept_in, is_default, told
+def test_view_instructions_depend_on_data_directory(
+    trace, kept_in, is_default, expected
 ):
-    kept = None if kept_in is None else Path(kept_in)
+    data_dir = None if kept_in is None else Path(kept_in)
 
-    page = f"http://127.0.0.1:16686/trace/{TRACE}"
-    text = view_instructions(trace, kept, is_default=is_default)
-    assert text == told.replace("PAGE", page)
+    url = f"http://127.0.0.1:16686/trace/{TRACE}"
+    text = view_instructions(trace, data_dir, is_default=is_default)
+    assert text == expected.replace("PAGE", url)
 
 
-def test_a_long_output_is_cut():
+def test_long_output_preview_is_truncated():
     task = {"output_preview": "\n".join("abcdefghijklmn")}
 
     lines = [line for line, _ in Report(task=task).lines()]
@@ -164,7 +164,7 @@ def test_a_long_output_is_cut():
     assert len(lines) < 14
 
 
-def test_what_a_module_printed_comes_last_and_no_terminal_obeys_it():
+def test_captured_streams_follow_payment_and_are_escaped():
     task = {
         "outcome": "trap",
         "stderr_bytes": 20_000,
@@ -182,13 +182,13 @@ def test_what_a_module_printed_comes_last_and_no_terminal_obeys_it():
         "  half",
         "",
         "Standard error",
-        "  … more is in /data/task-1/stderr",
+        "  … truncated; see /data/task-1/stderr",
         r"  panic:\x1b[2J",
         "          main.go:7",
     ]
 
 
-def test_a_module_that_printed_nothing_has_no_sections_for_it():
+def test_empty_streams_have_no_sections():
     task = {"outcome": "ok", "stderr_bytes": None, "stderr_preview": None}
 
     lines = [line for line, _ in Report(task=task).lines()]

@@ -1,4 +1,4 @@
-"""Zipkin and Envoy give a client span and the server span that it calls one id."""
+"""Client and server spans that share one id, as Zipkin and Envoy emit them."""
 
 import asyncio
 
@@ -15,7 +15,7 @@ from zerostate.verification.traces import parse_trace
 SHARED = 2
 
 
-def test_what_the_server_does_stands_under_the_server():
+def test_children_of_shared_id_nest_under_server_span():
     root = span(7, 1, "page", duration_ms=9)
     client = span(7, SHARED, "call", parent=1, duration_ms=8, kind=SpanKind.CLIENT)
     server = span(7, SHARED, "serve", parent=1, start_ms=1, kind=SpanKind.SERVER)
@@ -24,11 +24,11 @@ def test_what_the_server_does_stands_under_the_server():
     services = of_service("front", root, client), of_service("back", server, query)
     asyncio.run(store.write(batch(*services)))
 
-    answer = AppClient(Starlette(routes=query_routes(store.reader))).get(
+    response = AppClient(Starlette(routes=query_routes(store.reader))).get(
         "/api/v3/traces/7"
     )
 
-    rows = tree_rows(parse_trace(answer.json(), "7"))
+    rows = tree_rows(parse_trace(response.json(), "7"))
     assert [row.branch + row.name for row in rows] == [
         "page",
         "└─ call",

@@ -1,4 +1,4 @@
-"""Text in columns, some of it written by strangers."""
+"""Column alignment and escaping of untrusted names."""
 
 import pytest
 
@@ -6,7 +6,7 @@ from zerostate.cli.text import columns, display_name, fill
 
 
 @pytest.mark.parametrize(
-    ("name", "shown"),
+    ("name", "expected"),
     [
         ("", "(no name)"),
         ("  ", "␣␣"),
@@ -23,16 +23,16 @@ from zerostate.cli.text import columns, display_name, fill
     ],
     ids=ascii,
 )
-def test_nothing_is_hidden_in_a_name(name, shown):
-    assert display_name(name, 10) == shown
+def test_display_name_escapes_and_truncates(name, expected):
+    assert display_name(name, 10) == expected
 
 
 @pytest.mark.parametrize(
-    ("text", "blanks"), [("ab", 4), ("日本", 2), ("e\u0301", 5)], ids=ascii
+    ("text", "spaces"), [("ab", 4), ("日本", 2), ("e\u0301", 5)], ids=ascii
 )
-def test_columns_are_those_of_a_terminal(text, blanks):
-    assert fill(text, 6) == text + " " * blanks
+def test_fill_counts_terminal_cells(text, spaces):
+    assert fill(text, 6) == text + " " * spaces
 
 
-def test_columns_stand_below_each_other():
+def test_columns_align_wide_characters():
     assert list(columns([("日本", "x"), ("abcde", "y")])) == ["日本   x", "abcde  y"]

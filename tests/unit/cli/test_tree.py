@@ -1,4 +1,4 @@
-"""The tree of a trace, as text."""
+"""Rendering of a trace as a text tree."""
 
 from zerostate.cli.tree import MAX_ROWS, path_shares, render_tree
 from zerostate.verification.traces import SpanLink, Trace, TraceSpan
@@ -15,7 +15,7 @@ def text_of(*spans: TraceSpan) -> str:
     return "\n".join(line for line, _ in render_tree(Trace("ab" * 16, spans)))
 
 
-def test_a_tree_shows_nesting_durations_peers_and_kinds():
+def test_tree_shows_nesting_durations_services_and_kinds():
     text = text_of(
         span("01", None, "task.run", duration_ns=1_520 * MS),
         span("02", "01", "guild.create", start_ns=1, duration_ns=312 * MS),
@@ -40,7 +40,7 @@ def test_a_tree_shows_nesting_durations_peers_and_kinds():
     )
 
 
-def test_an_error_shows_its_type_and_message_and_is_marked():
+def test_error_span_shows_type_and_message():
     failed = span(
         "01",
         None,
@@ -56,7 +56,7 @@ def test_an_error_shows_its_type_and_message_and_is_marked():
     assert line.endswith("ERROR trap: unreachable\\nexecuted")
 
 
-def test_spans_without_their_parent_stand_under_a_row_that_says_so():
+def test_orphans_are_grouped_under_missing_parent_row():
     text = text_of(
         span("01", None, "task.run"),
         span("03", "dead", "execution.wasm.compile", service="executor"),
@@ -65,14 +65,14 @@ def test_spans_without_their_parent_stand_under_a_row_that_says_so():
     )
 
     assert text.splitlines()[1:] == [
-        "missing parent dead: never arrived (its process may have died)",
+        "missing parent dead: not received (its process may have crashed)",
         "├─ execution.wasm.compile      0 µs  executor",
         "│  └─ inner                    0 µs  executor",
         "└─ execution.wasm.execute      0 µs  executor",
     ]
 
 
-def test_a_link_names_the_other_trace():
+def test_link_shows_target_trace_id():
     link = SpanLink("cd" * 16, "ef" * 8, {})
 
     assert text_of(span("01", None, "p2p.gossip.deliver", links=(link,))).endswith(
@@ -80,23 +80,23 @@ def test_a_link_names_the_other_trace():
     )
 
 
-def test_spans_that_are_their_own_ancestors_are_shown_once():
+def test_parent_cycle_is_rendered_once():
     text = text_of(
         span("01", None, "task.run"), span("02", "03", "a"), span("03", "02", "b")
     )
 
     assert [line.split()[0:2] for line in text.splitlines()[1:]] == [
-        ["spans", "that"],
+        ["spans", "in"],
         ["└─", "a"],
         ["└─", "b"],
     ]
 
 
-def test_a_span_that_is_its_own_parent_is_shown_once():
+def test_self_parented_span_is_rendered_once():
     assert text_of(span("02", "02", "a")).count("a  ") == 1
 
 
-def test_two_spans_with_one_id_are_both_shown():
+def test_duplicate_span_ids_are_both_rendered():
     text = text_of(
         span("01", None, "client", kind="CLIENT"),
         span("01", None, "server", kind="SERVER"),
@@ -106,18 +106,18 @@ def test_two_spans_with_one_id_are_both_shown():
     assert "server" in text
 
 
-def test_a_chain_as_deep_as_it_is_long_is_rendered():
+def test_deep_trace_is_truncated_with_limited_indent():
     chain = [span("0", None, "s")]
     chain += [span(str(n), str(n - 1), "s") for n in range(1, 5000)]
 
     lines = render_tree(Trace("ab" * 16, tuple(chain)))
 
     assert len(lines) == MAX_ROWS + 1
-    assert lines[-1][0] == f"… {5000 - MAX_ROWS} more spans; the page has them"
+    assert lines[-1][0] == f"… {5000 - MAX_ROWS} more spans; see the web UI"
     assert max(len(line) for line, _ in lines) < 200
 
 
-def test_a_strangers_text_cannot_command_the_terminal():
+def test_control_characters_are_escaped():
     hostile = span(
         "01",
         None,
@@ -134,18 +134,18 @@ def test_a_strangers_text_cannot_command_the_terminal():
     assert "\\x1b[2Jx" in line
 
 
-def test_a_long_name_does_not_push_the_rest_out_of_sight():
+def test_long_names_are_truncated():
     text = text_of(span("01", None, "n" * 9000, service="s" * 9000, kind="SERVER"))
 
     assert text.endswith("…  SERVER")
     assert len(text) < 130
 
 
-def test_a_trace_without_spans_has_no_lines():
+def test_empty_trace_has_no_lines():
     assert render_tree(Trace("ab" * 16, ())) == []
 
 
-def test_a_tree_can_tell_the_share_that_each_span_has_of_the_critical_path():
+def test_tree_shows_critical_path_shares():
     trace = Trace(
         "ab" * 16,
         (

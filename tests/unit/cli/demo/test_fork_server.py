@@ -1,4 +1,4 @@
-"""What a nursery forks, and what it must not leave running."""
+"""Cleanup of cancelled children by the fork server."""
 
 import os
 from contextlib import ExitStack
@@ -22,7 +22,7 @@ def main():
 """
 
 
-def test_what_was_given_up_while_it_loaded_is_gone_before_the_next_starts(
+def test_child_cancelled_during_preload_is_killed_before_next_fork(
     tmp_path, monkeypatch
 ):
     (tmp_path / "lock_holder.py").write_text(PROGRAM)
@@ -31,20 +31,20 @@ def test_what_was_given_up_while_it_loaded_is_gone_before_the_next_starts(
     os.mkfifo(gate)
     reader, writer = os.pipe()
     with (
-        os.fdopen(reader) as said,
-        ExitStack() as lines,
-        nursery(["lock_holder"], {**os.environ, "GATE": str(gate)}) as forking,
+        os.fdopen(reader) as stdout,
+        ExitStack() as sockets,
+        nursery(["lock_holder"], {**os.environ, "GATE": str(gate)}) as server,
     ):
 
         def fork(lock, output):
             arguments = [str(tmp_path / lock)]
-            return forking.fork("lock_holder", arguments, stdout=output, stderr=2)
+            return server.fork("lock_holder", arguments, stdout=output, stderr=2)
 
         fork("lock", 2).close()
-        lines.enter_context(fork("lock", writer))
+        sockets.enter_context(fork("lock", writer))
         os.close(writer)
-        # While these are forked, the others have time to meet.
+        # These forks give the first two children time to contend for the lock.
         for number in range(30):
-            lines.enter_context(fork(f"lock-{number}", 2))
+            sockets.enter_context(fork(f"lock-{number}", 2))
         gate.open("w").close()
-        assert said.readline() == "free\n"
+        assert stdout.readline() == "free\n"

@@ -1,4 +1,4 @@
-"""The default module and input of the demo, and files that only this process can read."""
+"""The demo's default input, and copying of streams for the requester."""
 
 import asyncio
 import os
@@ -13,13 +13,13 @@ from zerostate.cli.demo.inputs import MAX_COPY_BYTES, default_input, sendable_pa
 from zerostate.errors import InputFileError
 
 
-def test_our_readme_is_the_default_input(tmp_path):
+def test_default_input_is_project_readme(tmp_path):
     readme = default_input(tmp_path, cwd=tmp_path)
 
     assert readme.read_bytes().startswith(b"# ZeroState")
 
 
-def test_the_readme_of_another_project_is_not_taken(tmp_path):
+def test_default_input_ignores_other_projects_readme(tmp_path):
     (tmp_path / "README.md").write_text("# theirs")
 
     assert default_input(tmp_path, cwd=tmp_path) != tmp_path / "README.md"
@@ -43,9 +43,7 @@ def pipe():
 
 
 @pytest.mark.parametrize("kind", ["file", "folder", "missing", "socket"])
-def test_what_another_process_can_judge_is_sent_as_it_is(
-    kind, copied, tmp_path, monkeypatch
-):
+def test_non_stream_path_is_returned_absolute(kind, copied, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     path = tmp_path / kind
     with socket.socket(socket.AF_UNIX) as listener:
@@ -65,7 +63,7 @@ def test_what_another_process_can_judge_is_sent_as_it_is(
     "folder",
     ["/dev/fd", "/proc/self/fd", "/proc/PID/fd"],
 )
-def test_what_a_descriptor_of_ours_gives_is_copied(folder, copied, pipe, tmp_path):
+def test_descriptor_path_is_copied(folder, copied, pipe, tmp_path):
     reader, writer = pipe
     writer.write(b"from a command")
     writer.close()
@@ -77,7 +75,7 @@ def test_what_a_descriptor_of_ours_gives_is_copied(folder, copied, pipe, tmp_pat
     assert path.read_bytes() == b"from a command"
 
 
-def test_a_link_to_a_descriptor_counts_as_one(copied, pipe, tmp_path):
+def test_symlink_to_descriptor_is_copied(copied, pipe, tmp_path):
     reader, writer = pipe
     writer.write(b"x")
     writer.close()
@@ -87,7 +85,7 @@ def test_a_link_to_a_descriptor_counts_as_one(copied, pipe, tmp_path):
 
 
 @pytest.mark.parametrize("how", ["< {file}", "<<END\nsome text\nEND"])
-def test_standard_input_is_copied_also_when_it_is_a_file(how, tmp_path):
+def test_redirected_stdin_is_copied(how, tmp_path):
     file = tmp_path / "file"
     file.write_text("some text\n")
     script = """
@@ -109,7 +107,7 @@ print(asyncio.run(sendable_path(Path("/dev/stdin"), Path(sys.argv[1]))))
     assert (tmp_path / "copy").read_text() == "some text\n"
 
 
-def test_standard_input_may_be_a_socket(copied, tmp_path):
+def test_socket_descriptor_is_copied(copied, tmp_path):
     ours, theirs = socket.socketpair()
     with ours, theirs:
         theirs.sendall(b"hello")
@@ -120,7 +118,7 @@ def test_standard_input_may_be_a_socket(copied, tmp_path):
         )
 
 
-def test_a_named_pipe_is_copied_once_its_writer_comes(copied, tmp_path):
+def test_fifo_is_copied_once_writer_connects(copied, tmp_path):
     path = tmp_path / "pipe"
     os.mkfifo(path)
     with subprocess.Popen(["sh", "-c", f"echo late >{path}"]):
@@ -130,20 +128,20 @@ def test_a_named_pipe_is_copied_once_its_writer_comes(copied, tmp_path):
     assert stat.S_ISREG(copy.stat().st_mode)
 
 
-def test_a_pipe_into_which_nobody_writes_is_given_up(copied, tmp_path):
+def test_idle_fifo_times_out(copied, tmp_path):
     path = tmp_path / "pipe"
     os.mkfifo(path)
 
-    with pytest.raises(InputFileError, match=r"pipe: nothing came for 0\.05 s"):
+    with pytest.raises(InputFileError, match=r"pipe: no data received for 0\.05 s"):
         copied(path, idle_timeout_s=0.05)
 
 
-def test_an_endless_device_is_copied_to_one_byte_too_many(copied, tmp_path):
+def test_endless_device_is_copied_up_to_limit(copied, tmp_path):
     copy = copied(type(tmp_path)("/dev/zero"))
 
     assert copy.stat().st_size == MAX_COPY_BYTES
 
 
-def test_a_descriptor_that_is_not_open_is_told(copied, tmp_path):
+def test_closed_descriptor_is_rejected(copied, tmp_path):
     with pytest.raises(InputFileError, match="/dev/fd/9999: Bad file descriptor"):
         copied(type(tmp_path)("/dev/fd/9999"))

@@ -1,4 +1,4 @@
-"""Being told to stop."""
+"""Shutdown requests from signals and a closed stdout."""
 
 import asyncio
 import os
@@ -26,7 +26,7 @@ def make_request():
         (signal.SIGHUP, "terminated"),
     ],
 )
-def test_the_first_signal_drains_and_gives_the_reason(number, code):
+def test_first_signal_drains_and_sets_reason(number, code):
     request, calls = make_request()
 
     request.by_signal(number)
@@ -35,7 +35,7 @@ def test_the_first_signal_drains_and_gives_the_reason(number, code):
     assert request.reason.code == code
 
 
-def test_a_second_signal_kills_and_keeps_the_first_reason():
+def test_second_signal_kills_and_preserves_reason():
     request, calls = make_request()
 
     request.by_signal(signal.SIGTERM)
@@ -55,22 +55,22 @@ def test_closed_output_drains_once():
     assert request.reason == Failure("terminated", "standard output was closed")
 
 
-def test_signals_of_this_process_are_caught_and_then_left_as_they_were():
+def test_signal_handlers_are_installed_and_restored():
     before = signal.getsignal(signal.SIGTERM)
 
     async def run():
-        told = asyncio.Event()
-        with stop_requests(told.set, told.set) as request:
+        stopped = asyncio.Event()
+        with stop_requests(stopped.set, stopped.set) as request:
             os.kill(os.getpid(), signal.SIGTERM)
             async with asyncio.timeout(5):
-                await told.wait()
+                await stopped.wait()
             return request.reason
 
     assert asyncio.run(run()).code == "terminated"
     assert signal.getsignal(signal.SIGTERM) == before
 
 
-def test_a_pipe_that_nobody_reads_any_more_is_noticed():
+def test_closed_stdout_pipe_requests_stop():
     script = """
 import asyncio, sys
 from zerostate.cli.demo.command import stop_requests

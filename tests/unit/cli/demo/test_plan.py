@@ -1,4 +1,4 @@
-"""What the demo starts: peers, their settings, and ports."""
+"""Roles, peer configuration and port selection of the demo."""
 
 import json
 import socket
@@ -20,48 +20,48 @@ from zerostate.cli.demo.plan import (
 )
 
 
-def test_three_peers_are_a_requester_an_executor_and_a_member():
-    cast = roles(3)
+def test_three_peers_are_requester_executor_and_member():
+    peer_roles = roles(3)
 
-    assert [role.service for role in cast] == ["requester", "executor", "member"]
-    assert [role.capabilities for role in cast] == [(), ("wasm",), ("witness",)]
+    assert [role.service for role in peer_roles] == ["requester", "executor", "member"]
+    assert [role.capabilities for role in peer_roles] == [(), ("wasm",), ("witness",)]
 
 
 @pytest.mark.parametrize("peers", [4, MAX_PEERS])
 def test_further_peers_are_numbered_members(peers):
-    cast = roles(peers)
+    peer_roles = roles(peers)
 
-    assert len({role.service for role in cast}) == peers
-    assert cast[3].service == "member-2"
-    assert {role.role for role in cast[2:]} == {"member"}
+    assert len({role.service for role in peer_roles}) == peers
+    assert peer_roles[3].service == "member-2"
+    assert {role.role for role in peer_roles[2:]} == {"member"}
 
 
-def test_each_peers_config_names_the_others_and_the_stack(tmp_path):
-    cast = roles(3)
-    peer_ids = {role: make_identity(tmp_path / role.service) for role in cast}
+def test_peer_config_lists_other_peers_and_stack(tmp_path):
+    peer_roles = roles(3)
+    peer_ids = {role: make_identity(tmp_path / role.service) for role in peer_roles}
     plan = NetworkPlan(
         peers=3, data_dir=tmp_path, is_data_dir_explicit=False, run_dir=tmp_path
     )
 
-    spec = peer_spec(plan, DemoPorts(otlp_http=1), cast[1], peer_ids)
+    spec = peer_spec(plan, DemoPorts(otlp_http=1), peer_roles[1], peer_ids)
 
     config = json.loads((tmp_path / "executor" / "config.json").read_text())
     assert spec.arguments == ("--config", str(tmp_path / "executor" / "config.json"))
-    assert config["known"] == [peer_ids[cast[0]], peer_ids[cast[2]]]
+    assert config["known"] == [peer_ids[peer_roles[0]], peer_ids[peer_roles[2]]]
     assert config["otlp_endpoint"] == "http://127.0.0.1:1"
     assert config["capabilities"] == ["wasm"]
     assert (tmp_path / "executor" / "identity.key").stat().st_mode & 0o777 == 0o600
 
 
-def test_the_node_takes_the_config(tmp_path):
+def test_peer_config_is_valid_node_config(tmp_path):
     from zerostate.node.config import NodeConfig
 
-    cast = roles(3)
-    peer_ids = {role: make_identity(tmp_path / role.service) for role in cast}
+    peer_roles = roles(3)
+    peer_ids = {role: make_identity(tmp_path / role.service) for role in peer_roles}
     plan = NetworkPlan(
         peers=3, data_dir=tmp_path, is_data_dir_explicit=False, run_dir=tmp_path
     )
-    peer_spec(plan, DemoPorts(), cast[0], peer_ids)
+    peer_spec(plan, DemoPorts(), peer_roles[0], peer_ids)
 
     config = NodeConfig.load(tmp_path / "requester" / "config.json")
 
@@ -69,8 +69,8 @@ def test_the_node_takes_the_config(tmp_path):
     assert config.die_with_parent
 
 
-def test_what_programs_load_later_is_there():
-    """A process that found nothing loaded would load it by itself, and nobody notice."""
+def test_preloaded_modules_exist():
+    """The fork server ignores import errors, so a stale name would go unnoticed."""
     names = [name for names in LOADED_LATER.values() for name in names]
 
     assert [name for name in names if find_spec(name) is None] == []
@@ -85,27 +85,27 @@ def taken_port():
 
 
 def free_ports():
-    # Chosen together: one after the other, the machine might give one of them twice.
+    # Choose them in one call, so that no port is returned twice.
     return choose_ports(DemoPorts(otlp_http=0, otlp_grpc=0, ui=0, chain=0))
 
 
-def test_free_ports_are_kept():
-    wanted = free_ports()
+def test_free_ports_are_unchanged():
+    preferred = free_ports()
 
-    assert choose_ports(wanted) == wanted
+    assert choose_ports(preferred) == preferred
 
 
-def test_a_taken_port_is_replaced_and_only_that_one():
+def test_only_port_in_use_is_replaced():
     with taken_port() as taken:
-        wanted = replace(free_ports(), otlp_http=taken)
+        preferred = replace(free_ports(), otlp_http=taken)
 
-        chosen = choose_ports(wanted)
+        chosen = choose_ports(preferred)
 
     assert chosen.otlp_http != taken
-    assert replace(chosen, otlp_http=taken) == wanted
+    assert replace(chosen, otlp_http=taken) == preferred
 
 
-def test_no_port_is_given_twice():
+def test_replacement_ports_are_distinct():
     with taken_port() as taken:
         chosen = choose_ports(
             DemoPorts(otlp_http=taken, otlp_grpc=taken, ui=taken, chain=taken)
@@ -114,11 +114,11 @@ def test_no_port_is_given_twice():
     assert len({*astuple(chosen), taken}) == 5
 
 
-def test_the_chosen_ports_are_left_free():
+def test_chosen_ports_are_released():
     chosen = choose_ports(DemoPorts(otlp_http=0, otlp_grpc=0, ui=0, chain=0))
 
     assert choose_ports(chosen) == chosen
 
 
-def test_the_defaults_are_the_ones_that_people_expect():
+def test_default_ports_are_standard():
     assert astuple(DemoPorts()) == (4318, 4317, 16686, 8545)

@@ -46,13 +46,13 @@ def make_spec(tmp_path):
     return make
 
 
-def supervised(story, program="fake_process", **options):
+def supervised(scenario, program="fake_process", **options):
     """Run `story(supervisor)` and stop everything after it, as the demo does."""
 
     async def run(forks):
         supervisor = Supervisor(forks, **options)
         try:
-            return await story(supervisor)
+            return await scenario(supervisor)
         finally:
             await supervisor.stop()
 
@@ -68,13 +68,13 @@ def is_running(pid):
     return state != "Z"
 
 
-def test_a_process_is_ready_when_it_says_so_and_gone_after_stop(make_spec, tmp_path):
-    async def story(supervisor):
+def test_process_starts_ready_and_exits_on_stop(make_spec, tmp_path):
+    async def scenario(supervisor):
         process = await supervisor.start(make_spec("good", "--flag", "a b"))
         assert is_running(process.pid)
         return process
 
-    process = supervised(story)
+    process = supervised(scenario)
 
     assert process.ready["pid"] == process.pid
     assert process.ready["arguments"] == ["--flag", "a b"]
@@ -83,17 +83,17 @@ def test_a_process_is_ready_when_it_says_so_and_gone_after_stop(make_spec, tmp_p
     assert (tmp_path / "p.log").read_text() == "up and running\n"
 
 
-def test_it_has_a_process_group_of_its_own(make_spec):
-    async def story(supervisor):
+def test_process_has_separate_process_group(make_spec):
+    async def scenario(supervisor):
         process = await supervisor.start(make_spec("good"))
         return process.pid, os.getpgid(process.pid)
 
-    pid, group = supervised(story)
+    pid, group = supervised(scenario)
 
     assert pid == group
 
 
-def test_what_a_process_reports_at_its_start_is_raised(make_spec):
+def test_reported_startup_error_is_raised(make_spec):
     with pytest.raises(ReportedError) as caught:
         supervised(
             lambda supervisor: supervisor.start(make_spec("fails", name="stack"))
@@ -102,114 +102,116 @@ def test_what_a_process_reports_at_its_start_is_raised(make_spec):
     assert caught.value.reported == Failure("port_in_use", "stack: 4318 is taken")
 
 
-def test_a_process_that_ends_at_its_start_is_told_with_its_last_words(make_spec):
-    with pytest.raises(ProcessError, match=r"exit code 7 .* it said: no disk left"):
+def test_early_exit_error_includes_last_log_line(make_spec):
+    with pytest.raises(
+        ProcessError, match=r"with code 7 .* last log line: no disk left"
+    ):
         supervised(lambda supervisor: supervisor.start(make_spec("dies")))
 
 
-def test_a_process_that_never_gets_ready_is_given_up(make_spec):
+def test_start_times_out_without_ready_line(make_spec):
     started = []
 
-    async def story(supervisor):
+    async def scenario(supervisor):
         try:
             await supervisor.start(make_spec("silent"), timeout_s=0.2)
         finally:
             started.extend(supervisor.failed())
 
     with pytest.raises(ProcessError, match=r"not ready within 0\.2 s"):
-        supervised(story)
+        supervised(scenario)
     assert [is_running(process.pid) for process in started] == [False]
 
 
-def test_other_words_than_a_ready_line_are_refused(make_spec):
-    with pytest.raises(ProcessError, match="'hello' in place of a ready line"):
+def test_invalid_ready_line_is_rejected(make_spec):
+    with pytest.raises(ProcessError, match="expected a ready line, got 'hello'"):
         supervised(lambda supervisor: supervisor.start(make_spec("babbles")))
 
 
-def test_a_process_that_talks_much_is_never_blocked(make_spec):
-    said = asyncio.Queue()
+def test_verbose_process_is_not_blocked(make_spec):
+    echoed = asyncio.Queue()
 
-    async def story(supervisor):
+    async def scenario(supervisor):
         await supervisor.start(make_spec("chatty"))
         async with asyncio.timeout(20):
-            while await said.get() != "[p] done talking":
+            while await echoed.get() != "[p] done talking":
                 pass
 
-    supervised(story, echo=said.put_nowait)
+    supervised(scenario, echo=echoed.put_nowait)
 
 
-def test_a_process_that_ignores_sigterm_is_killed(make_spec):
-    async def story(supervisor):
+def test_process_ignoring_sigterm_is_killed(make_spec):
+    async def scenario(supervisor):
         process = await supervisor.start(make_spec("stubborn"))
-        # As the second Ctrl-C does, in place of waiting for the grace to pass.
+        # Like a second Ctrl-C, this skips the grace period.
         stopping = asyncio.create_task(supervisor.stop())
         await asyncio.sleep(0)
         supervisor.kill_now()
         await stopping
         return process
 
-    assert supervised(story).exit_code == -signal.SIGKILL
+    assert supervised(scenario).exit_code == -signal.SIGKILL
 
 
-def test_a_frozen_process_is_killed_too(make_spec):
-    async def story(supervisor):
+def test_stopped_process_is_killed(make_spec):
+    async def scenario(supervisor):
         process = await supervisor.start(make_spec("good"))
         process.signal_group(signal.SIGSTOP)
         supervisor.kill_now()
         return process
 
-    assert supervised(story).exit_code == -signal.SIGKILL
+    assert supervised(scenario).exit_code == -signal.SIGKILL
 
 
-def test_killing_takes_the_whole_process_group(make_spec):
-    async def story(supervisor):
+def test_kill_reaches_whole_process_group(make_spec):
+    async def scenario(supervisor):
         process = await supervisor.start(make_spec("family"))
         child = os.pidfd_open(process.ready["child"])
         supervisor.kill_now()
         return child
 
-    child = supervised(story)
+    child = supervised(scenario)
     try:
         assert wait_readable(child, 5)
     finally:
         os.close(child)
 
 
-def test_who_serves_the_others_is_stopped_last(make_spec, tmp_path):
+def test_servers_are_stopped_last(make_spec, tmp_path):
     order = tmp_path / "order"
 
-    async def story(supervisor):
+    async def scenario(supervisor):
         def spec(name, *, is_server):
             return make_spec(
                 "tells order", str(order), name, name=name, is_server=is_server
             )
 
         await concurrently(
-            supervisor.start(each)
-            for each in (
+            supervisor.start(process_spec)
+            for process_spec in (
                 spec("stack", is_server=True),
                 spec("peer", is_server=False),
             )
         )
 
-    supervised(story)
+    supervised(scenario)
 
     assert order.read_text().split() == ["peer", "stack"]
 
 
-def test_a_process_that_has_died_is_noticed(make_spec):
-    async def story(supervisor):
+def test_dead_process_is_listed_as_failed(make_spec):
+    async def scenario(supervisor):
         process = await supervisor.start(make_spec("good"))
         assert supervisor.failed() == []
         os.kill(process.pid, signal.SIGKILL)
         assert await process.wait() == -signal.SIGKILL
         assert supervisor.failed() == [process]
 
-    supervised(story)
+    supervised(scenario)
 
 
-def test_all_end_with_what_forked_them(make_spec):
-    async def story(supervisor):
+def test_children_die_with_fork_server(make_spec):
+    async def scenario(supervisor):
         process = await supervisor.start(make_spec("stubborn"))
         ended = os.pidfd_open(process.pid)
         stat = Path(f"/proc/{process.pid}/stat").read_text()  # noqa: ASYNC240  # no disk
@@ -219,17 +221,17 @@ def test_all_end_with_what_forked_them(make_spec):
             await supervisor.start(make_spec("good"))
         return ended
 
-    ended = supervised(story)
+    ended = supervised(scenario)
     try:
         assert wait_readable(ended, 5)
     finally:
         os.close(ended)
 
 
-def test_cancelling_the_start_leaves_no_process(make_spec):
+def test_cancelled_start_leaves_no_process(make_spec):
     left = []
 
-    async def story(supervisor):
+    async def scenario(supervisor):
         start = asyncio.create_task(supervisor.start(make_spec("silent")))
         async with asyncio.timeout(5):
             while not supervisor.failed():  # noqa: ASYNC110  # there is no event for it
@@ -239,12 +241,12 @@ def test_cancelling_the_start_leaves_no_process(make_spec):
         with pytest.raises(asyncio.CancelledError):
             await start
 
-    supervised(story)
+    supervised(scenario)
 
     assert [is_running(process.pid) for process in left] == [False]
 
 
-def test_children_die_with_a_parent_that_is_killed(tmp_path):
+def test_children_die_with_killed_parent(tmp_path):
     script = f"""
 import asyncio, pathlib, sys
 from zerostate.cli.demo.fork_server import nursery
@@ -279,16 +281,16 @@ def wait_readable(pidfd, timeout_s):
     return bool(poll.poll(timeout_s * 1000))
 
 
-def test_a_module_that_is_not_there_is_told(tmp_path):
+def test_missing_program_module_is_reported(tmp_path):
     spec = ProcessSpec(
         name="p", program="zerostate.not_there", log_path=tmp_path / "p.log"
     )
 
-    with pytest.raises(ProcessError, match="exit code 1"):
+    with pytest.raises(ProcessError, match="exited with code 1"):
         supervised(lambda supervisor: supervisor.start(spec), program=spec.program)
 
 
-def test_the_users_otel_settings_do_not_reach_our_processes():
+def test_child_environment_omits_otel_settings_and_passphrase():
     environ = child_environment(
         {
             "OTEL_SDK_DISABLED": "true",
@@ -304,8 +306,8 @@ def test_the_users_otel_settings_do_not_reach_our_processes():
     assert environ["no_proxy"] == "127.0.0.1,localhost"
 
 
-def test_clients_can_be_ended_before_those_who_serve_them(make_spec):
-    async def story(supervisor):
+def test_stop_clients_leaves_servers_running(make_spec):
+    async def scenario(supervisor):
         client = await supervisor.start(make_spec("good", name="client"))
         server = await supervisor.start(
             make_spec("good", name="server", is_server=True)
@@ -313,7 +315,7 @@ def test_clients_can_be_ended_before_those_who_serve_them(make_spec):
         await supervisor.stop_clients()
         return client.exit_code, server.exit_code, is_running(server.pid), server
 
-    client_code, server_code, server_ran, server = supervised(story)
+    client_code, server_code, server_ran, server = supervised(scenario)
 
     assert client_code == -signal.SIGTERM
     assert server_code is None
@@ -321,7 +323,7 @@ def test_clients_can_be_ended_before_those_who_serve_them(make_spec):
     assert server.exit_code == -signal.SIGTERM
 
 
-def test_the_file_has_the_bytes_and_the_tail_the_last_lines(tmp_path):
+def test_log_stores_bytes_and_tail_returns_last_lines(tmp_path):
     log = ProcessLog("p", tmp_path / "p.log")
     for number in range(30):
         log.feed(b"line %d\n" % number)
@@ -334,18 +336,18 @@ def test_the_file_has_the_bytes_and_the_tail_the_last_lines(tmp_path):
     assert log.tail()[-2:] == ["line 29", "half a line"]
 
 
-def test_lines_are_echoed_with_the_process_and_without_control_characters(tmp_path):
-    said = []
-    log = ProcessLog("executor", tmp_path / "p.log", echo=said.append)
+def test_log_echo_is_prefixed_and_escaped(tmp_path):
+    echoed = []
+    log = ProcessLog("executor", tmp_path / "p.log", echo=echoed.append)
 
     log.feed(b"\x1b[2Jhello\nwor")
     log.feed(b"ld\n")
     log.close()
 
-    assert said == ["[executor] \\x1b[2Jhello", "[executor] world"]
+    assert echoed == ["[executor] \\x1b[2Jhello", "[executor] world"]
 
 
-def test_a_log_does_not_grow_beyond_its_bound(tmp_path):
+def test_log_size_is_limited(tmp_path):
     log = ProcessLog("p", tmp_path / "p.log")
     chunk = b"x" * (1 << 20)
     for _ in range(9):

@@ -1,4 +1,4 @@
-"""The demo's private directory, and those that killed demos left."""
+"""The demo's run directory and the removal of stale ones."""
 
 import os
 import subprocess
@@ -21,7 +21,7 @@ def parent(monkeypatch):
 
 
 def leave_behind(parent):
-    """Let another process make a run directory and be killed."""
+    """Create a run directory in a process that is then killed."""
     script = """
 import os, signal
 from zerostate.cli.demo.run_dir import run_directory
@@ -41,7 +41,7 @@ with run_directory() as run_dir:
     return Path(done.stdout.strip())
 
 
-def test_it_is_private_and_goes_with_the_block(parent):
+def test_run_directory_is_private_and_removed_on_exit(parent):
     with run_directory() as run_dir:
         assert run_dir.stat().st_mode & 0o777 == 0o700
         assert run_dir.parent == parent
@@ -50,7 +50,7 @@ def test_it_is_private_and_goes_with_the_block(parent):
     assert list(parent.iterdir()) == []
 
 
-def test_it_is_short_also_where_tmpdir_is_long(parent, monkeypatch):
+def test_long_tmpdir_falls_back_to_short_path(parent, monkeypatch):
     deep = parent / ("d" * 80)
     deep.mkdir()
     monkeypatch.setattr(tempfile, "tempdir", str(deep))
@@ -60,14 +60,14 @@ def test_it_is_short_also_where_tmpdir_is_long(parent, monkeypatch):
         assert list(deep.iterdir()) == []
 
 
-def test_nowhere_to_make_it_is_a_clear_error(parent, monkeypatch):
+def test_missing_tmpdir_is_config_error(parent, monkeypatch):
     monkeypatch.setattr(tempfile, "tempdir", str(parent / "missing"))
 
     with pytest.raises(ConfigError, match="TMPDIR"), run_directory():
         raise AssertionError
 
 
-def test_what_a_killed_demo_left_is_removed_at_the_next_start(parent):
+def test_stale_directory_is_removed_on_next_start(parent):
     left = leave_behind(parent)
     assert (left / "peer" / "identity.key").exists()
 
@@ -75,13 +75,13 @@ def test_what_a_killed_demo_left_is_removed_at_the_next_start(parent):
         assert not left.exists()
 
 
-def test_the_directory_of_a_living_demo_stays(parent):
+def test_locked_directory_is_not_removed(parent):
     with run_directory() as first, run_directory() as second:
         assert first.exists()
         assert second.exists()
 
 
-def test_directories_of_others_stay(parent):
+def test_unrelated_directories_are_not_removed(parent):
     worker = parent / "zerostate-worker-1"
     (worker / "x").mkdir(parents=True)
     mine = parent / "other"
@@ -94,8 +94,8 @@ def test_directories_of_others_stay(parent):
     assert sorted(parent.iterdir()) == [mine, worker]
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
-def test_another_users_directory_is_not_touched(parent):
+@pytest.mark.skipif(os.geteuid() != 0, reason="chown requires root")
+def test_other_users_directory_is_not_removed(parent):
     theirs = parent / "zerostate-x"
     theirs.mkdir()
     (theirs / LOCK_NAME).touch()

@@ -1,4 +1,4 @@
-"""The demo's story against scripted peers and a scripted query API."""
+"""The demo scenario against scripted peers and a scripted query API."""
 
 import asyncio
 import json
@@ -30,7 +30,7 @@ STARTED = {
 DONE = {"result": {"trace_id": TRACE, "task": {"id": "task-1", "outcome": "ok"}}}
 TRAPPED = {"error": {"code": "trap", "message": "unreachable", "data": {}}}
 FLUSHED = {"result": {"flushed": True}}
-WHOLE = [("01", ""), ("02", "01")]
+COMPLETE = [("01", ""), ("02", "01")]
 GAPPED = [("01", ""), ("03", "02")]
 HANG = "hang"
 PAID = {
@@ -45,8 +45,8 @@ CLAIM = "ef" * 16
 LINKS = [{"traceId": SETTLEMENT, "spanNames": ["payment.channel.settle"]}]
 
 
-def ended(trace_id):
-    """Return a channel as a node tells it once it has its share."""
+def settled(trace_id):
+    """Return a node's response for a settled channel."""
     settlement = {"tx_hash": "0x7f", "block_number": 4, "trace_id": trace_id}
     return {"result": {"phase": "settled", "settlement": settlement}}
 
@@ -60,14 +60,14 @@ def _fake_modules(monkeypatch):
 
 
 @asynccontextmanager
-async def serving(start, answer):
-    """Serve with `answer(reader, writer)`; give the server."""
+async def serving(start, respond):
+    """Run a server with the handler `respond(reader, writer)`, and yield it."""
     tasks = set()
 
     async def serve(reader, writer):
         tasks.add(asyncio.current_task())
         with suppress(OSError):
-            await answer(reader, writer)
+            await respond(reader, writer)
         writer.close()
         with suppress(OSError):
             await writer.wait_closed()
@@ -81,9 +81,9 @@ async def serving(start, answer):
 
 
 def scripted_peer(path, script):
-    """Serve as a node that gives each method's replies; the last of its lists stays."""
+    """Serve each method's scripted replies in order, repeating the last."""
 
-    async def answer(reader, writer):
+    async def respond(reader, writer):
         replies = script[json.loads(await reader.readline())["method"]]
         for reply in replies.pop(0) if len(replies) > 1 else replies[0]:
             if reply == HANG:
@@ -91,53 +91,51 @@ def scripted_peer(path, script):
             else:
                 writer.write(json.dumps(reply).encode() + b"\n")
 
-    return serving(lambda serve: asyncio.start_unix_server(serve, path), answer)
+    return serving(lambda serve: asyncio.start_unix_server(serve, path), respond)
 
 
-def scripted_api(spans, books):
-    """Serve `spans`, of any trace or by trace, as the query API does."""
+def scripted_api(spans, counters):
+    """Serve `spans`, a list for every trace or a dict by trace id, like the query API."""
 
-    async def answer(reader, writer):
+    async def respond(reader, writer):
         path = (await reader.readline()).split()[1].decode()
         while await reader.readline() not in {b"\r\n", b""}:
             pass
-        of_trace = spans.get(path[-32:], []) if isinstance(spans, dict) else spans
-        stored = [{"spanId": s, "parentSpanId": p} for s, p in of_trace]
+        trace_spans = spans.get(path[-32:], []) if isinstance(spans, dict) else spans
+        stored = [{"spanId": s, "parentSpanId": p} for s, p in trace_spans]
         groups = [{"scopeSpans": [{"spans": stored}]}] if stored else []
         document = {
             "v3": {"result": {"resourceSpans": groups}},
-            "zs": books if path.endswith("ledger") else {"links": LINKS},
+            "zs": counters if path.endswith("ledger") else {"links": LINKS},
         }[path.split("/")[2]]
         writer.write(b"HTTP/1.1 200 X\r\nConnection: close\r\n\r\n")
         writer.write(json.dumps(document).encode())
 
-    return serving(lambda serve: asyncio.start_server(serve, "127.0.0.1", 0), answer)
+    return serving(lambda serve: asyncio.start_server(serve, "127.0.0.1", 0), respond)
 
 
-def told(
+def run_scenario(
     tmp_path,
     submit_replies,
     spans,
     *,
     act=None,
-    books=None,
+    counters=None,
     flush=FLUSHED,
     settling=None,
 ):
-    """Tell a story; return the report and the error that it ended with.
+    """Run the scenario and return its report and error.
 
     Args:
-        settling: What requester and executor reply when the channel is to be settled;
-            None settles nothing.
-        act: Called with the stack's process and the story's task, once the ids of the
-            task are known.
+        settling: Scripted replies for settling the channel; None skips settlement.
+        act: Called with the stack's process and the scenario's task once the ids are known.
     """
     report = Report()
 
     async def run(forks):
-        async with AsyncExitStack() as held:
+        async with AsyncExitStack() as cleanup:
             supervisor = Supervisor(forks)
-            held.push_async_callback(supervisor.stop)
+            cleanup.push_async_callback(supervisor.stop)
             stack = await supervisor.start(
                 ProcessSpec(
                     name="stack",
@@ -152,8 +150,8 @@ def told(
                 "flush": [[flush]],
                 **(settling or {}),
             }
-            await held.enter_async_context(scripted_peer(path, script))
-            api = await held.enter_async_context(scripted_api(spans, books or {}))
+            await cleanup.enter_async_context(scripted_peer(path, script))
+            api = await cleanup.enter_async_context(scripted_api(spans, counters or {}))
             control = ControlClient("requester", path)
             peers = [Peer(r, "12D3", (), stack, control) for r in roles(3)[:2]]
             network = Network(
@@ -165,16 +163,16 @@ def told(
                 is_persistent=True,
                 peers=tuple(peers),
             )
-            story = Scenario(network, report, Progress(), trace_timeout_s=0.05)
-            telling = asyncio.create_task(story.run({}, settles=settling is not None))
-            while act is not None and report.trace_id is None:  # noqa: ASYNC110  # a report tells nobody
+            scenario = Scenario(network, report, Progress(), trace_timeout_s=0.05)
+            task = asyncio.create_task(scenario.run({}, settles=settling is not None))
+            while act is not None and report.trace_id is None:  # noqa: ASYNC110  # no event to wait on
                 await asyncio.sleep(0.001)
             if act is not None:
-                act(stack, telling)
+                act(stack, task)
             try:
-                await telling
+                await task
             except asyncio.CancelledError:
-                await story.salvage()
+                await scenario.salvage()
                 raise
 
     try:
@@ -185,8 +183,8 @@ def told(
     return report, None
 
 
-def test_a_whole_trace_is_a_good_end(tmp_path):
-    report, error = told(tmp_path, [STARTED, DONE], WHOLE)
+def test_complete_trace_succeeds(tmp_path):
+    report, error = run_scenario(tmp_path, [STARTED, DONE], COMPLETE)
 
     assert error is None
     assert report.task["outcome"] == "ok"
@@ -194,48 +192,48 @@ def test_a_whole_trace_is_a_good_end(tmp_path):
     assert report.urls["trace"].endswith(f"/trace/{TRACE}")
 
 
-def test_a_trace_with_a_gap_is_a_failure_with_the_stacks_reason(tmp_path):
-    books = {"droppedSpans": {"store_unavailable": 5}, "store": {"failedWrites": 2}}
+def test_incomplete_trace_fails_with_stack_losses(tmp_path):
+    counters = {"droppedSpans": {"store_unavailable": 5}, "store": {"failedWrites": 2}}
 
-    report, error = told(tmp_path, [STARTED, DONE], GAPPED, books=books)
+    report, error = run_scenario(tmp_path, [STARTED, DONE], GAPPED, counters=counters)
 
     assert isinstance(error, TraceIncompleteError)
-    assert "the trace has gaps: 1 spans" in str(error)
-    assert "the disk refused 2 writes; spans dropped: store_unavailable 5" in str(error)
+    assert "trace incomplete: 1 parent spans" in str(error)
+    assert "2 disk writes failed; spans dropped: store_unavailable 5" in str(error)
     assert len(report.trace.spans) == 2
     assert report.task["outcome"] == "ok"
 
 
 @pytest.mark.parametrize(
-    ("spans", "said"),
+    ("spans", "message"),
     [
         ([], f"no span of trace {TRACE} has reached the stack"),
-        ([("01", "02"), ("02", "01")], "its root never arrived"),
+        ([("01", "02"), ("02", "01")], "root span missing"),
     ],
 )
-def test_a_trace_that_is_not_there_at_all_is_a_failure(tmp_path, spans, said):
-    _, error = told(tmp_path, [DONE], spans)
+def test_missing_trace_or_root_fails(tmp_path, spans, message):
+    _, error = run_scenario(tmp_path, [DONE], spans)
 
     assert isinstance(error, TraceIncompleteError)
-    assert said in str(error)
+    assert message in str(error)
 
 
-def test_a_result_that_names_no_trace_is_a_failure(tmp_path):
-    _, error = told(tmp_path, [{"result": {}}], WHOLE)
+def test_result_without_trace_id_fails(tmp_path):
+    _, error = run_scenario(tmp_path, [{"result": {}}], COMPLETE)
 
     assert isinstance(error, TraceIncompleteError)
 
 
-def test_a_peer_that_could_not_send_its_spans_is_named_as_a_reason(tmp_path):
+def test_failed_flush_is_listed_as_reason(tmp_path):
     unsent = {"result": {"flushed": False}}
 
-    _, error = told(tmp_path, [DONE], GAPPED, flush=unsent)
+    _, error = run_scenario(tmp_path, [DONE], GAPPED, flush=unsent)
 
-    assert "requester could not send all of its spans" in str(error)
+    assert "requester could not export all of its spans" in str(error)
 
 
-def test_the_tasks_own_failure_comes_first_and_keeps_the_ids(tmp_path):
-    report, error = told(tmp_path, [STARTED, TRAPPED], GAPPED)
+def test_task_failure_takes_precedence_over_incomplete_trace(tmp_path):
+    report, error = run_scenario(tmp_path, [STARTED, TRAPPED], GAPPED)
 
     assert isinstance(error, ControlError)
     assert error.reported.code == "trap"
@@ -244,8 +242,8 @@ def test_the_tasks_own_failure_comes_first_and_keeps_the_ids(tmp_path):
     assert len(report.trace.spans) == 2
 
 
-def test_a_requester_that_dies_leaves_the_ids_and_what_had_arrived(tmp_path):
-    report, error = told(tmp_path, [STARTED], GAPPED)
+def test_requester_crash_leaves_ids_and_partial_trace(tmp_path):
+    report, error = run_scenario(tmp_path, [STARTED], GAPPED)
 
     assert isinstance(error, PeerLostError)
     assert report.trace_id == TRACE
@@ -253,9 +251,9 @@ def test_a_requester_that_dies_leaves_the_ids_and_what_had_arrived(tmp_path):
     assert len(report.trace.spans) == 2
 
 
-def test_a_story_that_is_given_up_can_still_be_read_back(tmp_path):
-    report, error = told(
-        tmp_path, [STARTED, HANG], WHOLE, act=lambda _stack, telling: telling.cancel()
+def test_cancelled_scenario_can_be_salvaged(tmp_path):
+    report, error = run_scenario(
+        tmp_path, [STARTED, HANG], COMPLETE, act=lambda _stack, task: task.cancel()
     )
 
     assert isinstance(error, asyncio.CancelledError)
@@ -263,21 +261,21 @@ def test_a_story_that_is_given_up_can_still_be_read_back(tmp_path):
     assert len(report.trace.spans) == 2
 
 
-def test_a_stack_that_dies_in_the_middle_of_a_task_is_noticed_at_once(tmp_path):
-    report, error = told(
+def test_stack_crash_aborts_task(tmp_path):
+    report, error = run_scenario(
         tmp_path,
         [STARTED, HANG],
         GAPPED,
-        act=lambda stack, _telling: stack.signal_group(signal.SIGKILL),
+        act=lambda stack, _task: stack.signal_group(signal.SIGKILL),
     )
 
     assert isinstance(error, ProcessError)
-    assert "the tracing stack ended in the middle of the task" in str(error)
+    assert "the tracing stack exited during the task" in str(error)
     assert report.trace_id == TRACE
 
 
-def test_what_was_paid_is_not_settled_unless_that_is_asked_for(tmp_path):
-    report, error = told(tmp_path, [STARTED, PAID], WHOLE)
+def test_payment_is_not_settled_by_default(tmp_path):
+    report, error = run_scenario(tmp_path, [STARTED, PAID], COMPLETE)
 
     assert error is None
     assert report.payment["amount"] == 5
@@ -285,37 +283,37 @@ def test_what_was_paid_is_not_settled_unless_that_is_asked_for(tmp_path):
     assert report.payment["settlement_tx"] is None
 
 
-def test_a_settled_payment_names_its_transaction_and_its_traces_are_whole(tmp_path):
+def test_settlement_reports_transaction_and_linked_traces(tmp_path):
     settling = {
-        "channel_close": [[ended(SETTLEMENT)]],
-        "channel_show": [[STILL_OPEN], [ended(CLAIM)]],
+        "channel_close": [[settled(SETTLEMENT)]],
+        "channel_show": [[STILL_OPEN], [settled(CLAIM)]],
     }
-    report, error = told(tmp_path, [STARTED, PAID], WHOLE, settling=settling)
+    report, error = run_scenario(tmp_path, [STARTED, PAID], COMPLETE, settling=settling)
 
     assert error is None
     assert report.payment["settled"] is True
     assert report.payment["settlement_tx"] == "0x7f"
-    assert [each.trace_id for each in report.linked_traces] == [SETTLEMENT]
+    assert [link.trace_id for link in report.linked_traces] == [SETTLEMENT]
 
 
 @pytest.mark.parametrize("gap", [SETTLEMENT, CLAIM])
-def test_a_gap_in_a_trace_of_the_settlement_is_a_failure(tmp_path, gap):
+def test_incomplete_settlement_trace_fails(tmp_path, gap):
     settling = {
-        "channel_close": [[ended(SETTLEMENT)]],
-        "channel_show": [[ended(CLAIM)]],
+        "channel_close": [[settled(SETTLEMENT)]],
+        "channel_show": [[settled(CLAIM)]],
     }
-    spans = {TRACE: WHOLE, SETTLEMENT: WHOLE, CLAIM: WHOLE, gap: GAPPED}
-    report, error = told(tmp_path, [STARTED, PAID], spans, settling=settling)
+    spans = {TRACE: COMPLETE, SETTLEMENT: COMPLETE, CLAIM: COMPLETE, gap: GAPPED}
+    report, error = run_scenario(tmp_path, [STARTED, PAID], spans, settling=settling)
 
     assert isinstance(error, TraceIncompleteError)
-    assert "of the settlement, the trace has gaps: 1 spans" in str(error)
+    assert "settlement: trace incomplete: 1 parent spans" in str(error)
     assert report.payment["settled"] is True
 
 
-def test_a_channel_that_cannot_be_closed_is_a_failure_with_the_tasks_trace(tmp_path):
-    refusal = {"error": {"code": "chain", "message": "no", "data": {"payment": 7}}}
-    settling = {"channel_close": [[refusal]]}
-    report, error = told(tmp_path, [STARTED, PAID], WHOLE, settling=settling)
+def test_close_error_fails_but_keeps_task_trace(tmp_path):
+    rejection = {"error": {"code": "chain", "message": "no", "data": {"payment": 7}}}
+    settling = {"channel_close": [[rejection]]}
+    report, error = run_scenario(tmp_path, [STARTED, PAID], COMPLETE, settling=settling)
 
     assert isinstance(error, ControlError)
     assert error.reported.code == "chain"
@@ -324,18 +322,18 @@ def test_a_channel_that_cannot_be_closed_is_a_failure_with_the_tasks_trace(tmp_p
     assert len(report.trace.spans) == 2
 
 
-def test_a_channel_that_is_only_being_closed_is_a_failure(tmp_path):
+def test_unsettled_close_fails(tmp_path):
     disputed = {"result": {"phase": "disputed", "settlement": None}}
     settling = {"channel_close": [[disputed]]}
-    report, error = told(tmp_path, [STARTED, PAID], WHOLE, settling=settling)
+    report, error = run_scenario(tmp_path, [STARTED, PAID], COMPLETE, settling=settling)
 
     assert isinstance(error, ProcessError)
     assert "the channel is disputed, not settled" in str(error)
     assert report.payment["settled"] is False
 
 
-def test_where_nothing_was_paid_nothing_is_settled(tmp_path):
-    report, error = told(tmp_path, [STARTED, DONE], WHOLE, settling={})
+def test_settlement_is_skipped_without_payment(tmp_path):
+    report, error = run_scenario(tmp_path, [STARTED, DONE], COMPLETE, settling={})
 
     assert error is None
     assert report.payment is None

@@ -20,7 +20,7 @@ from zerostate.units import NS_PER_S, Minor
 
 @contextmanager
 def served(channels, data_dir):
-    """Answer on the node's control socket in another thread inside the block."""
+    """Serve the node's control socket from another thread during the block."""
     commands = ChannelCommands(channels, lambda trace_id: f"http://page/{trace_id}")
     server = ControlServer(data_dir / "control.sock", commands.methods())
     listening = threading.Event()
@@ -50,82 +50,80 @@ def channel(tmp_path, capsys):
     """Run the command against a node; return its exit code, output and errors."""
     channels = OneChannel(step_s=0)
 
-    def run(*words):
+    def run(*args):
         with served(channels, tmp_path):
-            code = main(["channel", *words, "--node", str(tmp_path)])
-        told = capsys.readouterr()
-        return code, told.out, told.err
+            code = main(["channel", *args, "--node", str(tmp_path)])
+        captured = capsys.readouterr()
+        return code, captured.out, captured.err
 
     run.channels = channels
     return run
 
 
-def test_channels_are_listed(channel):
+def test_list_prints_channels(channel):
     code, output, errors = channel("list")
     assert (code, errors) == (0, "")
     assert output.splitlines()[1].startswith(f"{CHANNEL}  …")
     code, output, _ = channel("list", "--json")
-    (told,) = json.loads(output)["channels"]
-    assert told["channel_id"] == CHANNEL
+    (entry,) = json.loads(output)["channels"]
+    assert entry["channel_id"] == CHANNEL
 
 
-def test_a_channel_is_shown(channel):
+def test_show_prints_settlement_trace(channel):
     channel.channels.now = replace(VIEW, phase="settled", settlement=SETTLEMENT)
     code, output, errors = channel("show", CHANNEL)
     assert (code, errors) == (0, "")
     assert f"Trace        http://page/{SETTLEMENT.trace_id}" in output.splitlines()
 
 
-def test_why_a_channel_cannot_pay_now_is_told(channel):
+def test_show_explains_why_channel_cannot_pay(channel):
     channel.channels.now = replace(VIEW, is_compared=False, in_flight=Minor(20))
     _, output, _ = channel("show", CHANNEL)
     lines = output.splitlines()
     assert "Phase        open (restored)" in lines
-    assert "In flight    20, which the payee has not signed" in lines
-    assert any(
-        "nothing is signed before the counterparty has" in line for line in lines
-    )
+    assert "In flight    20 (not signed by the payee)" in lines
+    assert any("signing is suspended until the counterparty" in line for line in lines)
 
 
 @pytest.mark.parametrize(
     ("window_s", "phase"), [(60, "opening"), (0, "opening (unfunded)")]
 )
-def test_a_deposit_that_is_awaited_is_not_unfunded(channel, window_s, phase):
+def test_pending_deposit_is_not_shown_as_unfunded(channel, window_s, phase):
     view = replace(VIEW, phase="opening", funded=False, window_s=window_s)
     channel.channels.now = view
     _, output, _ = channel("show", CHANNEL)
     assert f"Phase        {phase}" in output.splitlines()
 
 
-def test_a_channel_is_closed_and_its_settlement_shown(channel):
+def test_close_prints_settlement(channel):
     code, output, errors = channel("close", CHANNEL)
     assert code == 0
     assert channel.channels.calls == [("close", CHANNEL, False, False)]
-    assert "Settled      by both, for 130907 gas" in output.splitlines()
+    assert "Settled      cooperatively, for 130907 gas" in output.splitlines()
     assert "not settled yet" not in errors
 
 
-def test_a_close_that_is_only_begun_says_what_is_still_to_come(channel):
+def test_unilateral_close_notes_pending_settlement(channel):
     channel.channels.is_slow = True
     code, output, errors = channel("close", CHANNEL, "--force", "--wait")
     assert code == 0
     assert channel.channels.calls == [("close", CHANNEL, True, True)]
     assert "Phase        disputed" in output.splitlines()
-    assert "not settled yet: its window has to pass first" in errors
+    assert "not settled yet: the node will settle it after the dispute window" in errors
 
 
-def test_a_dispute_shows_its_transaction(channel):
+def test_dispute_prints_transaction(channel):
     code, output, _ = channel("dispute", CHANNEL)
     assert (code, output.splitlines()[0]) == (0, "Transaction  0xee")
     channel.channels.receipt = None
     code, output, _ = channel("dispute", CHANNEL)
     assert (code, output) == (
         0,
-        "Nothing to answer: the chain knows no older state than this node.\n",
+        "Nothing to dispute: the on-chain state is not outdated.\n",
     )
 
 
-def test_a_part_is_withdrawn(channel):
+def test_withdraw_passes_amounts(channel):
     code, output, _ = channel("withdraw", CHANNEL, "--to-payee", "5", "--json")
     assert code == 0
     assert json.loads(output)["tx"]["block_number"] == 9
@@ -136,19 +134,19 @@ UNKNOWN = "0x" + "9" * 64
 
 
 @pytest.mark.parametrize(
-    ("words", "code", "says"),
+    ("words", "code", "message"),
     [
         (["show", UNKNOWN], "channel_not_found", f"no channel {UNKNOWN}"),
         (["close", UNKNOWN], "channel_not_found", f"no channel {UNKNOWN}"),
         (["show", "mine"], "invalid_query", "channel_id: not a channel id: 'mine'"),
-        (["withdraw", CHANNEL], "invalid_query", "nothing is to be paid out"),
+        (["withdraw", CHANNEL], "invalid_query", "at least one must be > 0"),
     ],
 )
-def test_what_cannot_be_is_refused_with_exit_code_2(channel, words, code, says):
-    exit_code, output, errors = channel(*words, "--json")
+def test_invalid_request_exits_2(channel, args, code, message):
+    exit_code, output, errors = channel(*args, "--json")
     assert exit_code == 2
     assert json.loads(output)["error"]["code"] == code
-    assert says in json.loads(output)["error"]["message"]
+    assert message in json.loads(output)["error"]["message"]
     assert errors.startswith("error: ")
 
 
@@ -156,10 +154,10 @@ def test_what_cannot_be_is_refused_with_exit_code_2(channel, words, code, says):
     ("failure", "code", "hint"),
     [
         (ChainUnreachableError("the chain is gone"), 3, ""),
-        (InsufficientGasError("no gas"), 1, "zerostate key show prints its address"),
+        (InsufficientGasError("no gas"), 1, "'zerostate key show' prints its address"),
     ],
 )
-def test_a_close_that_fails_is_told_with_what_to_do(channel, failure, code, hint):
+def test_failed_close_prints_hint(channel, failure, code, hint):
     channel.channels.fails = failure
     exit_code, output, errors = channel("close", CHANNEL)
     assert (exit_code, output) == (code, "")
@@ -167,15 +165,15 @@ def test_a_close_that_fails_is_told_with_what_to_do(channel, failure, code, hint
     assert hint in errors
 
 
-def test_negative_amounts_are_wrong_usage(channel):
+def test_negative_amount_is_usage_error(channel):
     code, _, errors = channel("withdraw", CHANNEL, "--to-payer", "-1")
     assert code == 2
     assert "--to-payer" in errors
 
 
-def test_without_a_node_that_is_told(tmp_path, capsys):
+def test_missing_node_exits_3(tmp_path, capsys):
     assert main(["channel", "list", "--node", str(tmp_path)]) == 3
-    assert f"no node runs on {tmp_path}" in capsys.readouterr().err
+    assert f"no node is running in {tmp_path}" in capsys.readouterr().err
 
 
 NOW_S = 1_800_000_000
@@ -236,11 +234,11 @@ def text(lines):
     return "\n".join(lines)
 
 
-def shown(raw):
+def render(raw):
     return text(details(parsed(ChannelEntry, raw, "a channel"), now_unix_ns=NOW_NS))
 
 
-def test_a_list_has_a_line_for_each_channel():
+def test_table_has_row_per_channel():
     channels = [
         parsed(ChannelEntry, raw, "a channel")
         for raw in (OPEN, UNFUNDED, DISPUTED, SETTLED)
@@ -255,12 +253,12 @@ def test_a_list_has_a_line_for_each_channel():
     )
 
 
-def test_without_channels_that_is_said():
+def test_empty_table_prints_placeholder():
     assert list(table([], now_unix_ns=NOW_NS)) == ["No channels."]
 
 
-def test_an_open_channel_is_shown_with_its_money_and_its_end():
-    assert shown(OPEN) == (
+def test_details_of_open_channel():
+    assert render(OPEN) == (
         "Channel      0xaa\n"
         "Phase        open\n"
         "Peer         12D3KooWbcdefghijk\n"
@@ -268,7 +266,7 @@ def test_an_open_channel_is_shown_with_its_money_and_its_end():
         "Deposit      1000\n"
         "Paid         7\n"
         "Withdrawn    0\n"
-        "In flight    nothing\n"
+        "In flight    none\n"
         "Nonce        3\n"
         "Window       1 d\n"
         "Expires      2027-01-15 10:00:00 UTC (2 h left)\n"
@@ -276,8 +274,8 @@ def test_an_open_channel_is_shown_with_its_money_and_its_end():
     )
 
 
-def test_an_unfunded_channel_has_no_window_and_no_transaction():
-    assert shown(UNFUNDED).splitlines() == [
+def test_details_of_unfunded_channel_omit_window_and_transaction():
+    assert render(UNFUNDED).splitlines() == [
         "Channel    0xbbbb",
         "Phase      open (unfunded)",
         "Peer       12D3KooWbcdefghijk",
@@ -285,19 +283,19 @@ def test_an_unfunded_channel_has_no_window_and_no_transaction():
         "Deposit    1000",
         "Paid       7",
         "Withdrawn  0",
-        "In flight  nothing",
+        "In flight  none",
         "Nonce      none yet",
     ]
 
 
-def test_what_the_payee_has_not_signed_yet_is_told():
-    lines = shown(OPEN | {"in_flight": 5}).splitlines()
-    assert "In flight    5, which the payee has not signed" in lines
+def test_details_show_amount_in_flight():
+    lines = render(OPEN | {"in_flight": 5}).splitlines()
+    assert "In flight    5 (not signed by the payee)" in lines
 
 
-def test_a_restored_channel_is_told_from_others():
+def test_restored_channel_is_marked():
     restored = OPEN | {"is_compared": False}
-    lines = shown(restored).splitlines()
+    lines = render(restored).splitlines()
     assert "Phase        open (restored)" in lines
     assert any(line.startswith("Restored     from a backup; ") for line in lines)
     listed = text(
@@ -306,30 +304,30 @@ def test_a_restored_channel_is_told_from_others():
     assert "open (restored)" in listed
 
 
-def test_a_disputed_channel_is_shown_with_its_deadline():
-    lines = shown(DISPUTED).splitlines()
+def test_details_of_disputed_channel_show_deadline():
+    lines = render(DISPUTED).splitlines()
     assert "Deadline     2027-01-15 08:01:30 UTC (1 min left)" in lines
-    assert "Deposit      1000 of the payer, 50 of the payee" in lines
-    assert "Withdrawn    0 of the payer, 4 of the payee" in lines
+    assert "Deposit      1000 (payer), 50 (payee)" in lines
+    assert "Withdrawn    0 (payer), 4 (payee)" in lines
 
 
-def test_a_window_that_is_over_is_told():
+def test_elapsed_window_is_marked():
     over = DISPUTED | {"deadline_s": NOW_S - 1}
-    assert "(over)" in shown(over)
-    assert "window: over" in text(
+    assert "(elapsed)" in render(over)
+    assert "window: elapsed" in text(
         table([parsed(ChannelEntry, over, "a channel")], now_unix_ns=NOW_NS)
     )
 
 
-def test_a_settled_channel_is_shown_with_its_trace():
-    assert shown(SETTLED).splitlines()[-5:] == [
-        "Settled      by both, for 130907 gas",
+def test_details_of_settled_channel_show_trace():
+    assert render(SETTLED).splitlines()[-5:] == [
+        "Settled      cooperatively, for 130907 gas",
         "Settled in   0xdd (block 12)",
         "Settled net  7",
         "Claimed      993",
         "Trace        http://127.0.0.1:16686/trace/abab",
     ]
-    assert "Deadline" not in shown(SETTLED)
+    assert "Deadline" not in render(SETTLED)
 
 
 @pytest.mark.parametrize(
@@ -339,18 +337,18 @@ def test_a_settled_channel_is_shown_with_its_trace():
         ({"trace_url": None, "trace_id": ""}, "Trace        none"),
     ],
 )
-def test_without_a_page_the_traces_id_is_shown(changes, last):
+def test_trace_id_is_shown_without_trace_url(changes, last):
     raw = SETTLED | {"settlement": SETTLED["settlement"] | changes}
-    assert shown(raw).splitlines()[-1] == last
+    assert render(raw).splitlines()[-1] == last
 
 
-def test_an_end_that_one_end_forced_is_told():
+def test_unilateral_settlement_is_marked():
     raw = SETTLED | {"settlement": SETTLED["settlement"] | {"cooperative": False}}
-    assert "by one party, after the window" in shown(raw)
+    assert "unilaterally" in render(raw)
 
 
-def test_what_others_wrote_cannot_command_the_terminal():
-    assert "\\x1b[2J" in shown(OPEN | {"peer_id": "\x1b[2J"})
+def test_control_characters_are_escaped():
+    assert "\\x1b[2J" in render(OPEN | {"peer_id": "\x1b[2J"})
 
 
 @pytest.mark.parametrize(
@@ -364,21 +362,23 @@ def test_what_others_wrote_cannot_command_the_terminal():
         {name: value for name, value in OPEN.items() if name != "phase"},
     ],
 )
-def test_what_is_no_channel_is_refused(raw):
-    with pytest.raises(ProcessError, match="the node's answer is not a channel"):
+def test_malformed_channel_is_rejected(raw):
+    with pytest.raises(
+        ProcessError, match="invalid response from the node: expected a channel"
+    ):
         parsed(ChannelEntry, raw, "a channel")
 
 
-def test_what_a_newer_node_tells_beside_is_let_pass():
+def test_unknown_fields_are_ignored():
     assert parsed(ChannelEntry, OPEN | {"mood": "good"}, "a channel") == parsed(
         ChannelEntry, OPEN, "a channel"
     )
 
 
-def test_a_transaction_is_told():
+def test_transaction_details():
     raw = {"tx_hash": "0xdd", "block_number": 9, "gas_used": 5, "fee_wei": 50}
     assert text(transaction(raw)) == (
         "Transaction  0xdd\nBlock        9\nGas          5, for 50 wei"
     )
-    with pytest.raises(ProcessError, match="not a transaction"):
+    with pytest.raises(ProcessError, match="expected a transaction"):
         list(transaction({"tx_hash": 1}))

@@ -1,4 +1,4 @@
-"""The control socket's client against a socket."""
+"""`ControlClient` against a scripted Unix socket server."""
 
 import asyncio
 import contextlib
@@ -10,7 +10,7 @@ from zerostate.cli.node.control import ControlClient, ControlError
 from zerostate.errors import NodeNotRunningError, PeerLostError, ProcessError
 
 
-def ask(
+def call_server(
     tmp_path,
     replies,
     *,
@@ -19,7 +19,7 @@ def ask(
     params=None,
     unreachable=PeerLostError,
 ):
-    """Call a server that sends `replies`; returns the outcome and what it was sent."""
+    """Call a server that sends `replies`, check the request, and return the result."""
     path = tmp_path / "control.sock"
     seen = []
     progress = []
@@ -46,7 +46,7 @@ def ask(
                 method,
                 params or {},
                 timeout_s=timeout_s,
-                on_progress=lambda *told: progress.append(told),
+                on_progress=lambda *args: progress.append(args),
             )
         finally:
             server.close()
@@ -56,57 +56,57 @@ def ask(
         return asyncio.run(run())
     finally:
         assert seen == [{"id": 1, "method": method, "params": params or {}}]
-        ask.progress = progress
+        call_server.progress = progress
 
 
 def _line(reply):
     return json.dumps(reply).encode() + b"\n"
 
 
-def test_the_result_is_returned_and_progress_is_told(tmp_path):
+def test_call_returns_result_and_reports_progress(tmp_path):
     replies = [
         {"id": 1, "progress": {"stage": "task", "text": "x", "data": {"task_id": "t"}}},
         {"id": 1, "progress": {"stage": "guild.formed", "text": "2 joined"}},
         {"id": 1, "result": {"trace_id": "ab"}},
     ]
 
-    assert ask(tmp_path, replies, params={"members": 2}) == {"trace_id": "ab"}
-    assert ask.progress == [
+    assert call_server(tmp_path, replies, params={"members": 2}) == {"trace_id": "ab"}
+    assert call_server.progress == [
         ("task", "x", {"task_id": "t"}),
         ("guild.formed", "2 joined", {}),
     ]
 
 
-def test_an_error_carries_code_message_and_data(tmp_path):
+def test_error_carries_code_and_data(tmp_path):
     error = {"code": "trap", "message": "unreachable", "data": {"trace_id": "ab"}}
 
     with pytest.raises(ControlError) as caught:
-        ask(tmp_path, [{"id": 1, "error": error}])
+        call_server(tmp_path, [{"id": 1, "error": error}])
 
     assert caught.value.reported.code == "trap"
     assert caught.value.data == {"trace_id": "ab"}
 
 
-def test_an_error_without_data_is_an_error_too(tmp_path):
+def test_error_data_defaults_to_empty(tmp_path):
     with pytest.raises(ControlError) as caught:
-        ask(tmp_path, [{"id": 1, "error": {"code": "trap", "message": "x"}}])
+        call_server(tmp_path, [{"id": 1, "error": {"code": "trap", "message": "x"}}])
 
     assert caught.value.data == {}
 
 
-def test_a_node_that_dies_before_it_answers_is_lost(tmp_path):
-    with pytest.raises(PeerLostError, match="executor went away during 'submit'"):
-        ask(tmp_path, [])
+def test_disconnect_before_response_raises_peer_lost(tmp_path):
+    with pytest.raises(PeerLostError, match="executor disconnected during 'submit'"):
+        call_server(tmp_path, [])
 
 
-def test_a_node_of_the_users_own_that_dies_is_not_called_a_peer(tmp_path):
-    with pytest.raises(NodeNotRunningError, match="executor went away during"):
-        ask(tmp_path, [], unreachable=NodeNotRunningError)
+def test_disconnect_raises_configured_exception(tmp_path):
+    with pytest.raises(NodeNotRunningError, match="executor disconnected during"):
+        call_server(tmp_path, [], unreachable=NodeNotRunningError)
 
 
-def test_a_node_that_does_not_answer_is_given_up(tmp_path):
+def test_call_times_out(tmp_path):
     with pytest.raises(ProcessError, match=r"within 0\.5 s"):
-        ask(tmp_path, [None], timeout_s=0.5)
+        call_server(tmp_path, [None], timeout_s=0.5)
 
 
 @pytest.mark.parametrize(
@@ -119,13 +119,15 @@ def test_a_node_that_does_not_answer_is_given_up(tmp_path):
         b"x" * (2 << 20) + b"\n",
     ],
 )
-def test_nonsense_is_refused(tmp_path, reply):
-    with pytest.raises(ProcessError, match="executor answered 'submit'"):
-        ask(tmp_path, [reply])
+def test_malformed_response_is_rejected(tmp_path, reply):
+    with pytest.raises(ProcessError, match="executor sent .* response to 'submit'"):
+        call_server(tmp_path, [reply])
 
 
-def test_a_socket_that_is_not_there_is_a_lost_peer(tmp_path):
+def test_missing_socket_raises_peer_lost(tmp_path):
     client = ControlClient("executor", tmp_path / "none.sock")
 
-    with pytest.raises(PeerLostError, match=r"no node answers at .*none\.sock"):
+    with pytest.raises(
+        PeerLostError, match=r"cannot connect to the node at .*none\.sock"
+    ):
         asyncio.run(client.call("info", {}, timeout_s=1))

@@ -1,4 +1,4 @@
-"""Guilds in lines for people."""
+"""Text rendering of guilds."""
 
 import pytest
 
@@ -53,7 +53,7 @@ def text(lines):
     return "\n".join(lines)
 
 
-def test_a_list_has_a_line_for_each_guild():
+def test_table_has_row_per_guild():
     guilds = [parsed(GuildEntry, raw, "a guild") for raw in (OPEN, ENDED)]
 
     assert text(table(guilds, now_unix_ns=NOW_NS)) == (
@@ -63,11 +63,11 @@ def test_a_list_has_a_line_for_each_guild():
     )
 
 
-def test_without_guilds_that_is_said():
+def test_empty_table_prints_placeholder():
     assert list(table([], now_unix_ns=NOW_NS)) == ["No guilds."]
 
 
-def test_one_guild_is_shown_with_its_members():
+def test_details_list_members():
     assert text(details(parsed(GuildEntry, OPEN, "a guild"), now_unix_ns=NOW_NS)) == (
         "Guild      guild-1\n"
         "State      open\n"
@@ -78,13 +78,13 @@ def test_one_guild_is_shown_with_its_members():
         "Version    2\n"
         "Key epoch  3\n"
         "\n"
-        "MEMBER     ROLE      OFFERS     PRICE           HEARD\n"
-        "12D3KooWb  creator   -          -               -\n"
-        "12D3KooWa  executor  wasm, gpu  5 + 7/gigafuel  1 min ago"
+        "MEMBER     ROLE      CAPABILITIES  PRICE           LAST SEEN\n"
+        "12D3KooWb  creator   -             -               -\n"
+        "12D3KooWa  executor  wasm, gpu     5 + 7/gigafuel  1 min ago"
     )
 
 
-def test_what_others_wrote_cannot_command_the_terminal():
+def test_control_characters_are_escaped():
     member = MEMBER | {"capabilities": ["\x1b[2Jwasm\n"]}
     shown = details(
         parsed(GuildEntry, OPEN | {"members": [member]}, "a guild"), now_unix_ns=NOW_NS
@@ -105,19 +105,21 @@ def test_what_others_wrote_cannot_command_the_terminal():
         OPEN | {"end_reason": 1},
     ],
 )
-def test_what_is_no_guild_is_refused(raw):
-    with pytest.raises(ProcessError, match="the node's answer is not a guild"):
+def test_malformed_guild_is_rejected(raw):
+    with pytest.raises(
+        ProcessError, match="invalid response from the node: expected a guild"
+    ):
         parsed(GuildEntry, raw, "a guild")
 
 
-def test_what_a_newer_node_tells_beside_is_let_pass():
+def test_unknown_fields_are_ignored():
     assert parsed(GuildEntry, OPEN | {"mood": "good"}, "a guild") == parsed(
         GuildEntry, OPEN, "a guild"
     )
 
 
 @pytest.mark.parametrize(
-    ("seconds", "told"),
+    ("seconds", "expected"),
     [
         (-5, "0 s"),
         (0, "0 s"),
@@ -129,5 +131,5 @@ def test_what_a_newer_node_tells_beside_is_let_pass():
         (3 * 86_400 + 1, "3 d"),
     ],
 )
-def test_time_is_told_in_its_largest_unit(seconds, told):
-    assert format_age(seconds) == told
+def test_format_age_uses_largest_unit(seconds, expected):
+    assert format_age(seconds) == expected

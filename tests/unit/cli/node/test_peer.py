@@ -1,4 +1,4 @@
-"""Peers and bans in lines for people."""
+"""Text rendering of peers and bans, and validation of ``--for``."""
 
 import json
 
@@ -27,41 +27,41 @@ RELAYED = {
     "round_trip_s": None,
     "clock_offset_ns": None,
 }
-FOR_EVER = {"peer_id": "12D3KooWd", "until_unix_ns": None}
+PERMANENT = {"peer_id": "12D3KooWd", "until_unix_ns": None}
 FOR_AN_HOUR = {"peer_id": "12D3KooWe", "until_unix_ns": NOW_NS + 3600 * NS_PER_S}
 
 
-def told(**answer):
+def render(**response):
     empty = {"count": 0, "peers": [], "bans": []}
-    return list(peers_and_bans(empty | answer, NOW_NS))
+    return list(peers_and_bans(empty | response, NOW_NS))
 
 
-def test_each_peer_is_told_with_its_path_and_each_ban_with_its_end():
-    lines = told(count=2, peers=[DIRECT, RELAYED], bans=[FOR_EVER, FOR_AN_HOUR])
+def test_tables_show_peer_paths_and_ban_expiry():
+    lines = render(count=2, peers=[DIRECT, RELAYED], bans=[PERMANENT, FOR_AN_HOUR])
 
     assert lines == [
-        "PEER       PATH                     ROUND TRIP  CLOCK",
+        "PEER       PATH                     ROUND TRIP  CLOCK OFFSET",
         "12D3KooWa  /ip4/127.0.0.1/tcp/4101  0.4 ms      -1.5 ms",
         "12D3KooWb  relay 12D3KooWc          -           -",
         "",
-        "BANNED     ENDS",
+        "BANNED     EXPIRES",
         "12D3KooWd  never",
         "12D3KooWe  in 1 h",
     ]
 
 
-def test_nobody_and_more_than_is_told_are_said():
-    assert told() == ["no peer is connected"]
-    assert told(count=9, peers=[DIRECT])[-1] == "… and 8 more"
+def test_empty_and_truncated_peer_lists_are_marked():
+    assert render() == ["No connected peers."]
+    assert render(count=9, peers=[DIRECT])[-1] == "… and 8 more"
 
 
-def test_a_ban_is_told_with_its_end():
-    assert ban_line(FOR_AN_HOUR, NOW_NS) == "banned 12D3KooWe; ends in 1 h"
-    assert ban_line(FOR_EVER, NOW_NS) == "banned 12D3KooWd; ends never"
+def test_ban_line_shows_expiry():
+    assert ban_line(FOR_AN_HOUR, NOW_NS) == "banned 12D3KooWe; expires in 1 h"
+    assert ban_line(PERMANENT, NOW_NS) == "banned 12D3KooWd; expires never"
 
 
 @pytest.mark.parametrize(
-    "answer",
+    "response",
     [
         {"peers": None},
         {"peers": [{}], "count": 1},
@@ -70,21 +70,23 @@ def test_a_ban_is_told_with_its_end():
         {"bans": [{"peer_id": "a", "until_unix_ns": "x"}]},
     ],
 )
-def test_what_is_no_list_of_peers_is_refused(answer):
-    with pytest.raises(ProcessError, match="the node's answer is not a list of peers"):
-        told(**answer)
+def test_malformed_peer_list_is_rejected(response):
+    with pytest.raises(
+        ProcessError, match="invalid response from the node: expected a list of peers"
+    ):
+        render(**response)
 
 
 @pytest.mark.parametrize("for_s", ["0", "-1", "nan", "inf", "1.000", "1e9"])
-def test_a_time_that_no_ban_takes_is_refused_by_its_option(for_s, tmp_path, capsys):
-    words = ["node", "ban", "12D3KooWa", f"--for={for_s}", "--json"]
+def test_invalid_ban_duration_error_names_option(for_s, tmp_path, capsys):
+    args = ["node", "ban", "12D3KooWa", f"--for={for_s}", "--json"]
 
-    assert main([*words, "--node", str(tmp_path)]) == 2
-    told = capsys.readouterr()
-    assert "--for" in told.err.splitlines()[0]
-    assert "for_s" not in told.err
-    assert json.loads(told.out)["error"]["code"] == "config"
+    assert main([*args, "--node", str(tmp_path)]) == 2
+    captured = capsys.readouterr()
+    assert "--for" in captured.err.splitlines()[0]
+    assert "for_s" not in captured.err
+    assert json.loads(captured.out)["error"]["code"] == "config"
 
 
-def test_the_longest_ban_is_the_nodes():
+def test_max_ban_duration_matches_node():
     assert MAX_BAN_S == peer_commands.MAX_BAN_S

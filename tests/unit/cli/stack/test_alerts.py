@@ -14,9 +14,9 @@ from zerostate.cli.main import main
 from zerostate.cli.stack.alerts import (
     MAX_SHOWN,
     alert_table,
+    backtest,
     fetch_alerts,
     report,
-    tried,
 )
 from zerostate.stack.alerts import AlertsApi
 
@@ -38,12 +38,12 @@ def _file(tmp_path, text=_RULES):
     return str(path)
 
 
-def test_it_shows_when_rules_would_have_fired():
-    begun_ms = (time.time_ns() - kit.T0_NS) // kit.MS_NS - 1_800_000
-    failed = span(1, 1, "buy\x1b[1m", start_ms=begun_ms, error=True)
+def test_backtest_reports_when_rules_would_have_fired():
+    start_ms = (time.time_ns() - kit.T0_NS) // kit.MS_NS - 1_800_000
+    failed = span(1, 1, "buy\x1b[1m", start_ms=start_ms, error=True)
     stored = batch(of_service("shop", failed))
 
-    rules = asked(lambda query: tried(query, _RULES, 3_600), stored)
+    rules = asked(lambda query: backtest(query, _RULES, 3_600), stored)
 
     header, failures, when, slow = report(rules, "1h")
     assert header == "In the last 1h:"
@@ -53,39 +53,39 @@ def test_it_shows_when_rules_would_have_fired():
 
 
 @pytest.fixture
-def watching(tmp_path):
+def alerting_stack(tmp_path):
     stack = Stack(tmp_path)
     yield stack
     stack.close()
 
 
 def _listed(stack):
-    """Return what the stack's API says, in lines."""
+    """Return the alert table for the stack's API response, split into cells."""
     api = AlertsApi(stack.alerting, stack.reader, lambda: 0, stack.clock)
-    answer = AppClient(Starlette(routes=api.routes())).get("/api/zs/alerts")
-    return [line.split() for line in alert_table(answer.json())]
+    response = AppClient(Starlette(routes=api.routes())).get("/api/zs/alerts")
+    return [line.split() for line in alert_table(response.json())]
 
 
-def test_alerts_are_listed_with_their_states(watching):
-    assert _listed(watching)[1:] == [["inactive", "Failures"]]
+def test_alert_table_shows_states(alerting_stack):
+    assert _listed(alerting_stack)[1:] == [["inactive", "Failures"]]
 
     for _ in range(4):
-        watching.clock.advance(60)
-        watching.evaluate(a=2.0)
-    head, firing = _listed(watching)
+        alerting_stack.clock.advance(60)
+        alerting_stack.evaluate(a=2.0)
+    head, firing = _listed(alerting_stack)
 
     assert head == ["STATE", "SINCE", "VALUE", "ALERT"]
     assert firing[0] == "firing"
     assert firing[3:] == ["2", "Failures", "a:", "2"]
 
 
-def test_a_stack_without_rules_says_nothing_of_alerts():
-    standing = asked(fetch_alerts)
+def test_stack_without_rules_has_no_alerts():
+    status = asked(fetch_alerts)
 
-    assert (standing["file"], standing["rules"]) == (None, [])
+    assert (status["file"], status["rules"]) == (None, [])
 
 
-def test_many_alerts_are_cut_and_labels_stand_in_for_a_summary():
+def test_report_truncates_alerts_and_falls_back_to_labels():
     fired = {
         "startsAt": "2026-12-24T05:56:36Z",
         "endsAt": None,
@@ -98,24 +98,24 @@ def test_many_alerts_are_cut_and_labels_stand_in_for_a_summary():
     _, first, more, *lines, last = report([rule, failed], "1h")
 
     assert first == f"A: would have fired {MAX_SHOWN + 1} times"
-    assert more == f"  … the last {MAX_SHOWN}:"
+    assert more == f"  … showing the last {MAX_SHOWN}:"
     assert len(lines) == MAX_SHOWN
     assert lines[0].endswith(", still firing  part=a")
     assert last == "B: took too long"
 
 
-def test_without_a_stack_the_file_is_checked(tmp_path, capsys, nowhere):
+def test_check_without_stack_validates_file_only(tmp_path, capsys, nowhere):
     file = _file(tmp_path)
 
     assert main(["alerts", "check", file, "--url", nowhere]) == 0
-    shown = capsys.readouterr()
-    assert shown.out == f"{file}: no mistakes in 2 rules\n"
-    assert "not tried on stored traces: no tracing stack answers" in shown.err
+    captured = capsys.readouterr()
+    assert captured.out == f"{file}: OK, 2 rules found\n"
+    assert "skipped evaluation against stored traces: cannot connect" in captured.err
 
     assert main(["alerts", "check", file, "--since", "1h", "--url", nowhere]) == 3
 
 
-def test_mistakes_are_told(tmp_path, capsys):
+def test_check_reports_invalid_rules_file(tmp_path, capsys):
     file = _file(tmp_path, "groups: 1")
 
     assert main(["alerts", "check", file]) == 2

@@ -3,7 +3,7 @@
 from zerostate.cli.stack.logs import lines_of
 
 
-def test_records_are_aligned_lines_the_newest_last_and_nothing_in_them_is_obeyed():
+def test_records_are_aligned_escaped_and_oldest_first():
     newest = {
         "service": "shop",
         "timeUnixNano": "1500000000",

@@ -1,4 +1,4 @@
-"""What AI assistants are answered."""
+"""Responses of the MCP tools."""
 
 import asyncio
 import time
@@ -58,13 +58,13 @@ def _stored():
 _ID = trace_id(0xAB).hex()
 
 
-def _answer(tool, *batches, **arguments):
-    assistant = TraceTools(partial(stack_of, *(batches or (_stored(),))))
-    return asyncio.run(getattr(assistant, tool)(**arguments)).splitlines()
+def _call_tool(tool, *batches, **arguments):
+    tools = TraceTools(partial(stack_of, *(batches or (_stored(),))))
+    return asyncio.run(getattr(tools, tool)(**arguments)).splitlines()
 
 
-def test_services_come_with_their_operations():
-    _, *rows = _answer("list_services")
+def test_list_services_includes_operations():
+    _, *rows = _call_tool("list_services")
 
     assert [row.split()[:3] for row in rows] == [
         ["bank", "charge", "server"],
@@ -73,18 +73,18 @@ def test_services_come_with_their_operations():
     ]
 
 
-def test_traces_are_found_and_shown():
-    _, found = _answer("find_traces", traceql="{ status = error }", since="5m")
-    assert found.split()[2:] == [_ID, "100", "ms", "3", "1", "shop", "GET", "/cart"]
-    assert _answer("find_traces", traceql='{ name = "x" }') == ["no trace found"]
+def test_find_traces_and_show_trace():
+    _, row = _call_tool("find_traces", traceql="{ status = error }", since="5m")
+    assert row.split()[2:] == [_ID, "100", "ms", "3", "1", "shop", "GET", "/cart"]
+    assert _call_tool("find_traces", traceql='{ name = "x" }') == ["no traces found"]
 
-    title, root, *_ = _answer("show_trace", trace_id="ab")
+    title, root, *_ = _call_tool("show_trace", trace_id="ab")
     assert title == f"Trace {_ID}, 3 spans"
     assert root.split() == ["GET", "/cart", "100", "ms", "20%", "shop"]
 
 
-def test_the_critical_path_begins_with_what_took_longest():
-    _, *rows = _answer("critical_path", trace_id="ab")
+def test_critical_path_is_sorted_by_share():
+    _, *rows = _call_tool("critical_path", trace_id="ab")
 
     assert [row.split() for row in rows] == [
         ["60.0%", "60", "ms", "charge", "bank"],
@@ -93,8 +93,8 @@ def test_the_critical_path_begins_with_what_took_longest():
     ]
 
 
-def test_spans_are_shown_with_attributes_and_events_each_on_a_line():
-    assert _answer("show_span", trace_id="ab", name="charge") == [
+def test_show_span_lists_attributes_and_events():
+    assert _call_tool("show_span", trace_id="ab", name="charge") == [
         "charge, shop, 80 ms",
         "  amount = 3",
         "  note = two\\nlines",
@@ -102,35 +102,35 @@ def test_spans_are_shown_with_attributes_and_events_each_on_a_line():
         "    n = 1",
         "charge, bank, 60 ms",
     ]
-    with pytest.raises(InvalidQueryError, match="no span with the name 'x'"):
-        _answer("show_span", trace_id="ab", name="x")
+    with pytest.raises(InvalidQueryError, match="no span named 'x'"):
+        _call_tool("show_span", trace_id="ab", name="x")
 
 
-def test_metrics_have_a_value_for_each_step():
-    title, shop = _answer(
+def test_query_metrics_has_value_per_step():
+    title, shop = _call_tool(
         "query_metrics",
         traceql='{ resource.service.name = "shop" } | count_over_time()',
         since="10m",
         step="2m",
     )
 
-    assert title.startswith("A value every 120 s from ")
+    assert title.startswith("One value every 120 s from ")
     name, *values = shop.split()
     assert (name, sum(map(int, values))) == ("__name__=count_over_time:", 2)
-    assert _answer(
+    assert _call_tool(
         "query_metrics", traceql='{ name = "x" } | max_over_time(duration)'
     ) == ["no data"]
 
 
-def test_the_service_graph_has_the_calls_between_services():
-    _, row = _answer("service_graph")
+def test_service_graph_lists_edges():
+    _, row = _call_tool("service_graph")
 
     assert row.split()[:3] == ["shop", "bank", "request"]
     assert "100.0%" in row
-    assert _answer("service_graph", batch()) == ["no calls"]
+    assert _call_tool("service_graph", batch()) == ["no calls"]
 
 
-def test_a_comparison_shows_what_slow_spans_have_in_common():
+def test_compare_spans_finds_distinguishing_attribute():
     ago_ms = _a_minute_ago_ms()
     many = batch(
         of_service(
@@ -148,29 +148,33 @@ def test_a_comparison_shows_what_slow_spans_have_in_common():
             ),
         )
     )
-    first, _, *rows = _answer("compare_spans", many, selection="{ duration > 500ms }")
+    first, _, *rows = _call_tool(
+        "compare_spans", many, selection="{ duration > 500ms }"
+    )
 
     assert first == "30 spans, compared with 30 others"
     assert rows[0].split()[1:] == ["span.coupon", "true", "100.0%", "0.0%"]
 
 
-def test_a_long_answer_is_cut_and_says_so():
+def test_long_response_is_truncated_with_notice():
     names = [f"operation {n:05}" for n in range(3_000)]
     many = batch(
         of_service("a", *(span(1, n + 1, name) for n, name in enumerate(names)))
     )
-    answer = _answer("show_trace", many, trace_id="1")
+    lines = _call_tool("show_trace", many, trace_id="1")
 
-    assert sum(len(line) + 1 for line in answer[:-1]) <= MAX_RESPONSE_CHARS
-    assert answer[-1].startswith("… cut: ")
-    assert answer[-1].endswith(" more lines; critical_path shows what took the time")
-    assert bounded(["a", "b"], "never said") == "a\nb"
+    assert sum(len(line) + 1 for line in lines[:-1]) <= MAX_RESPONSE_CHARS
+    assert lines[-1].startswith("… truncated: ")
+    assert lines[-1].endswith(
+        " more lines; use critical_path to find the slowest spans"
+    )
+    assert bounded(["a", "b"], "unused") == "a\nb"
 
 
-def test_what_cannot_be_read_is_named():
+def test_invalid_arguments_are_rejected():
     for tool, arguments in (
         ("show_trace", {"trace_id": "zz"}),
         ("find_traces", {"traceql": "{"}),
     ):
         with pytest.raises(InvalidQueryError):
-            _answer(tool, **arguments)
+            _call_tool(tool, **arguments)

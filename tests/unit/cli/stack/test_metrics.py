@@ -22,14 +22,14 @@ from zerostate.errors import InvalidQueryError
 
 
 def _minutes(*values):
-    return {minute * 60_000: float(one) for minute, one in enumerate(values)}
+    return {minute * 60_000: float(item) for minute, item in enumerate(values)}
 
 
 def _drawn(*series, columns=60):
     return list(draw(series, step_s=60, columns=columns))
 
 
-def test_a_single_series_is_a_chart_with_a_scale():
+def test_single_series_is_drawn_as_chart():
     name, *rows, axis = _drawn(Series({"__name__": "rate"}, _minutes(8, 4, 0, 1)))
 
     assert name == "rate"
@@ -66,14 +66,14 @@ def in_utc(monkeypatch):
         (3_600, 60, "01-01 00:00         01-01 20:00"),
     ],
 )
-def test_each_time_begins_at_its_column(step_s, columns, axis):
+def test_axis_labels_align_with_columns(step_s, columns, axis):
     points = {step * step_s * 1_000: 1.0 for step in range(36)}
     *_, first_row, shown = draw([Series({}, points)], step_s=step_s, columns=columns)
 
     assert shown == " " * (first_row.index("┤") + 1) + axis
 
 
-def test_several_series_are_a_line_each_on_one_scale():
+def test_multiple_series_share_one_scale():
     labels = [{"service": "shöp", "name": "a"}, {"service": "銀行", "name": "b"}]
     header, first, second = _drawn(
         Series(labels[0], _minutes(8, 4)), Series(labels[1], _minutes(1, 2))
@@ -84,13 +84,13 @@ def test_several_series_are_a_line_each_on_one_scale():
     assert second == "銀行, b              2        2  ▁▂"
 
 
-def test_steps_without_a_value_are_gaps_and_many_series_are_cut():
+def test_missing_steps_are_gaps_and_excess_series_are_omitted():
     gap = {0: 1.0, 180_000: 1.0}
     lines = _drawn(*(Series({"n": str(n)}, gap) for n in range(MAX_SHOWN + 2)))
 
     assert lines[1].endswith("█  █")
     assert len(lines) == MAX_SHOWN + 2
-    assert lines[-1] == "… 2 more series; --json has all"
+    assert lines[-1] == "… 2 more series; use --json to see all"
     assert _drawn() == _drawn(Series({}, {})) == ["no data"]
 
 
@@ -105,7 +105,7 @@ def test_steps_without_a_value_are_gaps_and_many_series_are_cut():
         ("{ } | something_newer(duration)", "1.5", "0.02"),
     ],
 )
-def test_durations_are_written_with_their_unit(traceql, high, low):
+def test_duration_values_have_units(traceql, high, low):
     series = [Series({"n": "a"}, _minutes(1.5, 0.02)), Series({"n": "b"}, _minutes(0))]
     lines = draw(series, step_s=60, columns=60, write=value_formatter(traceql))
 
@@ -115,7 +115,7 @@ def test_durations_are_written_with_their_unit(traceql, high, low):
     )
 
 
-def test_labels_that_not_all_have_are_named():
+def test_unshared_labels_include_their_keys():
     both = {"of": "selection"}
     header, *lines = _drawn(
         Series(both | {"name": "a"}, _minutes(1)),
@@ -129,7 +129,7 @@ def test_labels_that_not_all_have_are_named():
     ]
 
 
-def test_of_many_series_the_highest_are_shown():
+def test_highest_series_are_drawn_when_truncated():
     series = [Series({"n": str(n)}, _minutes(n)) for n in range(MAX_SHOWN + 5)]
     _, *lines, _ = _drawn(*series)
 
@@ -139,9 +139,9 @@ def test_of_many_series_the_highest_are_shown():
 
 
 def _computed(traceql):
-    begun_ms = (time.time_ns() - kit.T0_NS) // kit.MS_NS - 90_000
+    start_ms = (time.time_ns() - kit.T0_NS) // kit.MS_NS - 90_000
     spans = [
-        of_service(name, span(n, 1, start_ms=begun_ms))
+        of_service(name, span(n, 1, start_ms=start_ms))
         for n, name in enumerate(["shop", "shop", "bank"], start=1)
     ]
     return asked(
@@ -149,49 +149,52 @@ def _computed(traceql):
     )
 
 
-def test_series_come_from_the_stack():
+def test_compute_returns_series():
     series, missing = _computed("{ } | count_over_time() by (resource.service.name)")
 
     assert missing == ""
-    assert {one.name(): sum(one.points.values()) for one in series} == {
+    assert {item.name(): sum(item.points.values()) for item in series} == {
         "resource.service.name=shop": 2,
         "resource.service.name=bank": 1,
     }
 
 
-def test_labels_are_written_as_in_traceql():
+def test_labels_use_traceql_notation():
     series, _ = _computed("{ } | rate() by (status, span.none)")
 
-    assert [one.name() for one in series] == ["status=unset, span.none=nil"]
+    assert [item.name() for item in series] == ["status=unset, span.none=nil"]
 
 
-def test_a_query_that_cannot_be_read_is_refused_with_the_stacks_words():
+def test_invalid_query_raises_stack_error_message():
     with pytest.raises(InvalidQueryError, match="add a function such as"):
         _computed("{ }")
 
 
-def test_a_step_that_is_no_time_is_refused(capsys):
+def test_zero_step_is_rejected(capsys):
     assert main(["metrics", "{ } | rate()", "--step", "0s"]) == 2
-    assert "--step: '0s' is not a duration" in capsys.readouterr().err
+    assert (
+        "--step: must be a whole number of seconds, at least 1s, got '0s'"
+        in capsys.readouterr().err
+    )
 
 
-def test_a_row_shows_values_in_eighths():
+def test_bars_have_eighth_resolution():
     assert bars([0, 1, 2, 3, 4, 5, 6, 7, 8], 1, 8) == [" ▁▂▃▄▅▆▇█"]
 
 
-def test_higher_values_fill_more_rows():
+def test_bars_span_multiple_rows():
     assert bars([1, 2, 3, 4], 2, 4) == [
         "  ▄█",
         "▄███",
     ]
 
 
-def test_what_is_there_is_seen_and_what_is_not_is_blank():
+def test_bars_show_small_values_and_blank_non_positive_ones():
     assert bars([None, 0, -1, 0.001, float("inf")], 1, 100) == ["   ▁█"]
     assert bars([0, 0], 2, 0) == ["  ", "  "]
 
 
-def test_a_long_curve_keeps_its_peaks():
+def test_downsampling_preserves_peaks():
     assert fitted([1, 9, 2, None, None, None, 3], 4) == [9, 2, None, 3]
     assert fitted([1, 2], 4) == [1, 2]
     assert len(fitted([1.0] * 11_000, 60)) <= 60
@@ -209,5 +212,5 @@ def test_a_long_curve_keeps_its_peaks():
         (float("inf"), "inf"),
     ],
 )
-def test_a_number_has_three_digits(value, text):
+def test_number_has_three_significant_digits(value, text):
     assert number(value) == text

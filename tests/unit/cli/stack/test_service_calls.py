@@ -25,23 +25,23 @@ _STORED = batch(
 )
 
 
-def _found(service="", since_s=3_600):
-    found = asked(lambda query: service_calls(query, service, since_s=since_s), _STORED)
-    return [(one.client, one.server, one.calls) for one in found]
+def _edges(service="", since_s=3_600):
+    edges = asked(lambda query: service_calls(query, service, since_s=since_s), _STORED)
+    return [(edge.client, edge.server, edge.calls) for edge in edges]
 
 
 def test_calls_between_services_are_counted():
-    assert _found() == [("web", "bank", 2), ("web", "stock", 1)]
-    assert _found("stock") == [("web", "stock", 1)]
-    assert _found(since_s=10_000)[0] == ("old", "bank", 1)
-    assert _found("nobody") == []
+    assert _edges() == [("web", "bank", 2), ("web", "stock", 1)]
+    assert _edges("stock") == [("web", "stock", 1)]
+    assert _edges(since_s=10_000)[0] == ("old", "bank", 1)
+    assert _edges("nobody") == []
 
 
-def test_each_pair_of_services_is_a_line():
-    found = asked(lambda query: service_calls(query, since_s=3_600), _STORED)
-    head, *rows = service_graph_table(found)
+def test_table_has_row_per_edge():
+    edges = asked(lambda query: service_calls(query, since_s=3_600), _STORED)
+    head, *rows = service_graph_table(edges)
 
-    assert head.split()[:3] == ["CALLER", "CALLED", "BY"]
+    assert head.split()[:3] == ["CLIENT", "SERVER", "TYPE"]
     assert [row.split()[:3] for row in rows] == [
         ["web", "bank", "request"],
         ["web", "stock", "request"],

@@ -24,12 +24,12 @@ _STORED = batch(
 )
 
 
-def _found(service="", since_s=3_600):
+def _operations(service="", since_s=3_600):
     return asked(lambda query: operations(query, service, since_s=since_s), _STORED)
 
 
-def test_operations_come_with_their_calls_and_old_ones_without():
-    bank, page, closed = _found()
+def test_operations_include_metrics_and_idle_operations():
+    bank, page, closed = _operations()
 
     assert (bank.service, bank.name, bank.kind) == ("bank", "charge", "internal")
     assert (page.name, page.kind, page.calls) == ("page", "server", 4)
@@ -38,12 +38,12 @@ def test_operations_come_with_their_calls_and_old_ones_without():
     assert closed == Operation(service="shop", name="closed", kind="internal")
 
 
-def test_one_service_can_be_asked_about():
-    assert {one.service for one in _found("shop")} == {"shop"}
-    assert _found("nobody") == []
+def test_operations_are_filtered_by_service():
+    assert {operation.service for operation in _operations("shop")} == {"shop"}
+    assert _operations("nobody") == []
 
 
-def test_each_operation_is_a_line_below_its_service():
+def test_table_groups_and_truncates_operations():
     many = [
         Operation(service="a", name=f"op {n}", kind="server", calls=1)
         for n in range(MAX_SHOWN + 5)

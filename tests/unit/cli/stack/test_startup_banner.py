@@ -1,4 +1,4 @@
-"""What ``zerostate up`` says when the stack is ready."""
+"""The startup banner of ``zerostate up``."""
 
 from pathlib import Path
 
@@ -10,36 +10,36 @@ from zerostate.stack.server.port_info import Port
 
 
 def urls(**changed) -> StackUrls:
-    usual = {
+    defaults = {
         "otlp_http": "http://127.0.0.1:4318",
         "otlp_grpc": "127.0.0.1:4317",
         "ui": "http://127.0.0.1:16686",
         "token": None,
     }
-    return StackUrls(**usual | changed)
+    return StackUrls(**defaults | changed)
 
 
-def test_it_says_where_to_look_where_to_send_and_where_the_data_is():
+def test_banner_shows_ui_receivers_and_storage():
     assert ready_lines(urls(), Path("/data")) == [
-        "Look at traces   http://127.0.0.1:16686",
+        "Web UI           http://127.0.0.1:16686",
         "Send traces to   http://127.0.0.1:4318 (OTLP over HTTP)",
         "                 127.0.0.1:4317 (OTLP over gRPC)",
-        "Traces are in    /data",
-        "Try it out       zerostate doctor",
-        "Ctrl-C stops the stack.",
+        "Storage          /data",
+        "Test with        zerostate doctor",
+        "Press Ctrl-C to stop.",
     ]
 
 
-def test_the_command_to_try_it_out_names_what_is_not_as_usual():
+def test_doctor_command_includes_non_default_urls():
     lines = ready_lines(urls(otlp_http="http://127.0.0.1:1", token="t"), Path("/data"))
 
     assert lines[4] == (
-        "Try it out       OTEL_EXPORTER_OTLP_ENDPOINT=http://127.0.0.1:1 "
+        "Test with        OTEL_EXPORTER_OTLP_ENDPOINT=http://127.0.0.1:1 "
         "zerostate doctor --url http://127.0.0.1:16686"
     )
 
 
-def test_the_command_to_try_it_out_has_what_the_ports_ask_for(tmp_path):
+def test_doctor_command_includes_token_and_certificates(tmp_path):
     files = make_certificates(tmp_path)
     tls = TlsFiles(
         cert_file=files.ca, key_file=files.server_key, client_ca_file=files.ca
@@ -48,7 +48,7 @@ def test_the_command_to_try_it_out_has_what_the_ports_ask_for(tmp_path):
     command = ready_lines(urls(ports=ports), Path("/data"), token="s3cret")[4]
 
     assert command == (
-        "Try it out       "
+        "Test with        "
         "OTEL_EXPORTER_OTLP_HEADERS=Authorization=Bearer%20s3cret "
         f"OTEL_EXPORTER_OTLP_CERTIFICATE={files.ca} "
         "OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE=CERTIFICATE "
@@ -57,68 +57,70 @@ def test_the_command_to_try_it_out_has_what_the_ports_ask_for(tmp_path):
     )
 
 
-def test_who_has_a_certificate_of_an_authority_is_not_told_to_name_it(tmp_path):
+def test_doctor_command_omits_ca_signed_certificate(tmp_path):
     files = make_certificates(tmp_path)
     tls = TlsFiles(cert_file=files.server, key_file=files.server_key)
-    sending = port("OTLP over HTTP", 4318, tls=tls, protection="none")
+    receiver = port("OTLP over HTTP", 4318, tls=tls, protection="none")
 
-    lines = ready_lines(urls(ports=(sending,)), Path("/data"))
-    assert lines[4] == "Try it out       zerostate doctor"
+    lines = ready_lines(urls(ports=(receiver,)), Path("/data"))
+    assert lines[4] == "Test with        zerostate doctor"
 
 
-def test_a_protocol_that_is_not_served_is_not_offered():
+def test_disabled_protocol_is_omitted():
     lines = ready_lines(urls(otlp_http=""), Path("/data"))
 
     assert lines[1:3] == [
         "Send traces to   127.0.0.1:4317 (OTLP over gRPC)",
-        "Traces are in    /data",
+        "Storage          /data",
     ]
     assert "OTEL_EXPORTER_OTLP_PROTOCOL=grpc zerostate doctor" in lines[3]
 
 
 def port(purpose: str, number: int, **more) -> Port:
     option = "--ui" if number == 16686 else "--otlp"
-    usual = {"host": "0.0.0.0", "protection": "token"}
-    return Port(purpose=purpose, option=option, number=number, **usual | more)
+    defaults = {"host": "0.0.0.0", "protection": "token"}
+    return Port(purpose=purpose, option=option, number=number, **defaults | more)
 
 
-def told(*ports: Port, shows_token: bool = False, **changed) -> list[str]:
-    shown = urls(ports=ports, **changed)
-    return exposure_lines(shown, Path("/my data"), shows_token=shows_token)
+def exposure(*ports: Port, shows_token: bool = False, **changed) -> list[str]:
+    stack_urls = urls(ports=ports, **changed)
+    return exposure_lines(stack_urls, Path("/my data"), shows_token=shows_token)
 
 
-def test_what_others_can_reach_is_told_with_its_protection_and_what_to_do():
-    assert told(
+def test_exposed_ports_are_listed_with_protection_and_advice():
+    assert exposure(
         port("page and APIs", 16686),
         port("OTLP over HTTP", 4318, protection="none"),
         port("OTLP over gRPC", 4317, host="127.0.0.1"),
         token="t",
     ) == [
-        "Other machines can reach",
-        "  page and APIs   0.0.0.0:16686  with a token that may read  not encrypted",
-        "  OTLP over HTTP  0.0.0.0:4318   open to everybody           not encrypted",
-        "  They use this machine's name or address instead of 127.0.0.1.",
-        "Lasting tokens   zerostate token add NAME --read --data '/my data'",
+        "Exposed to the network",
+        "  page and APIs   0.0.0.0:16686  read token         not encrypted",
+        "  OTLP over HTTP  0.0.0.0:4318   no authentication  not encrypted",
+        "  From other machines, replace 127.0.0.1 with this machine's name or address.",
+        "Create tokens    zerostate token add NAME --read --data '/my data'",
         "                 zerostate token add NAME --write --data '/my data'",
-        "Open ports take spans from anybody. Without --open-otlp, they ask for a token.",
-        "Tokens and traces can be read on their way. --tls-cert and --tls-key encrypt them.",
+        "Open ports accept spans from any client. Remove --open-otlp to require a token.",
+        "Tokens and traces are sent in plaintext. Use --tls-cert and --tls-key for TLS.",
     ]
 
 
-def test_there_is_nothing_to_say_of_ports_that_only_this_machine_reaches():
-    assert told(port("page and APIs", 16686, host="::1", protection="none")) == []
+def test_loopback_ports_are_not_listed():
+    assert exposure(port("page and APIs", 16686, host="::1", protection="none")) == []
 
 
-def test_a_token_is_shown_to_people_and_kept_out_of_logs():
-    page = port("page and APIs", 16686)
+def test_token_is_shown_only_interactively():
+    ui_port = port("page and APIs", 16686)
 
-    assert "s3cret" not in "".join(told(page, token="s3cret"))
-    assert "Token            s3cret" in told(page, token="s3cret", shows_token=True)
+    assert "s3cret" not in "".join(exposure(ui_port, token="s3cret"))
+    assert "Token            s3cret" in exposure(
+        ui_port, token="s3cret", shows_token=True
+    )
 
 
-def test_who_has_tokens_is_not_told_how_to_make_them():
-    page = port("page and APIs", 16686)
+def test_token_advice_is_omitted_when_tokens_exist():
+    ui_port = port("page and APIs", 16686)
 
-    assert "Lasting tokens" not in "".join(
-        told(page, token="t", has_lasting_tokens=True)
+    assert "Create tokens" not in "".join(
+        exposure(ui_port, token="t", has_lasting_tokens=True)
     )

@@ -1,4 +1,4 @@
-"""cli.task.client: what is wrong with a task before any node hears of it."""
+"""``zerostate task`` commands against a scripted node."""
 
 import asyncio
 import json
@@ -14,7 +14,7 @@ from zerostate.units import NS_PER_S
 
 
 @pytest.mark.parametrize("text", ["[]", "null", '"name"', "0"])
-def test_fields_of_a_manifest_that_are_no_object_are_refused(text, tmp_path, capsys):
+def test_non_object_manifest_is_rejected(text, tmp_path, capsys):
     fields = tmp_path / "fields.json"
     fields.write_text(text)
     files = ["module.wasm", "--input", "input", "--manifest", str(fields)]
@@ -32,23 +32,23 @@ LATE = {"code": "task_deadline", "message": "it goes on", "data": {}}
 
 @pytest.fixture
 def node(tmp_path):
-    """A node that takes a task, and says of its end what the test has put there."""
+    """A node that accepts tasks and returns the final response set by the test."""
 
-    class Answers(socketserver.StreamRequestHandler):
+    class Handler(socketserver.StreamRequestHandler):
         def handle(self):
             request = json.loads(self.rfile.readline())
             is_new = request["method"] == "task_submit"
-            self.server.asked[request["method"]] = request["params"]
+            self.server.requests[request["method"]] = request["params"]
             for stage in [] if is_new else self.server.stages:
                 self.wfile.write(json.dumps(stage).encode() + b"\n")
-            answer = self.server.taking if is_new else self.server.ending
-            if answer is not None:
-                self.wfile.write(json.dumps(answer).encode() + b"\n")
+            response = self.server.submit_response if is_new else self.server.ending
+            if response is not None:
+                self.wfile.write(json.dumps(response).encode() + b"\n")
 
     path = str(tmp_path / "control.sock")
-    with socketserver.ThreadingUnixStreamServer(path, Answers) as server:
-        server.taking = {"result": IDS}
-        server.asked, server.stages = {}, []
+    with socketserver.ThreadingUnixStreamServer(path, Handler) as server:
+        server.submit_response = {"result": IDS}
+        server.requests, server.stages = {}, []
         threading.Thread(target=server.serve_forever, args=[0.01]).start()
         yield server
         server.shutdown()
@@ -62,49 +62,47 @@ def node(tmp_path):
         ({"error": LATE}, 1),
         (None, 3),
     ],
-    ids=["well", "badly", "late", "node gone"],
+    ids=["success", "failure", "timeout", "disconnect"],
 )
-def test_however_a_task_ends_it_is_told_where_its_trace_is(
-    node, tmp_path, capsys, ending, code
-):
+def test_trace_url_is_printed_for_every_outcome(node, tmp_path, capsys, ending, code):
     node.ending = ending
-    words = ["task", "submit", "m.wasm", "--input", "i", "--node", str(tmp_path)]
+    args = ["task", "submit", "m.wasm", "--input", "i", "--node", str(tmp_path)]
 
-    assert main(words) == code
-    told = capsys.readouterr()
-    assert "Follow it at http://page/trace/ab\n" in told.err
-    assert told.out.endswith("\nSee it at http://page/trace/ab\n")
+    assert main(args) == code
+    captured = capsys.readouterr()
+    assert "Follow it at http://page/trace/ab\n" in captured.err
+    assert captured.out.endswith("\nView it at http://page/trace/ab\n")
 
-    assert main([*words, "--json"]) == code
+    assert main([*args, "--json"]) == code
     assert json.loads(capsys.readouterr().out)["trace_url"] == "http://page/trace/ab"
 
 
-def test_of_a_task_that_the_node_refuses_people_are_only_told_why(
-    node, tmp_path, capsys
-):
+def test_rejected_task_prints_only_error_unless_json(node, tmp_path, capsys):
     data = {**IDS, "task": {"id": "task-1", "outcome": "manifest"}}
-    node.taking = {"error": {"code": "manifest", "message": "name: no", "data": data}}
-    words = ["task", "submit", "m.wasm", "--input", "i", "--node", str(tmp_path)]
+    node.submit_response = {
+        "error": {"code": "manifest", "message": "name: no", "data": data}
+    }
+    args = ["task", "submit", "m.wasm", "--input", "i", "--node", str(tmp_path)]
 
-    assert main(words) == 2
-    told = capsys.readouterr()
-    assert (told.out, told.err) == ("", "error: name: no\n")
+    assert main(args) == 2
+    captured = capsys.readouterr()
+    assert (captured.out, captured.err) == ("", "error: name: no\n")
 
-    assert main([*words, "--json"]) == 2
+    assert main([*args, "--json"]) == 2
     assert json.loads(capsys.readouterr().out)["task"] == data["task"]
 
 
-def test_of_a_task_that_nobody_knows_only_the_error_is_shown(node, tmp_path, capsys):
+def test_unknown_task_prints_only_error(node, tmp_path, capsys):
     unknown = {"code": "task_unknown", "message": "no task task-9", "data": {}}
     node.ending = {"error": unknown}
 
     assert main(["task", "cancel", "task-9", "--node", str(tmp_path)]) == 1
-    told = capsys.readouterr()
-    assert told.out == ""
-    assert "no task task-9" in told.err
+    captured = capsys.readouterr()
+    assert captured.out == ""
+    assert "no task task-9" in captured.err
 
 
-def test_a_cancelled_task_is_not_called_failed(node, tmp_path, capsys):
+def test_cancelled_task_is_not_shown_as_failed(node, tmp_path, capsys):
     data = {"task": {"id": "task-1", "outcome": "cancelled"}}
     node.ending = {"error": {"code": "cancelled", "message": "it is", "data": data}}
 
@@ -112,13 +110,16 @@ def test_a_cancelled_task_is_not_called_failed(node, tmp_path, capsys):
     assert capsys.readouterr().out == "task-1  cancelled\n"
 
 
-def test_a_detached_task_is_told_by_its_id_alone(node, tmp_path, capsys):
-    words = ["task", "submit", "m.wasm", "--input", "i", "--node", str(tmp_path)]
+def test_detach_prints_only_task_id(node, tmp_path, capsys):
+    args = ["task", "submit", "m.wasm", "--input", "i", "--node", str(tmp_path)]
 
-    assert main([*words, "--detach"]) == 0
+    assert main([*args, "--detach"]) == 0
 
-    told = capsys.readouterr()
-    assert (told.out, told.err) == ("task-1\n", "Follow it at http://page/trace/ab\n")
+    captured = capsys.readouterr()
+    assert (captured.out, captured.err) == (
+        "task-1\n",
+        "Follow it at http://page/trace/ab\n",
+    )
 
 
 DONE = {
@@ -133,41 +134,39 @@ RECEIPT = {"price": 1025, "verified": True, "wall_time_ns": NS_PER_S // 2}
 PAID = {"amount": 1025, "verified": True}
 
 
-def test_what_came_of_a_task_is_told_in_a_few_lines_unless_all_is_wanted(
-    node, tmp_path, capsys
-):
-    answer = {**IDS, "task": DONE, "receipt": RECEIPT, "payment": PAID}
-    node.ending = {"result": answer}
-    words = ["task", "submit", "m.wasm", "--node", str(tmp_path)]
+def test_result_is_summarised_unless_details_is_set(node, tmp_path, capsys):
+    response = {**IDS, "task": DONE, "receipt": RECEIPT, "payment": PAID}
+    node.ending = {"result": response}
+    args = ["task", "submit", "m.wasm", "--node", str(tmp_path)]
 
-    assert main(words) == 0
+    assert main(args) == 0
     assert capsys.readouterr().out.splitlines() == [
         "task-1  done",
         "program  words in 0.500 s on 12D3KooA",
         "output   1",
         "         2",
         "         3",
-        "         … 10 bytes in all: zerostate task result task-1 --output FILE",
+        "         … 10 bytes in total; run: zerostate task result task-1 --output FILE",
         "price    1,025, paid",
-        "See it at http://page/trace/ab",
+        "View it at http://page/trace/ab",
     ]
-    assert main([*words, "--details"]) == 0
+    assert main([*args, "--details"]) == 0
     assert "\nReceipt (verified)\n  price         1025\n" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize(
-    ("changes", "told"),
+    ("changes", "expected"),
     [
         ({"payment": None}, "1,025, not paid yet"),
-        ({"receipt": {**RECEIPT, "price": 0}, "payment": None}, "nothing"),
-        ({"receipt": {"verified": False}}, "not paid: the receipt does not prove the"),
+        ({"receipt": {**RECEIPT, "price": 0}, "payment": None}, "free"),
+        ({"receipt": {"verified": False}}, "not paid: the receipt failed verification"),
     ],
 )
-def test_what_a_task_cost_is_told_as_it_is(node, tmp_path, capsys, changes, told):
-    answer = {**IDS, "task": DONE, "receipt": RECEIPT, "payment": PAID, **changes}
-    node.ending = {"result": answer}
+def test_price_line_reflects_payment_state(node, tmp_path, capsys, changes, expected):
+    response = {**IDS, "task": DONE, "receipt": RECEIPT, "payment": PAID, **changes}
+    node.ending = {"result": response}
     assert main(["task", "result", "task-1", "--node", str(tmp_path)]) == 0
-    assert f"price    {told}" in capsys.readouterr().out
+    assert f"price    {expected}" in capsys.readouterr().out
 
 
 def submit(directory, *more):
@@ -186,7 +185,7 @@ def submit(directory, *more):
         ({"wall_s": "long"}, [], 60),
     ],
 )
-def test_a_task_is_waited_for_as_long_as_it_may_run(
+def test_default_deadline_covers_wall_time_limit(
     node, tmp_path, limits, options, deadline_s
 ):
     fields = tmp_path / "fields.json"
@@ -194,18 +193,18 @@ def test_a_task_is_waited_for_as_long_as_it_may_run(
 
     assert submit(tmp_path, "--detach", "--manifest", str(fields), *options) == 0
 
-    assert node.asked["task_submit"]["deadline_s"] == deadline_s
+    assert node.requests["task_submit"]["deadline_s"] == deadline_s
 
 
-def test_a_detached_task_says_how_its_output_is_saved(node, tmp_path, capsys):
+def test_detach_prints_command_to_save_output(node, tmp_path, capsys):
     assert submit(tmp_path, "--detach", "--output", "a b", "--output-dir", "new") == 0
 
-    told = capsys.readouterr()
-    assert told.out == "task-1\n"
-    assert "task result task-1 --output 'a b' --output-dir new\n" in told.err
+    captured = capsys.readouterr()
+    assert captured.out == "task-1\n"
+    assert "task result task-1 --output 'a b' --output-dir new\n" in captured.err
 
 
-def test_files_that_were_not_saved_are_pointed_out(node, tmp_path, capsys):
+def test_unsaved_files_print_hint(node, tmp_path, capsys):
     node.ending = {"result": {**IDS, "task": {**DONE, "files": {"a.txt": 3}}}}
 
     assert submit(tmp_path) == 0
@@ -214,13 +213,11 @@ def test_files_that_were_not_saved_are_pointed_out(node, tmp_path, capsys):
 
 
 @pytest.mark.parametrize(
-    ("piped", "options", "is_told"),
+    ("piped", "options", "has_note"),
     [(b"data", [], True), (b"", [], False), (b"data", ["--input", "-"], False)],
 )
 @pytest.mark.usefixtures("node")
-def test_piped_input_is_not_dropped_in_silence(
-    tmp_path, capsys, piped, options, is_told
-):
+def test_ignored_piped_input_prints_note(tmp_path, capsys, piped, options, has_note):
     reading, writing = os.pipe()
     os.write(writing, piped)
     os.close(writing)
@@ -228,10 +225,10 @@ def test_piped_input_is_not_dropped_in_silence(
         patch.setattr("sys.stdin", pipe)
         assert submit(tmp_path, "--detach", *options) == 0
 
-    assert ("--input -" in capsys.readouterr().err) == is_told
+    assert ("--input -" in capsys.readouterr().err) == has_note
 
 
-def test_a_queued_task_says_so_once_without_a_terminal(node, tmp_path, capsys):
+def test_queue_position_is_printed_once_without_terminal(node, tmp_path, capsys):
     node.stages = [
         {
             "progress": {
@@ -249,20 +246,20 @@ def test_a_queued_task_says_so_once_without_a_terminal(node, tmp_path, capsys):
     assert capsys.readouterr().err.splitlines()[1:] == ["task-1  behind 2"]
 
 
-def test_tasks_are_listed_in_columns(node, tmp_path, capsys):
-    begun = {"begun_unix_ns": 0}
+def test_list_prints_table(node, tmp_path, capsys):
+    submitted = {"begun_unix_ns": 0}
     nothing = dict.fromkeys(("program", "executor", "price"))
     node.ending = {
         "result": {
             "tasks": [
-                {"task_id": "task-2", "state": "queued", **nothing, **begun},
+                {"task_id": "task-2", "state": "queued", **nothing, **submitted},
                 {
                     "task_id": "task-1",
                     "state": "done",
                     "program": "words",
                     "executor": "12D3KooA",
                     "price": 1025,
-                    **begun,
+                    **submitted,
                 },
             ]
         }
@@ -276,25 +273,25 @@ def test_tasks_are_listed_in_columns(node, tmp_path, capsys):
 
     node.ending = {"result": {"tasks": []}}
     assert main(["task", "list", "--node", str(tmp_path)]) == 0
-    assert capsys.readouterr().out.startswith("No tasks yet")
+    assert capsys.readouterr().out.startswith("No tasks.")
 
 
 @pytest.mark.parametrize("command", ["try", "submit"])
-def test_an_option_that_may_be_the_programs_is_told_where_to_stand(command, capsys):
+def test_unknown_option_hints_at_module_arguments(command, capsys):
     assert main(["task", command, "m.wasm", "--year", "2024"]) == 2
     errors = capsys.readouterr().err
-    assert f"follow --, as in: zerostate task {command} MODULE -- --year" in errors
+    assert f"after --: zerostate task {command} MODULE -- --year" in errors
 
 
 def result_of(tmp_path, stages):
-    """Ask a node that tells `stages` all at once, as of a task that is over."""
+    """Wait for a finished task on a node that replays `stages`."""
     path = tmp_path / "control.sock"
     lines = [
         {"progress": {"stage": f"stage.{text}", "text": text, "data": data}}
         for text, data in stages
     ]
 
-    async def answer(reader, writer):
+    async def respond(reader, writer):
         await reader.readline()
         for line in (*lines, {"result": {}}):
             writer.write(json.dumps(line).encode() + b"\n")
@@ -302,14 +299,14 @@ def result_of(tmp_path, stages):
         await writer.wait_closed()
 
     async def run():
-        async with await asyncio.start_unix_server(answer, path):
+        async with await asyncio.start_unix_server(respond, path):
             request = client.Request(path, as_json=True, details=True)
             await client.wait_for("task-1", request, client.OutputTargets(), wait_s=5)
 
     asyncio.run(run())
 
 
-def test_the_stages_of_an_old_task_are_told_with_their_own_times(tmp_path, capsys):
+def test_replayed_stages_use_node_timestamps(tmp_path, capsys):
     at_ns = 1_800_000_000 * NS_PER_S
     result_of(
         tmp_path,
@@ -327,7 +324,7 @@ def test_the_stages_of_an_old_task_are_told_with_their_own_times(tmp_path, capsy
     ]
 
 
-def test_a_stage_without_a_time_is_told_when_it_comes(tmp_path, capsys):
+def test_stage_without_timestamp_uses_local_time(tmp_path, capsys):
     result_of(tmp_path, [("begun", None)])
 
     assert capsys.readouterr().err.endswith(" s  begun\n")

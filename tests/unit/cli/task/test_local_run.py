@@ -1,4 +1,4 @@
-"""Where a module that is tried out is compiled to."""
+"""Location of the module cache of ``zerostate task try``."""
 
 import pytest
 
@@ -17,6 +17,6 @@ from zerostate.cli.task.local_run import module_cache_dir
         ({}, None),
     ],
 )
-def test_compiled_modules_are_in_the_users_cache(environ, directory):
-    found = module_cache_dir(environ)
-    assert (None if found is None else str(found)) == directory
+def test_module_cache_follows_xdg_specification(environ, directory):
+    path = module_cache_dir(environ)
+    assert (None if path is None else str(path)) == directory

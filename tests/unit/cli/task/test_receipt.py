@@ -1,4 +1,4 @@
-"""``zerostate task verify`` on files: verdicts, exit codes, what is told."""
+"""Verdicts, exit codes and output of ``zerostate task verify``."""
 
 import dataclasses
 import hashlib
@@ -23,14 +23,14 @@ def sha256(name):
     return hashlib.sha256(FILES[name]).hexdigest()
 
 
-ASKED = Manifest(
+TASK_MANIFEST = Manifest(
     name="task",
     version="1",
     module_sha256=sha256("module"),
     price=PriceTerms(base=10, per_gigafuel=5, max_total=100),
 )
-MANIFEST = seal_manifest(REQUESTER, ASKED)
-MANIFEST_OF_NOBODY = ASKED.canonical_bytes()
+MANIFEST = seal_manifest(REQUESTER, TASK_MANIFEST)
+UNSIGNED_MANIFEST = TASK_MANIFEST.canonical_bytes()
 RECEIPT = Receipt(
     task_id="task-" + "1" * 32,
     trace_id="a" * 32,
@@ -57,9 +57,10 @@ RECEIPT = Receipt(
 
 @pytest.fixture
 def verify(tmp_path, capsys):
-    """Write the files, `changed` in them, and run the command with options.
+    """Write the files, overridden by `changed`, and run the command.
 
-    Files whose names are options are named; those in `beside` lie beside the receipt.
+    Files listed in `options` are passed explicitly; those in `beside` are placed next
+    to the receipt.
     """
 
     def run(*options, receipt=RECEIPT, beside=(), **changed):
@@ -70,172 +71,174 @@ def verify(tmp_path, capsys):
             (tmp_path / "named" / name).write_bytes(data)
             if name in beside:
                 (tmp_path / name).write_bytes(data)
-        words = [
+        args = [
             f"--{word}={tmp_path / 'named' / word}" if word in files else word
             for word in options
         ]
-        code = main(["task", "verify", str(tmp_path / "receipt"), *words])
+        code = main(["task", "verify", str(tmp_path / "receipt"), *args])
         return code, capsys.readouterr()
 
     return run
 
 
-def lines(told):
-    return told.out.splitlines()
+def lines(captured):
+    return captured.out.splitlines()
 
 
 ALL = ("manifest", "module", "input", "output")
-NOT_AGAIN = (*ALL, "--no-rerun")
+NO_RERUN = (*ALL, "--no-rerun")
 
 
-def test_a_receipt_that_agrees_with_all_files_is_confirmed(verify):
-    code, told = verify(*NOT_AGAIN)
+def test_matching_files_confirm_receipt(verify):
+    code, captured = verify(*NO_RERUN)
 
     assert code == 0
-    assert lines(told)[-3:] == [
+    assert lines(captured)[-3:] == [
         "The receipt is confirmed.",
-        "Not run again: --no-rerun.",
+        "Rerun skipped: --no-rerun.",
         ORDER_CAVEAT,
     ]
-    assert "beside" not in told.out
-    assert f"executor              {EXECUTOR.peer_id}" in told.out
-    assert told.err == ""
+    assert "same directory" not in captured.out
+    assert f"executor              {EXECUTOR.peer_id}" in captured.out
+    assert captured.err == ""
 
 
-def test_the_manifest_alone_is_enough(verify):
-    code, told = verify("manifest", "--json")
+def test_manifest_alone_is_sufficient(verify):
+    code, captured = verify("manifest", "--json")
 
     assert code == 0
-    verdict = json.loads(told.out)
+    verdict = json.loads(captured.out)
     assert (verdict["verdict"], verdict["reasons"]) == ("confirmed", [])
     assert verdict["receipt"] == json.loads(json.dumps(dataclasses.asdict(RECEIPT)))
     assert verdict["rerun"] is None
-    again = "Not run again: name the --module and the --input."
+    again = "Rerun skipped: --module and --input are required."
     assert verdict["notes"] == [again, ORDER_CAVEAT]
     assert verdict["beside"] == []
 
 
-def test_a_manifest_that_nobody_signed_proves_no_order_at_all(verify):
-    manifest = MANIFEST_OF_NOBODY
+def test_unsigned_manifest_adds_caveat(verify):
+    manifest = UNSIGNED_MANIFEST
     receipt = dataclasses.replace(
         RECEIPT, manifest_sha256=hashlib.sha256(manifest).hexdigest()
     )
-    code, told = verify("manifest", receipt=receipt, manifest=manifest)
+    code, captured = verify("manifest", receipt=receipt, manifest=manifest)
 
     assert code == 0
-    assert lines(told)[-1] == UNSIGNED_CAVEAT
+    assert lines(captured)[-1] == UNSIGNED_CAVEAT
 
 
-def test_files_that_are_not_named_are_taken_from_beside_the_receipt(verify):
-    code, told = verify("--no-rerun", "--json", beside=ALL)
+def test_sibling_files_are_used_by_default(verify):
+    code, captured = verify("--no-rerun", "--json", beside=ALL)
 
-    verdict = json.loads(told.out)
+    verdict = json.loads(captured.out)
     assert (code, verdict["verdict"]) == (0, "confirmed")
     assert verdict["beside"] == list(ALL)
-    code, told = verify("--no-rerun", beside=ALL)
-    beside = "Held against what lies beside it: manifest, module, input, output."
-    assert beside in lines(told)
+    code, captured = verify("--no-rerun", beside=ALL)
+    beside = (
+        "Checked against files in the same directory: manifest, module, input, output."
+    )
+    assert beside in lines(captured)
 
 
 @pytest.mark.parametrize("name", ALL)
-def test_another_file_beside_the_receipt_contradicts_it(verify, name):
-    code, told = verify("--json", beside=ALL, **{name: b"another"})
+def test_mismatched_sibling_file_contradicts_receipt(verify, name):
+    code, captured = verify("--json", beside=ALL, **{name: b"another"})
 
-    verdict = json.loads(told.out)
+    verdict = json.loads(captured.out)
     assert (code, verdict["verdict"]) == (4, "contradicted")
     assert verdict["reasons"][0].startswith(f"{name}_sha256: ")
     assert (verdict["rerun"], verdict["notes"]) == (None, [])
 
 
-def test_a_file_that_is_named_is_taken_instead_of_the_one_beside(verify, tmp_path):
+def test_explicit_file_overrides_sibling(verify, tmp_path):
     verify("--no-rerun", beside=ALL)
     (tmp_path / "output").write_bytes(b"another")
 
-    code, told = verify("output", "--no-rerun", "--json")
+    code, captured = verify("output", "--no-rerun", "--json")
 
     assert code == 0
-    assert json.loads(told.out)["beside"] == ["manifest", "module", "input"]
+    assert json.loads(captured.out)["beside"] == ["manifest", "module", "input"]
 
 
-def test_the_directory_of_a_receipt_stands_for_it(verify, tmp_path, capsys):
+def test_receipt_can_be_specified_by_directory(verify, tmp_path, capsys):
     verify("--no-rerun", beside=ALL)
     (tmp_path / "named" / "output").unlink()
     code = main(["task", "verify", str(tmp_path), "--no-rerun"])
 
     assert code == 0
-    beside = "Held against what lies beside it: manifest, module, input, output."
+    beside = (
+        "Checked against files in the same directory: manifest, module, input, output."
+    )
     assert beside in capsys.readouterr().out.splitlines()
 
 
-def test_a_receipt_that_is_not_there_is_asked_for_by_its_argument(tmp_path, capsys):
+def test_missing_receipt_prints_hint(tmp_path, capsys):
     (tmp_path / "empty").mkdir()
-    for named in (tmp_path / "none", tmp_path / "empty"):
-        assert main(["task", "verify", str(named)]) == 2
+    for path in (tmp_path / "none", tmp_path / "empty"):
+        assert main(["task", "verify", str(path)]) == 2
 
         error, hint = capsys.readouterr().err.splitlines()
         assert error.endswith(": No such file or directory")
         assert hint.startswith("hint: RECEIPT is ")
 
 
-def test_a_directory_beside_the_receipt_is_no_file_of_it(verify, tmp_path):
+def test_sibling_directory_is_ignored(verify, tmp_path):
     (tmp_path / "output").mkdir()
-    code, told = verify(beside=["manifest"])
+    code, captured = verify(beside=["manifest"])
 
     assert code == 0
-    assert "Held against what lies beside it: manifest." in lines(told)
+    assert "Checked against files in the same directory: manifest." in lines(captured)
 
 
-def test_without_a_manifest_it_is_told_where_one_is_looked_for(verify, tmp_path):
-    code, told = verify("module", "--json")
+def test_missing_manifest_error_names_location(verify, tmp_path):
+    code, captured = verify("module", "--json")
 
     assert code == 2
-    error = json.loads(told.out)["error"]
+    error = json.loads(captured.out)["error"]
     assert error["code"] == "config"
-    expected = f"no manifest lies beside {tmp_path / 'receipt'}: name it (--manifest)"
+    expected = f"no manifest found next to {tmp_path / 'receipt'}; use --manifest"
     assert error["message"] == expected
 
 
-# By its hash right, and no module at all: the worker that compiles it says so.
-IS_RUN = ("module", "input")
+# The module's hash matches, but the worker rejects it as invalid WebAssembly.
+RERUN_FILES = ("module", "input")
 
 
 @pytest.mark.parametrize("beside", [True, False])
-def test_with_module_and_input_the_task_is_run_again_unless_told_not_to(verify, beside):
-    words = ("manifest",) if beside else ("manifest", *IS_RUN)
-    code, told = verify(*words, "--json", beside=IS_RUN if beside else ())
+def test_rerun_is_default_with_module_and_input(verify, beside):
+    args = ("manifest",) if beside else ("manifest", *RERUN_FILES)
+    code, captured = verify(*args, "--json", beside=RERUN_FILES if beside else ())
 
-    verdict = json.loads(told.out)
+    verdict = json.loads(captured.out)
     assert (code, verdict["rerun"]["outcome"]) == (5, "invalid_module")
     assert verdict["verdict"] == "undecided"
-    # Another engine than the one that the receipt names.
+    # The local engine version differs from the receipt's.
     assert verdict["reasons"][0].startswith("engine_version: wasmtime 50.0.1 there")
     assert verdict["notes"] == [ORDER_CAVEAT]
 
 
 @pytest.mark.parametrize("name", ["module", "input", "output", "manifest"])
-def test_another_file_contradicts_the_receipt(verify, name):
-    code, told = verify(*ALL, "--json", **{name: b"another"})
+def test_mismatched_file_contradicts_receipt(verify, name):
+    code, captured = verify(*ALL, "--json", **{name: b"another"})
 
-    verdict = json.loads(told.out)
+    verdict = json.loads(captured.out)
     assert (code, verdict["verdict"]) == (4, "contradicted")
     (reason,) = verdict["reasons"]
     assert reason.startswith(f"{name}_sha256: ")
 
 
-def test_a_price_beyond_the_terms_contradicts_the_receipt(verify):
+def test_price_above_terms_contradicts_receipt(verify):
     receipt = dataclasses.replace(RECEIPT, price=Minor(21))
-    code, told = verify(*ALL, receipt=receipt)
+    code, captured = verify(*ALL, receipt=receipt)
 
     assert code == 4
-    assert lines(told)[-2:] == [
+    assert lines(captured)[-2:] == [
         "The receipt is contradicted.",
         "  price: 21, though the terms make it 20",
     ]
 
 
-def test_a_receipt_with_a_changed_byte_is_contradicted_and_not_shown(
-    verify, tmp_path, capsys
-):
+def test_corrupt_receipt_is_contradicted_and_not_printed(verify, tmp_path, capsys):
     verify("--no-rerun", beside=["manifest"])
     sealed = bytearray((tmp_path / "receipt").read_bytes())
     sealed[-1] ^= 1
@@ -248,26 +251,26 @@ def test_a_receipt_with_a_changed_byte_is_contradicted_and_not_shown(
     assert reason.startswith("  receipt: ")
 
 
-def test_a_rerun_without_module_and_input_is_refused(verify):
-    code, told = verify("manifest", "input", "--rerun", "--json")
+def test_rerun_without_module_is_rejected(verify):
+    code, captured = verify("manifest", "input", "--rerun", "--json")
 
     assert code == 2
-    assert json.loads(told.out)["error"]["code"] == "config"
-    assert told.err.startswith("error: --rerun: name the --module")
+    assert json.loads(captured.out)["error"]["code"] == "config"
+    assert captured.err.startswith("error: --rerun: --module and --input")
 
 
-def test_what_speaks_against_a_receipt_spares_the_rerun(verify):
-    code, told = verify(*ALL, "--rerun", "--json", output=b"another")
+def test_contradicted_receipt_skips_rerun(verify):
+    code, captured = verify(*ALL, "--rerun", "--json", output=b"another")
 
-    verdict = json.loads(told.out)
+    verdict = json.loads(captured.out)
     assert (code, verdict["rerun"]) == (4, None)
 
 
-def test_a_missing_file_is_named(verify, tmp_path, capsys):
-    code, told = verify("manifest", f"--module={tmp_path / 'none'}")
+def test_missing_file_error_names_path(verify, tmp_path, capsys):
+    code, captured = verify("manifest", f"--module={tmp_path / 'none'}")
 
     assert code == 2
-    assert f"error: module {tmp_path / 'none'}: No such file" in told.err
+    assert f"error: module {tmp_path / 'none'}: No such file" in captured.err
 
 
 def witnessed(receipt=RECEIPT):
@@ -277,16 +280,16 @@ def witnessed(receipt=RECEIPT):
     )
 
 
-def test_a_witness_that_saw_the_receipt_is_named(verify):
+def test_valid_witness_is_reported(verify):
     files = ("manifest", "witness")
-    code, told = verify(*files, witness=witnessed())
+    code, captured = verify(*files, witness=witnessed())
 
     witness = Identity(bytes([3]) * 32).peer_id
     assert code == 0
-    seen = f"{witness} signed that it saw the receipt at 2027-01-15T08:00:00Z."
-    assert seen in told.out.splitlines()
-    code, told = verify(*files, "--json", witness=witnessed())
-    assert json.loads(told.out)["witness"]["witness"] == witness
+    seen = f"{witness} witnessed the receipt at 2027-01-15T08:00:00Z."
+    assert seen in captured.out.splitlines()
+    code, captured = verify(*files, "--json", witness=witnessed())
+    assert json.loads(captured.out)["witness"]["witness"] == witness
 
 
 @pytest.mark.parametrize(
@@ -294,9 +297,9 @@ def test_a_witness_that_saw_the_receipt_is_named(verify):
     [witnessed(dataclasses.replace(RECEIPT, fuel_used=1)), b"", b"\xff" * 200],
     ids=["another receipt", "empty", "no statement"],
 )
-def test_a_witness_of_something_else_contradicts_the_receipt(verify, statement):
-    code, told = verify("manifest", "witness", witness=statement)
+def test_invalid_witness_contradicts_receipt(verify, statement):
+    code, captured = verify("manifest", "witness", witness=statement)
 
     assert code == 4
-    assert "  witness: " in told.out
-    assert "signed that it saw" not in told.out
+    assert "  witness: " in captured.out
+    assert "witnessed the receipt" not in captured.out

@@ -1,4 +1,4 @@
-"""``zerostate trace export``: what it writes is what was stored."""
+"""``zerostate trace export``: formats and round trips."""
 
 import json
 
@@ -8,7 +8,7 @@ from kit.stack.asked import asked
 from kit.stack.spans import batch, of_service, span, trace_id
 from zerostate.cli.main import main
 from zerostate.cli.options import FileFormat
-from zerostate.cli.trace.exporter import TraceWriter, fetched
+from zerostate.cli.trace.exporter import TraceWriter, fetch_trace
 from zerostate.errors import OutputError, TraceNotFoundError
 from zerostate.stack.trace_files import read_trace_file
 
@@ -19,49 +19,49 @@ _STORED = [
 
 
 def _exported(path, file_format, trace_ids):
-    async def ask(query):
+    async def export(query):
         with TraceWriter(path, file_format) as writer:
-            for one in trace_ids:
-                writer.write(await fetched(query, one, file_format))
+            for item in trace_ids:
+                writer.write(await fetch_trace(query, item, file_format))
         return writer.trace_count
 
-    return asked(ask, *_STORED)
+    return asked(export, *_STORED)
 
 
 def _spans(batches):
     return [
-        (resource.resource, one)
+        (resource.resource, item)
         for sent in batches
         for resource in sent.resource_spans
         for scope in resource.scope_spans
-        for one in scope.spans
+        for item in scope.spans
     ]
 
 
 @pytest.mark.parametrize("file_format", FileFormat)
-def test_an_exported_file_has_the_same_spans_when_it_is_read(tmp_path, file_format):
+def test_export_round_trips_spans(tmp_path, file_format):
     path = tmp_path / "traces"
     ids = [trace_id(1).hex(), trace_id(2).hex()]
 
     assert _exported(path, file_format, ids) == 2
     with path.open("rb") as file:
-        found = [one.batch for one in read_trace_file(file)]
-    assert _spans(found) == _spans(_STORED)
+        batches = [item.batch for item in read_trace_file(file)]
+    assert _spans(batches) == _spans(_STORED)
 
 
-def test_jaegers_format_is_one_document_and_otlp_json_a_request_a_line(tmp_path):
+def test_jaeger_is_one_document_and_otlp_json_is_line_delimited(tmp_path):
     path = tmp_path / "traces"
 
     _exported(path, FileFormat.JAEGER, ["1", "2"])
     assert len(json.loads(path.read_text())["data"]) == 2
     _exported(path, FileFormat.OTLP_JSON, ["1", "2"])
-    assert [list(json.loads(one)) for one in path.read_text().splitlines()] == [
+    assert [list(json.loads(item)) for item in path.read_text().splitlines()] == [
         ["resourceSpans"],
         ["resourceSpans"],
     ]
 
 
-def test_a_trace_that_is_not_there_leaves_an_earlier_file_alone(tmp_path):
+def test_missing_trace_does_not_overwrite_file(tmp_path):
     path = tmp_path / "traces"
     path.write_text("earlier")
 
@@ -71,15 +71,15 @@ def test_a_trace_that_is_not_there_leaves_an_earlier_file_alone(tmp_path):
     assert path.read_text() == "earlier"
 
 
-def test_a_place_that_cannot_be_written_is_named(tmp_path):
+def test_unwritable_output_error_names_path(tmp_path):
     with pytest.raises(OutputError, match=f"{tmp_path}: Is a directory"):
         _exported(tmp_path, FileFormat.OTLP_JSON, ["1"])
 
 
 @pytest.mark.parametrize(
-    ("arguments", "words"),
-    [([], "name traces by their ids, or give --query"), (["zz"], "not a trace id")],
+    ("arguments", "message"),
+    [([], "pass trace ids or --query"), (["zz"], "not a trace id")],
 )
-def test_what_is_to_be_exported_must_be_said(arguments, words, capsys):
+def test_missing_or_invalid_selection_is_rejected(arguments, message, capsys):
     assert main(["trace", "export", *arguments]) == 2
-    assert words in capsys.readouterr().err
+    assert message in capsys.readouterr().err

@@ -29,62 +29,62 @@ _STORED = batch(
 )
 
 
-def _found(start_ms=0, limit=10, **conditions):
-    asking = Conditions(**conditions)
-    found, is_partial = asked(
+def _search_ids(start_ms=0, limit=10, **conditions):
+    filters = Conditions(**conditions)
+    traces, is_partial = asked(
         lambda query: search(
-            query, asking, start_ns=T0_NS + start_ms * MS_NS, limit=limit
+            query, filters, start_ns=T0_NS + start_ms * MS_NS, limit=limit
         ),
         _STORED,
     )
     assert not is_partial
-    return [int(one.trace_id, 16) for one in found]
+    return [int(item.trace_id, 16) for item in traces]
 
 
-def test_traces_are_found_by_what_one_span_meets():
-    assert _found() == [3, 2, 1]
-    assert _found(limit=1) == [3]
-    assert _found(start_ms=505) == [3, 2]
-    assert _found(service="shop", operation="page") == [2, 1]
-    assert _found(tags=("user=ann",)) == [1]
-    assert _found(min_duration="30 ms", max_duration="0.1s") == [2]
-    assert _found(service="bank") == []
+def test_search_applies_filters_to_single_span():
+    assert _search_ids() == [3, 2, 1]
+    assert _search_ids(limit=1) == [3]
+    assert _search_ids(start_ms=505) == [3, 2]
+    assert _search_ids(service="shop", operation="page") == [2, 1]
+    assert _search_ids(tags=("user=ann",)) == [1]
+    assert _search_ids(min_duration="30 ms", max_duration="0.1s") == [2]
+    assert _search_ids(service="bank") == []
 
 
-def test_traces_are_found_by_traceql_together_with_other_conditions():
-    assert _found(traceql="{ status = error }") == [2]
-    assert _found(traceql='{ name = "page" }', min_duration="100ms") == [1]
+def test_search_combines_traceql_with_filters():
+    assert _search_ids(traceql="{ status = error }") == [2]
+    assert _search_ids(traceql='{ name = "page" }', min_duration="100ms") == [1]
 
 
 @pytest.mark.parametrize(
-    ("conditions", "error", "words"),
+    ("conditions", "error", "message"),
     [
-        ({"tags": ("user",)}, ConfigError, "--tag: 'user' is not KEY=VALUE"),
+        ({"tags": ("user",)}, ConfigError, "--tag: expected KEY=VALUE, got 'user'"),
         ({"min_duration": "1.500ms"}, ConfigError, "--min-duration: '1.500' is ambig"),
         ({"min_duration": "1 5ms"}, ConfigError, "'1 5ms' is not a duration"),
-        ({"max_duration": "5"}, ConfigError, "'5' is no duration: write 5ms or 5s"),
+        ({"max_duration": "5"}, ConfigError, "'5' has no unit; use 5ms or 5s"),
         ({"min_duration": "soon"}, ConfigError, "is not a duration"),
         ({"traceql": "{ status ="}, InvalidQueryError, "expected a value"),
         ({"traceql": "{} | rate()"}, InvalidQueryError, "a search is for spans"),
     ],
 )
-def test_a_condition_that_cannot_be_read_is_named(conditions, error, words):
-    with pytest.raises(error, match=words):
-        _found(**conditions)
+def test_invalid_filter_is_rejected(conditions, error, message):
+    with pytest.raises(error, match=message):
+        _search_ids(**conditions)
 
 
-def test_a_trace_is_one_line_with_what_people_compare():
+def test_table_has_row_per_trace():
     def line(trace):
-        found, _ = asked(
+        traces, _ = asked(
             lambda query: search(query, Conditions(), start_ns=0, limit=9), _STORED
         )
-        header, *lines = lines_of(found, has_header=True)
-        [line] = [one for one in lines if trace_id(trace).hex() in one]
+        header, *lines = lines_of(traces, has_header=True)
+        [line] = [item for item in lines if trace_id(trace).hex() in item]
         assert line.index("shop" if trace < 3 else "(root") == header.index("SERVICE")
         return line.partition(trace_id(trace).hex())[2].split()
 
     assert line(2) == ["30", "ms", "2", "1", "shop", "page"]
-    assert line(3) == ["1", "ms", "1", "(root", "is", "missing)"]
+    assert line(3) == ["1", "ms", "1", "(root", "span", "missing)"]
 
 
 def _trace(number, spans=1):
@@ -99,7 +99,7 @@ def _trace(number, spans=1):
     )
 
 
-def test_a_new_trace_is_told_once_when_no_more_of_it_comes():
+def test_tail_reports_new_trace_once_when_stable():
     tail = Tail()
     old, new, newer = map(_trace, (1, 2, 3))
 
@@ -111,32 +111,34 @@ def test_a_new_trace_is_told_once_when_no_more_of_it_comes():
     assert tail.fresh([newer, replace(new, spans=3)]) == []
 
 
-def test_it_is_known_when_more_traces_come_than_can_be_told():
+def test_tail_detects_missed_traces():
     tail = Tail()
-    told = []
+    missed = []
     for numbers in ((), (1, 2), (2, 3), (4, 5)):
         tail.fresh(map(_trace, numbers))
-        told.append(tail.has_missed)
+        missed.append(tail.has_missed)
 
-    assert told == [False, False, False, True]
+    assert missed == [False, False, False, True]
 
 
 @pytest.mark.parametrize(
     ("age", "seconds"), [("90s", 90), ("15 min", 900), ("2h", 7_200), ("7d", 604_800)]
 )
-def test_an_age_is_a_number_and_a_unit(age, seconds):
+def test_seconds_of_parses_units(age, seconds):
     assert seconds_of("--since", age) == seconds
 
 
-def test_an_age_without_a_unit_is_refused(capsys):
+def test_since_without_unit_is_rejected(capsys):
     assert main(["trace", "find", "--since", "15", "--json"]) == 2
-    told = capsys.readouterr()
-    assert "--since: '15' is not a duration such as 90s" in told.err
-    assert '"code": "config"' in told.out
+    captured = capsys.readouterr()
+    assert "--since: '15' is not a duration such as 90s" in captured.err
+    assert '"code": "config"' in captured.out
 
 
-def test_a_list_that_may_go_on_says_so(capsys):
+def test_note_is_printed_when_limit_is_reached(capsys):
     for limit in (3, 4):
-        note_if_more(limit, found=3)
+        note_if_more(limit, count=3)
 
-    assert capsys.readouterr().err == "these are the newest 3; --limit allows more\n"
+    assert (
+        capsys.readouterr().err == "showing the newest 3; increase --limit for more\n"
+    )

@@ -1,4 +1,4 @@
-"""What a node answers, as the command line reads it."""
+"""Consistency of the CLI's response types with the node's views."""
 
 from dataclasses import fields
 
@@ -11,11 +11,11 @@ from zerostate.payment import ChannelView, Settlement
 
 
 def names(kind):
-    return set(getattr(kind, "_fields", ())) or {one.name for one in fields(kind)}
+    return set(getattr(kind, "_fields", ())) or {field.name for field in fields(kind)}
 
 
 @pytest.mark.parametrize(
-    ("read", "answered", "added"),
+    ("entry", "view", "added"),
     [
         (ChannelEntry, ChannelView, set()),
         (SettlementEntry, Settlement, {"trace_url"}),
@@ -23,5 +23,5 @@ def names(kind):
         (MemberEntry, MemberView, set()),
     ],
 )
-def test_what_is_read_has_the_names_that_the_node_gives_it(read, answered, added):
-    assert names(read) <= names(answered) | added
+def test_entry_fields_exist_in_node_view(entry, view, added):
+    assert names(entry) <= names(view) | added

@@ -1,4 +1,4 @@
-"""However a demo ends, it says so and leaves nothing behind."""
+"""Exit codes, reports and cleanup of ``zerostate demo`` for each way it can terminate."""
 
 import json
 import os
@@ -16,17 +16,17 @@ from zerostate.cli.main import main
 pytestmark = pytest.mark.e2e
 
 
-def test_a_peer_killed_in_the_middle_of_its_task_is_told_with_all_it_had_sent(tmp_path):
+def test_killed_executor_is_reported_with_partial_trace(tmp_path):
     with demo(tmp_path, "--module", str(TASKS / "loop.wasm")) as running:
         running.wait_for("took task")
         wait_for_operation(running.ui(), "executor", "execution.wasm.instantiate")
         os.kill(running.pid_of("executor"), signal.SIGKILL)
         killed_at_s = time.monotonic()
-        running.wait_for("the trace has gaps")
+        running.wait_for("trace incomplete")
         took_s = time.monotonic() - killed_at_s
         code, out = running.finish()
 
-    # From the kill until nobody else was found for the task, and the trace is read back.
+    # Covers the search for another executor and fetching the trace.
     assert took_s < 20
     assert code == 1
     lines = out.splitlines()
@@ -34,45 +34,43 @@ def test_a_peer_killed_in_the_middle_of_its_task_is_told_with_all_it_had_sent(tm
     assert "ERROR peer_lost" in result
     missing = [n for n, line in enumerate(lines) if line.startswith("missing parent")]
     assert missing
-    assert lines[missing[0]].endswith("never arrived (its process may have died)")
+    assert lines[missing[0]].endswith("not received (its process may have crashed)")
     below = [line for line in lines[missing[0] :] if " execution.wasm." in line]
     assert [line.split()[1] for line in below] == [
         "execution.wasm.compile",
         "execution.wasm.instantiate",
     ]
-    assert "`zerostate up` shows the trace again" in out
+    assert "`zerostate up` to view the trace" in out
     assert "error: " in "".join(running.progress)
     assert running.processes_left() == []
 
 
-def test_a_requester_killed_in_the_middle_leaves_what_was_known(tmp_path):
+def test_killed_requester_is_reported_with_task_id(tmp_path):
     with stub_demo(tmp_path, task="hangs") as running:
         running.wait_for("begun")
         os.kill(running.pid_of("requester"), signal.SIGKILL)
         code, out = running.finish()
 
     assert code == 1
-    assert "error: requester went away" in "".join(running.progress)
+    assert "error: requester disconnected" in "".join(running.progress)
     assert "\n  id             task-" in out
-    assert "See it at" not in out
+    assert "View it at" not in out
     assert running.processes_left() == []
 
 
-def test_a_failed_task_ends_it_and_tells_where_its_trace_is(tmp_path):
+def test_failed_task_exits_1_and_prints_trace_url(tmp_path):
     with stub_demo(tmp_path, task="fails") as running:
         code, out = running.finish()
 
     assert code == 1
     assert "error: it trapped" in "".join(running.progress)
     assert "\nTrace " in out
-    assert (
-        "`zerostate up` shows the trace again, at http://127.0.0.1:16686/trace/" in out
-    )
+    assert "`zerostate up` to view the trace at http://127.0.0.1:16686/trace/" in out
     assert running.processes_left() == []
 
 
 @pytest.mark.parametrize(
-    ("options", "code", "says"),
+    ("options", "code", "message"),
     [
         (["--input", "missing.txt"], "input_file", "missing.txt: No such file"),
         (
@@ -80,47 +78,45 @@ def test_a_failed_task_ends_it_and_tells_where_its_trace_is(tmp_path):
             "invalid_module",
             "not a WebAssembly module",
         ),
-        (["--peers", "99"], "config", "--peers: 99 is not from 3 to 12"),
+        (["--peers", "99"], "config", "--peers: must be between 3 and 12, got 99"),
     ],
     ids=["input", "module", "peers"],
 )
-def test_what_cannot_be_used_is_refused_before_anything_starts(
-    tmp_path, options, code, says
-):
+def test_invalid_options_are_rejected_before_startup(tmp_path, options, code, message):
     with demo(tmp_path, "--json", *options) as running:
         exit_code, out = running.finish()
 
     report = json.loads(out)
     assert exit_code == 2
     assert report["error"]["code"] == code
-    assert says in report["error"]["message"]
+    assert message in report["error"]["message"]
     assert report["processes"] == []
     assert " is ready" not in "".join(running.progress)
     assert not (tmp_path / "zerostate").exists()
 
 
-def test_it_runs_on_until_ctrl_c_and_its_trace_can_be_shown(tmp_path, capsys):
+def test_demo_serves_trace_until_ctrl_c(tmp_path, capsys):
     with stub_demo(tmp_path, "--peers", "4") as running:
-        url = running.wait_for("Still running at").split()[3].rstrip(";")
+        url = running.wait_for("Still running at").split()[3].rstrip(".")
         blank, title = (
             running.process.stdout.readline(),
             running.process.stdout.readline(),
         )
         trace_id = title.split()[1]
-        shown = main(["trace", "show", trace_id, "--url", url])
+        show_code = main(["trace", "show", trace_id, "--url", url])
         running.signal(signal.SIGINT)
         code, out = running.finish()
 
     assert blank == "\n"
-    assert shown == code == 0
-    assert f"See it at {url}/trace/{trace_id}" in capsys.readouterr().out
+    assert show_code == code == 0
+    assert f"View it at {url}/trace/{trace_id}" in capsys.readouterr().out
     processes = out.partition("\nProcesses\n")[2].splitlines()
     names = ["requester", "executor", "member", "member-2", "chain", "stack"]
     assert [line.split()[0] for line in processes[:6]] == names
     assert running.processes_left() == []
 
 
-def test_sigterm_before_the_result_drains_everything(tmp_path):
+def test_sigterm_before_result_stops_all_processes(tmp_path):
     with stub_demo(tmp_path, "--json") as running:
         running.wait_for(" is ready")
         running.signal(signal.SIGTERM)
@@ -131,7 +127,7 @@ def test_sigterm_before_the_result_drains_everything(tmp_path):
     assert running.processes_left() == []
 
 
-def test_ctrl_c_before_the_result_is_an_interruption_with_the_trace_so_far(tmp_path):
+def test_ctrl_c_before_result_reports_partial_trace(tmp_path):
     with stub_demo(tmp_path, "--json", task="hangs") as running:
         running.wait_for("begun")
         running.signal(signal.SIGINT)
@@ -140,13 +136,13 @@ def test_ctrl_c_before_the_result_is_an_interruption_with_the_trace_so_far(tmp_p
     assert code == 130
     report = json.loads(out)
     assert report["error"]["code"] == "interrupted"
-    # The requester sends it only as it ends: the stack has to end after it.
+    # The requester exports this span on shutdown, so the stack must stop after it.
     assert span_named(report, "task.run")["service"] == "requester"
     assert report["task"]["id"].startswith("task-")
     assert running.processes_left() == []
 
 
-def test_a_second_ctrl_c_does_not_wait_for_a_frozen_peer(tmp_path):
+def test_second_ctrl_c_kills_frozen_peer(tmp_path):
     with stub_demo(tmp_path) as running:
         running.wait_for("Still running at")
         os.kill(running.pid_of("member"), signal.SIGSTOP)
@@ -161,7 +157,7 @@ def test_a_second_ctrl_c_does_not_wait_for_a_frozen_peer(tmp_path):
     assert running.processes_left() == []
 
 
-def test_it_ends_when_nobody_reads_its_output_any_more(tmp_path):
+def test_demo_exits_when_stdout_is_closed(tmp_path):
     with stub_demo(tmp_path) as running:
         running.wait_for("Still running at")
         running.process.stdout.close()
@@ -171,7 +167,7 @@ def test_it_ends_when_nobody_reads_its_output_any_more(tmp_path):
     assert running.processes_left() == []
 
 
-def test_kill_9_ends_all(tmp_path):
+def test_sigkill_terminates_all_children(tmp_path):
     with stub_demo(tmp_path) as running:
         running.wait_for("Still running at")
         watched = [
@@ -180,46 +176,46 @@ def test_kill_9_ends_all(tmp_path):
         ]
         running.signal(signal.SIGKILL)
         running.process.wait()
-        ended = [wait_readable(each) for each in watched]
-        for each in watched:
-            os.close(each)
+        ended = [wait_readable(item) for item in watched]
+        for item in watched:
+            os.close(item)
 
     assert ended == [True] * 3
 
 
-def test_a_second_demo_beside_the_first_takes_other_ports_and_keeps_its_traces(
+def test_concurrent_demo_uses_other_ports_and_temporary_storage(
     tmp_path,
 ):
     with stub_demo(tmp_path) as first:
-        url = first.wait_for("Still running at").split()[3].rstrip(";")
+        url = first.wait_for("Still running at").split()[3].rstrip(".")
         with stub_demo(tmp_path, "--json") as second:
             code, out = second.finish()
-        # Where the first one's traces go, but now by the user's own wish.
+        # The first demo's directory, this time set explicitly.
         wanted = str(tmp_path / "zerostate")
         with stub_demo(tmp_path, "--json", "--data", wanted) as third:
-            refused, reason = third.finish()
+            third_code, reason = third.finish()
         first.signal(signal.SIGINT)
         assert first.finish()[0] == 0
 
     assert code == 0, "".join(second.progress)
     assert json.loads(out)["urls"]["ui"] != url
-    assert "traces go to a temporary directory" in "".join(second.progress)
-    assert refused == 3
+    assert "storing traces in a temporary directory" in "".join(second.progress)
+    assert third_code == 3
     assert json.loads(reason)["error"]["code"] == "store_locked"
-    left = [each.processes_left() for each in (first, second, third)]
+    left = [item.processes_left() for item in (first, second, third)]
     assert left == [[], [], []]
 
 
 def wait_for_operation(ui, service, name):
-    """Look until the stack has a span of that name; fails after 10 s."""
+    """Poll until the stack has a span with that name; fail after 10 s."""
     url = f"{ui}/api/v3/operations?service={service}"
     deadline_s = time.monotonic() + 10
     while True:
-        with urllib.request.urlopen(url, timeout=5) as answer:
-            if name in {each["name"] for each in json.load(answer)["operations"]}:
+        with urllib.request.urlopen(url, timeout=5) as response:
+            if name in {item["name"] for item in json.load(response)["operations"]}:
                 return
         assert time.monotonic() < deadline_s, f"no {name} from {service}"
-        time.sleep(0.05)  # real time of another process
+        time.sleep(0.05)  # polls another process
 
 
 def wait_readable(pidfd, timeout_ms=10_000):
