@@ -156,7 +156,7 @@ UNKNOWN = "guild-" + "0" * 32
 
 
 @pytest.mark.parametrize(
-    ("words", "code", "message"),
+    ("args", "code", "message"),
     [
         (["show", UNKNOWN], "guild_not_found", f"guild {UNKNOWN} not found"),
         (["leave", UNKNOWN], "guild_not_found", f"guild {UNKNOWN} not found"),

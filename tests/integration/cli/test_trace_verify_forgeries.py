@@ -39,7 +39,7 @@ def test_state_that_decreases_net_conflicts(story):
     result = added.verify().result
 
     assert result.verdict == "conflicting"
-    assert "takes back" in result.reasons[0]
+    assert "has a lower net amount" in result.reasons[0]
 
 
 def test_payment_on_two_channels_conflicts(story):

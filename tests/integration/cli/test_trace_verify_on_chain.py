@@ -244,15 +244,15 @@ def test_claimed_settlement_missing_on_chain_differs(make_channel):
     result = channel.verify(claimed)
 
     assert result.verdict == "differs"
-    assert any("no such transaction" in reason for reason in result.reasons)
-    assert any("not settled, but open" in reason for reason in result.reasons)
+    assert any("not found on chain" in reason for reason in result.reasons)
+    assert any("but the channel is open" in reason for reason in result.reasons)
 
 
 def test_channel_missing_on_chain_differs(make_channel):
     result = make_channel("never opened").verify()
 
     assert result.verdict == "differs"
-    assert any("nothing is locked" in reason for reason in result.reasons)
+    assert any("no deposit is locked" in reason for reason in result.reasons)
 
 
 @pytest.mark.parametrize(

@@ -172,7 +172,7 @@ def test_span_claiming_total_or_other_entry_differs(story, claim, value):
 
     assert result.verdict == "differs"
     assert any(
-        str(claimed) in reason and "the state that it carries" in reason
+        str(claimed) in reason and "the attached state has" in reason
         for reason in result.reasons
     )
 
@@ -206,4 +206,4 @@ def test_consecutive_state_must_move_sum_of_entries(story):
     assert not any("moves" in reason for reason in result.reasons)
     result = followed_by(expected + 1).verify().result
     assert result.verdict == "conflicting"
-    assert f"says that it pays {expected}" in result.reasons[0]
+    assert f"declares payments of {expected}" in result.reasons[0]

@@ -134,7 +134,7 @@ UNKNOWN = "0x" + "9" * 64
 
 
 @pytest.mark.parametrize(
-    ("words", "code", "message"),
+    ("args", "code", "message"),
     [
         (["show", UNKNOWN], "channel_not_found", f"no channel {UNKNOWN}"),
         (["close", UNKNOWN], "channel_not_found", f"no channel {UNKNOWN}"),

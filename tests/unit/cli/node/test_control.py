@@ -120,7 +120,7 @@ def test_call_times_out(tmp_path):
     ],
 )
 def test_malformed_response_is_rejected(tmp_path, reply):
-    with pytest.raises(ProcessError, match="executor sent .* response to 'submit'"):
+    with pytest.raises(ProcessError, match=r"executor sent .* response to 'submit'"):
         call_server(tmp_path, [reply])
 
 

@@ -213,7 +213,7 @@ def test_rerun_is_default_with_module_and_input(verify, beside):
     assert (code, verdict["rerun"]["outcome"]) == (5, "invalid_module")
     assert verdict["verdict"] == "undecided"
     # The local engine version differs from the receipt's.
-    assert verdict["reasons"][0].startswith("engine_version: wasmtime 50.0.1 there")
+    assert verdict["reasons"][0].startswith("engine_version: wasmtime 50.0.1 in the receipt")
     assert verdict["notes"] == [ORDER_CAVEAT]
 
 
@@ -234,7 +234,7 @@ def test_price_above_terms_contradicts_receipt(verify):
     assert code == 4
     assert lines(captured)[-2:] == [
         "The receipt is contradicted.",
-        "  price: 21, though the terms make it 20",
+        "  price: 21, but the terms give 20",
     ]
 
 
