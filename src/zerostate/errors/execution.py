@@ -29,11 +29,7 @@ class ExecutionError(ZeroStateError):
 
 
 class ManifestError(ExecutionError):
-    """The manifest is not valid.
-
-    Attributes:
-        problems: Every problem, as ``field: problem``.
-    """
+    """The manifest is invalid; `problems` lists each problem as ``field: problem``."""
 
     code = "manifest"
 

@@ -81,11 +81,7 @@ class GuildKeyError(GuildError):
 
 
 class OldEpochError(GuildError):
-    """A message was sealed with a rotated key whose grace period has expired.
-
-    Attributes:
-        epoch: The epoch of that key.
-    """
+    """A message was sealed with the key of `epoch`, whose grace period has expired."""
 
     code = "old_epoch"
 
@@ -95,11 +91,7 @@ class OldEpochError(GuildError):
 
 
 class UnknownEpochError(GuildError):
-    """A message was sealed with a key that this peer has not received yet.
-
-    Attributes:
-        epoch: The epoch of that key.
-    """
+    """A message was sealed with the key of `epoch`, which this peer has not received yet."""
 
     code = "unknown_epoch"
     retryable = True

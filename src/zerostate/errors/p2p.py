@@ -77,11 +77,7 @@ class RequestTimeoutError(P2PError):
 
 
 class RemoteError(P2PError):
-    """The remote peer responded with an error.
-
-    Attributes:
-        remote_code: The peer's error code, one of `ERROR_CODES`.
-    """
+    """The remote peer responded with the error `remote_code`, one of `ERROR_CODES`."""
 
     code = "remote"
 

@@ -118,11 +118,7 @@ def payment_hash(update: ChannelUpdate) -> bytes:
 
 
 def check_update(update: ChannelUpdate) -> None:
-    """Check that an update is internally consistent.
-
-    Raises:
-        EvidenceError: The update is invalid.
-    """
+    """Raise `EvidenceError` unless the update is internally consistent."""
     # Amounts are checked to be positive below, so limiting the sum limits each of them.
     if max(update.nonce, update.net, update.total) > MAX_AMOUNT:
         raise EvidenceError("a number in the channel state is above 2^63 - 1")

@@ -39,10 +39,7 @@ class SignedEnvelope:
 def seal(
     identity: Identity, *, domain: str, payload_type: bytes, payload: bytes
 ) -> bytes:
-    """Return `payload` in an envelope signed by `identity`.
-
-    Deterministic: the same arguments give the same bytes.
-    """
+    """Return `payload` in a deterministic envelope signed by `identity`."""
     to_sign = _signing_input(domain, payload_type, payload)
     return pb.Envelope(
         public_key=pb.PublicKey(type=_KEY_TYPE_ED25519, data=identity.public_key),
@@ -81,11 +78,7 @@ def unseal(data: bytes, *, domain: str, payload_type: bytes) -> SignedEnvelope:
 
 
 def unverified_payload(data: bytes) -> bytes:
-    """Return an envelope's payload without verifying its signature.
-
-    Raises:
-        EnvelopeError: The envelope is malformed.
-    """
+    """Return the payload without verifying the signature; `EnvelopeError` if malformed."""
     try:
         return pb.Envelope.FromString(data).payload
     except DecodeError as exc:

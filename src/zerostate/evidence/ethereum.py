@@ -140,11 +140,7 @@ def address_bytes(address: EthAddress) -> bytes:
 
 
 def address_from_bytes(raw: bytes) -> EthAddress:
-    """Return 20 bytes as an address.
-
-    Raises:
-        ValueError: `raw` is not 20 bytes.
-    """
+    """Convert 20 bytes to an address; raise `ValueError` for any other length."""
     if len(raw) != ADDRESS_BYTES:
         raise ValueError(f"an address must have 20 bytes, got {len(raw)}")
     return EthAddress("0x" + raw.hex())
@@ -173,8 +169,8 @@ def recover_point_in_python(digest: bytes, compact: bytes) -> bytes:
         ValueError: No key matches; libsecp256k1 rejects the same inputs.
     """
     # Imported late: it loads pydantic, which the stack does not otherwise need.
-    from eth_keys.backends.native import ecdsa  # noqa: PLC0415
-    from eth_keys.exceptions import BadSignature  # noqa: PLC0415
+    from eth_keys.backends.native import ecdsa  # noqa: PLC0415  # see above
+    from eth_keys.exceptions import BadSignature  # noqa: PLC0415  # see above
 
     r, s = int.from_bytes(compact[:32]), int.from_bytes(compact[32:64])
     # eth_keys would reduce these modulo the order.

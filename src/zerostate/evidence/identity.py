@@ -52,11 +52,7 @@ def _peer_id_of(public_key: bytes) -> PeerId:
 
 @lru_cache(MAX_KNOWN_KEYS)
 def parse_peer_id(text: str) -> PeerId:
-    """Return `text` as the peer id of an Ed25519 key.
-
-    Raises:
-        ValueError: `text` is not base58, or not such a peer id.
-    """
+    """Validate `text` as the base58 peer id of an Ed25519 key, or raise `ValueError`."""
     if len(text) > _MAX_PEER_ID_CHARS:
         raise ValueError(f"not a peer id: {text[:80]!r}")
     raw = base58.b58decode(text)
@@ -67,11 +63,7 @@ def parse_peer_id(text: str) -> PeerId:
 
 
 def verify_signature(public_key: bytes, signature: bytes, data: bytes) -> None:
-    """Check an Ed25519 signature.
-
-    Raises:
-        EnvelopeError: The key or the signature is invalid.
-    """
+    """Verify an Ed25519 signature; raise `EnvelopeError` if it or the key is invalid."""
     try:
         _key_of(public_key).verify(data, signature)
     except (BadSignatureError, ValueError) as exc:

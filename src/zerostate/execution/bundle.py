@@ -70,11 +70,7 @@ def pack(
 
 
 def unpack(data: bytes | memoryview) -> Bundle:
-    """Decode a bundle.
-
-    Raises:
-        BundleError: `data` is malformed or not canonical.
-    """
+    """Decode a bundle; raise `BundleError` if it is malformed or not canonical."""
     view = memoryview(data)
     if len(view) < _HEADER.size or bytes(view[: len(_MAGIC)]) != _MAGIC:
         raise BundleError("missing bundle header")
@@ -103,11 +99,7 @@ def unpack(data: bytes | memoryview) -> Bundle:
 
 
 def check_name(name: str) -> None:
-    """Check that `name` is a normalised relative path within the length limits.
-
-    Raises:
-        BundleError: The name is invalid.
-    """
+    """Raise `BundleError` unless `name` is a normalised relative path within the limits."""
     try:
         encoded = name.encode()
     except UnicodeEncodeError as exc:

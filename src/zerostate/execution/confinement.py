@@ -29,10 +29,7 @@ _PR_SET_NO_NEW_PRIVS: Final = 38
 
 
 def die_with_parent(parent_pid: int) -> None:
-    """Have the kernel kill this process when its parent thread exits.
-
-    Exits immediately if the parent has already exited.
-    """
+    """Have the kernel kill this process with its parent thread; exit if already orphaned."""
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
     if os.getppid() != parent_pid:
         sys.exit("the parent process has exited")

@@ -27,11 +27,7 @@ class ForkServer:
         self._requests: socket.socket | None = None
 
     def start(self) -> socket.socket:
-        """Start the server and return its request socket, without waiting for readiness.
-
-        Raises:
-            OSError: The process cannot be created.
-        """
+        """Start the server and return its request socket, without waiting for readiness."""
         self.close()
         requests, server_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         module = "zerostate.execution.fork_server_main"

@@ -38,11 +38,7 @@ class FrameError(Exception):
 
 
 def encode_frame(header: dict[str, Any], body: bytes = b"") -> tuple[bytes, ...]:
-    """Encode a frame as chunks, to avoid copying a large body.
-
-    Raises:
-        FrameError: The frame is too large.
-    """
+    """Encode a frame as chunks, without copying a large body; `FrameError` if too large."""
     encoded = json.dumps(header, separators=(",", ":")).encode()
     _check(len(encoded), len(body))
     start = _PREFIX.pack(len(encoded), len(body)) + encoded
@@ -50,22 +46,14 @@ def encode_frame(header: dict[str, Any], body: bytes = b"") -> tuple[bytes, ...]
 
 
 def decode_prefix(prefix: bytes) -> tuple[int, int]:
-    """Return the lengths of header and body.
-
-    Raises:
-        FrameError: A length exceeds its limit.
-    """
+    """Return the header and body lengths; raise `FrameError` if either is too large."""
     header_bytes, body_bytes = _PREFIX.unpack(prefix)
     _check(header_bytes, body_bytes)
     return header_bytes, body_bytes
 
 
 def decode_header(data: bytes) -> dict[str, Any]:
-    """Decode a frame header.
-
-    Raises:
-        FrameError: It is not a JSON object.
-    """
+    """Decode a frame header; raise `FrameError` unless it is a JSON object."""
     try:
         header = json.loads(data)
     except (RecursionError, ValueError) as exc:

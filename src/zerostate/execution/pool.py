@@ -144,10 +144,7 @@ class WorkerPool:
 
 @final
 class WorkerLease:
-    """Acquires a worker on demand and releases it on exit.
-
-    The time counters accumulate over all workers acquired through this object.
-    """
+    """Acquires a worker on demand and releases it on exit; times accumulate across workers."""
 
     def __init__(self, pool: WorkerPool, clock: Clock) -> None:
         self._pool = pool
@@ -172,11 +169,7 @@ class WorkerLease:
 
     @property
     def worker(self) -> WorkerProcess:
-        """The currently leased worker.
-
-        Raises:
-            RuntimeError: No worker is leased.
-        """
+        """The currently leased worker; raises `RuntimeError` if there is none."""
         if self._worker is None:
             raise RuntimeError("no worker is leased")
         return self._worker
@@ -211,10 +204,7 @@ class WorkerLease:
         self._worker, self._cpu_started_ns = worker, worker.cpu_time_ns
 
     async def release(self) -> None:
-        """Release the worker, if any; `acquire` may acquire another.
-
-        A worker that is not idle is killed and replaced, even on cancellation.
-        """
+        """Release the worker, if any. A busy one is replaced, even on cancellation."""
         self._cpu_before_ns += self._cpu_now_ns()
         self._worker = None
         await self._exit_stack.aclose()

@@ -30,11 +30,7 @@ _NEAR_EVENTS: Final[dict[LimitName, str]] = {
 
 @final
 class ExecutionTracer(LayerTracer):
-    """Opens the ``execution.*`` spans.
-
-    Args:
-        provider: The tracer provider; by default, the global one.
-    """
+    """Opens the ``execution.*`` spans on `provider`, by default the global one."""
 
     def __init__(self, provider: TracerProvider | None = None) -> None:
         super().__init__("execution", provider)

@@ -64,11 +64,7 @@ class CommandHandler(Protocol):
     """The command handler of a worker role."""
 
     def handle(self, header: dict[str, Any], body: bytes) -> Reply:
-        """Execute one command.
-
-        Raises:
-            NotRunnableError: The module is invalid, and its run has ended.
-        """
+        """Execute one command; raise `NotRunnableError` if the module is invalid."""
 
 
 @final

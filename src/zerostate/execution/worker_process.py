@@ -336,10 +336,7 @@ def _describe_exit(exit_code: int | None) -> str:
 
 
 def failure_of(reply: Reply) -> errors.ExecutionError | None:
-    """Return the error reported in `reply`, or None on success.
-
-    An unknown outcome is treated as a lost worker.
-    """
+    """Return the error in `reply`, or None. An unknown outcome counts as a lost worker."""
     if reply.outcome == OUTCOME_OK:
         return None
     failure = _FAILURES.get(reply.outcome, errors.WorkerLostError)

@@ -76,10 +76,7 @@ def _awaited(
     starts: Mapping[int, int],
     ends: Mapping[int, int],
 ) -> defaultdict[int | None, list[int]]:
-    """Return the spans that each span may have awaited, sorted by end time.
-
-    The key None represents the caller of the trace.
-    """
+    """Map each span (None: the caller) to the spans it may have awaited, by end time."""
     awaited: defaultdict[int | None, list[int]] = defaultdict(list)
     # Ties on end time: the longest span first, and parents before children.
     last_first = sorted(parents, key=lambda index: (-ends[index], starts[index]))

@@ -27,7 +27,7 @@ def judge_story(
     """Verify a task's trace against the evidence that it carries.
 
     Args:
-        story: The traces. Verification results recorded in spans are treated as claims.
+        traces: The traces. Verification results recorded in spans are treated as claims.
         ask_chain: Callback that adds the channel's on-chain state to the settlement.
 
     Raises:

@@ -58,8 +58,8 @@ class Row:
         """Describe the value in each source, for a mismatch message."""
         parts = [f"spans claim {', '.join(self.claimed)}"] if self.claimed else []
         parts += [f"the receipt signs {self.signed}"] if self.signed else []
-        parts += [f"the channel says {self.paid}"] if self.paid else []
-        parts += [f"the chain says {self.settled}"] if self.settled else []
+        parts += [f"the channel state has {self.paid}"] if self.paid else []
+        parts += [f"the chain has {self.settled}"] if self.settled else []
         return f"{self.name}: {'; '.join(parts)}"
 
 
@@ -73,10 +73,7 @@ class Proven:
 
     settlement: Settlement | None
     interim_nonces: frozenset[str]
-    """Nonces of the interim payments signed while the task ran.
-
-    Their amounts are not claims about the final price.
-    """
+    """Nonces of the interim payments, whose amounts are not claims about the final price."""
 
 
 def rows_of(trace_id: str, claims: Claims, proven: Proven) -> Iterator[Row]:

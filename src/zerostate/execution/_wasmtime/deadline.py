@@ -26,10 +26,7 @@ class Watchdog:
 
     @contextmanager
     def guard(self, seconds: float, on_timeout: Callable[[], None]) -> Iterator[None]:
-        """Call `on_timeout` from the watchdog thread if the block exceeds `seconds`.
-
-        The callback is never called after the block exits.
-        """
+        """Call `on_timeout` from the watchdog thread if the block still runs after `seconds`."""
         self._arm(time.monotonic() + seconds, on_timeout)
         try:
             yield

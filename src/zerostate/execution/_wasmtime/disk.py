@@ -175,11 +175,7 @@ class Disk:
         return self._limit_bytes - self._get(REMAINING_AT)
 
     def reserve(self, count: int) -> None:
-        """Charge `count` bytes of output that is not stored on the disk.
-
-        Raises:
-            OutputFullError: The output limit would be exceeded.
-        """
+        """Charge `count` bytes of output not stored on the disk, or raise `OutputFullError`."""
         remaining_bytes = self._get(REMAINING_AT)
         if count > remaining_bytes:
             raise OutputFullError
@@ -252,11 +248,7 @@ class Disk:
         return self._view[start : start + size]
 
     def resize(self, file: int, size: int) -> None:
-        """Truncate a file or extend it with zeros.
-
-        Raises:
-            OutputFullError: The output limit would be exceeded.
-        """
+        """Truncate a file or extend it with zeros; raise `OutputFullError` over the quota."""
         start, capacity, old, changed_ns = _FILE.unpack_from(self._view, file)
         if file not in self._written and size < old:
             # Avoid copying the truncated part of an input file.

@@ -40,11 +40,7 @@ def bind_entry(
 
 
 def check_command(module: Module) -> None:
-    """Check that `module` is a WASI command, without running it.
-
-    Raises:
-        NotRunnableError: `COMMAND` is missing or has the wrong signature.
-    """
+    """Raise `NotRunnableError` unless `module` exports `COMMAND` with the right signature."""
     export_type = {export.name: export.type for export in module.exports}.get(COMMAND)
     if not isinstance(export_type, FuncType):
         raise _not_exported(COMMAND)

@@ -75,11 +75,7 @@ class Files:
         self._open: dict[int, OpenFile] = {}
 
     def free_descriptor(self) -> int:
-        """Return the lowest descriptor that is not open.
-
-        Raises:
-            WasiError: All descriptors are in use.
-        """
+        """Return the lowest unused descriptor, or fail with ``MFILE``."""
         for fd in range(MAX_DESCRIPTORS):
             if fd not in self._open:
                 return fd
@@ -95,21 +91,13 @@ class Files:
         self._open[fd] = opened
 
     def find(self, fd: int) -> OpenFile:
-        """Return the open file for `fd`.
-
-        Raises:
-            WasiError: `fd` is not open.
-        """
+        """Return the open file for `fd`, or fail with ``BADF``."""
         if (opened := self._open.get(fd)) is None:
             raise WasiError(BADF)
         return opened
 
     def directory(self, fd: int) -> Directory:
-        """Return an open directory.
-
-        Raises:
-            WasiError: `fd` is not an open directory.
-        """
+        """Return the open directory for `fd`, or fail with ``BADF`` or ``NOTDIR``."""
         node = self.find(fd).node
         if not isinstance(node, Directory):
             raise WasiError(BADF if self._is_stream(fd) else NOTDIR)

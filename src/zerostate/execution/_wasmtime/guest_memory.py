@@ -24,41 +24,25 @@ class GuestMemory:
             raise RevokedError
 
     def check(self, start: int, count: int) -> None:
-        """Check that `count` bytes at `start` are in bounds.
-
-        Raises:
-            WasiError: The range is out of bounds.
-        """
+        """Fail with ``FAULT`` unless `count` bytes at `start` are in bounds."""
         if start + count > self._ledger.size_bytes:
             raise WasiError(FAULT)
 
     def read(self, start: int, count: int) -> bytes:
-        """Return a copy of `count` bytes.
-
-        Raises:
-            WasiError: The range is out of bounds.
-        """
+        """Return a copy of `count` bytes at `start`."""
         with self._ledger.in_use:
             self.check(start, count)
             return ctypes.string_at(self._ledger.address + start, count)
 
     def read_text(self, start: int, count: int) -> str:
-        """Return a string, such as a path.
-
-        Raises:
-            WasiError: The range is out of bounds or is not valid UTF-8.
-        """
+        """Read a UTF-8 string, or fail with ``ILSEQ``."""
         try:
             return self.read(start, count).decode()
         except UnicodeDecodeError as exc:
             raise WasiError(ILSEQ) from exc
 
     def write(self, start: int, data: bytes) -> None:
-        """Copy `data` into the memory.
-
-        Raises:
-            WasiError: The range is out of bounds; nothing is copied.
-        """
+        """Copy `data` to `start`; nothing is copied if the range is out of bounds."""
         with self._ledger.in_use:
             self.check(start, len(data))
             ctypes.memmove(self._ledger.address + start, data, len(data))

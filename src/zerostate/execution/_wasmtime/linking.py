@@ -180,11 +180,7 @@ class LinkedModule:
         return self._dispatcher.guest
 
     def check(self) -> None:
-        """Check that all of the module's imports are supported.
-
-        Raises:
-            WasmtimeError: An import is unknown or has the wrong type.
-        """
+        """Raise `WasmtimeError` if an import is unknown or has the wrong type."""
         if self._is_checked:
             return
         for imported in self._module.imports:

@@ -52,11 +52,7 @@ def warm_up_compiler() -> bytes:
 
 
 def warm_up_runtime(artefact: bytes) -> None:
-    """Run the warm-up module until it traps.
-
-    Raises:
-        RuntimeError: The run had an unexpected result, so tasks would fail too.
-    """
+    """Run the warm-up module to its trap; raise `RuntimeError` on any other result."""
     compiled = CompiledModule(artefact, stack_bytes=STACK_BYTES)
     run = Run(compiled, _LIMITS, RunInputs(arguments=("warm-up",), seed=b""))
     started = run.instantiate("_start")
