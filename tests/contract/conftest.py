@@ -1,4 +1,4 @@
-"""Every host there is, and ClickHouse, for what must hold of each."""
+"""Fixtures that run the contract tests against every host and store implementation."""
 
 import asyncio
 import itertools
@@ -20,7 +20,7 @@ def open_hosts(request):
 
 @pytest.fixture(scope="session")
 def clickhouse_addresses(tmp_path_factory):
-    """Return what returns the address of a new database on a server."""
+    """Start a ClickHouse server and yield a factory for fresh database addresses."""
     numbers = itertools.count(1)
     with ClickHouseProcess(tmp_path_factory.mktemp("clickhouse")) as server:
         yield lambda: StoreAddress.parse(server.url(f"number{next(numbers)}"))
@@ -46,7 +46,7 @@ def _durable(path):
 
 @pytest.fixture(scope="module", params=["memory", "durable", "clickhouse"])
 def backend(request):
-    """Return the name of a backend, and what opens a fresh store of it at a path."""
+    """Return a backend's name and a function that opens a fresh store at a path."""
     name = request.param
     if name == "clickhouse":
         from zerostate.stack.store.clickhouse.store import ClickHouseStore
@@ -61,16 +61,16 @@ def backend(request):
 
 @pytest.fixture
 def ask_store(backend, tmp_path):
-    """Write batches into a fresh store, then await what a function asks its reader."""
+    """Return a function that writes batches to a fresh store and runs a query on it."""
     _, open_store = backend
 
-    def _ask(batches, question):
+    def run_query(batches, query):
         async def run():
             async with open_store(tmp_path / "data") as (writer, reader):
-                for one in batches:
-                    await writer.write(one)
-                return await question(reader)
+                for batch in batches:
+                    await writer.write(batch)
+                return await query(reader)
 
         return asyncio.run(run())
 
-    return _ask
+    return run_query

@@ -1,4 +1,4 @@
-"""Log records that the Collector's exporter wrote into ClickHouse."""
+"""Reading log records from a table created by the Collector's ClickHouse exporter."""
 
 import asyncio
 from math import inf
@@ -26,21 +26,21 @@ def _record(number: int) -> str:
     )
 
 
-def test_records_are_found_once_the_exporter_has_made_its_table(clickhouse_addresses):
+def test_logs_are_searchable_once_exporter_creates_table(clickhouse_addresses):
     address = clickhouse_addresses()
 
-    async def texts(logs, **query):
-        found, after = [], None
+    async def bodies(logs, **query):
+        results, after = [], None
         while True:
             page = await logs.find(LogQuery(**query, after=after))
-            found += [one.record.body for one in page.logs]
+            results += [log.record.body for log in page.logs]
             if (after := page.after) is None:
-                return found
+                return results
 
-    async def work():
+    async def scenario():
         store = ClickHouseStore.open(address, keep_s=inf)
         logs = store.logs
-        before = await texts(logs), await logs.services()
+        before = await bodies(logs), await logs.services()
         client = Client(address)
         table = f"{address.database}.otel_logs"
         client.run(
@@ -49,11 +49,11 @@ def test_records_are_found_once_the_exporter_has_made_its_table(clickhouse_addre
         rows = ", ".join(map(_record, range(1, 8)))
         client.run(f"INSERT INTO {table} VALUES {rows}")
         client.close()
-        every = [await texts(logs, limit=limit) for limit in (1, 2, 100)]
-        oldest = await texts(logs, limit=2, oldest_first=True)
+        by_page_size = [await bodies(logs, limit=limit) for limit in (1, 2, 100)]
+        oldest = await bodies(logs, limit=2, oldest_first=True)
         tag = TagCondition.from_text("n", "3")
-        some = [
-            await texts(logs, **query)
+        filtered = [
+            await bodies(logs, **query)
             for query in (
                 {"words": ("CARD 5",)},
                 {"severity_min": 6},
@@ -65,23 +65,26 @@ def test_records_are_found_once_the_exporter_has_made_its_table(clickhouse_addre
         volume = await logs.volume(LogQuery(start_ns=10, end_ns=13), 2)
         services = await logs.services()
         await store.aclose()
-        return before, every, oldest, some, volume, services
+        return before, by_page_size, oldest, filtered, volume, services
 
-    before, every, oldest, some, volume, services = asyncio.run(work())
+    before, by_page_size, oldest, filtered, volume, services = asyncio.run(scenario())
 
     assert before == ([], ())
-    assert every[0] == every[1] == every[2]
+    assert by_page_size[0] == by_page_size[1] == by_page_size[2]
     assert (
-        sorted(every[0])
+        sorted(by_page_size[0])
         == sorted(oldest)
         == [f"Card {n} declined" for n in range(1, 8)]
     )
-    assert [[int(text.split()[1]) for text in one] for one in some[:1] + some[2:]] == [
+    assert [
+        [int(text.split()[1]) for text in result]
+        for result in filtered[:1] + filtered[2:]
+    ] == [
         [5],
         [2],
         [3],
         [],
     ]
-    assert len(some[1]) == 2
+    assert len(filtered[1]) == 2
     assert volume == {1: {0: 3, 1: 1}, 2: {1: 3}}
     assert services == ("shop",)

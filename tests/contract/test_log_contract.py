@@ -1,4 +1,4 @@
-"""What holds of log records, whatever store keeps them."""
+"""Contract tests for log stores."""
 
 import asyncio
 from math import inf
@@ -15,12 +15,12 @@ AFTER_2106_NS = 2**62
 
 
 @pytest.fixture(params=["durable", "clickhouse"])
-def ask(request, tmp_path):
-    """Return what opens a fresh store and returns the answer of a function that gets it."""
+def with_store(request, tmp_path):
+    """Return a function that runs a coroutine function against a fresh store."""
     name = request.param
     addresses = name == "clickhouse" and request.getfixturevalue("clickhouse_addresses")
 
-    def _ask(question):
+    def run_scenario(scenario):
         async def run():
             if addresses:
                 from zerostate.stack.store.clickhouse.store import ClickHouseStore
@@ -29,26 +29,26 @@ def ask(request, tmp_path):
             else:
                 store = DurableStore.open(tmp_path)
             try:
-                return await question(store)
+                return await scenario(store)
             finally:
                 await store.aclose()
 
         return asyncio.run(run())
 
-    return _ask
+    return run_scenario
 
 
-async def texts(logs: LogReader, **query: object) -> list[object]:
-    """Return the bodies that a query finds, page by page."""
-    found, after = [], None
+async def find_bodies(logs: LogReader, **query: object) -> list[object]:
+    """Page through a query and return the bodies of all matching records."""
+    results, after = [], None
     while True:
         page = await logs.find(LogQuery(**query, after=after))
-        found += [one.record.body for one in page.logs]
+        results += [log.record.body for log in page.logs]
         if (after := page.after) is None:
-            return found
+            return results
 
 
-def test_records_are_found_by_each_condition(ask):
+def test_find_filters_by_each_condition(with_store):
     records = [
         said("Paid 5.00 (EUR)", 1, severity_number=9, trace_id=TRACE, span_id=SPAN),
         said("cannot pay", 2, severity_number=17, trace_id=TRACE, span_id=b"o" * 8),
@@ -76,41 +76,43 @@ def test_records_are_found_by_each_condition(ask):
         ({"start_ns": 2, "end_ns": 3}, ["Grüße", "cannot pay"]),
     ]
 
-    async def question(store):
-        before = await texts(store.logs), await store.logs.services()
+    async def scenario(store):
+        before = await find_bodies(store.logs), await store.logs.services()
         assert before == ([], ())
-        for one in (
+        for body in (
             log_request(*records),
             log_request(said("elsewhere", 9), service="bank"),
         ):
-            # The second time, its sender had seen no answer.
-            first, again = [await store.log_writer.write_protobuf(one) for _ in "12"]
-            assert (first, first.is_repeated, again.is_repeated) == (again, False, True)
-        found = [await texts(store.logs, limit=2, **query) for query, _ in expected]
+            # The second write simulates a retry after a lost response.
+            first, retry = [await store.log_writer.write_protobuf(body) for _ in "12"]
+            assert (first, first.is_repeated, retry.is_repeated) == (retry, False, True)
+        results = [
+            await find_bodies(store.logs, limit=2, **query) for query, _ in expected
+        ]
         volume = await store.logs.volume(LogQuery(start_ns=1, end_ns=4), 2)
-        return found, volume, await store.logs.services()
+        return results, volume, await store.logs.services()
 
-    found, volume, services = ask(question)
-    assert found == [bodies for _, bodies in expected]
+    results, volume, services = with_store(scenario)
+    assert results == [bodies for _, bodies in expected]
     assert volume == {0: {1: 1}, 3: {0: 1}, 4: {1: 1}, 5: {0: 1}}
     assert services == ("bank", "shop")
 
 
-def test_a_record_comes_back_as_it_was_said(ask):
+def test_record_fields_round_trip(with_store):
     record = said("paid", 5, severity_number=9, severity_text="info", flags=1)
     record.event_name = "payment"
     record.attributes.add(key="to").value.string_value = "ada"
 
-    async def question(store):
+    async def scenario(store):
         await store.log_writer.write_protobuf(log_request(record, said("plain", 4)))
         return await store.logs.find(LogQuery())
 
-    found, plain = ask(question).logs
-    assert found.origin.service_name == "shop"
-    assert dict(found.origin.resource.attributes) == {"service.name": "shop"}
-    said_ = found.record
-    assert (said_.time_ns, said_.severity, said_.severity_text) == (5, 9, "info")
-    assert (said_.flags, said_.event_name, said_.attributes) == (
+    log, plain = with_store(scenario).logs
+    assert log.origin.service_name == "shop"
+    assert dict(log.origin.resource.attributes) == {"service.name": "shop"}
+    stored = log.record
+    assert (stored.time_ns, stored.severity, stored.severity_text) == (5, 9, "info")
+    assert (stored.flags, stored.event_name, stored.attributes) == (
         1,
         "payment",
         (("to", "ada"),),
@@ -118,29 +120,29 @@ def test_a_record_comes_back_as_it_was_said(ask):
     assert (plain.record.trace_id, plain.record.span_id) == (b"", b"")
 
 
-def test_what_is_no_record_is_not_stored(ask):
-    async def question(store):
+def test_malformed_and_empty_requests_store_nothing(with_store):
+    async def scenario(store):
         with pytest.raises(OtlpDecodeError):
             await store.log_writer.write_protobuf(b"\xff")
         return (await store.log_writer.write_protobuf(b"")).span_count
 
-    assert ask(question) == 0
+    assert with_store(scenario) == 0
 
 
-def test_clickhouse_says_what_it_has_no_room_for(clickhouse_addresses):
+def test_clickhouse_rejects_records_after_2106(clickhouse_addresses):
     from zerostate.stack.store.clickhouse.store import ClickHouseStore
 
     records = said("late", AFTER_2106_NS), said("in time", 7), said("", 8)
     records[2].body.kvlist_value.values.add(key="n").value.int_value = 1
 
-    async def question():
+    async def scenario():
         store = ClickHouseStore.open(clickhouse_addresses(), keep_s=inf)
         accepted = await store.log_writer.write_protobuf(log_request(*records))
-        found = await texts(store.logs)
+        bodies = await find_bodies(store.logs)
         await store.aclose()
-        return accepted, found
+        return accepted, bodies
 
-    accepted, found = asyncio.run(question())
+    accepted, bodies = asyncio.run(scenario())
     assert (accepted.span_count, accepted.rejected_spans) == (2, 1)
     assert "2106" in accepted.rejected_because
-    assert found == ['{"n":1}', "in time"]
+    assert bodies == ['{"n":1}', "in time"]

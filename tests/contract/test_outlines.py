@@ -1,4 +1,4 @@
-"""Traces without their contents, and spans alone, as every store answers them."""
+"""Contract tests for span outlines and single-span lookups."""
 
 from dataclasses import replace
 
@@ -8,7 +8,7 @@ from zerostate.stack.store import outlines_in
 from zerostate.stack.traceql.syntax import Attribute, Mention, Scope
 
 
-def test_outlines_are_the_spans_of_the_trace_without_their_contents(ask_store):
+def test_outlines_match_spans_of_trace(ask_store):
     spans = (
         span(1, 1, "", duration_ms=9, kind=SpanKind.SERVER),
         span(1, 2, "b", parent=1, start_ms=2, duration_ms=0, error=True),
@@ -21,7 +21,7 @@ def test_outlines_are_the_spans_of_the_trace_without_their_contents(ask_store):
         batch(of_service("a", *spans[:2], resource=host), of_service("b", spans[3])),
     ]
 
-    async def question(reader):
+    async def query(reader):
         assert await reader.outlines(trace_id(3)) == ()
         assert len(await reader.outline_table(trace_id(3))) == 0
         return (
@@ -31,51 +31,54 @@ def test_outlines_are_the_spans_of_the_trace_without_their_contents(ask_store):
             await reader.outline_table(trace_id(2)),
         )
 
-    found, trace, table, other = ask_store(batches, question)
+    outlines, trace, table, other = ask_store(batches, query)
 
-    assert [one[1:10] for one in found] == [
+    assert [outline[1:10] for outline in outlines] == [
         (
-            one.span.span_id,
-            one.span.parent_span_id,
-            one.span.kind,
-            one.span.start_ns,
-            one.span.duration_ns,
-            one.span.status.code,
-            one.origin.service_name,
-            one.span.name,
-            "i" if one.origin.service_name == "a" else "",
+            row.span.span_id,
+            row.span.parent_span_id,
+            row.span.kind,
+            row.span.start_ns,
+            row.span.duration_ns,
+            row.span.status.code,
+            row.origin.service_name,
+            row.span.name,
+            "i" if row.origin.service_name == "a" else "",
         )
-        for one in trace.spans
+        for row in trace.spans
     ]
-    assert found[0].resource == found[2].resource != found[1].resource
-    assert [one.stored_id for one in found] == [one.span_id for one in found]
-    assert outlines_in(table) == list(found)
-    assert [one.name for one in outlines_in(other)] == ["op"]
+    assert outlines[0].resource == outlines[2].resource != outlines[1].resource
+    assert [outline.stored_id for outline in outlines] == [
+        outline.span_id for outline in outlines
+    ]
+    assert outlines_in(table) == list(outlines)
+    assert [outline.name for outline in outlines_in(other)] == ["op"]
 
 
-def test_a_table_tells_the_two_ends_of_a_call_apart(ask_store):
+def test_outline_table_separates_shared_span_ids(ask_store):
     call = span(1, 1, "call", kind=SpanKind.CLIENT)
     served = replace(call, kind=SpanKind.SERVER)
     batches = [batch(of_service("a", call), of_service("b", served))]
 
-    found = ask_store(batches, lambda reader: reader.outline_table(trace_id(1)))
+    table = ask_store(batches, lambda reader: reader.outline_table(trace_id(1)))
 
     [client], [server] = (
-        [one for one in outlines_in(found) if one.service == name] for name in "ab"
+        [outline for outline in outlines_in(table) if outline.service == name]
+        for name in "ab"
     )
     assert server.stored_id == client.span_id == server.parent_id != server.span_id
 
 
-def test_outlines_have_the_value_that_is_asked_for(ask_store):
+def test_outlines_include_value_of_requested_expression(ask_store):
     spans = (
         span(1, 1, "GET Ö", attributes=(("text", 'a "Quote"'), ("n", 42))),
         span(1, 2, "x", start_ms=1, attributes=(("Text", "b"),)),
         span(1, 3, start_ms=2, events=(Event(T0_NS, "fell", (("how", "hard\n"),)),)),
     )
 
-    async def question(reader):
+    async def query(reader):
         async def values(of):
-            return [one.value for one in await reader.outlines(trace_id(1), of)]
+            return [outline.value for outline in await reader.outlines(trace_id(1), of)]
 
         return [
             await values(Attribute(Scope.SPAN, "text")),
@@ -95,7 +98,7 @@ def test_outlines_have_the_value_that_is_asked_for(ask_store):
             ],
         ]
 
-    texts, *mentioned = ask_store([batch(of_service("a", *spans))], question)
+    texts, *mentioned = ask_store([batch(of_service("a", *spans))], query)
 
     assert texts == ['a "Quote"', None, None]
     assert mentioned == [
@@ -111,19 +114,19 @@ def test_outlines_have_the_value_that_is_asked_for(ask_store):
     ]
 
 
-def test_the_spans_of_one_id_are_read_alone(ask_store):
+def test_spans_returns_all_spans_with_id(ask_store):
     spans = (span(1, 1), span(1, 2, "b"), span(1, 2, "c", start_ms=1), span(2, 2))
 
-    async def question(reader):
+    async def query(reader):
         return [
-            [one.span.name for one in await reader.spans(trace_id(1), span_id(number))]
+            [row.span.name for row in await reader.spans(trace_id(1), span_id(number))]
             for number in (2, 7)
         ]
 
-    assert ask_store([batch(of_service("a", *spans))], question) == [["b", "c"], []]
+    assert ask_store([batch(of_service("a", *spans))], query) == [["b", "c"], []]
 
 
-def test_several_traces_are_outlined_together(ask_store):
+def test_outlined_traces_returns_only_stored_traces(ask_store):
     spans = (
         span(1, 1, "a"),
         span(1, 2, "b", parent=1, start_ms=1),
@@ -131,13 +134,13 @@ def test_several_traces_are_outlined_together(ask_store):
         span(3, 4),
     )
 
-    async def question(reader):
+    async def query(reader):
         assert await reader.outlined_traces([]) == {}
-        return await reader.outlined_traces([trace_id(one) for one in (1, 2, 9)])
+        return await reader.outlined_traces([trace_id(number) for number in (1, 2, 9)])
 
-    found = ask_store([batch(of_service("shop", *spans))], question)
+    traces = ask_store([batch(of_service("shop", *spans))], query)
 
     assert {
-        key: [(one.origin.service_name, one.span.name) for one in trace.spans]
-        for key, trace in found.items()
+        key: [(row.origin.service_name, row.span.name) for row in trace.spans]
+        for key, trace in traces.items()
     } == {trace_id(1): [("shop", "a"), ("shop", "b")], trace_id(2): [("shop", "c")]}

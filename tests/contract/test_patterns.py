@@ -37,7 +37,7 @@ EXPECTED = {
 
 def test_patterns_have_re2_semantics_on_every_path(ask_store):
     spans = [span(number, 1, name) for number, name in enumerate(NAMES, 1)]
-    names = {one.trace_id: one.name for one in spans}
+    names = {item.trace_id: item.name for item in spans}
 
     async def search(reader, condition, **options):
         query = TraceQuery(traceql=parse(f"{{ {condition} }}").root, **options)

@@ -1,4 +1,4 @@
-"""What every store backend must do: the words of `store/contract.py`, run."""
+"""Contract tests for span stores, as specified in `store/contract.py`."""
 
 from dataclasses import replace
 
@@ -16,18 +16,18 @@ from zerostate.stack.store import (
 
 _OPTED_OUT = {
     "clickhouse": {
-        "test_what_was_written_is_read_back_whole": "attributes are text there",
-        "test_a_tag_given_with_its_type_matches_that_type_only[text-42-False]": (
-            "attributes are text there"
+        "test_span_round_trips": "attributes are stored as strings",
+        "test_typed_tag_matches_only_its_type[text-42-False]": (
+            "attributes are stored as strings"
         ),
     }
 }
-"""What a backend cannot do, and why."""
+"""Expected failures by backend, with the reason."""
 
 
 @pytest.fixture
-def ask(request, backend, ask_store):
-    """Return `ask_store`, where the backend can do what the test asks for."""
+def query_backend(request, backend, ask_store):
+    """Return `ask_store`, marking the test as xfail if the backend opts out of it."""
     name, _ = backend
     test = request.node.name.replace(f"{name}-", "").replace(f"[{name}]", "")
     if reason := _OPTED_OUT.get(name, {}).get(test):
@@ -39,11 +39,13 @@ def _ids(traces):
     return [int.from_bytes(trace.trace_id, "big") for trace in traces]
 
 
-def _find(ask, batches, **query):
-    return _ids(ask(batches, lambda reader: reader.find_traces(TraceQuery(**query))))
+def _find(query_backend, batches, **query):
+    return _ids(
+        query_backend(batches, lambda reader: reader.find_traces(TraceQuery(**query)))
+    )
 
 
-def test_an_empty_store_answers_everything_with_nothing(ask):
+def test_empty_store_returns_empty_results(query_backend):
     async def everything(reader):
         return [
             await reader.services(),
@@ -55,10 +57,10 @@ def test_an_empty_store_answers_everything_with_nothing(ask):
             await reader.dependencies(0, 2**64 - 1),
         ]
 
-    assert ask([], everything) == [(), (), None, (), (), (), ()]
+    assert query_backend([], everything) == [(), (), None, (), (), (), ()]
 
 
-def test_what_was_written_is_read_back_whole(ask):
+def test_span_round_trips(query_backend):
     original = span(
         1,
         2,
@@ -69,7 +71,7 @@ def test_what_was_written_is_read_back_whole(ask):
         links=((7, 8),),
         error=True,
     )
-    trace = ask(
+    trace = query_backend(
         [batch(of_service("a", original, resource=(("host", "h"),)))],
         lambda reader: reader.trace(trace_id(1)),
     )
@@ -81,13 +83,13 @@ def test_what_was_written_is_read_back_whole(ask):
     assert stored.origin.scope.name == "tests"
 
 
-def test_the_ids_that_begin_with_some_digits_are_found(ask):
-    # In two batches, one of the traces in both.
+def test_trace_ids_match_prefix(query_backend):
+    # Trace 7 is split across both batches.
     batches = [
         batch(of_service("a", span(0x1F << 120, 1), span(7, 2))),
         batch(of_service("a", span(0x10 << 120, 3), span(7, 4))),
     ]
-    wanted = {
+    expected = {
         ("1", 9): (0x10 << 120, 0x1F << 120),
         ("1", 1): (0x10 << 120,),
         ("10", 9): (0x10 << 120,),
@@ -96,25 +98,27 @@ def test_the_ids_that_begin_with_some_digits_are_found(ask):
         ("2", 9): (),
     }
 
-    async def question(reader):
-        return {each: tuple(await reader.trace_ids(*each)) for each in wanted}
+    async def run_queries(reader):
+        return {args: tuple(await reader.trace_ids(*args)) for args in expected}
 
-    assert ask(batches, question) == {
-        each: tuple(map(trace_id, found)) for each, found in wanted.items()
+    assert query_backend(batches, run_queries) == {
+        args: tuple(map(trace_id, numbers)) for args, numbers in expected.items()
     }
 
 
-def test_an_empty_batch_is_accepted(ask):
-    assert ask([batch(), batch(of_service("a"))], lambda r: r.services()) == ()
+def test_empty_batch_is_accepted(query_backend):
+    assert (
+        query_backend([batch(), batch(of_service("a"))], lambda r: r.services()) == ()
+    )
 
 
-def test_services_and_operations_are_sorted_and_unique(ask):
+def test_services_and_operations_are_sorted_and_unique(query_backend):
     batches = [
         batch(of_service("b", span(1, 1, "y"), span(1, 2, "x", kind=SpanKind.SERVER))),
         batch(of_service("a", span(2, 3, "z")), of_service("b", span(2, 4, "y"))),
     ]
 
-    async def question(reader):
+    async def run_queries(reader):
         return (
             await reader.services(),
             await reader.operations("b"),
@@ -122,7 +126,7 @@ def test_services_and_operations_are_sorted_and_unique(ask):
             await reader.operations("nobody"),
         )
 
-    assert ask(batches, question) == (
+    assert query_backend(batches, run_queries) == (
         ("a", "b"),
         (Operation("x", 2), Operation("y", 1)),
         (Operation("x", 2),),
@@ -130,38 +134,38 @@ def test_services_and_operations_are_sorted_and_unique(ask):
     )
 
 
-def test_a_batch_sent_again_shows_each_span_once(ask):
-    one = batch(of_service("a", span(1, 1), span(1, 2, parent=1)))
-    trace = ask([one, one], lambda reader: reader.trace(trace_id(1)))
+def test_duplicate_batch_is_deduplicated(query_backend):
+    request = batch(of_service("a", span(1, 1), span(1, 2, parent=1)))
+    trace = query_backend([request, request], lambda reader: reader.trace(trace_id(1)))
 
     assert [s.span.span_id for s in trace.spans] == [span_id(1), span_id(2)]
 
 
-def test_spans_that_differ_in_kind_or_start_are_not_duplicates(ask):
+def test_spans_that_differ_in_kind_or_start_are_not_duplicates(query_backend):
     shared_id = span(1, 1, kind=SpanKind.CLIENT)
     batches = [
         batch(of_service("a", shared_id)),
         batch(of_service("b", replace(shared_id, kind=int(SpanKind.SERVER)))),
         batch(of_service("c", replace(shared_id, start_ns=T0_NS + 1000))),
     ]
-    trace = ask(batches, lambda reader: reader.trace(trace_id(1)))
+    trace = query_backend(batches, lambda reader: reader.trace(trace_id(1)))
 
     assert len(trace.spans) == 3
 
 
-def test_a_trace_comes_together_from_many_batches_by_start(ask):
+def test_trace_merges_batches_in_start_order(query_backend):
     batches = [
         batch(of_service("a", span(1, 3, start_ms=3))),
         batch(of_service("b", span(1, 1, start_ms=1))),
         batch(of_service("a", span(1, 2, start_ms=2))),
     ]
-    trace = ask(batches, lambda reader: reader.trace(trace_id(1)))
+    trace = query_backend(batches, lambda reader: reader.trace(trace_id(1)))
 
     assert [s.span.span_id for s in trace.spans] == [span_id(n) for n in (1, 2, 3)]
 
 
-def test_a_trace_whose_parents_are_missing_is_served_as_it_is(ask):
-    trace = ask(
+def test_trace_with_missing_parent_is_returned(query_backend):
+    trace = query_backend(
         [batch(of_service("a", span(1, 2, parent=99)))],
         lambda reader: reader.trace(trace_id(1)),
     )
@@ -169,32 +173,32 @@ def test_a_trace_whose_parents_are_missing_is_served_as_it_is(ask):
     assert [s.span.parent_span_id for s in trace.spans] == [span_id(99)]
 
 
-def test_traces_are_found_newest_first_and_limited(ask):
+def test_find_traces_returns_newest_first_up_to_limit(query_backend):
     batches = [batch(of_service("a", span(n, n, start_ms=n % 5))) for n in range(1, 6)]
 
-    assert _find(ask, batches) == [4, 3, 2, 1, 5]
-    assert _find(ask, batches, limit=2) == [4, 3]
+    assert _find(query_backend, batches) == [4, 3, 2, 1, 5]
+    assert _find(query_backend, batches, limit=2) == [4, 3]
 
 
-def test_pages_of_traces_join_without_gap_or_overlap(ask):
+def test_trace_pagination_has_no_gaps_or_overlaps(query_backend):
     batches = [batch(of_service("a", span(n, n, start_ms=n % 3))) for n in range(1, 9)]
 
-    async def question(reader):
+    async def run_queries(reader):
         pages, after = [], None
         while page := (await reader.find_page(TraceQuery(limit=3, after=after))).traces:
             pages.append(_ids(page))
             after = (page[-1].spans[0].span.start_ns, page[-1].trace_id)
         return pages
 
-    assert ask(batches, question) == [[2, 5, 8], [1, 4, 7], [3, 6]]
+    assert query_backend(batches, run_queries) == [[2, 5, 8], [1, 4, 7], [3, 6]]
 
 
-def test_pages_of_spans_join_without_gap_or_overlap(ask):
+def test_span_pagination_has_no_gaps_or_overlaps(query_backend):
     spans = [span(n % 2 + 1, n, start_ms=n % 3) for n in range(1, 9)]
-    batches = [batch(of_service("a", one)) for one in spans]
+    batches = [batch(of_service("a", item)) for item in spans]
     batches.append(batch(of_service("b", span(1, 9, start_ms=5))))
 
-    async def question(reader):
+    async def run_queries(reader):
         pages, after = [], None
         query = TraceQuery(service="a", limit=3)
         while page := (await reader.find_spans(replace(query, after=after))).spans:
@@ -202,57 +206,60 @@ def test_pages_of_spans_join_without_gap_or_overlap(ask):
             after = (page[-1].span.start_ns, page[-1].span.span_id)
         return pages
 
-    assert ask(batches, question) == [[2, 5, 8], [1, 4, 7], [3, 6]]
+    assert query_backend(batches, run_queries) == [[2, 5, 8], [1, 4, 7], [3, 6]]
 
 
-def test_newest_is_by_the_earliest_span_of_the_trace(ask):
+def test_traces_are_ordered_by_earliest_span(query_backend):
     batches = [
         batch(of_service("a", span(1, 1, start_ms=1), span(1, 2, start_ms=9))),
         batch(of_service("a", span(2, 3, start_ms=5))),
     ]
 
-    assert _find(ask, batches) == [2, 1]
+    assert _find(query_backend, batches) == [2, 1]
 
 
-def test_a_search_by_service_and_operation_needs_both_on_one_span(ask):
+def test_service_and_operation_must_match_same_span(query_backend):
     batches = [
         batch(of_service("a", span(1, 1, "x")), of_service("b", span(1, 2, "y"))),
         batch(of_service("a", span(2, 3, "y"))),
     ]
 
-    assert _find(ask, batches, service="a") == [1, 2]
-    assert _find(ask, batches, service="a", operation="y") == [2]
-    assert _find(ask, batches, operation="y") == [1, 2]
-    assert _find(ask, batches, service="c") == []
+    assert _find(query_backend, batches, service="a") == [1, 2]
+    assert _find(query_backend, batches, service="a", operation="y") == [2]
+    assert _find(query_backend, batches, operation="y") == [1, 2]
+    assert _find(query_backend, batches, service="c") == []
 
 
-def test_a_found_trace_comes_whole(ask):
+def test_find_traces_returns_complete_traces(query_backend):
     batches = [batch(of_service("a", span(1, 1)), of_service("b", span(1, 2)))]
-    [trace] = ask(batches, lambda r: r.find_traces(TraceQuery(service="b")))
+    [trace] = query_backend(batches, lambda r: r.find_traces(TraceQuery(service="b")))
 
     assert len(trace.spans) == 2
 
 
-def test_a_search_by_duration_includes_both_ends(ask):
+def test_duration_range_is_inclusive(query_backend):
     batches = [
         batch(of_service("a", span(n, n, duration_ms=n, start_ms=-n)))
         for n in range(1, 5)
     ]
 
     assert _find(
-        ask, batches, duration_min_ns=2 * MS_NS, duration_max_ns=3 * MS_NS
+        query_backend, batches, duration_min_ns=2 * MS_NS, duration_max_ns=3 * MS_NS
     ) == [2, 3]
 
 
-def test_a_search_by_time_includes_both_ends(ask):
+def test_time_range_is_inclusive(query_backend):
     batches = [batch(of_service("a", span(n, n, start_ms=n))) for n in range(1, 5)]
 
     assert _find(
-        ask, batches, start_min_ns=T0_NS + 2 * MS_NS, start_max_ns=T0_NS + 3 * MS_NS
+        query_backend,
+        batches,
+        start_min_ns=T0_NS + 2 * MS_NS,
+        start_max_ns=T0_NS + 3 * MS_NS,
     ) == [3, 2]
 
 
-def test_a_search_by_time_looks_at_the_span_that_meets_the_rest(ask):
+def test_time_range_applies_to_matching_span(query_backend):
     batches = [
         batch(
             of_service("a", span(1, 1, start_ms=0)),
@@ -261,8 +268,8 @@ def test_a_search_by_time_looks_at_the_span_that_meets_the_rest(ask):
     ]
     late = T0_NS + 5 * MS_NS
 
-    assert _find(ask, batches, service="b", start_min_ns=late) == [1]
-    assert _find(ask, batches, service="a", start_min_ns=late) == []
+    assert _find(query_backend, batches, service="b", start_min_ns=late) == [1]
+    assert _find(query_backend, batches, service="a", start_min_ns=late) == []
 
 
 _TYPED = (
@@ -275,7 +282,7 @@ _TYPED = (
 )
 
 
-def test_a_tag_given_as_text_matches_by_what_it_can_mean(ask):
+def test_string_tag_matches_every_typed_interpretation(query_backend):
     event = Event(T0_NS, "e", (("in.event", "seen"),))
     link = Link(trace_id(2), span_id(2), attributes=(("in.link", "seen"),))
     tagged = span(1, 1, attributes=_TYPED, events=(event,))
@@ -298,83 +305,87 @@ def test_a_tag_given_as_text_matches_by_what_it_can_mean(ask):
         ("absent", ""): False,
     }
 
-    async def question(reader):
+    async def run_queries(reader):
         return {
-            each: _ids(
+            tag: _ids(
                 await reader.find_traces(
-                    TraceQuery(tags=(TagCondition.from_text(*each),))
+                    TraceQuery(tags=(TagCondition.from_text(*tag),))
                 )
             )
-            for each in matches
+            for tag in matches
         }
 
-    assert ask(batches, question) == {
-        each: [1] if found else [] for each, found in matches.items()
+    assert query_backend(batches, run_queries) == {
+        tag: [1] if is_match else [] for tag, is_match in matches.items()
     }
 
 
 @pytest.mark.parametrize(
-    ("key", "value", "found"),
+    ("key", "value", "is_match"),
     [("int", 42, True), ("text", 42, False), ("yes", True, True), ("yes", 1, False)],
 )
-def test_a_tag_given_with_its_type_matches_that_type_only(ask, key, value, found):
+def test_typed_tag_matches_only_its_type(query_backend, key, value, is_match):
     batches = [batch(of_service("a", span(1, 1, attributes=_TYPED)))]
     tags = (TagCondition.from_value(key, value),)
 
-    assert _find(ask, batches, tags=tags) == ([1] if found else [])
+    assert _find(query_backend, batches, tags=tags) == ([1] if is_match else [])
 
 
-def test_error_is_a_tag(ask):
+def test_error_pseudo_tag_matches_status(query_backend):
     batches = [
         batch(of_service("a", span(1, 1, error=True, start_ms=1))),
         batch(of_service("a", span(2, 2))),
     ]
 
-    assert _find(ask, batches, tags=(TagCondition.from_text("error", "true"),)) == [1]
-    assert _find(ask, batches, tags=(TagCondition.from_text("error", "false"),)) == [2]
+    assert _find(
+        query_backend, batches, tags=(TagCondition.from_text("error", "true"),)
+    ) == [1]
+    assert _find(
+        query_backend, batches, tags=(TagCondition.from_text("error", "false"),)
+    ) == [2]
 
 
-def test_all_tags_must_be_on_one_span(ask):
+def test_all_tags_must_match_same_span(query_backend):
     tags = (TagCondition.from_text("x", "1"), TagCondition.from_text("y", "2"))
     together = span(1, 1, attributes=(("x", "1"), ("y", "2")))
     apart = [span(2, 2, attributes=(("x", "1"),)), span(2, 3, attributes=(("y", "2"),))]
     batches = [batch(of_service("a", together, *apart))]
 
-    assert _find(ask, batches, tags=tags) == [1]
+    assert _find(query_backend, batches, tags=tags) == [1]
 
 
-def test_links_are_known_at_both_ends_and_once(ask):
+def test_links_are_bidirectional_and_deduplicated(query_backend):
     linking = batch(of_service("a", span(1, 1, links=((2, 5), (1, 3)))))
 
-    async def question(reader):
+    async def run_queries(reader):
         return await reader.links(trace_id(1)), await reader.links(trace_id(2))
 
-    assert ask([linking, linking], question) == (
+    assert query_backend([linking, linking], run_queries) == (
         (TraceLink("out", trace_id(2), span_id(5), span_id(1)),),
         (TraceLink("in", trace_id(1), span_id(1), span_id(5)),),
     )
 
 
-def test_dependencies_count_calls_from_service_to_service(ask):
-    one = batch(
+def test_dependencies_count_calls_between_services(query_backend):
+    request = batch(
         of_service("a", span(1, 1), span(1, 2, parent=1)),
         of_service("b", span(1, 3, parent=2, start_ms=5), span(1, 4, parent=2)),
         of_service("c", span(1, 5, parent=99)),
     )
 
-    async def question(reader):
+    async def run_queries(reader):
         return (
             await reader.dependencies(0, 2**64 - 1),
             await reader.dependencies(T0_NS + MS_NS, 2**64 - 1),
         )
 
-    assert ask([one, one], question) == (
+    assert query_backend([request, request], run_queries) == (
         (Dependency("a", "a", 1), Dependency("a", "b", 2)),
         (Dependency("a", "b", 1),),
     )
 
 
-def test_a_server_span_under_its_clients_id_is_called_by_the_client(ask):
+def test_dependencies_resolve_shared_span_ids(query_backend):
     client = span(1, 2, parent=1, kind=SpanKind.CLIENT)
     server = span(1, 2, parent=1, kind=SpanKind.SERVER)
     batches = [
@@ -382,16 +393,16 @@ def test_a_server_span_under_its_clients_id_is_called_by_the_client(ask):
         batch(of_service("back", server, span(1, 3, parent=2))),
     ]
 
-    assert ask(batches, lambda reader: reader.dependencies(0, 2**64 - 1)) == (
+    assert query_backend(batches, lambda reader: reader.dependencies(0, 2**64 - 1)) == (
         Dependency("back", "back", 1),
         Dependency("front", "back", 1),
         Dependency("page", "front", 1),
     )
 
 
-def test_concurrent_writes_are_all_stored(ask):
-    async def question(reader):
+def test_concurrent_writes_are_all_stored(query_backend):
+    async def run_queries(reader):
         return len(await reader.find_traces(TraceQuery(limit=100)))
 
     batches = [batch(of_service("a", span(n, n))) for n in range(1, 41)]
-    assert ask(batches, question) == 40
+    assert query_backend(batches, run_queries) == 40

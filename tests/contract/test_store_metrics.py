@@ -1,4 +1,4 @@
-"""What every store adds up alike: rates, errors and durations of spans."""
+"""Contract tests for span metrics and service graph metrics."""
 
 import math
 import random
@@ -12,7 +12,7 @@ from zerostate.stack.store import Connection, Durations, Exemplar, MetricsQuery
 from zerostate.stack.store.span_metrics import MINUTE_NS
 
 
-def test_spans_are_added_up_by_minute_operation_kind_and_status(ask_store):
+def test_operation_metrics_group_by_minute_operation_kind_and_status(ask_store):
     minute = T0_NS // MINUTE_NS
     batches = [
         batch(
@@ -23,7 +23,7 @@ def test_spans_are_added_up_by_minute_operation_kind_and_status(ask_store):
         batch(of_service("a", span(7, 200, "x", start_ms=60_000, duration_ms=0))),
     ]
 
-    async def question(reader):
+    async def run_queries(reader):
         return [
             await reader.operation_metrics(MetricsQuery(**query))
             for query in (
@@ -34,7 +34,7 @@ def test_spans_are_added_up_by_minute_operation_kind_and_status(ask_store):
             )
         ]
 
-    (quick, failed, late), [other], before, after = ask_store(batches, question)
+    (quick, failed, late), [other], before, after = ask_store(batches, run_queries)
 
     assert quick.key == (minute, "a", "x", SpanKind.INTERNAL, 0)
     assert quick.durations.span_count == 100
@@ -48,12 +48,12 @@ def test_spans_are_added_up_by_minute_operation_kind_and_status(ask_store):
     assert failed.key == (minute, "a", "x", SpanKind.INTERNAL, 2)
     assert (late.minute, late.durations.total_ns) == (minute + 1, 0)
     assert other.key == (0, "b", "x", SpanKind.SERVER, 0)
-    assert [one.durations for one in before] == [quick.durations, failed.durations]
+    assert [entry.durations for entry in before] == [quick.durations, failed.durations]
     assert after == ()
 
 
 def _call(number, client, server, *, kinds=(SpanKind.CLIENT, SpanKind.SERVER), **more):
-    """Return the two ends of a call that takes 4 ms, and 2 ms of these at the server."""
+    """Return batches with a 4 ms client span and its 2 ms server span."""
     calling = span(1, number, kind=kinds[0], duration_ms=4, start_ms=number)
     called = span(
         1,
@@ -67,21 +67,21 @@ def _call(number, client, server, *, kinds=(SpanKind.CLIENT, SpanKind.SERVER), *
     return batch(of_service(client, calling)), batch(of_service(server, called))
 
 
-def test_calls_are_put_together_from_their_ends_in_whatever_order_they_come(ask_store):
+def test_call_metrics_pair_spans_in_any_arrival_order(ask_store):
     first, second = _call(10, "web", "shop"), _call(20, "web", "shop", error=True)
     message = _call(30, "shop", "mail", kinds=(SpanKind.PRODUCER, SpanKind.CONSUMER))
     more = batch(of_service("log", span(1, 32, parent=30, kind=SpanKind.CONSUMER)))
     inner = span(1, 40), span(1, 41, parent=40, kind=SpanKind.SERVER)
-    alone = span(1, 50, kind=SpanKind.CLIENT), span(1, 51, kind=SpanKind.SERVER)
+    unpaired = span(1, 50, kind=SpanKind.CLIENT), span(1, 51, kind=SpanKind.SERVER)
     batches = [
         *first,
         *second[::-1],
         *message,
         more,
-        batch(of_service("a", *inner, *alone)),
+        batch(of_service("a", *inner, *unpaired)),
     ]
 
-    async def question(reader):
+    async def run_queries(reader):
         return (
             await reader.call_metrics(MetricsQuery()),
             await reader.call_metrics(MetricsQuery(service="mail")),
@@ -90,26 +90,28 @@ def test_calls_are_put_together_from_their_ends_in_whatever_order_they_come(ask_
             ),
         )
 
-    (to_log, to_mail, web), [asked], later = ask_store(batches, question)
+    (to_log, to_mail, web), [filtered], later = ask_store(batches, run_queries)
 
     assert to_log.key == (0, "shop", "log", Connection.MESSAGING)
-    assert asked == to_mail
+    assert filtered == to_mail
     assert web.key == (0, "web", "shop", Connection.REQUEST)
     assert web.failed == 1
     assert web.client_durations == Durations.of([4 * MS_NS] * 2)
     assert web.server_durations == Durations.of([2 * MS_NS] * 2)
-    # The clients started a minute before.
+    # The client spans started in the previous minute.
     assert later == ()
 
 
-@pytest.mark.parametrize("crowd", [0, 40])
-def test_clients_name_databases_and_others_that_send_no_spans(ask_store, crowd):
-    # More attributes than a segment has columns for.
-    others = tuple((f"a{number}", number) for number in range(crowd))
+@pytest.mark.parametrize("extra_attributes", [0, 40])
+def test_call_metrics_infer_databases_and_uninstrumented_peers(
+    ask_store, extra_attributes
+):
+    # Exceed the number of dedicated attribute columns in a segment.
+    others = tuple((f"a{number}", number) for number in range(extra_attributes))
 
     def client(number, *attributes):
-        some = (*others, *attributes)
-        return span(1, number, kind=SpanKind.CLIENT, attributes=some)
+        all_attributes = (*others, *attributes)
+        return span(1, number, kind=SpanKind.CLIENT, attributes=all_attributes)
 
     spans = [
         client(1, ("db.system", "postgresql"), ("db.name", 'or"ders')),
@@ -120,19 +122,19 @@ def test_clients_name_databases_and_others_that_send_no_spans(ask_store, crowd):
     shop = span(1, 5, parent=3, kind=SpanKind.SERVER)
     batches = [batch(of_service("web", *spans)), batch(of_service("shop", shop))]
 
-    found = ask_store(batches, lambda reader: reader.call_metrics(MetricsQuery()))
+    edges = ask_store(batches, lambda reader: reader.call_metrics(MetricsQuery()))
 
-    assert [(one.server, one.connection) for one in found] == [
+    assert [(edge.server, edge.connection) for edge in edges] == [
         ("bank", Connection.EXTERNAL),
         ('or"ders', Connection.DATABASE),
         ("shop", Connection.REQUEST),
     ]
 
 
-@pytest.mark.parametrize("crowd", [0, 40])
-def test_messages_are_calls_to_a_topic_and_from_it(ask_store, crowd):
-    # More attributes than a segment has columns for.
-    others = tuple((f"a{number}", number) for number in range(crowd))
+@pytest.mark.parametrize("extra_attributes", [0, 40])
+def test_call_metrics_include_edges_to_and_from_topics(ask_store, extra_attributes):
+    # Exceed the number of dedicated attribute columns in a segment.
+    others = tuple((f"a{number}", number) for number in range(extra_attributes))
 
     def message(number, kind, key, **more):
         topic = (*others, (key, "orders"))
@@ -141,48 +143,48 @@ def test_messages_are_calls_to_a_topic_and_from_it(ask_store, crowd):
     sent = message(
         1, SpanKind.PRODUCER, "messaging.destination.name", duration_ms=3, error=True
     )
-    # It began a trace of its own: only the topic tells where it came from.
-    got = message(2, SpanKind.CONSUMER, "messaging.destination", duration_ms=9)
+    # The consumer starts a new trace, so only the topic connects it to the producer.
+    received = message(2, SpanKind.CONSUMER, "messaging.destination", duration_ms=9)
     inner = message(3, SpanKind.INTERNAL, "messaging.destination.name")
     fillers = [span(1, 10 + number, attributes=others) for number in range(10)]
     batches = [
         batch(of_service("shop", sent, *fillers)),
-        batch(of_service("mail", got, inner)),
+        batch(of_service("mail", received, inner)),
     ]
 
-    async def question(reader):
+    async def run_queries(reader):
         return (
             await reader.call_metrics(MetricsQuery()),
             await reader.call_metrics(MetricsQuery(service="mail")),
         )
 
-    (consumed, published), of_mail = ask_store(batches, question)
+    (consumed, published), mail_edges = ask_store(batches, run_queries)
 
     assert consumed.key == (0, "orders", "mail", Connection.CONSUME)
     assert consumed.server_durations == Durations.of([9 * MS_NS])
     assert published.key == (0, "shop", "orders", Connection.PUBLISH)
     assert published.client_durations == Durations.of([3 * MS_NS])
     assert (published.failed, consumed.failed) == (1, 0)
-    assert of_mail == (consumed,)
+    assert mail_edges == (consumed,)
 
 
-def test_a_server_span_that_has_its_clients_id_is_called_by_it(ask_store):
+def test_call_metrics_pair_spans_with_shared_id(ask_store):
     client = span(1, 2, parent=1, kind=SpanKind.CLIENT)
     server = span(1, 2, parent=1, kind=SpanKind.SERVER)
     batches = [batch(of_service("web", client)), batch(of_service("shop", server))]
 
-    [found] = ask_store(batches, lambda reader: reader.call_metrics(MetricsQuery()))
+    [edge] = ask_store(batches, lambda reader: reader.call_metrics(MetricsQuery()))
 
-    assert (found.client, found.server) == ("web", "shop")
+    assert (edge.client, edge.server) == ("web", "shop")
 
 
 def _random_traces(seed):
-    """Return the spans of some traces, by service: calls one below the other."""
+    """Return random client and server span pairs, grouped by service."""
     draw = random.Random(seed)
-    of_services = {"web": [], "shop": [], "bank": []}
+    by_service = {"web": [], "shop": [], "bank": []}
     for number in range(1, 80):
         kind = SpanKind.CLIENT if number % 2 else SpanKind.SERVER
-        spans = of_services[draw.choice(list(of_services))]
+        spans = by_service[draw.choice(list(by_service))]
         spans.append(
             span(
                 number // 10 + 1,
@@ -195,46 +197,46 @@ def _random_traces(seed):
                 error=draw.random() < 0.2,
             )
         )
-    return of_services
+    return by_service
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
-def test_rates_errors_and_percentiles_are_those_of_the_spans(ask_store, seed):
-    of_services = _random_traces(seed)
+def test_metrics_match_exact_values_for_random_traces(ask_store, seed):
+    by_service = _random_traces(seed)
     operations, calls = defaultdict(list), defaultdict(list)
     ends = {}
-    for service, spans in of_services.items():
-        for one in spans:
-            key = service, one.name, one.kind, one.status.code
-            operations[one.start_ns // MINUTE_NS, *key].append(one.duration_ns)
-            ends[one.trace_id, one.span_id] = service, one
-    for (trace, _), (service, one) in ends.items():
-        if (trace, one.parent_span_id) in ends:
-            client, caller = ends[trace, one.parent_span_id]
-            failed = 2 in (caller.status.code, one.status.code)
+    for service, spans in by_service.items():
+        for item in spans:
+            key = service, item.name, item.kind, item.status.code
+            operations[item.start_ns // MINUTE_NS, *key].append(item.duration_ns)
+            ends[item.trace_id, item.span_id] = service, item
+    for (trace, _), (service, item) in ends.items():
+        if (trace, item.parent_span_id) in ends:
+            client, caller = ends[trace, item.parent_span_id]
+            failed = 2 in (caller.status.code, item.status.code)
             calls[client, service].append((failed, caller.duration_ns))
     batches = [
-        batch(of_service(service, one))
-        for service, spans in of_services.items()
-        for one in spans
+        batch(of_service(service, item))
+        for service, spans in by_service.items()
+        for item in spans
     ]
 
-    async def question(reader):
+    async def run_queries(reader):
         by_minute = MetricsQuery(step_minutes=1)
         return await reader.operation_metrics(by_minute), await reader.call_metrics(
             MetricsQuery()
         )
 
-    found, graph = ask_store(batches, question)
+    metrics, graph = ask_store(batches, run_queries)
 
-    assert [one.key for one in found] == sorted(operations)
-    for one in found:
-        _check(one.durations, operations[one.key])
-    assert [(one.client, one.server) for one in graph] == sorted(calls)
-    for one in graph:
-        expected = calls[one.client, one.server]
-        assert one.failed == sum(failed for failed, _ in expected)
-        _check(one.client_durations, [length_ns for _, length_ns in expected])
+    assert [entry.key for entry in metrics] == sorted(operations)
+    for entry in metrics:
+        _check(entry.durations, operations[entry.key])
+    assert [(entry.client, entry.server) for entry in graph] == sorted(calls)
+    for entry in graph:
+        expected = calls[entry.client, entry.server]
+        assert entry.failed == sum(failed for failed, _ in expected)
+        _check(entry.client_durations, [length_ns for _, length_ns in expected])
 
 
 def _check(durations, expected_ns):

@@ -1,4 +1,4 @@
-"""Searches for the longest spans, and for traces in outline, as every store answers them."""
+"""Contract tests for longest-first search, outlined traces and trace summaries."""
 
 from dataclasses import replace
 
@@ -26,7 +26,7 @@ def _ids(traces):
 
 
 @pytest.mark.parametrize(
-    ("query", "limit", "found"),
+    ("query", "limit", "expected"),
     [
         (None, 9, [1, 2, 3]),
         (None, 2, [1, 2]),
@@ -35,24 +35,24 @@ def _ids(traces):
         ('{ name = "none" }', 9, []),
     ],
 )
-def test_the_traces_with_the_longest_fitting_spans_come_first(
-    ask_store, query, limit, found
+def test_longest_first_orders_traces_by_matching_span(
+    ask_store, query, limit, expected
 ):
-    wanted = TraceQuery(
+    search = TraceQuery(
         traceql=parse(query).root if query else None, limit=limit, longest_first=True
     )
-    assert _ids(ask_store([_BATCH], lambda r: r.find_traces(wanted))) == found
+    assert _ids(ask_store([_BATCH], lambda r: r.find_traces(search))) == expected
 
 
-def test_conditions_of_other_searches_hold_for_the_longest_too(ask_store):
-    wanted = TraceQuery(service="shop", operation="pay", limit=1, longest_first=True)
-    assert _ids(ask_store([_BATCH], lambda r: r.find_traces(wanted))) == [2]
+def test_longest_first_applies_service_and_operation_filters(ask_store):
+    search = TraceQuery(service="shop", operation="pay", limit=1, longest_first=True)
+    assert _ids(ask_store([_BATCH], lambda r: r.find_traces(search))) == [2]
 
 
-def test_the_longest_spans_come_first(ask_store):
-    wanted = TraceQuery(limit=3, longest_first=True)
-    page = ask_store([_BATCH], lambda reader: reader.find_spans(wanted))
-    assert [one.span.duration_ns for one in page.spans] == [
+def test_longest_first_orders_spans_by_duration(ask_store):
+    search = TraceQuery(limit=3, longest_first=True)
+    page = ask_store([_BATCH], lambda reader: reader.find_spans(search))
+    assert [row.span.duration_ns for row in page.spans] == [
         90_000_000,
         85_000_000,
         80_000_000,
@@ -60,25 +60,25 @@ def test_the_longest_spans_come_first(ask_store):
 
 
 @pytest.mark.parametrize("operation", [None, "checkout"])
-def test_an_outline_has_what_lists_of_traces_show(ask_store, operation):
-    def asked(*, outlined):
+def test_outlined_traces_keep_fields_needed_by_trace_lists(ask_store, operation):
+    def find(*, outlined):
         query = TraceQuery(operation=operation, limit=2, outlined=outlined)
         return ask_store([_BATCH], lambda reader: reader.find_traces(query))
 
-    def shown(traces):
+    def list_fields(traces):
         return [
-            (one.origin, replace(one.span, attributes=()))
+            (row.origin, replace(row.span, attributes=()))
             for trace in traces
-            for one in trace.spans
+            for row in trace.spans
         ]
 
-    traces = asked(outlined=True)
-    assert shown(traces) == shown(asked(outlined=False))
+    traces = find(outlined=True)
+    assert list_fields(traces) == list_fields(find(outlined=False))
     assert traces[-1].trace_id == trace_id(2 if operation is None else 1)
 
 
-def test_a_summary_is_what_the_spans_add_up_to(ask_store):
-    """Also where a call's two ends share an id, and where the root is not stored."""
+def test_summary_matches_summary_of_full_trace(ask_store):
+    """Includes traces with a shared span id and with a missing root span."""
     call = span(3, 1, "call", kind=SpanKind.CLIENT, duration_ms=9)
     batches = [
         batch(
@@ -100,18 +100,18 @@ def test_a_summary_is_what_the_spans_add_up_to(ask_store):
         )
     ]
 
-    def asked(*, summarised):
+    def find(*, summarised):
         query = TraceQuery(summarised=summarised)
         return ask_store(batches, lambda reader: reader.find_traces(query))
 
-    whole = asked(summarised=False)
-    found = [(one.trace_id, summary_of(one)) for one in asked(summarised=True)]
+    full_traces = find(summarised=False)
+    summaries = [(trace.trace_id, summary_of(trace)) for trace in find(summarised=True)]
 
-    assert found == [(one.trace_id, summary_of(one)) for one in whole]
-    summary = dict(found)[trace_id(1)]
+    assert summaries == [(trace.trace_id, summary_of(trace)) for trace in full_traces]
+    summary = dict(summaries)[trace_id(1)]
     assert summary.services == (ServiceSpans("bank", 2, 0), ServiceSpans("shop", 3, 1))
     assert summary.root == ("shop", "GET Ö")
     assert (summary.root_duration_ns, summary.orphan_count) == (20_000_000, 1)
     assert summary.end_ns - summary.start_ns == 56_000_000
-    assert dict(found)[trace_id(2)].root is None
-    assert dict(found)[trace_id(3)].orphan_count == 0
+    assert dict(summaries)[trace_id(2)].root is None
+    assert dict(summaries)[trace_id(3)].orphan_count == 0

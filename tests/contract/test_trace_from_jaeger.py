@@ -1,4 +1,4 @@
-"""A trace that was downloaded in Jaeger's JSON and came back."""
+"""Re-importing a trace that was exported as Jaeger JSON."""
 
 from dataclasses import replace
 
@@ -15,30 +15,30 @@ BEGIN_NS = T0_NS + 1234
 ORIGIN = SpanOrigin(Resource((("service.name", "a"),)), Scope(), "", "", "a")
 
 
-def test_a_trace_that_comes_back_in_jaegers_json_shows_each_span_once(ask_store):
+def test_reimported_jaeger_trace_is_deduplicated(ask_store):
     spans = [
-        replace(one, start_ns=BEGIN_NS, end_ns=BEGIN_NS + 5678)
-        for one in (
+        replace(item, start_ns=BEGIN_NS, end_ns=BEGIN_NS + 5678)
+        for item in (
             span(1, 1),
             span(1, 2, parent=1, kind=SpanKind.CLIENT),
             span(1, 2, kind=SpanKind.SERVER),
             span(1, 3, parent=2),
         )
     ]
-    stored = Trace(trace_id(1), tuple(StoredSpan(one, ORIGIN) for one in spans))
-    back = decode_jaeger(trace_to_jaeger(stored)).batch
-    batches = [back, batch(of_service("a", *spans))]
-    below = TraceQuery(traceql=parse("{ } >> { } | count() = 3").root)
+    stored = Trace(trace_id(1), tuple(StoredSpan(item, ORIGIN) for item in spans))
+    reimported = decode_jaeger(trace_to_jaeger(stored)).batch
+    batches = [reimported, batch(of_service("a", *spans))]
+    descendants = TraceQuery(traceql=parse("{ } >> { } | count() = 3").root)
 
-    async def question(reader):
+    async def run_queries(reader):
         return (
             await reader.trace(trace_id(1)),
-            len(await reader.find_traces(below)),
+            len(await reader.find_traces(descendants)),
             await reader.dependencies(T0_NS, T0_NS + 10**9),
         )
 
-    trace, found, calls = ask_store(batches, question)
-    shown = separate_shared_ids(trace.spans)
-    assert [one.span.start_ns for one in shown] == [BEGIN_NS] * 4
-    assert found == 1
+    trace, match_count, calls = ask_store(batches, run_queries)
+    separated = separate_shared_ids(trace.spans)
+    assert [row.span.start_ns for row in separated] == [BEGIN_NS] * 4
+    assert match_count == 1
     assert calls == (Dependency("a", "a", 3),)

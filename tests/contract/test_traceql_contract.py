@@ -1,4 +1,4 @@
-"""What every store answers to TraceQL."""
+"""Contract tests for TraceQL queries."""
 
 import pytest
 
@@ -12,7 +12,7 @@ STEP_NS = 1000 * MS_NS
 
 @pytest.fixture
 def shop():
-    """Return two services' spans: four traces, one a second, of which one failed."""
+    """Return four two-service traces, one second apart. The third has an error."""
     web, db = [], []
     for number in range(1, 5):
         at_ms = (number - 1) * 1000
@@ -57,17 +57,17 @@ def shop():
         ("{ } ->> ({ } > { duration < 100ms })", [1]),
     ],
 )
-def test_traces_are_found_by_traceql(ask_store, shop, query, traces):
-    found = ask_store(
+def test_find_traces_with_traceql(ask_store, shop, query, traces):
+    results = ask_store(
         shop, lambda reader: reader.find_traces(TraceQuery(traceql=parse(query).root))
     )
-    assert [one.trace_id[-1] for one in found] == traces
+    assert [trace.trace_id[-1] for trace in results] == traces
 
 
-def test_spans_are_found_by_traceql(ask_store, shop):
+def test_find_spans_with_traceql(ask_store, shop):
     query = parse("{ span.user = `ann` } >> { }").root
     page = ask_store(shop, lambda reader: reader.find_spans(TraceQuery(traceql=query)))
-    assert [(one.span.trace_id[-1], one.span.name) for one in page.spans] == [
+    assert [(row.span.trace_id[-1], row.span.name) for row in page.spans] == [
         (3, "query"),
         (1, "query"),
     ]
@@ -123,22 +123,22 @@ def test_spans_are_found_by_traceql(ask_store, shop):
         ),
     ],
 )
-def test_series_are_computed_of_the_spans_of_each_step(ask_store, shop, query, series):
-    asked = SeriesQuery(
+def test_metrics_functions_aggregate_spans_per_step(ask_store, shop, query, series):
+    series_query = SeriesQuery(
         metrics=parse(query).root,
         start_ns=T0_NS,
         end_ns=T0_NS + 4 * STEP_NS,
         step_ns=STEP_NS,
     )
-    page = ask_store(shop, lambda reader: reader.series(asked))
-    assert {one.labels: list(one.values) for one in page.series} == series
+    page = ask_store(shop, lambda reader: reader.series(series_query))
+    assert {result.labels: list(result.values) for result in page.series} == series
 
 
-def test_a_server_span_with_the_id_of_its_client_is_no_root(ask_store):
+def test_server_span_with_shared_id_is_not_root(ask_store):
     called = span(1, 1, kind=SpanKind.CLIENT)
     served = span(1, 1, kind=SpanKind.SERVER, start_ms=1)
     other = span(2, 1, kind=SpanKind.SERVER)
-    asked = SeriesQuery(
+    series_query = SeriesQuery(
         metrics=parse("{ nestedSetParent < 0 } | count_over_time() by (kind)").root,
         start_ns=T0_NS,
         end_ns=T0_NS + STEP_NS,
@@ -146,37 +146,37 @@ def test_a_server_span_with_the_id_of_its_client_is_no_root(ask_store):
     )
     page = ask_store(
         [batch(of_service("a", called)), batch(of_service("b", served, other))],
-        lambda reader: reader.series(asked),
+        lambda reader: reader.series(series_query),
     )
-    assert {one.labels[0][1]: one.values for one in page.series} == {
+    assert {result.labels[0][1]: result.values for result in page.series} == {
         "client": (1,),
         "server": (1,),
     }
 
 
-def test_compare_counts_values_in_both_groups(ask_store, shop):
-    asked = SeriesQuery(
+def test_compare_counts_selection_and_baseline(ask_store, shop):
+    series_query = SeriesQuery(
         metrics=parse("{ name = `order` } | compare({ duration > 250ms })").root,
         start_ns=T0_NS,
         end_ns=T0_NS + 4 * STEP_NS,
         step_ns=4 * STEP_NS,
     )
-    page = ask_store(shop, lambda reader: reader.series(asked))
-    # ClickHouse has all attributes as text.
-    found = {
-        (group, name, str(value)): one.values
-        for one in page.series
-        for (_, group), (name, value) in [one.labels]
+    page = ask_store(shop, lambda reader: reader.series(series_query))
+    # ClickHouse stores all attributes as strings.
+    counts = {
+        (group, name, str(value)): result.values
+        for result in page.series
+        for (_, group), (name, value) in [result.labels]
     }
-    assert found["selection", "span.items", "3"] == (1,)
-    assert found["baseline", "span.user", "ann"] == (1,)
-    assert found["baseline_total", "span.user", "None"] == (2,)
-    assert found["baseline", "resource.service.name", "web"] == (2,)
+    assert counts["selection", "span.items", "3"] == (1,)
+    assert counts["baseline", "span.user", "ann"] == (1,)
+    assert counts["baseline_total", "span.user", "None"] == (2,)
+    assert counts["baseline", "resource.service.name", "web"] == (2,)
 
 
-def test_attributes_are_listed_with_their_scopes(ask_store, shop):
-    found = ask_store(shop, lambda reader: reader.attributes())
-    assert list(map(str, found)) == [
+def test_attributes_are_listed_with_scope(ask_store, shop):
+    attributes = ask_store(shop, lambda reader: reader.attributes())
+    assert list(map(str, attributes)) == [
         "resource.service.name",
         "span.items",
         "span.user",

@@ -1,4 +1,4 @@
-"""Each store finds and counts what the evaluation of one trace after the other does."""
+"""Differential tests of each store against the reference TraceQL evaluator."""
 
 import asyncio
 import json
@@ -21,9 +21,9 @@ VALUES = [1, 2, 2.5, "a", "x y", "Zürich", "٣", True]
 
 
 def traffic(values):
-    """Return batches of small traces: circles, missing parents and shared ids are in them.
+    """Return batches of small traces with parent cycles, orphans and shared span ids.
 
-    The spans of a trace come in several batches.
+    Each trace is split across several batches.
     """
     draw = random.Random(7)
     spans = []
@@ -53,8 +53,8 @@ def traffic(values):
     return [
         batch(
             *(
-                of_service(f"s{place}", *spans[first + place : first + 60 : 3])
-                for place in range(3)
+                of_service(f"s{index}", *spans[first + index : first + 60 : 3])
+                for index in range(3)
             )
         )
         for first in range(0, len(spans), 60)
@@ -63,24 +63,24 @@ def traffic(values):
 
 @pytest.fixture(scope="module")
 def stores(backend, tmp_path_factory):
-    """Return what asks the backend and the reference the same."""
+    """Yield a function that runs a query on both the backend and the reference store."""
     name, open_store = backend
     if name == "memory":
-        pytest.skip("it is the reference")
-    # ClickHouse has all attributes as text.
+        pytest.skip("the memory store is the reference")
+    # ClickHouse stores all attributes as strings.
     values = map(attribute_text, VALUES) if name == "clickhouse" else VALUES
     batches, reference = traffic(list(values)), MemoryStore()
 
-    async def ask_both(store, question):
-        return [await question(one.reader) for one in (store, reference)]
+    async def query_both(store, query):
+        return [await query(target.reader) for target in (store, reference)]
 
     with asyncio.Runner() as runner:
         opened = open_store(tmp_path_factory.mktemp("store") / "data")
         writer, _ = runner.run(opened.__aenter__())
-        for one in batches:
-            runner.run(writer.write(one))
-            runner.run(reference.write(one))
-        yield lambda question: runner.run(ask_both(writer, question))
+        for request in batches:
+            runner.run(writer.write(request))
+            runner.run(reference.write(request))
+        yield lambda query: runner.run(query_both(writer, query))
         runner.run(opened.__aexit__(None, None, None))
 
 
@@ -158,27 +158,29 @@ functions = st.sampled_from(
 
 
 @given(query=pipelines)
-def test_the_same_traces_are_found(stores, query):
+def test_trace_search_matches_reference(stores, query):
     try:
-        asked = TraceQuery(traceql=parse(query).root, limit=100)
+        search = TraceQuery(traceql=parse(query).root, limit=100)
     except QuerySyntaxError:
-        return  # some stages do not go together
-    found, expected = stores(lambda reader: reader.find_traces(asked))
-    assert [one.trace_id for one in found] == [one.trace_id for one in expected]
+        return  # some combinations of stages are invalid
+    actual, expected = stores(lambda reader: reader.find_traces(search))
+    assert [trace.trace_id for trace in actual] == [
+        trace.trace_id for trace in expected
+    ]
 
 
 @given(spans=sets, function=functions, steps=st.sampled_from([1, 4, 9]))
-def test_the_same_series_are_computed(stores, spans, function, steps):
-    asked = SeriesQuery(
+def test_series_match_reference(stores, spans, function, steps):
+    series_query = SeriesQuery(
         metrics=parse(f"{spans} | {function}").root,
         start_ns=T0_NS,
         end_ns=T0_NS + LENGTH_MS * 10**6,
         step_ns=-(-LENGTH_MS * 10**6 // steps),
     )
-    found, expected = (
-        {one.labels: one.values for one in page.series}
-        for page in stores(lambda reader: reader.series(asked))
+    actual, expected = (
+        {series.labels: series.values for series in page.series}
+        for page in stores(lambda reader: reader.series(series_query))
     )
-    assert found.keys() == expected.keys()
-    for labels, values in found.items():
+    assert actual.keys() == expected.keys()
+    for labels, values in actual.items():
         assert values == pytest.approx(expected[labels]), labels

@@ -1,4 +1,4 @@
-"""Alerts of a real stack, which is killed at each step and told of nothing twice."""
+"""Alert delivery from a real stack process that is killed at each step."""
 
 import http.server
 import json
@@ -16,7 +16,7 @@ pytestmark = pytest.mark.e2e
 
 _TIMEOUT_S = 30.0
 _RANGE_S = 10
-"""Longer than a stack takes to start: without spans an alert ends, and fires again."""
+"""Longer than stack startup; otherwise the alert would resolve and fire again."""
 
 _RULES = """
 webhook: http://127.0.0.1:{port}/hook
@@ -32,18 +32,18 @@ groups:
 
 
 class _Webhook:
-    """Hands each message to the test, and answers what the test decides."""
+    """A webhook that queues each notification and responds with a scripted status."""
 
     def __init__(self) -> None:
         self.messages: queue.Queue[str] = queue.Queue()
-        self.answers: queue.Queue[int] = queue.Queue()
+        self.statuses: queue.Queue[int] = queue.Queue()
         webhook = self
 
         class Handler(http.server.BaseHTTPRequestHandler):
             def do_POST(self) -> None:
                 length = int(self.headers["Content-Length"])
                 webhook.messages.put(json.loads(self.rfile.read(length))["status"])
-                status = webhook.answers.get()
+                status = webhook.statuses.get()
                 if status:
                     self.send_response(status)
                     self.send_header("Content-Length", "0")
@@ -56,26 +56,26 @@ class _Webhook:
         self.port = self.server.server_address[1]
         threading.Thread(target=self.server.serve_forever, daemon=True).start()
 
-    def hear(self) -> str:
+    def receive(self) -> str:
         return self.messages.get(timeout=_TIMEOUT_S)
 
 
 @pytest.fixture
 def webhook():
-    found = _Webhook()
-    yield found
-    found.answers.put(0)
-    found.server.shutdown()
-    found.server.server_close()
+    server = _Webhook()
+    yield server
+    server.statuses.put(0)
+    server.server.shutdown()
+    server.server.server_close()
 
 
 class _Traffic:
-    """Sends a span now and then, to whichever stack runs."""
+    """A background thread that sends spans to the current stack."""
 
     def __init__(self) -> None:
         self.address = ""
         self.fails = True
-        self._ending = threading.Event()
+        self._stop = threading.Event()
         self._thread = threading.Thread(target=self._run)
 
     def __enter__(self):
@@ -83,12 +83,12 @@ class _Traffic:
         return self
 
     def __exit__(self, *_error: object) -> None:
-        self._ending.set()
+        self._stop.set()
         self._thread.join()
 
     def _run(self) -> None:
         with httpx.Client() as client:
-            while not self._ending.wait(0.2):
+            while not self._stop.wait(0.2):
                 try:
                     client.post(self.address + "/v1/traces", json=self._span())
                 except (httpx.TransportError, httpx.UnsupportedProtocol):
@@ -108,7 +108,7 @@ class _Traffic:
         return {"resourceSpans": [{"scopeSpans": [{"spans": [span]}]}]}
 
 
-def test_each_state_arrives_whenever_the_stack_is_killed(tmp_path, webhook):
+def test_notifications_are_delivered_across_crashes(tmp_path, webhook):
     rules = tmp_path / "alerts.yaml"
     rules.write_text(_RULES.format(port=webhook.port, range_s=_RANGE_S))
 
@@ -119,42 +119,42 @@ def test_each_state_arrives_whenever_the_stack_is_killed(tmp_path, webhook):
             yield stack
 
     with _Traffic() as traffic:
-        # Killed before the webhook confirms that it fires: it is told again.
+        # Killed before "firing" is acknowledged: it is resent.
         with run(traffic) as stack:
-            assert webhook.hear() == "firing"
+            assert webhook.receive() == "firing"
             stack.kill()
-        webhook.answers.put(0)
+        webhook.statuses.put(0)
         with run(traffic) as stack:
-            webhook.answers.put(200)
-            assert webhook.hear() == "firing"
-            _wait_until(stack, lambda told: told["webhook"]["waiting"] == 0)
+            webhook.statuses.put(200)
+            assert webhook.receive() == "firing"
+            _wait_until(stack, lambda status: status["webhook"]["waiting"] == 0)
             assert stack.get("/healthz") == {"status": "ok", "firingAlerts": 1}
-            # Killed when it is confirmed: it is not told again.
+            # Killed after the acknowledgement: it is not resent.
             stack.kill()
         traffic.fails = False
         with run(traffic) as stack:
-            # Killed before the webhook confirms that it has ended: it is told again.
-            assert webhook.hear() == "resolved"
+            # Killed before "resolved" is acknowledged: it is resent.
+            assert webhook.receive() == "resolved"
             stack.kill()
-        webhook.answers.put(0)
+        webhook.statuses.put(0)
         with run(traffic) as stack:
-            webhook.answers.put(200)
-            assert webhook.hear() == "resolved"
-            _wait_until(stack, lambda told: told["webhook"]["waiting"] == 0)
+            webhook.statuses.put(200)
+            assert webhook.receive() == "resolved"
+            _wait_until(stack, lambda status: status["webhook"]["waiting"] == 0)
             [rule] = stack.get("/api/zs/alerts")["rules"]
 
     assert rule["state"] == "resolved"
     assert webhook.messages.empty()
 
 
-def _wait_until(stack, is_so) -> None:
+def _wait_until(stack, predicate) -> None:
     deadline_s = time.monotonic() + _TIMEOUT_S
-    while not is_so(stack.get("/api/zs/alerts")):
+    while not predicate(stack.get("/api/zs/alerts")):
         assert time.monotonic() < deadline_s
         time.sleep(0.05)
 
 
-def test_a_wrong_rules_file_is_refused_at_start(tmp_path):
+def test_invalid_rules_file_fails_startup(tmp_path):
     rules = tmp_path / "alerts.yaml"
     rules.write_text("groups:\n  - nam: a\n")
 

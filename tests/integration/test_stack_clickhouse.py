@@ -1,4 +1,4 @@
-"""Stacks that share a ClickHouse server, as real processes."""
+"""Stack processes that share a ClickHouse server."""
 
 import threading
 
@@ -30,11 +30,11 @@ def _send(client, stack, number):
 
 
 def _stored(stack):
-    found = stack.get("/api/traces", service="load", limit="1500")["data"]
-    return {int(trace["traceID"], 16) for trace in found}
+    traces = stack.get("/api/traces", service="load", limit="1500")["data"]
+    return {int(trace["traceID"], 16) for trace in traces}
 
 
-def test_what_one_stack_stores_another_shows_also_after_an_outage(server, tmp_path):
+def test_stacks_share_data_and_recover_from_outage(server, tmp_path):
     with (
         StackProcess(tmp_path / "a") as writer,
         StackProcess(tmp_path / "b") as reader,
@@ -44,8 +44,8 @@ def test_what_one_stack_stores_another_shows_also_after_an_outage(server, tmp_pa
         assert reader.get("/api/services")["data"] == ["load"]
 
         server.kill()
-        refused = _send(client, writer, 2)
-        unanswered = client.get(reader.ready["ui"] + "/api/services")
+        write_response = _send(client, writer, 2)
+        read_response = client.get(reader.ready["ui"] + "/api/services")
         health = client.get(writer.ready["otlp_http"] + "/healthz")
         server.start()
 
@@ -53,22 +53,20 @@ def test_what_one_stack_stores_another_shows_also_after_an_outage(server, tmp_pa
         assert _stored(reader) == {1, 2}
         code, errors = writer.end()
 
-    assert refused.status_code == 503
-    assert int(refused.headers["retry-after"]) > 0
-    told = f"ClickHouse at 127.0.0.1:{server.port}/traces: Connection refused"
-    assert unanswered.status_code == 503
-    assert unanswered.json()["errors"] == [{"code": 503, "msg": told}]
-    assert health.json() == {"status": "unavailable", "problem": told}
+    assert write_response.status_code == 503
+    assert int(write_response.headers["retry-after"]) > 0
+    message = f"ClickHouse at 127.0.0.1:{server.port}/traces: Connection refused"
+    assert read_response.status_code == 503
+    assert read_response.json()["errors"] == [{"code": 503, "msg": message}]
+    assert health.json() == {"status": "unavailable", "problem": message}
     assert code == 0
     assert errors.splitlines() == [
-        f"storing requests fails: {told}; trying again",
+        f"storing requests fails: {message}; trying again",
         "storing requests works again",
     ]
 
 
-def test_a_server_killed_under_load_loses_nothing_that_was_acknowledged(
-    server, tmp_path
-):
+def test_server_crash_under_load_loses_no_acknowledged_spans(server, tmp_path):
     acknowledged, enough = [], threading.Event()
 
     def send(first):
@@ -94,7 +92,7 @@ def test_a_server_killed_under_load_loses_nothing_that_was_acknowledged(
     assert stored >= set(acknowledged)
 
 
-def test_a_wrong_password_is_told_without_showing_it(server, tmp_path, monkeypatch):
+def test_authentication_error_does_not_leak_password(server, tmp_path, monkeypatch):
     right = server.url("traces")
     monkeypatch.setenv(STORE_VARIABLE, right.replace(QUOTED_PASSWORD, "wrong-one"))
 

@@ -1,4 +1,4 @@
-"""Messages to a webhook, over a real socket."""
+"""The webhook client against a real socket."""
 
 import asyncio
 
@@ -7,15 +7,15 @@ import pytest
 from zerostate.stack.alerts.webhook import UnconfirmedError, UnreachableError, Webhook
 
 
-def _post(answer: bytes, *, user: str = "", text: str = "") -> bytes:
-    """Send a message to a server that gives `answer`; return the request."""
+def _post(response: bytes, *, user: str = "", text: str = "") -> bytes:
+    """Post to a server that sends `response`, and return the raw request."""
     requests = []
 
     async def serve(reader, writer) -> None:
         head = await reader.readuntil(b"\r\n\r\n")
         length = int(head.lower().split(b"content-length: ")[1].split(b"\r\n")[0])
         requests.append(head + await reader.readexactly(length))
-        writer.write(answer)
+        writer.write(response)
         await writer.drain()
         writer.close()
 
@@ -33,7 +33,7 @@ def _post(answer: bytes, *, user: str = "", text: str = "") -> bytes:
     return requests[0]
 
 
-def test_a_message_is_json_with_the_user_of_the_address():
+def test_post_sends_ascii_json_with_basic_auth_from_url():
     request = _post(b"HTTP/1.1 204 Done\r\n\r\n", user="ann:pw@", text="\ud800é")
 
     assert request.startswith(b"POST /secret HTTP/1.1\r\n")
@@ -42,7 +42,7 @@ def test_a_message_is_json_with_the_user_of_the_address():
 
 
 @pytest.mark.parametrize(
-    ("answer", "error"),
+    ("response", "error"),
     [
         (b"HTTP/1.1 400 No\r\n\r\n", UnconfirmedError),
         (b"HTTP/1.1 302 There\r\nLocation: /other\r\n\r\n", UnconfirmedError),
@@ -51,9 +51,9 @@ def test_a_message_is_json_with_the_user_of_the_address():
         (b"nonsense\r\n\r\n", UnreachableError),
     ],
 )
-def test_other_answers_do_not_confirm_it_and_the_path_stays_secret(answer, error):
+def test_non_2xx_response_raises_without_leaking_url_path(response, error):
     with pytest.raises(UnconfirmedError) as caught:
-        _post(answer)
+        _post(response)
 
     assert type(caught.value) is error
     assert "127.0.0.1" in str(caught.value)

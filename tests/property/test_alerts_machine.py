@@ -1,4 +1,4 @@
-"""Whatever happens, each alert is told of once it fires and once it ends, in this order."""
+"""State machine test: every alert notifies "firing" and then "resolved", despite crashes."""
 
 import itertools
 import shutil
@@ -12,13 +12,13 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from kit.stack.alerts import Stack
 
 _MINUTES_HELD = 3
-"""``for`` in the rule; its range is 2 minutes, and it is evaluated each minute."""
+"""The rule's ``for``. Its range is 2 minutes and its interval 1 minute."""
 _RANGE = 2
 _PARTS = ("a", "b")
 
 
 class AlertsMachine(RuleBasedStateMachine):
-    """The machine knows in which minutes each part failed, and works it out from there."""
+    """A model that derives the expected alert states from each part's failures."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -26,7 +26,7 @@ class AlertsMachine(RuleBasedStateMachine):
         self.stack = Stack(self.home)
         self.minute = self.started = 0
         self.failed: dict[str, list[int]] = {part: [] for part in _PARTS}
-        """The minutes of the evaluations in a row in which a part failed."""
+        """The minutes of the consecutive evaluations in which each part failed."""
         self.firing: set[str] = set()
         self.due: list[tuple[str, str]] = []
         self.unconfirmed = 0
@@ -59,27 +59,27 @@ class AlertsMachine(RuleBasedStateMachine):
                 self.due.append(("resolved", part))
 
     @rule(is_up=st.booleans())
-    def tell(self, *, is_up: bool) -> None:
+    def deliver(self, *, is_up: bool) -> None:
         self.stack.webhook.is_up = is_up
-        self.stack.tell()
+        self.stack.deliver()
 
     @rule()
-    def tell_and_die_before_it_is_confirmed(self) -> None:
-        self.stack.webhook.is_up, self.stack.webhook.confirms = True, False
-        before = len(self.stack.webhook.told)
-        self.stack.tell()
-        self.unconfirmed += len(self.stack.webhook.told) - before
-        self.stack.webhook.confirms = True
-        self.die()
+    def deliver_and_crash_before_acknowledgement(self) -> None:
+        self.stack.webhook.is_up, self.stack.webhook.acknowledges = True, False
+        before = len(self.stack.webhook.received)
+        self.stack.deliver()
+        self.unconfirmed += len(self.stack.webhook.received) - before
+        self.stack.webhook.acknowledges = True
+        self.crash()
 
     @rule()
-    def die(self) -> None:
-        self.stack.die()
+    def crash(self) -> None:
+        self.stack.crash()
         self.stack.start()
         self.started = self.minute
 
     @invariant()
-    def the_states_are_right(self) -> None:
+    def states_match_model(self) -> None:
         states = self.stack.states()
         for part in _PARTS:
             assert (states.get(part) == "firing") == (part in self.firing)
@@ -88,15 +88,15 @@ class AlertsMachine(RuleBasedStateMachine):
 
     def teardown(self) -> None:
         self.stack.webhook.is_up = True
-        self.stack.tell()
-        told = self.stack.webhook.told
+        self.stack.deliver()
+        received = self.stack.webhook.received
         self.stack.close()
         shutil.rmtree(self.home)
         for part in _PARTS:
-            due = [status for status, of in self.due if of == part]
-            heard = [status for status, of in told if of == part]
-            assert [status for status, _ in itertools.groupby(heard)] == due
-        assert len(told) == len(self.due) + self.unconfirmed
+            due = [status for status, label in self.due if label == part]
+            statuses = [status for status, label in received if label == part]
+            assert [status for status, _ in itertools.groupby(statuses)] == due
+        assert len(received) == len(self.due) + self.unconfirmed
 
 
 TestAlerts = AlertsMachine.TestCase

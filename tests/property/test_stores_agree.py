@@ -1,4 +1,4 @@
-"""The durable store answers as the one in memory, whose code is plain to read."""
+"""Differential tests of the segment store against the in-memory reference store."""
 
 import itertools
 from dataclasses import replace
@@ -34,7 +34,7 @@ _CROWD = [encode_protobuf(crowd)]
 
 @pytest.fixture(scope="module")
 def stored(tmp_path_factory):
-    """Store requests in segments, each on disk or in memory, and return the snapshot."""
+    """Yield a function that builds a snapshot from on-disk and in-memory segments."""
     files = SegmentFiles(tmp_path_factory.mktemp("segments"))
     engine = Engine(files)
     catalog = Catalog(files.directory / "catalog.db")
@@ -42,7 +42,7 @@ def stored(tmp_path_factory):
     numbers = itertools.count(1)
 
     def _stored(segments):
-        made = []
+        built = []
         for bodies, is_on_disk in segments:
             recent = Recent()
             recent.decode(bodies)
@@ -52,8 +52,8 @@ def stored(tmp_path_factory):
                 contents = to_parquet(segment.table)
                 segment = segment.on_disk(next(numbers), 0, contents)
                 files.write(segment, contents)
-            made.append(segment)
-        return Snapshot(engine, rollups, tuple(made))
+            built.append(segment)
+        return Snapshot(engine, rollups, tuple(built))
 
     yield _stored
     catalog.close()
@@ -61,26 +61,28 @@ def stored(tmp_path_factory):
 
 
 @st.composite
-def _spread(draw, sent, others=([], [], [], _CROWD)):
-    """Draw how requests are spread over segments, and which of these are on disk."""
-    bodies = draw(st.sampled_from(others)) + [encode_protobuf(one) for one in sent]
+def _partitions(draw, sent, others=([], [], [], _CROWD)):
+    """Draw a partition of requests into segments, each on disk or in memory."""
+    bodies = draw(st.sampled_from(others)) + [
+        encode_protobuf(request) for request in sent
+    ]
     segments = []
     while bodies:
-        taken = draw(st.integers(1, len(bodies)))
-        segments.append((bodies[:taken], draw(st.booleans())))
-        del bodies[:taken]
+        count = draw(st.integers(1, len(bodies)))
+        segments.append((bodies[:count], draw(st.booleans())))
+        del bodies[:count]
     return segments
 
 
-_segments = requests().flatmap(_spread)
+_segments = requests().flatmap(_partitions)
 _segments_and_query = requests().flatmap(
-    lambda sent: st.tuples(_spread(sent), queries(sent))
+    lambda sent: st.tuples(_partitions(sent), queries(sent))
 )
 
 
 @st.composite
 def _calls_in_traces(draw):
-    """Draw clients with one server each at most, and producers with several consumers."""
+    """Draw clients with at most one server, and producers with several consumers."""
     spans = []
     for number in range(1, draw(st.integers(1, 4)) + 1):
         kind = draw(st.sampled_from([SpanKind.CLIENT, SpanKind.PRODUCER]))
@@ -89,15 +91,17 @@ def _calls_in_traces(draw):
         named = draw(st.sampled_from(known))
         spans.append(span(1, number, kind=kind, attributes=(named,) if named else ()))
         is_client = kind == SpanKind.CLIENT
-        below = SpanKind.SERVER if is_client else SpanKind.CONSUMER
+        child_kind = SpanKind.SERVER if is_client else SpanKind.CONSUMER
         for child in range(draw(st.integers(0, 1 if is_client else 3))):
-            own = number * 10 + child
-            spans.append(span(1, own, parent=number, kind=below, duration_ms=child))
+            child_id = number * 10 + child
+            spans.append(
+                span(1, child_id, parent=number, kind=child_kind, duration_ms=child)
+            )
     return draw(st.permutations(spans))
 
 
 def _result(coroutine):
-    """Run one that only lets others run: an event loop for each takes a third of the time."""
+    """Run a coroutine without an event loop, which would add 50% to the test time."""
     while True:
         try:
             coroutine.send(None)
@@ -117,13 +121,15 @@ def _rows(rows):
     return [replace(row, span=in_order(row.span)) for row in rows]
 
 
-def _unrepeated(sent):
-    """Return `sent` without what was sent again: stores need not recognise spans."""
-    return [one for at, one in enumerate(sent) if one not in sent[:at]]
+def _deduplicated(sent):
+    """Remove duplicate requests, because metrics may count duplicate spans twice."""
+    return [
+        request for index, request in enumerate(sent) if request not in sent[:index]
+    ]
 
 
 def _without_ids(metrics):
-    """Return `metrics` without the ids of the slowest span, where several are."""
+    """Drop the exemplar's ids, because ties for the slowest span are broken arbitrarily."""
     return replace(metrics, slowest=metrics.slowest.duration_ns)
 
 
@@ -145,18 +151,18 @@ def _assert_pages_agree(stored, segments, query):
 
 
 @given(_segments_and_query)
-def test_every_page_of_traces_is_the_same(stored, asked):
-    _assert_pages_agree(stored, *asked)
+def test_trace_pages_match_reference(stored, case):
+    _assert_pages_agree(stored, *case)
 
 
 def _close_copy(trace, number, start_ns, name="op"):
-    """Return a request with a span; those of one microsecond are copies of each other."""
-    one = replace(span(trace, number, name), start_ns=start_ns, end_ns=3000)
-    return [of_service("a", one)]
+    """Return a one-span request. Spans within the same microsecond are duplicates."""
+    copy = replace(span(trace, number, name), start_ns=start_ns, end_ns=3000)
+    return [of_service("a", copy)]
 
 
 def _one_segment(*starts):
-    """Return a segment with a copy of a span for each trace and start."""
+    """Return a segment with one span copy per (trace, start offset) pair."""
     copies = (_close_copy(trace, 1, 1000 + late_ns) for trace, late_ns in starts)
     return [(list(map(encode_protobuf, copies)), False)]
 
@@ -168,8 +174,8 @@ _close_copies = st.lists(
     ),
     min_size=4,
     max_size=12,
-    unique_by=lambda one: one[:3],
-).flatmap(lambda drawn: _spread([_close_copy(*one) for one in drawn], [[]]))
+    unique_by=lambda args: args[:3],
+).flatmap(lambda drawn: _partitions([_close_copy(*args) for args in drawn], [[]]))
 
 
 @given(
@@ -187,22 +193,22 @@ _close_copies = st.lists(
     _one_segment((1, 0), (1, 2), (2, 2), (3, 2), (4, 2)),
     TraceQuery(limit=1),
 )
-def test_pages_are_the_same_if_copies_of_a_span_start_apart(stored, segments, query):
+def test_pages_match_reference_when_duplicates_differ_in_start(stored, segments, query):
     _assert_pages_agree(stored, segments, query)
     expected = _result(_in_memory(segments).find_spans(query)).spans
     assert _rows(find_spans(stored(segments), query).spans) == _rows(expected)
 
 
 @given(_segments_and_query)
-def test_the_first_page_of_spans_is_the_same(stored, asked):
-    segments, query = asked
+def test_first_span_page_matches_reference(stored, case):
+    segments, query = case
     expected = _result(_in_memory(segments).find_spans(query)).spans
 
     assert _rows(find_spans(stored(segments), query).spans) == _rows(expected)
 
 
 @given(_segments, trace_ids)
-def test_what_is_known_of_a_trace_is_the_same(stored, segments, trace_id):
+def test_trace_links_and_id_lookup_match_reference(stored, segments, trace_id):
     snapshot, reader = stored(segments), _in_memory(segments)
     trace = _result(reader.trace(trace_id))
 
@@ -216,45 +222,45 @@ def test_what_is_known_of_a_trace_is_the_same(stored, segments, trace_id):
     assert snapshot.trace_ids(prefix, 2) == _result(reader.trace_ids(prefix, 2))
 
 
-@given(requests().flatmap(lambda sent: _spread(sent, [[]])))
-def test_services_and_operations_are_the_same(stored, segments):
+@given(requests().flatmap(lambda sent: _partitions(sent, [[]])))
+def test_services_and_operations_match_reference(stored, segments):
     reader = _in_memory(segments)
     operations = {
-        (service, one)
+        (service, operation)
         for service in _result(reader.services())
-        for one in _result(reader.operations(service))
+        for operation in _result(reader.operations(service))
     }
 
     assert stored(segments).operations() == operations
 
 
-@given(requests(calls).flatmap(_spread), st.sampled_from([(0, 2**64 - 1), (2, 5)]))
-def test_the_calls_between_services_are_the_same(stored, segments, times):
+@given(requests(calls).flatmap(_partitions), st.sampled_from([(0, 2**64 - 1), (2, 5)]))
+def test_dependencies_match_reference(stored, segments, times):
     expected = _result(_in_memory(segments).dependencies(*times))
 
     assert links_and_dependencies.dependencies(stored(segments), *times) == expected
 
 
 @given(
-    requests(calls).map(_unrepeated).flatmap(lambda sent: _spread(sent, [[]])),
+    requests(calls).map(_deduplicated).flatmap(lambda sent: _partitions(sent, [[]])),
     st.sampled_from([{}, {"service": "a"}, {"step_minutes": 1}, {"last_minute": 0}]),
 )
-def test_what_spans_add_up_to_is_the_same(stored, segments, query):
-    asked = MetricsQuery(**query)
-    expected = _result(_in_memory(segments).operation_metrics(asked))
-    found = stored(segments).operation_metrics(asked)
+def test_operation_metrics_match_reference(stored, segments, query):
+    metrics_query = MetricsQuery(**query)
+    expected = _result(_in_memory(segments).operation_metrics(metrics_query))
+    actual = stored(segments).operation_metrics(metrics_query)
 
-    assert list(map(_without_ids, found)) == list(map(_without_ids, expected))
+    assert list(map(_without_ids, actual)) == list(map(_without_ids, expected))
 
 
 @given(
     requests(_calls_in_traces())
-    .map(_unrepeated)
-    .flatmap(lambda sent: _spread(sent, [[]])),
+    .map(_deduplicated)
+    .flatmap(lambda sent: _partitions(sent, [[]])),
     st.sampled_from([{}, {"service": "a"}, {"step_minutes": 1}]),
 )
-def test_what_calls_add_up_to_is_the_same(stored, segments, query):
-    asked = MetricsQuery(**query)
-    expected = _result(_in_memory(segments).call_metrics(asked))
+def test_call_metrics_match_reference(stored, segments, query):
+    metrics_query = MetricsQuery(**query)
+    expected = _result(_in_memory(segments).call_metrics(metrics_query))
 
-    assert stored(segments).call_metrics(asked) == expected
+    assert stored(segments).call_metrics(metrics_query) == expected

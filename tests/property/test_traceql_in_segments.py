@@ -1,4 +1,4 @@
-"""Conditions of TraceQL hold for the same spans in segments as for spans in memory."""
+"""Differential test of TraceQL conditions: segment SQL against the reference evaluator."""
 
 import json
 from types import SimpleNamespace
@@ -32,14 +32,16 @@ VALUES = [
     *(("a", 5), (), (5, 6.5), b"x", ValueMap((("k", 1),))),
 ]
 COMMON = tuple((f"common{number}", number) for number in range(33))
-"""More than have columns of their own, so that the others share one."""
+"""Enough attributes to fill the dedicated columns, so that the rest share one."""
 
 attributes = st.dictionaries(
     st.sampled_from(KEYS), st.sampled_from(VALUES), max_size=4
-).map(lambda found: tuple(sorted(found.items())))
+).map(lambda values: tuple(sorted(values.items())))
 events = st.lists(
     st.builds(
-        lambda name, at_ns, given: Event(T0_NS + at_ns, name, given),
+        lambda name, at_ns, event_attributes: Event(
+            T0_NS + at_ns, name, event_attributes
+        ),
         st.sampled_from("ef"),
         st.sampled_from([0, 5, -5]),
         attributes,
@@ -50,7 +52,7 @@ events = st.lists(
 
 @st.composite
 def spans(draw):
-    """Return spans of one trace with many kinds of values."""
+    """Draw the spans of one trace, with attribute values of many types."""
     return [
         span(
             *(1, number, draw(st.sampled_from("ab"))),
@@ -132,27 +134,30 @@ def engine(tmp_path_factory):
     engine.close()
 
 
-@given(given=spans(), queries=st.lists(conditions, min_size=1, max_size=8))
-def test_conditions_hold_for_the_same_spans(engine, given, queries):
+@given(trace_spans=spans(), queries=st.lists(conditions, min_size=1, max_size=8))
+def test_sql_conditions_match_reference(engine, trace_spans, queries):
     resource = (("k", "a"), ("K", 5))
-    sent = batch(of_service("a", *given, resource=resource)).resource_spans
+    sent = batch(of_service("a", *trace_spans, resource=resource)).resource_spans
     decoded, _ = decode_requests([encode_protobuf(sent)])
     segment = Segment.of(part_of(Columns.join(decoded)))
     origin = SpanOrigin(sent[0].resource, sent[0].scope_spans[0].scope, "", "", "a")
     trace = Trace(
-        given[0].trace_id, tuple(collapse(StoredSpan(one, origin) for one in given))
+        trace_spans[0].trace_id,
+        tuple(collapse(StoredSpan(item, origin) for item in trace_spans)),
     )
     tree = TraceTree(trace)
 
     for query in queries:
         try:
-            wanted = parse(f"{{ {query} }}").root.condition
+            expression = parse(f"{{ {query} }}").root.condition
         except QuerySyntaxError:
-            continue  # parts whose types do not go together
+            continue  # the operand types are incompatible
         rows = engine.rows(
             [segment],
-            condition(wanted, SegmentFields([segment])),
+            condition(expression, SegmentFields([segment])),
             select("span_id").from_(SPANS).order_by("span_id"),
         )
-        fitting = [one.span.span_id for one in trace.spans if meets(wanted, one, tree)]
-        assert [id_ for (id_,) in rows] == sorted(fitting), query
+        expected = [
+            row.span.span_id for row in trace.spans if meets(expression, row, tree)
+        ]
+        assert [id_ for (id_,) in rows] == sorted(expected), query

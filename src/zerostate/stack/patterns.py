@@ -42,9 +42,9 @@ def compile_pattern(text: str) -> Pattern:
 
 @lru_cache(maxsize=_CACHED_PATTERNS)
 def anchored(text: str) -> str:
-    """Return TraceQL's pattern `text` in the form that every query engine is given.
+    """Convert a TraceQL pattern to the anchored form that all query engines use.
 
-    As in Tempo, it must match the whole value, and a dot matches a newline.
+    As in Tempo, the pattern must match the entire value, and a dot matches a newline.
 
     Raises:
         ValueError: The pattern is invalid; the message gives RE2's reason.
@@ -74,6 +74,6 @@ def _portable_token(token: Any) -> bytes:  # noqa: ANN401 - re2 is untyped
         # A `\Q` without `\E` would also quote the closing anchor.
         return rb"\Q" + bytes(quoted) + rb"\E"
     if group not in (None, b"(?"):
-        # Captures are unused and slow, and DuckDB's RE2 does not know `(?<name>`.
+        # Captures are unused and slow, and DuckDB's RE2 does not support `(?<name>`.
         return b"(?:"
     return bytes(token.group())

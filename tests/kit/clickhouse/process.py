@@ -1,4 +1,4 @@
-"""A ClickHouse server as a process, for tests that use it, stop it and start it again."""
+"""A restartable ClickHouse server process for tests."""
 
 from contextlib import ExitStack
 from pathlib import Path
@@ -14,7 +14,7 @@ QUOTED_PASSWORD: Final = "p%40ss%2Fword"
 
 
 class ClickHouseProcess:
-    """Serves what is in a directory, always on the same port; killed on exit."""
+    """A context manager that serves a data directory on a fixed port."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -31,8 +31,8 @@ class ClickHouseProcess:
         self._resources.close()
 
     def start(self) -> None:
-        words = self._directory, str(self.port), USER, PASSWORD
-        self._process = ForkedProcess(main, *words)
+        arguments = self._directory, str(self.port), USER, PASSWORD
+        self._process = ForkedProcess(main, *arguments)
         if not self._process.stdout.readline():
             _, errors = self._process.communicate()
             raise AssertionError(f"ClickHouse did not start: {errors}")
@@ -43,5 +43,5 @@ class ClickHouseProcess:
             self._process = None
 
     def url(self, database: str = "default") -> str:
-        """Return the address of a database, for ``--store``."""
+        """Return the ``--store`` URL of a database."""
         return f"clickhouse://{USER}:{QUOTED_PASSWORD}@127.0.0.1:{self.port}/{database}"

@@ -1,6 +1,6 @@
-"""ClickHouse's engine behind the part of its HTTP interface that its client uses.
+"""A minimal ClickHouse HTTP server, backed by the embedded engine chdb.
 
-ClickHouse is in no registry of packages as a server, but its engine is.
+The real server is not available as a Python package, but its engine is.
 """
 
 import re
@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import parse_qsl, urlsplit
 
-_OF_THE_TRANSPORT: Final = {
+_TRANSPORT_PARAMETERS: Final = {
     "client_protocol_version",
     "enable_http_compression",
     "http_headers_progress_interval_ms",
@@ -21,7 +21,7 @@ _OF_THE_TRANSPORT: Final = {
     "send_progress_in_http_headers",
     "wait_end_of_query",
 }
-"""Parameters that are no settings of the engine."""
+"""HTTP parameters that are not engine settings."""
 
 _INSERT: Final = re.compile(
     rb"\s*(?P<into>INSERT\s+INTO\s[^\n]+?)\s+FORMAT\s+(?P<format>\w+)[ \t]*\n",
@@ -30,23 +30,23 @@ _INSERT: Final = re.compile(
 _FORMAT: Final = re.compile(rb"\sFORMAT\s+(\w+)\s*$", re.IGNORECASE)
 _CODE: Final = re.compile(r"Code: (\d+)\.")
 
-_REFUSED: Final = (
+_AUTHENTICATION_FAILED: Final = (
     "Code: 516. DB::Exception: me: Authentication failed: password is incorrect, or "
     "there is no user with such name. (AUTHENTICATION_FAILED) (version 26.5.1.1)"
 )
 
 
 def main() -> None:
-    """Serve until killed; say when it answers.
+    """Print "ready" once listening, and serve until killed.
 
-    Arguments: the directory where the data is kept, port, user and password.
+    Command-line arguments: data directory, port, user and password.
     """
-    # Only here: it takes a second.
+    # Imported lazily, because it takes a second.
     import chdb
 
     directory, port, user, password = sys.argv[1:]
-    # The engine ends with its last connection.
-    held = chdb.connect(directory)
+    # The engine shuts down when its last connection closes.
+    keepalive = chdb.connect(directory)
     with ThreadingHTTPServer(("127.0.0.1", int(port)), _Handler) as server:
         server.connect = lambda: chdb.connect(directory)
         server.authorization = (
@@ -55,32 +55,31 @@ def main() -> None:
         sys.stdout.write("ready\n")
         sys.stdout.flush()
         server.serve_forever()
-    held.close()
+    keepalive.close()
 
 
 class _Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
-    # Head and body in one packet: the client would acknowledge the first 40 ms later.
+    # Send headers and body in one packet to avoid a 40 ms delayed ACK.
     wbufsize = -1
     server: Any
 
     def log_message(self, *_message: object) -> None:
-        """Say nothing."""
+        """Suppress request logging."""
 
     def do_POST(self) -> None:
-        """Answer a query."""
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         parameters = dict(parse_qsl(urlsplit(self.path).query))
         if self.headers.get("Authorization") != self.server.authorization:
-            self._refuse(403, _REFUSED)
+            self._send_error(403, _AUTHENTICATION_FAILED)
             return
         query = parameters.get("query", "").encode()
         try:
-            answer = self._run(query + b"\n" + body if query else body, parameters)
+            result = self._run(query + b"\n" + body if query else body, parameters)
         except RuntimeError as error:
-            self._refuse(500, str(error))
+            self._send_error(500, str(error))
             return
-        self._answer(200, answer, {"X-ClickHouse-Format": _format_of(body)})
+        self._respond(200, result, {"X-ClickHouse-Format": _format_of(body)})
 
     def _run(self, query: bytes, parameters: dict[str, str]) -> bytes:
         connection = self.server.connect()
@@ -88,7 +87,7 @@ class _Handler(BaseHTTPRequestHandler):
             for name, value in parameters.items():
                 if name == "database":
                     connection.query(f"USE `{value}`")
-                elif name not in _OF_THE_TRANSPORT:
+                elif name not in _TRANSPORT_PARAMETERS:
                     connection.query(f"SET {name} = '{value}'")
             if insert := _INSERT.match(query):
                 return _insert(connection, insert, query[insert.end() :])
@@ -96,12 +95,12 @@ class _Handler(BaseHTTPRequestHandler):
         finally:
             connection.close()
 
-    def _refuse(self, status: int, text: str) -> None:
+    def _send_error(self, status: int, text: str) -> None:
         code = _CODE.search(text)
         headers = {"X-ClickHouse-Exception-Code": code[1] if code else "1"}
-        self._answer(status, text.encode(), headers)
+        self._respond(status, text.encode(), headers)
 
-    def _answer(self, status: int, body: bytes, headers: dict[str, str]) -> None:
+    def _respond(self, status: int, body: bytes, headers: dict[str, str]) -> None:
         self.send_response(status)
         for name, value in headers.items():
             self.send_header(name, value)
@@ -119,5 +118,5 @@ def _insert(connection: Any, insert: re.Match[bytes], rows: bytes) -> bytes:
 
 
 def _format_of(query: bytes) -> str:
-    found = _FORMAT.search(query)
-    return found[1].decode() if found else "TabSeparated"
+    match = _FORMAT.search(query)
+    return match[1].decode() if match else "TabSeparated"

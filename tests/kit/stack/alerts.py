@@ -1,4 +1,4 @@
-"""Rules, values and a webhook for tests of alerts."""
+"""Fakes and a harness for alerting tests."""
 
 import asyncio
 from pathlib import Path
@@ -30,8 +30,8 @@ def rules(text: str) -> RulesFile:
     return parse_rules(text, Path("alerts.yaml"))
 
 
-class GivenValues:
-    """A reader whose series have the values that a test gives them."""
+class FakeSeriesReader:
+    """A fake reader that returns the series values set by the test."""
 
     def __init__(self) -> None:
         self.values: dict[str, float] = {}
@@ -46,34 +46,34 @@ class GivenValues:
         )
 
 
-class GivenWebhook:
-    """Remembers what it was sent, as (status, part)."""
+class FakeWebhook:
+    """A fake webhook that records each notification as (status, part)."""
 
     def __init__(self) -> None:
-        self.told: list[tuple[str, str]] = []
+        self.received: list[tuple[str, str]] = []
         self.messages: list[dict] = []
         self.is_up = True
-        self.confirms = True
+        self.acknowledges = True
 
     async def post(self, _url: str, content: dict) -> None:
         if not self.is_up:
             raise UnreachableError("is down")
         self.messages.append(content)
-        self.told.append((content["status"], content["commonLabels"]["part"]))
-        if not self.confirms:
-            raise UnreachableError("said nothing")
+        self.received.append((content["status"], content["commonLabels"]["part"]))
+        if not self.acknowledges:
+            raise UnreachableError("no response")
 
 
 class Stack:
-    """The alerts of one stack, which can die and start again."""
+    """The alerting subsystem of a stack, with simulated crashes and restarts."""
 
     def __init__(self, directory: Path, text: str = RULES) -> None:
         self.directory = directory
         self.file = directory / "alerts.yaml"
         self.file.write_text(text)
         self.clock = FakeClock()
-        self.reader = GivenValues()
-        self.webhook = GivenWebhook()
+        self.reader = FakeSeriesReader()
+        self.webhook = FakeWebhook()
         self.loop = asyncio.Runner()
         self.start()
 
@@ -87,15 +87,15 @@ class Stack:
             post=self.webhook.post,
         )
 
-    def die(self) -> None:
-        """Lose all that is not on disk."""
+    def crash(self) -> None:
+        """Simulate a crash, which loses all in-memory state."""
         self.alerting.close()
 
     def evaluate(self, **values: float) -> None:
         self.reader.values = values
         self.loop.run(self.alerting.evaluate_due())
 
-    def tell(self) -> None:
+    def deliver(self) -> None:
         self.loop.run(self.alerting.sender.send_all())
 
     def states(self) -> dict[str, str]:

@@ -1,4 +1,4 @@
-"""Alerts: rules on TraceQL metrics, their states over time, and a webhook that is told."""
+"""Alerting: rules on TraceQL metrics, alert state tracking and webhook notifications."""
 
 from zerostate.stack.alerts.alerting import Alerting as Alerting
 from zerostate.stack.alerts.api import AlertsApi as AlertsApi

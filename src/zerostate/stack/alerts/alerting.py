@@ -1,4 +1,4 @@
-"""Evaluates rules as time goes by, and remembers what became of it."""
+"""The alerting loop, which evaluates rules periodically and persists alert state."""
 
 import asyncio
 import json
@@ -23,21 +23,20 @@ from zerostate.stack.store.failure_log import Trouble
 from zerostate.stack.store.records import Labels
 from zerostate.units import NS_PER_S
 
-LOOK_S: Final = 5.0
-"""Longest time until a changed rules file is noticed, in seconds; twice that until it is
-read."""
+POLL_INTERVAL_S: Final = 5.0
+"""Maximum interval between polls of the rules file. A reload takes two polls."""
 
 _log: Final = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
 class Evaluation:
-    """How the last evaluation of a rule went.
+    """The result of a rule's latest evaluation.
 
     Attributes:
-        time_ns: When it was.
-        value: What was measured; of several series, what comes closest to an alert.
-        error: Why there was no result; empty if there was.
+        time_ns: The evaluation time.
+        value: The measured value. With several series, the one closest to firing.
+        error: The error message, or empty if the evaluation succeeded.
     """
 
     time_ns: int
@@ -47,12 +46,12 @@ class Evaluation:
 
 @final
 class Alerting:
-    """The rules of a stack, and their alerts.
+    """The rule evaluator and alert manager of a stack.
 
     Attributes:
-        watched: The rules.
-        book: The alerts.
-        evaluations: The last one of each rule, by its id.
+        watched: The active rules.
+        book: The persistent alert state.
+        evaluations: The latest evaluation of each rule, by rule id.
     """
 
     def __init__(
@@ -65,19 +64,19 @@ class Alerting:
         clock: Clock | None = None,
         post: Post | None = None,
     ) -> None:
-        """Go on with the alerts in `directory`.
+        """Restore the alert state from `directory`.
 
         Args:
-            watched: The rules.
-            reader: What they are about.
+            watched: The rules file.
+            reader: The store that rules query.
             directory: The stack's data directory.
-            page_url: Where people see the stack, for messages.
-            clock: The time; None for the machine's.
-            post: Sends a message to a webhook; None for a `Webhook`'s.
+            page_url: The web UI's URL, included in notifications.
+            clock: Defaults to the system clock.
+            post: Sends a payload to a URL. Defaults to `Webhook.post`.
 
         Raises:
-            StoreUnavailableError: It cannot be used.
-            StoreCorruptError: What is there about alerts cannot be read.
+            StoreUnavailableError: The state file cannot be opened or is locked.
+            StoreCorruptError: The state file is corrupt.
         """
         self.watched: Final = watched
         self.book: Final = Book(directory)
@@ -91,39 +90,39 @@ class Alerting:
         self._clock = clock or SystemClock()
         self._started_ns = self._clock.wall_ns()
         self._last_ns: dict[Group, int] = {}
-        self._writing = asyncio.Lock()
-        self._trouble = Trouble("writing alerts")
+        self._write_lock = asyncio.Lock()
+        self._failure_log = Trouble("writing alerts")
 
     async def run(self) -> None:
-        """Evaluate and tell until cancelled."""
+        """Evaluate rules and send notifications until cancelled."""
         async with aclosing(self._webhook), asyncio.TaskGroup() as tasks:
             tasks.create_task(self.sender.run())
-            while True:  # noqa: ASYNC110  # it waits for times, not for an event
+            while True:  # noqa: ASYNC110  # a timer, not a poll for an event
                 await asyncio.sleep(await self.evaluate_due())
 
     async def evaluate_due(self) -> float:
-        """Evaluate the groups whose time has come; return seconds until it may come again."""
+        """Evaluate the groups that are due, and return the seconds until the next call."""
         if await asyncio.to_thread(self.watched.look) or not self._last_ns:
             self._last_ns.clear()
-            await self._end_removed()
+            await self._resolve_removed_rules()
             self.sender.url = self.watched.rules.webhook
             self.sender.wake()
         for group in self.watched.rules.groups:
-            # On a grid, so that the time between two evaluations is exact.
+            # Align to the interval, so that evaluations are evenly spaced.
             due_ns = self._clock.wall_ns() // group.interval_ns * group.interval_ns
             if self._last_ns.get(group) != due_ns:
                 self._last_ns[group] = due_ns
                 for rule in group.rules:
                     await self._evaluate(group, rule, due_ns)
         now_ns = self._clock.wall_ns()
-        pauses_s = (
-            (one.interval_ns - now_ns % one.interval_ns) / NS_PER_S
-            for one in self.watched.rules.groups
+        delays_s = (
+            (group.interval_ns - now_ns % group.interval_ns) / NS_PER_S
+            for group in self.watched.rules.groups
         )
-        return min([LOOK_S, *pauses_s])
+        return min([POLL_INTERVAL_S, *delays_s])
 
     def firing_count(self) -> int:
-        """Return how many alerts are firing."""
+        """Return the number of firing alerts."""
         return sum(
             alert.state is State.FIRING
             for alerts in list(self.book.alerts.values())
@@ -131,18 +130,18 @@ class Alerting:
         )
 
     def close(self) -> None:
-        """Close the book."""
+        """Close the state store."""
         self.book.close()
 
     async def _evaluate(self, group: Group, rule: Rule, now_ns: int) -> None:
         try:
             values = await self._measure(group, rule, now_ns)
         except ZeroStateError as error:
-            self._failed(rule, now_ns, str(error))
+            self._record_failure(rule, now_ns, str(error))
             return
-        except Exception as error:  # noqa: BLE001  # a rule that meets a bug must not end the stack
-            _log.exception("alerts: %s cannot be evaluated", rule.name)
-            self._failed(rule, now_ns, f"{type(error).__name__}: {error}")
+        except Exception as error:  # noqa: BLE001  # a bug must not crash the stack
+            _log.exception("alerts: failed to evaluate rule %s", rule.name)
+            self._record_failure(rule, now_ns, f"{type(error).__name__}: {error}")
             return
         self.evaluations[rule.id] = Evaluation(
             now_ns, rule.expression.strongest(values)
@@ -154,14 +153,15 @@ class Alerting:
             values,
             now_ns=now_ns,
             interval_ns=group.interval_ns,
-            # While a stack did not run, nobody sent it the spans that alerts are about.
-            may_end=self._window(group, rule, now_ns)[0] >= self._started_ns,
+            # Spans sent while the stack was down are missing, so do not resolve on
+            # them.
+            may_resolve=self._window(group, rule, now_ns)[0] >= self._started_ns,
         )
-        is_pending = any(one.state is State.PENDING for one in after.values())
+        is_pending = any(alert.state is State.PENDING for alert in after.values())
         if is_pending or _states(before) != _states(after):
             await self._record(rule.id, after, tuple(notices(before, after)))
         else:
-            # Values alone are for whoever looks now.
+            # Only values changed, and they need not be persisted.
             self.book.alerts[rule.id] = after
 
     async def _measure(
@@ -174,10 +174,10 @@ class Alerting:
             end_ns=end_ns,
             step_ns=rule.range_ns,
         )
-        found = await rule.expression.values(self._reader, query, self._started_ns)
+        series = await rule.expression.values(self._reader, query, self._started_ns)
         return {
             labels: points[0]
-            for labels, points in found.items()
+            for labels, points in series.items()
             if points[0] is not None
         }
 
@@ -186,51 +186,54 @@ class Alerting:
         end_ns = now_ns - group.offset_ns
         return end_ns - rule.range_ns, end_ns
 
-    def _failed(self, rule: Rule, now_ns: int, error: str) -> None:
-        was = self.evaluations.get(rule.id)
-        if was is None or was.error != error:
+    def _record_failure(self, rule: Rule, now_ns: int, error: str) -> None:
+        previous = self.evaluations.get(rule.id)
+        if previous is None or previous.error != error:
             _log.warning("alerts: %s: %s", rule.name, error)
         self.evaluations[rule.id] = Evaluation(now_ns, error=error)
 
-    async def _end_removed(self) -> None:
-        """End the alerts of rules that there are no more, so that nobody waits for it."""
+    async def _resolve_removed_rules(self) -> None:
+        """Resolve the alerts of deleted rules, so that receivers do not show them forever."""
         known = {rule.id for _, rule in self.watched.rules.rules()}
         now_ns = self._clock.wall_ns()
         for rule_id in self.book.alerts.keys() - known:
-            ended = [
+            notifications = [
                 resolved(alert, now_ns)
                 for alert in self.book.alerts[rule_id].values()
                 if alert.state is State.FIRING
             ]
-            await self._record(rule_id, {}, ended)
+            await self._record(rule_id, {}, notifications)
             self.evaluations.pop(rule_id, None)
 
     async def _record(
-        self, rule_id: str, after: Alerts, told: tuple[Notice, ...] | list[Notice]
+        self,
+        rule_id: str,
+        after: Alerts,
+        notifications: tuple[Notice, ...] | list[Notice],
     ) -> None:
-        for notice in told:
-            _log.warning("%s", _told(notice))
-        waiting = told if self.watched.rules.webhook else ()
-        await self._write(lambda: self.book.record(rule_id, after, waiting))
+        for notice in notifications:
+            _log.warning("%s", _log_line(notice))
+        queued = notifications if self.watched.rules.webhook else ()
+        await self._write(lambda: self.book.record(rule_id, after, queued))
         self.sender.wake()
 
     async def _write(self, change: Callable[[], None]) -> None:
-        """Change the book; if the disk refuses, it is right in memory."""
-        async with self._writing:
+        """Apply `change` to the state store. On a disk error, it still applies in memory."""
+        async with self._write_lock:
             try:
                 await asyncio.to_thread(change)
             except StoreUnavailableError as error:
-                self._trouble.met(error)
+                self._failure_log.met(error)
             else:
-                self._trouble.over()
+                self._failure_log.over()
 
 
 def _states(alerts: Alerts) -> dict[str, State]:
     return {key: alert.state for key, alert in alerts.items()}
 
 
-def _told(notice: Notice) -> str:
-    # As JSON, in which no text of a span can look like a line of the log.
+def _log_line(notice: Notice) -> str:
+    # JSON encoding prevents log injection through span data.
     summary = notice.annotations.get("summary") or notice.annotations.get("description")
     labels = json.dumps(dict(notice.labels))
     return f"alert {notice.status}: {labels}" + (

@@ -1,4 +1,4 @@
-"""What a stack tells about its alerts over HTTP."""
+"""The alerts HTTP API."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -25,14 +25,14 @@ from zerostate.stack.store import Reader
 from zerostate.units import NS_PER_S
 
 DEFAULT_SINCE_NS: Final = 24 * 3600 * NS_PER_S
-"""How far back rules are tried unless told otherwise."""
+"""Default look-back period for rule backtests."""
 
-_WORST_FIRST: Final = (State.FIRING, State.PENDING, State.RESOLVED)
+_STATES_BY_SEVERITY: Final = (State.FIRING, State.PENDING, State.RESOLVED)
 
 
 @final
 class AlertsApi:
-    """``/api/zs/alerts`` and what is below it, with errors in the v3 envelope."""
+    """The routes under ``/api/zs/alerts``. Errors use the Jaeger v3 envelope."""
 
     def __init__(
         self,
@@ -41,13 +41,13 @@ class AlertsApi:
         oldest_ns: Callable[[], int],
         clock: Clock | None = None,
     ) -> None:
-        """Tell about alerts.
+        """Create the API.
 
         Args:
-            alerting: The stack's; None if it has no rules.
-            reader: Where rules are tried.
-            oldest_ns: Tells the earliest start of a span there.
-            clock: The time; None for the machine's.
+            alerting: The rule evaluator, or None if no rules are configured.
+            reader: The store that backtests query.
+            oldest_ns: Returns the start time of the oldest stored span.
+            clock: Defaults to the system clock.
         """
         self._alerting = alerting
         self._reader = reader
@@ -77,8 +77,8 @@ class AlertsApi:
                 if watched.rules.webhook
                 else None,
                 "rules": [
-                    _described(group, rule)
-                    | _standing(
+                    _rule_json(group, rule)
+                    | _status_json(
                         rule.expression,
                         self._alerting.book.alerts.get(rule.id, {}),
                         self._alerting.evaluations.get(rule.id),
@@ -96,7 +96,7 @@ class AlertsApi:
             body += part
             if len(body) > MAX_SETTINGS_BYTES:
                 raise InvalidQueryError(
-                    f"the rules take over {MAX_SETTINGS_BYTES} bytes"
+                    f"rules file exceeds the limit of {MAX_SETTINGS_BYTES} bytes"
                 )
         name = Path("rules")
         try:
@@ -105,13 +105,14 @@ class AlertsApi:
             raise InvalidQueryError(str(error)) from error
         now_ns = self._clock.wall_ns()
         checked = [
-            _described(group, rule) | await self._fired(group, rule, now_ns, since_ns)
+            _rule_json(group, rule)
+            | await self._backtest(group, rule, now_ns, since_ns)
             for group, rule in rules.rules()
         ]
         return answer({"rules": checked})
 
     async def _history(self, request: Request) -> Response:
-        """Tell of one rule, as the stored spans have it: what was measured, and when it fired."""
+        """Backtest one rule, and return its values over time and its firing periods."""
         params = request.query_params
         since = first(params, "since")
         since_ns = parse_duration_ns(*since) if since else DEFAULT_SINCE_NS
@@ -119,27 +120,29 @@ class AlertsApi:
         for group, rule in known:
             if rule.id == params.get("rule"):
                 now_ns = self._clock.wall_ns()
-                start_ns, end_ns = self._looked_at(group, now_ns, since_ns)
+                start_ns, end_ns = self._backtest_range(group, now_ns, since_ns)
                 points = await course(rule, self._reader, start_ns, end_ns)
-                fired = await self._fired(group, rule, now_ns, since_ns)
+                fired = await self._backtest(group, rule, now_ns, since_ns)
                 return answer({"points": points, **fired})
-        raise InvalidQueryError("parameter 'rule' must be the id of a rule in force")
+        raise InvalidQueryError("parameter 'rule' must be the id of an active rule")
 
-    def _looked_at(self, group: Group, now_ns: int, since_ns: int) -> tuple[int, int]:
+    def _backtest_range(
+        self, group: Group, now_ns: int, since_ns: int
+    ) -> tuple[int, int]:
         return max(now_ns - since_ns, self._oldest_ns()), now_ns - group.offset_ns
 
-    async def _fired(
+    async def _backtest(
         self, group: Group, rule: Rule, now_ns: int, since_ns: int
     ) -> dict[str, object]:
-        start_ns, end_ns = self._looked_at(group, now_ns, since_ns)
+        start_ns, end_ns = self._backtest_range(group, now_ns, since_ns)
         try:
-            found = await episodes(group, rule, self._reader, start_ns, end_ns)
+            periods = await episodes(group, rule, self._reader, start_ns, end_ns)
         except QueryError as error:
             return {"error": str(error), "fired": []}
-        return {"error": None, "fired": [_episode(one) for one in found]}
+        return {"error": None, "fired": [_episode_json(period) for period in periods]}
 
 
-def _described(group: Group, rule: Rule) -> dict[str, object]:
+def _rule_json(group: Group, rule: Rule) -> dict[str, object]:
     threshold = rule.expression.threshold
     return {
         "id": rule.id,
@@ -156,20 +159,21 @@ def _described(group: Group, rule: Rule) -> dict[str, object]:
     }
 
 
-def _standing(
+def _status_json(
     expression: Expression, alerts: Alerts, last: Evaluation | None
 ) -> dict[str, object]:
     state = next(
         (
-            one
-            for one in _WORST_FIRST
-            if any(alert.state is one for alert in alerts.values())
+            candidate
+            for candidate in _STATES_BY_SEVERITY
+            if any(alert.state is candidate for alert in alerts.values())
         ),
         State.INACTIVE,
     )
     since_ns = [alert.since_ns for alert in alerts.values() if alert.state is state]
     shown = sorted(
-        alerts.values(), key=lambda one: (_WORST_FIRST.index(one.state), one.since_ns)
+        alerts.values(),
+        key=lambda alert: (_STATES_BY_SEVERITY.index(alert.state), alert.since_ns),
     )
     return {
         "state": state,
@@ -178,13 +182,13 @@ def _standing(
         "lastEvaluation": time_text(last.time_ns) if last else None,
         "lastError": (last.error if last else None) or None,
         "alerts": [
-            _alert(one) | {"traceql": search_behind(expression, one.labels)}
-            for one in shown
+            _alert_json(alert) | {"traceql": search_behind(expression, alert.labels)}
+            for alert in shown
         ],
     }
 
 
-def _alert(alert: Alert) -> dict[str, object]:
+def _alert_json(alert: Alert) -> dict[str, object]:
     return {
         "state": alert.state,
         "since": time_text(alert.since_ns),
@@ -194,7 +198,7 @@ def _alert(alert: Alert) -> dict[str, object]:
     }
 
 
-def _episode(episode: Episode) -> dict[str, object]:
+def _episode_json(episode: Episode) -> dict[str, object]:
     return {
         "startsAt": time_text(episode.alert.fired_ns),
         "endsAt": time_text(episode.ended_ns) if episode.ended_ns else None,

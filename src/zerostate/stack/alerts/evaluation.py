@@ -1,4 +1,4 @@
-"""What the values of an evaluation make of a rule's alerts. Pure."""
+"""Pure functions that update a rule's alerts from an evaluation result."""
 
 import json
 from collections.abc import Iterator, Mapping
@@ -13,16 +13,16 @@ from zerostate.stack.store.records import Labels
 NAME_LABEL: Final = "alertname"
 """The label that holds the rule's name."""
 
-_RESOLVED_SHOWN: Final = 100
-"""Ended alerts of a rule that are still told of: the newest."""
+_MAX_RESOLVED: Final = 100
+"""Number of most recently resolved alerts retained per rule."""
 
 Alerts: TypeAlias = Mapping[str, Alert]
-"""The alerts of a rule, each under what tells its series from others."""
+"""The alerts of one rule, keyed by the JSON of their series labels."""
 
 
 @dataclass(frozen=True, slots=True)
 class Notice:
-    """What a webhook is to be told: that an alert fires, or that it has ended."""
+    """A webhook notification that an alert has started firing or has resolved."""
 
     status: Literal["firing", "resolved"]
     labels: Mapping[str, str]
@@ -38,71 +38,82 @@ def judged(
     *,
     now_ns: int,
     interval_ns: int,
-    may_end: bool = True,
+    may_resolve: bool = True,
 ) -> dict[str, Alert]:
-    """Return a rule's alerts after an evaluation.
+    """Return the alerts of `rule` after an evaluation.
 
     Args:
-        rule: The rule.
-        before: Its alerts until then.
-        values: What was measured.
-        now_ns: The time of the evaluation.
-        interval_ns: The time between two.
-        may_end: Whether alerts end that hold no longer: not if spans may be missing.
+        rule: The evaluated rule.
+        before: Its alerts before the evaluation.
+        values: The measured value of each series.
+        now_ns: The evaluation time.
+        interval_ns: The evaluation interval.
+        may_resolve: Whether active alerts may resolve. False if spans may be missing.
     """
     after = {}
     for series, value in values.items():
         if not rule.expression.holds(value):
             continue
-        texts = label_texts(series)
-        key = json.dumps(texts, sort_keys=True)
-        own = {name: text.filled(texts, value) for name, text in rule.labels}
-        now = Alert(
+        series_labels = label_texts(series)
+        key = json.dumps(series_labels, sort_keys=True)
+        rule_labels = {
+            name: text.filled(series_labels, value) for name, text in rule.labels
+        }
+        current = Alert(
             state=State.PENDING,
             since_ns=now_ns,
             seen_ns=now_ns,
             value=value,
-            # Alertmanager takes an empty label for none.
+            # Alertmanager treats an empty label as absent.
             labels={
                 name: text
-                for name, text in (texts | own | {NAME_LABEL: rule.name}).items()
+                for name, text in (
+                    series_labels | rule_labels | {NAME_LABEL: rule.name}
+                ).items()
                 if text
             },
             annotations={
-                name: text.filled(texts, value) for name, text in rule.annotations
+                name: text.filled(series_labels, value)
+                for name, text in rule.annotations
             },
         )
         after[key] = found(
-            before.get(key), now, hold_ns=rule.hold_ns, interval_ns=interval_ns
+            before.get(key), current, hold_ns=rule.hold_ns, interval_ns=interval_ns
         )
     ended = []
     for key, alert in before.items():
         if key in after:
             continue
-        if alert.is_active and not may_end:
+        if alert.is_active and not may_resolve:
             after[key] = alert
-        elif kept := not_found(alert, now_ns):
-            ended.append((key, kept))
-    ended.sort(key=lambda one: -one[1].since_ns)
-    # What has just ended must be told of, however many there are.
-    shown = [
-        one
-        for number, one in enumerate(ended)
-        if number < _RESOLVED_SHOWN or one[1].since_ns == now_ns
+        elif retained := not_found(alert, now_ns):
+            ended.append((key, retained))
+    ended.sort(key=lambda entry: -entry[1].since_ns)
+    # Newly resolved alerts are exempt from the limit, because they need a notification.
+    visible = [
+        entry
+        for number, entry in enumerate(ended)
+        if number < _MAX_RESOLVED or entry[1].since_ns == now_ns
     ]
-    return after | dict(shown)
+    return after | dict(visible)
 
 
 def notices(before: Alerts, after: Alerts) -> Iterator[Notice]:
-    """Yield what there is to tell about the difference."""
+    """Yield a notification for each alert that started firing or resolved."""
     for key, alert in after.items():
-        was = before.get(key)
-        if alert.state is State.FIRING and (was is None or was.state != alert.state):
+        previous = before.get(key)
+        if alert.state is State.FIRING and (
+            previous is None or previous.state != alert.state
+        ):
             yield Notice("firing", alert.labels, alert.annotations, alert.fired_ns)
-        if alert.state is State.RESOLVED and was and was.state is State.FIRING:
+        if (
+            alert.state is State.RESOLVED
+            and previous
+            and previous.state is State.FIRING
+        ):
             yield resolved(alert, alert.since_ns)
 
 
 def resolved(alert: Alert, now_ns: int) -> Notice:
-    """Return what to tell of an alert that has ended."""
+    """Return the notification for a resolved alert."""
     return Notice("resolved", alert.labels, alert.annotations, alert.fired_ns, now_ns)

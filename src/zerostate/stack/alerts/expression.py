@@ -1,4 +1,4 @@
-"""What a rule looks at: a TraceQL metrics query that ends in a comparison."""
+"""Alert expressions: TraceQL metrics queries that end in a comparison."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -25,19 +25,19 @@ from zerostate.stack.traceql.syntax import (
 )
 
 MAX_SERIES: Final = 1_000
-"""Series that one rule may have at a time: an alert for each would help nobody."""
+"""Maximum number of series per rule, to prevent alert floods."""
 
 _COUNTING: Final = ("rate", "count_over_time")
 
 
 @dataclass(frozen=True, slots=True)
 class Expression:
-    """A query, split at its last comparison: what it measures is told either way.
+    """A query split at its final comparison, so that values are available when not firing.
 
     Attributes:
-        text: As it was written.
-        measured: What is compared.
-        threshold: The comparison.
+        text: The source text.
+        measured: The left-hand side of the comparison.
+        threshold: The comparison operator and value.
     """
 
     text: str
@@ -46,32 +46,32 @@ class Expression:
 
     @classmethod
     def parse(cls, text: str) -> "Expression":
-        """Return what `text` asks for.
+        """Parse an alert expression.
 
         Raises:
-            QuerySyntaxError: It is no TraceQL, or nothing that an alert can be about.
+            QuerySyntaxError: `text` is invalid TraceQL or is not usable in an alert.
         """
         match parse(text).root:
             case Narrowed(metrics=measured, to=Threshold() as threshold):
-                found = cls(text, measured, threshold)
+                expression = cls(text, measured, threshold)
             case _:
                 raise QuerySyntaxError(
-                    "expected metrics and a comparison, such as "
+                    "expected a metrics query with a comparison, such as "
                     "({ status = error } | rate()) > 0.1",
                     start=0,
                 )
-        if any(isinstance(one.measure, Compare) for one in found._leaves()):
-            raise QuerySyntaxError("compare(…) cannot be in an alert", start=0)
-        return found
+        if any(isinstance(leaf.measure, Compare) for leaf in expression._leaves()):
+            raise QuerySyntaxError("compare(…) is not supported in alerts", start=0)
+        return expression
 
     @property
     def first(self) -> Series:
-        """The metrics that stand first in the text."""
+        """The leftmost metrics function."""
         return next(self._leaves())
 
     @property
     def label_names(self) -> frozenset[str]:
-        """The labels that its series can have."""
+        """The label names that the resulting series can have."""
         names = set()
         for leaf in self._leaves():
             if isinstance(leaf.measure, Compare):
@@ -83,69 +83,70 @@ class Expression:
         return frozenset(names)
 
     def holds(self, value: float | None) -> bool:
-        """Return whether a value meets the comparison."""
+        """Return whether `value` satisfies the threshold."""
         return value is not None and COMPARISONS[self.threshold.operator](
             value, self.threshold.value
         )
 
-    def strongest(self, found: Mapping[Labels, float]) -> float | None:
-        """Return the value that comes closest to meeting the comparison, or exceeds it."""
+    def strongest(self, values: Mapping[Labels, float]) -> float | None:
+        """Return the most extreme value in the direction of the threshold."""
         return (min if "<" in self.threshold.operator else max)(
-            found.values(), default=None
+            values.values(), default=None
         )
 
     async def values(
         self, reader: Reader, query: SeriesQuery, known_from_ns: int
     ) -> Measured:
-        """Return what is measured in each step of `query`.
+        """Evaluate the left-hand side for each step of `query`.
 
-        Spans that are counted without ``by`` are 0 in a step without any, if it begins
-        at `known_from_ns` or later: before that, spans may be missing.
+        Counts without ``by`` are 0 for empty steps that start at or after
+        `known_from_ns`. Earlier empty steps have no value, because spans may be
+        missing.
 
         Raises:
-            QueryDeadlineError: It takes too long.
-            InvalidQueryError: There are too many series.
+            QueryDeadlineError: The query timed out.
+            InvalidQueryError: The result has more than `MAX_SERIES` series.
         """
-        counted: dict[Series, Measured] = {}
+        leaf_results: dict[Series, Measured] = {}
         for leaf in self._leaves():
-            if leaf in counted:
+            if leaf in leaf_results:
                 continue
-            page = await reader.series(_of_leaf(query, leaf))
+            page = await reader.series(_leaf_query(query, leaf))
             if page.is_partial:
                 raise QueryDeadlineError(
-                    f"took longer than {query.timeout_s:.0f} s; shorten its range"
+                    f"query timed out after {query.timeout_s:.0f} s; shorten the rule's range"
                 )
-            found = {one.labels: one.values for one in page.series}
-            counted[leaf] = _with_zeros(leaf, found, query, known_from_ns)
-        result = computed(self.measured, query, counted.__getitem__)
+            by_labels = {series.labels: series.values for series in page.series}
+            leaf_results[leaf] = _with_zeros(leaf, by_labels, query, known_from_ns)
+        result = computed(self.measured, query, leaf_results.__getitem__)
         if len(result) > MAX_SERIES:
             raise InvalidQueryError(
-                f"has {len(result)} series; the limit is {MAX_SERIES}: "
-                "name fewer labels after by, or select fewer spans"
+                f"query returned {len(result)} series, the limit is {MAX_SERIES}; "
+                "group by fewer labels or add filters"
             )
         return result
 
     def _leaves(self) -> Iterator[Series]:
-        rest = [self.measured]
-        while rest:
-            match rest.pop():
+        stack = [self.measured]
+        while stack:
+            match stack.pop():
                 case Series() as series:
                     yield series
                 case Narrowed(metrics=inner):
-                    rest.append(inner)
+                    stack.append(inner)
                 case Combined(left=left, right=right):
-                    rest += [right, left]
+                    stack += [right, left]
                 case Literal():
                     pass
 
 
 def label_name(field: str) -> str:
-    """Return what a label is called: a query writes ``.name`` for any scope."""
+    """Return the label name for a field, without the leading dot of unscoped attributes."""
     return field.removeprefix(".")
 
 
 def label_texts(labels: Labels) -> dict[str, str]:
-    """Return labels as text, without those that the spans lack."""
+    """Convert label values to strings, omitting missing and empty ones."""
     return {
         label_name(name): number_text(value) if isinstance(value, float) else str(value)
         for name, value in labels
@@ -154,11 +155,11 @@ def label_texts(labels: Labels) -> dict[str, str]:
 
 
 def number_text(value: float) -> str:
-    """Return a number for people: whole ones with all their digits."""
+    """Format a number for display: integers in full, others to six significant digits."""
     return f"{value:.0f}" if value.is_integer() else f"{value:.6g}"
 
 
-def _of_leaf(query: SeriesQuery, leaf: Series) -> SeriesQuery:
+def _leaf_query(query: SeriesQuery, leaf: Series) -> SeriesQuery:
     return SeriesQuery(
         metrics=leaf,
         start_ns=query.start_ns,
@@ -169,15 +170,15 @@ def _of_leaf(query: SeriesQuery, leaf: Series) -> SeriesQuery:
 
 
 def _with_zeros(
-    leaf: Series, found: Measured, query: SeriesQuery, known_from_ns: int
+    leaf: Series, series: Measured, query: SeriesQuery, known_from_ns: int
 ) -> Measured:
     measure = leaf.measure
     if isinstance(measure, Compare) or measure.by or measure.function not in _COUNTING:
-        return found
-    points: Points = found.get((), (None,) * query.step_count)
+        return series
+    points: Points = series.get((), (None,) * query.step_count)
     return {
         (): tuple(
-            # A rate is told for each step of a series, also where spans may be missing.
+            # The store reports 0 for every empty step, even where spans may be missing.
             (value or 0.0)
             if query.start_ns + step * query.step_ns >= known_from_ns
             else (value or None)

@@ -1,4 +1,4 @@
-"""When rules would have fired, had they been there: the same judging over stored spans."""
+"""Backtesting of alerting rules against stored spans."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -11,22 +11,22 @@ from zerostate.stack.store import Reader, SeriesQuery
 from zerostate.stack.store.records import Labels
 
 MAX_EPISODES: Final = 1_000
-"""Times that one rule fired, of which is told: the last ones."""
+"""Maximum number of firing periods returned per rule. The most recent are kept."""
 
-_PASSES: Final = 12
-"""Evaluations in the time that a rule looks at, at most: each takes a query."""
+_MAX_PASSES: Final = 12
+"""Maximum number of evaluations per rule range. Each needs a separate query."""
 
-_STEPS: Final = 300
-"""Steps of one query: what it returns stays in memory until they are judged."""
+_MAX_STEPS: Final = 300
+"""Maximum number of steps per query, which limits memory use."""
 
 
 @dataclass(frozen=True, slots=True)
 class Episode:
-    """Once that an alert fired.
+    """A period during which an alert was firing.
 
     Attributes:
-        alert: As it was when it began.
-        ended_ns: When it ended; None if it has not.
+        alert: The alert at the time it started firing.
+        ended_ns: When it resolved, or None if it is still firing.
     """
 
     alert: Alert
@@ -36,67 +36,69 @@ class Episode:
 async def episodes(
     group: Group, rule: Rule, reader: Reader, start_ns: int, end_ns: int
 ) -> tuple[Episode, ...]:
-    """Return each time that a rule would have fired, in order.
+    """Return the periods in which `rule` would have fired, in chronological order.
 
-    A rule that is evaluated more than `_PASSES` times in its range is looked at less often.
+    The evaluation interval is widened if there would be more than `_MAX_PASSES` evaluations
+    per rule range.
 
     Raises:
-        QueryError: The query takes too long, or has too many series.
-        StoreUnavailableError: The store cannot answer.
+        QueryError: The query timed out or returned too many series.
+        StoreUnavailableError: The store is unavailable.
     """
-    passes = max(1, min(_PASSES, rule.range_ns // group.interval_ns))
+    passes = max(1, min(_MAX_PASSES, rule.range_ns // group.interval_ns))
     interval_ns = rule.range_ns // passes
     before: Alerts = {}
-    open_since: dict[str, Episode] = {}
-    done: list[Episode] = []
-    chunk_ns = _STEPS * rule.range_ns
-    # A rule does not wait for a whole range of spans before it is evaluated.
+    firing: dict[str, Episode] = {}
+    ended: list[Episode] = []
+    chunk_ns = _MAX_STEPS * rule.range_ns
+    # Live evaluation starts before a full range of spans exists, so start early.
     for from_ns in range(start_ns - rule.range_ns, end_ns, chunk_ns):
-        found = [
+        results = [
             await _values(
                 rule, reader, from_ns + number * interval_ns, end_ns, start_ns
             )
             for number in range(passes)
         ]
-        for now_ns, values in _in_turn(found):
+        for now_ns, values in _chronological(results):
             after = judged(rule, before, values, now_ns=now_ns, interval_ns=interval_ns)
             for key, alert in after.items():
-                if alert.state is State.FIRING and key not in open_since:
-                    open_since[key] = Episode(alert)
-                if alert.state is State.RESOLVED and key in open_since:
-                    done.append(Episode(open_since.pop(key).alert, alert.since_ns))
+                if alert.state is State.FIRING and key not in firing:
+                    firing[key] = Episode(alert)
+                if alert.state is State.RESOLVED and key in firing:
+                    ended.append(Episode(firing.pop(key).alert, alert.since_ns))
             before = after
-    every = [*done, *open_since.values()]
-    every.sort(key=lambda one: one.alert.fired_ns)
-    return tuple(every[-MAX_EPISODES:])
+    periods = [*ended, *firing.values()]
+    periods.sort(key=lambda period: period.alert.fired_ns)
+    return tuple(periods[-MAX_EPISODES:])
 
 
 async def course(
     rule: Rule, reader: Reader, start_ns: int, end_ns: int
 ) -> list[tuple[int, float | None]]:
-    """Return what a rule measured over time: when, in nanoseconds, and what came closest.
+    """Return the rule's most extreme value over time, as (time_ns, value) pairs.
 
     Raises:
-        QueryError: The query takes too long, or has too many series.
-        StoreUnavailableError: The store cannot answer.
+        QueryError: The query timed out or returned too many series.
+        StoreUnavailableError: The store is unavailable.
     """
     points: list[tuple[int, float | None]] = []
-    for from_ns in range(start_ns, end_ns, _STEPS * rule.range_ns):
-        found = await _values(rule, reader, from_ns, end_ns, start_ns)
+    for from_ns in range(start_ns, end_ns, _MAX_STEPS * rule.range_ns):
+        evaluations = await _values(rule, reader, from_ns, end_ns, start_ns)
         points += [
-            (time_ns, rule.expression.strongest(values)) for time_ns, values in found
+            (time_ns, rule.expression.strongest(values))
+            for time_ns, values in evaluations
         ]
     return points
 
 
 _Evaluations = list[tuple[int, dict[Labels, float]]]
-"""Times, and what was measured then."""
+"""Evaluation times, each with the value of every series."""
 
 
 async def _values(
     rule: Rule, reader: Reader, start_ns: int, end_ns: int, known_from_ns: int
 ) -> _Evaluations:
-    count = min(_STEPS, (end_ns - start_ns) // rule.range_ns)
+    count = min(_MAX_STEPS, (end_ns - start_ns) // rule.range_ns)
     if count < 1:
         return []
     query = SeriesQuery(
@@ -105,18 +107,21 @@ async def _values(
         end_ns=start_ns + count * rule.range_ns,
         step_ns=rule.range_ns,
     )
-    found = await rule.expression.values(reader, query, known_from_ns)
+    series = await rule.expression.values(reader, query, known_from_ns)
     evaluations: _Evaluations = [
         (start_ns + (step + 1) * rule.range_ns, {}) for step in range(count)
     ]
-    for labels, points in found.items():
+    for labels, points in series.items():
         for (_, values), value in zip(evaluations, points, strict=True):
             if value is not None:
                 values[labels] = value
     return evaluations
 
 
-def _in_turn(passes: list[_Evaluations]) -> Iterator[tuple[int, dict[Labels, float]]]:
+def _chronological(
+    passes: list[_Evaluations],
+) -> Iterator[tuple[int, dict[Labels, float]]]:
     yield from sorted(
-        (one for evaluations in passes for one in evaluations), key=lambda one: one[0]
+        (entry for evaluations in passes for entry in evaluations),
+        key=lambda entry: entry[0],
     )

@@ -1,4 +1,4 @@
-"""Alerting rules as Prometheus has them, with a TraceQL query each."""
+"""Parser for Prometheus-style alerting rule files with TraceQL expressions."""
 
 import hashlib
 from collections.abc import Callable, Iterator, Mapping
@@ -19,14 +19,13 @@ from zerostate.stack.pipelines.settings import SettingsReader
 from zerostate.units import NS_PER_S, RULE_UNITS, parse_duration
 
 DEFAULT_RANGE_NS: Final = 300 * NS_PER_S
-"""How much time a rule looks at unless told otherwise."""
+"""Default query range of a rule."""
 
 DEFAULT_INTERVAL_NS: Final = 60 * NS_PER_S
-"""Time between two evaluations of a group unless told otherwise."""
+"""Default evaluation interval of a group."""
 
 DEFAULT_OFFSET_NS: Final = 15 * NS_PER_S
-"""How far in the past the time looked at ends unless told otherwise: spans are sent in
-batches, some seconds after they end."""
+"""Default query offset. Spans arrive in batches, several seconds after they end."""
 
 _Name = NewType("_Name", str)
 _Delay = NewType("_Delay", int)
@@ -35,15 +34,15 @@ _Period = NewType("_Period", int)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rule:
-    """When to alert, and what to say then.
+    """An alerting rule.
 
     Attributes:
-        name: What the alert is called.
-        expression: What must hold.
-        range_ns: The time that is looked at.
-        hold_ns: How long it must hold.
-        labels: Added to those of the series.
-        annotations: Texts for people.
+        name: The alert name.
+        expression: The alert condition.
+        range_ns: The query range.
+        hold_ns: How long the condition must hold before the alert fires (``for``).
+        labels: Label templates, added to the series labels.
+        annotations: Templates for human-readable descriptions.
     """
 
     name: str
@@ -55,9 +54,11 @@ class Rule:
 
     @property
     def id(self) -> str:
-        """What its alerts are kept under: its name and labels, which no other rule has."""
-        own = repr((self.name, sorted((key, one.text) for key, one in self.labels)))
-        return hashlib.sha256(own.encode()).hexdigest()[:16]
+        """A stable key for the rule's alerts, hashed from its unique name and labels."""
+        identity = repr(
+            (self.name, sorted((key, template.text) for key, template in self.labels))
+        )
+        return hashlib.sha256(identity.encode()).hexdigest()[:16]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -72,7 +73,7 @@ class Group:
 
 @dataclass(frozen=True, slots=True)
 class RulesFile:
-    """What an operator wants to be alerted of, and where."""
+    """A parsed rules file: rule groups and an optional webhook URL."""
 
     groups: tuple[Group, ...]
     webhook: str | None = None
@@ -83,19 +84,19 @@ class RulesFile:
 
 
 def read_rules(path: Path) -> RulesFile:
-    """Return the rules in a file.
+    """Read and parse a rules file.
 
     Raises:
-        ConfigError: It cannot be read, or as for `parse_rules`.
+        ConfigError: The file is unreadable or invalid.
     """
     return parse_rules(read_text(path, max_bytes=MAX_SETTINGS_BYTES), path)
 
 
 def parse_rules(text: str, path: Path) -> RulesFile:
-    """Return the rules in a text.
+    """Parse the contents of a rules file. `path` is used in error messages.
 
     Raises:
-        ConfigError: Something is wrong with it; names each place, and what was expected.
+        ConfigError: The rules are invalid. The error lists each problem with its line.
     """
     source = YamlText(text, path)
     if source.root is None:
@@ -116,7 +117,8 @@ def parse_rules(text: str, path: Path) -> RulesFile:
         line = source.line(node)
         if (first := first_lines.setdefault(rule.id, line)) != line:
             raise source.error(
-                node, f"an alert {rule.name} with the same labels is in line {first}"
+                node,
+                f"duplicate alert {rule.name}: line {first} has the same name and labels",
             )
         return rule
 
@@ -133,7 +135,7 @@ def parse_rules(text: str, path: Path) -> RulesFile:
     webhook = source.text(file.webhook, "webhook") if file.webhook else None
     if webhook is not None and not _is_http_url(webhook):
         # The value is not quoted, because it may contain a secret.
-        problem = "webhook: expected an address such as http://127.0.0.1:9000/alerts"
+        problem = "webhook: expected an HTTP URL such as http://127.0.0.1:9000/alerts"
         problems += source.error(file.webhook, problem).problems
     if problems:
         raise ConfigError(*problems)
@@ -154,13 +156,13 @@ def _parse_expression(text: str) -> Expression:
 
 
 def _parse_delay(text: str) -> int:
-    # Prometheus has no fractions, so no grammar decides what 1.500s means.
+    # Prometheus has no fractional durations, so no grammar defines what 1.500s means.
     return parse_duration(text, RULE_UNITS, strict=False)
 
 
 def _parse_period(text: str) -> int:
     if (period_ns := _parse_delay(text)) < NS_PER_S:
-        raise ValueError(f"must be at least 1s, is {text}")
+        raise ValueError(f"must be at least 1s, got {text}")
     return period_ns
 
 

@@ -1,4 +1,4 @@
-"""The spans that an alert is about, as a search for them."""
+"""Derivation of a TraceQL search for the spans that an alert measures."""
 
 import json
 import re
@@ -10,34 +10,31 @@ from zerostate.stack.traceql.syntax import Attribute, Compare, Field, Type
 from zerostate.stack.traceql.tokens import tokens
 
 _PLAIN_NAME: Final = re.compile(r"[\w.:/@-]+")
-"""An attribute's name that a query may have without quotes."""
+"""An attribute name that needs no quotes in TraceQL."""
 
 
 def search_behind(
     expression: Expression, labels: Mapping[str, str] | None = None
 ) -> str:
-    """Return the search, in TraceQL, for the spans that an expression measures.
+    """Return a TraceQL search for the spans that `expression` measures.
 
-    Of a calculation with several metrics, those of the first.
-
-    Args:
-        expression: The expression of a rule.
-        labels: Those of one alert; None for the spans of all.
+    If the expression combines several metrics, the first is used. Pass the `labels` of
+    an alert to restrict the search to its series.
     """
     first = expression.first
     if isinstance(first.measure, Compare):
         return "{ }"
-    selected = _up_to(expression.text, first.measure.function)
+    selected = _spanset_before(expression.text, first.measure.function)
     conditions = [
         _condition(field, labels[name])
         for field in first.measure.by
         if labels and (name := label_name(str(field))) in labels
     ]
-    return " | ".join([selected, *(f"{{ {one} }}" for one in conditions)])
+    return " | ".join([selected, *(f"{{ {condition} }}" for condition in conditions)])
 
 
-def _up_to(text: str, function: str) -> str:
-    """Return the search before the first metrics function, without what encloses both."""
+def _spanset_before(text: str, function: str) -> str:
+    """Return the spanset expression before `function`, without enclosing parentheses."""
     opened = [0]
     pipe = 0
     for token in tokens(text):
@@ -55,12 +52,12 @@ def _condition(field: Attribute | Field, value: str) -> str:
     quoted = json.dumps(value, ensure_ascii=False)
     if isinstance(field, Field):
         return f"{field} = {quoted if field.type is Type.STRING else value}"
-    written = str(field)
+    name = str(field)
     if not _PLAIN_NAME.fullmatch(field.name):
-        written = f"{field.scope}.{json.dumps(field.name, ensure_ascii=False)}"
-    # A label is text, but the attribute may be a number or a truth value.
+        name = f"{field.scope}.{json.dumps(field.name, ensure_ascii=False)}"
+    # Labels are strings, but the attribute may be a number or a boolean.
     try:
-        is_plain = value in ("true", "false") or float(value) >= 0
+        is_literal = value in ("true", "false") or float(value) >= 0
     except ValueError:
-        is_plain = False
-    return f"{written} = {quoted}" + (f" || {written} = {value}" if is_plain else "")
+        is_literal = False
+    return f"{name} = {quoted}" + (f" || {name} = {value}" if is_literal else "")

@@ -1,4 +1,4 @@
-"""Tells a webhook what waits in the book, for as long as it takes."""
+"""Delivery of queued alert notifications, with unlimited retries."""
 
 import asyncio
 import json
@@ -14,25 +14,24 @@ from zerostate.stack.alerts.webhook import (
     message,
 )
 
-FIRST_PAUSE_S: Final = 1.0
-"""Pause after the first failure, in seconds; doubled each time."""
+INITIAL_BACKOFF_S: Final = 1.0
+"""Backoff after the first failure. It doubles with each further failure."""
 
-MAX_PAUSE_S: Final = 60.0
-"""Longest pause, in seconds."""
+MAX_BACKOFF_S: Final = 60.0
 
 Post: TypeAlias = Callable[[str, object], Awaitable[None]]
-"""What `Webhook.post` is."""
+"""The signature of `Webhook.post`."""
 
 _log: Final = logging.getLogger(__name__)
 
 
 @final
 class Sender:
-    """Sends notices, the oldest first, until each is confirmed.
+    """Sends queued notifications, oldest first, until each is acknowledged.
 
     Attributes:
-        url: The webhook; None for none.
-        problem: Why the last attempt failed; empty if it did not.
+        url: The webhook URL, or None to disable delivery.
+        problem: The error of the last attempt, or empty if it succeeded.
     """
 
     def __init__(
@@ -42,55 +41,55 @@ class Sender:
         write: Callable[[Callable[[], None]], Awaitable[None]],
         post: Post,
     ) -> None:
-        """Send from `book`, which only `write` changes, by `post`."""
+        """Send the queue of `book` with `post`, routing all its updates through `write`."""
         self.url: str | None = None
         self.problem = ""
         self._book = book
         self._page_url = page_url
         self._write = write
         self._post = post
-        self._woken = asyncio.Event()
+        self._wakeup = asyncio.Event()
 
     def wake(self) -> None:
-        """Say that there may be something to send."""
-        self._woken.set()
+        """Signal that the queue may have new notifications."""
+        self._wakeup.set()
 
     async def run(self) -> None:
-        """Send until cancelled."""
-        pause_s = FIRST_PAUSE_S
+        """Deliver notifications until cancelled."""
+        backoff_s = INITIAL_BACKOFF_S
         while True:
-            await self._woken.wait()
-            self._woken.clear()
+            await self._wakeup.wait()
+            self._wakeup.clear()
             try:
                 await self.send_all()
-            except Exception as error:  # noqa: BLE001  # a bug must not end the stack
-                _log.exception("alerts cannot be delivered to the webhook")
+            except Exception as error:  # noqa: BLE001  # a bug must not crash the stack
+                _log.exception("alerts: webhook delivery failed")
                 self.problem = f"{type(error).__name__}: {error}"
             if not self.problem:
-                pause_s = FIRST_PAUSE_S
+                backoff_s = INITIAL_BACKOFF_S
                 continue
-            await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, MAX_PAUSE_S)
+            await asyncio.sleep(backoff_s)
+            backoff_s = min(2 * backoff_s, MAX_BACKOFF_S)
             self.wake()
 
     async def send_all(self) -> None:
-        """Send what waits. After a failure the notices of other alerts are tried as well."""
+        """Send all queued notifications. A rejected one does not block other alerts."""
         if self.url is None:
             return
         problem = ""
-        refused: set[str] = set()
+        failed: set[str] = set()
         for number, notice in list(self._book.notices.items()):
             alert = json.dumps(dict(notice.labels), sort_keys=True)
-            if alert in refused:
-                # It must not end before it began.
+            if alert in failed:
+                # Preserve the order per alert: "resolved" must not overtake "firing".
                 continue
             try:
                 await self._post(self.url, message(notice, self._page_url))
             except UnconfirmedError as error:
                 if str(error) != self.problem:
-                    _log.warning("alerts: %s; trying again", error)
+                    _log.warning("alerts: %s; retrying", error)
                 self.problem = problem = str(error)
-                refused.add(alert)
+                failed.add(alert)
                 if isinstance(error, UnreachableError):
                     return
             else:

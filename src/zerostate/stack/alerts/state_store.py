@@ -1,8 +1,8 @@
-"""Alerts and unconfirmed notices, on disk: what was told survives whatever happens.
+"""Persistent alert state and notification outbox, stored in SQLite.
 
-An alert and the notice of its new state are written together, before anything is sent, and a
-notice goes once its receiver has confirmed it. So each arrives at least once, and one that
-was confirmed is not repeated, whenever the process dies.
+A state change and its notification are committed together before anything is sent, and
+the notification is deleted once the receiver acknowledges it. Delivery is therefore at
+least once, and an acknowledged notification is not repeated after a crash.
 """
 
 import json
@@ -19,14 +19,13 @@ from zerostate.errors import StoreCorruptError, StoreUnavailableError
 from zerostate.stack.alerts.evaluation import Alerts, Notice
 from zerostate.stack.alerts.states import Alert, State
 
-BOOK_NAME: Final = "alerts.db"
-"""The file's name in the data directory."""
+STATE_FILE_NAME: Final = "alerts.db"
 
 MAX_NOTICES: Final = 10_000
-"""Notices that wait for a receiver; beyond, the oldest go."""
+"""Maximum number of queued notifications. The oldest are dropped first."""
 
 FORMAT: Final = 1
-"""The version of the file's format."""
+"""The file format version."""
 
 _SCHEMA: Final = """
 create table alert(rule text, series text, body text, primary key(rule, series));
@@ -40,24 +39,24 @@ _log: Final = logging.getLogger(__name__)
 
 @final
 class Book:
-    """What a stack knows about its alerts. For one thread at a time.
+    """The alerts and queued notifications of a stack. Not thread-safe.
 
-    If the disk refuses, the book in memory is right all the same, and what is not on disk is
-    written with the next change.
+    If a disk write fails, the in-memory state is still updated, and the write is
+    retried with the next change.
 
     Attributes:
-        alerts: By the id of their rule.
-        notices: What nobody has confirmed yet, by number, oldest first.
+        alerts: The alerts by rule id.
+        notices: Unacknowledged notifications by sequence number, oldest first.
     """
 
     def __init__(self, directory: Path) -> None:
-        """Open the book in a directory, or begin one.
+        """Open or create the state file in `directory`.
 
         Raises:
-            StoreUnavailableError: It cannot be read or written, or another stack uses it.
-            StoreCorruptError: It is damaged, or was written by a newer version.
+            StoreUnavailableError: The file is inaccessible or locked by another stack.
+            StoreCorruptError: The file is corrupt or was written by a newer version.
         """
-        self._path = directory / BOOK_NAME
+        self._path = directory / STATE_FILE_NAME
         try:
             directory.mkdir(mode=_PRIVATE_DIRECTORY, parents=True, exist_ok=True)
             touch_private(self._path)
@@ -81,18 +80,18 @@ class Book:
         except (sqlite3.Error, ValueError, TypeError, LookupError) as error:
             self._db.close()
             raise StoreCorruptError(
-                f"{self._path} is damaged ({error}); without it, alerts begin anew"
+                f"{self._path} is corrupt ({error}); delete it to reset the alert state"
             ) from error
         self._last_number = max(self.notices, default=0)
-        self._unwritten: set[str] = set()
-        self._unwritten_notices: dict[int, Notice | None] = {}
+        self._dirty_rules: set[str] = set()
+        self._dirty_notices: dict[int, Notice | None] = {}
 
     def _prepare(self) -> None:
         self._db.execute("pragma locking_mode=exclusive")
         self._db.execute("begin exclusive")
         version = self._db.execute("pragma user_version").fetchone()[0]
         if version > FORMAT:
-            raise ValueError(f"format {version}, this version knows {FORMAT}")
+            raise ValueError(f"unsupported format version {version}, expected {FORMAT}")
         if not version:
             for statement in _SCHEMA.split(";"):
                 self._db.execute(statement)
@@ -100,62 +99,65 @@ class Book:
         self._db.execute("commit")
 
     def _read_alerts(self) -> dict[str, Alerts]:
-        found: dict[str, dict[str, Alert]] = {}
+        alerts: dict[str, dict[str, Alert]] = {}
         rows = self._db.execute("select rule, series, body from alert")
         for rule, series, body in rows:
             fields = json.loads(body)
             alert = Alert(**{**fields, "state": State(fields["state"])})
-            found.setdefault(rule, {})[series] = alert
-        return dict(found)
+            alerts.setdefault(rule, {})[series] = alert
+        return dict(alerts)
 
     def record(self, rule: str, alerts: Alerts, notices: Iterable[Notice]) -> None:
-        """Put a rule's alerts in the place of its former ones, and add notices.
+        """Replace the alerts of `rule` and enqueue `notices`.
 
         Raises:
-            StoreUnavailableError: The disk refused.
+            StoreUnavailableError: The disk write failed.
         """
         if alerts:
             self.alerts[rule] = alerts
         else:
             self.alerts.pop(rule, None)
-        self._unwritten.add(rule)
+        self._dirty_rules.add(rule)
         new = dict(enumerate(notices, self._last_number + 1))
         self._last_number += len(new)
-        self._unwritten_notices |= new
+        self._dirty_notices |= new
         surplus = list(self.notices)[: max(0, len(self.notices) - MAX_NOTICES)]
         if surplus:
-            _log.error("%d notices of alerts wait; the oldest go", MAX_NOTICES)
+            _log.error(
+                "alerts: notification queue is full (%d); dropping the oldest",
+                MAX_NOTICES,
+            )
         for number in surplus:
             del self.notices[number]
-            self._unwritten_notices[number] = None
+            self._dirty_notices[number] = None
         try:
             self._write()
         finally:
-            # Whoever sends must not see them before.
+            # The sender must not see them before the write has been attempted.
             self.notices.update(new)
 
     def confirm(self, number: int) -> None:
-        """Remove a notice.
+        """Remove an acknowledged notification from the queue.
 
         Raises:
-            StoreUnavailableError: The disk refused, and may bring it back.
+            StoreUnavailableError: The disk write failed, so a restart may resend it.
         """
         if number not in self.notices:
             return
-        self._unwritten_notices[number] = None
+        self._dirty_notices[number] = None
         try:
             self._write()
         finally:
-            # The API counts it as waiting for as long as a restart would send it again.
+            # Remove it last: the API reports it as queued while a restart would resend
+            # it.
             del self.notices[number]
 
     def close(self) -> None:
-        """Close the file."""
         self._db.close()
 
     def _write(self) -> None:
         def write() -> None:
-            for rule in self._unwritten:
+            for rule in self._dirty_rules:
                 self._db.execute("delete from alert where rule=?", (rule,))
                 self._db.executemany(
                     "insert into alert values(?,?,?)",
@@ -164,7 +166,7 @@ class Book:
                         for series, alert in self.alerts.get(rule, {}).items()
                     ],
                 )
-            for number, notice in self._unwritten_notices.items():
+            for number, notice in self._dirty_notices.items():
                 self._db.execute("delete from notice where number=?", (number,))
                 if notice:
                     self._db.execute(
@@ -173,8 +175,8 @@ class Book:
                     )
 
         self._transact(write)
-        self._unwritten.clear()
-        self._unwritten_notices.clear()
+        self._dirty_rules.clear()
+        self._dirty_notices.clear()
 
     def _transact(self, work: Callable[[], None]) -> None:
         try:

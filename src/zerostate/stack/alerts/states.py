@@ -1,4 +1,4 @@
-"""The states of an alert over time. Pure: no clock, no disk."""
+"""The alert state machine, as pure functions."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
@@ -7,41 +7,44 @@ from typing import Final
 
 from zerostate.units import NS_PER_S
 
-RESOLVED_SHOWN_NS: Final = 24 * 3600 * NS_PER_S
-"""How long an alert is still told of after it has ended."""
+RESOLVED_RETENTION_NS: Final = 24 * 3600 * NS_PER_S
+"""How long a resolved alert remains listed."""
 
-_INTERVALS_COUNTED: Final = 2
-"""Of the time between two evaluations, what counts at most: one may have been missed, but
-nobody knows what was while a stack did not run or its machine slept."""
+_MAX_COUNTED_INTERVALS: Final = 2
+"""Maximum number of intervals that one evaluation adds to an alert's pending time.
+
+This tolerates one missed evaluation, but does not count time during which the stack was
+down or the machine was suspended.
+"""
 
 
 class State(StrEnum):
-    """Where an alert is in its life."""
+    """The lifecycle state of an alert."""
 
     INACTIVE = "inactive"
-    """Its expression does not hold. Only rules are told to be so."""
+    """The condition is false. Only rules are reported in this state, never alerts."""
 
     PENDING = "pending"
-    """It holds, but not for long enough."""
+    """The condition is true, but the ``for`` duration has not elapsed."""
 
     FIRING = "firing"
     RESOLVED = "resolved"
-    """It was firing, and holds no longer."""
+    """The alert was firing, and the condition is now false."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Alert:
-    """One series of a rule that is, or was, as the rule says.
+    """A series for which a rule's condition is, or recently was, true.
 
     Attributes:
-        state: Never `State.INACTIVE`.
-        since_ns: When the state began.
-        seen_ns: When the expression was last found to hold.
-        held_ns: For how long it has held.
-        value: What was measured then.
-        labels: What tells it from other alerts.
-        annotations: Texts for people, with the value at which it began to fire.
-        fired_ns: When it began to fire; 0 if it has not.
+        state: The current state, never `State.INACTIVE`.
+        since_ns: When the alert entered this state.
+        seen_ns: The last evaluation in which the condition was true.
+        held_ns: How long the condition has been true.
+        value: The value at `seen_ns`.
+        labels: The labels that identify the alert.
+        annotations: Annotations, rendered with the value at which it started firing.
+        fired_ns: When it started firing, or 0 if it has not fired.
     """
 
     state: State
@@ -55,24 +58,26 @@ class Alert:
 
     @property
     def is_active(self) -> bool:
-        """Whether it is pending or firing."""
+        """Whether the alert is pending or firing."""
         return self.state in (State.PENDING, State.FIRING)
 
 
 def found(before: Alert | None, now: Alert, *, hold_ns: int, interval_ns: int) -> Alert:
-    """Return an alert after an evaluation in which its expression held.
+    """Return the alert after an evaluation in which its condition was true.
 
     Args:
-        before: The alert until then.
-        now: A new pending one, with what was found.
-        hold_ns: How long it must hold until it fires.
-        interval_ns: The time between two evaluations.
+        before: The previous alert, if any.
+        now: A new pending alert with the current value and labels.
+        hold_ns: How long the condition must hold before the alert fires.
+        interval_ns: The evaluation interval.
     """
     if before is not None and before.state is State.FIRING:
         return replace(before, seen_ns=now.seen_ns, value=now.value)
     if before is not None and before.state is State.PENDING:
-        passed_ns = min(now.seen_ns - before.seen_ns, _INTERVALS_COUNTED * interval_ns)
-        held_ns = before.held_ns + max(0, passed_ns)
+        elapsed_ns = min(
+            now.seen_ns - before.seen_ns, _MAX_COUNTED_INTERVALS * interval_ns
+        )
+        held_ns = before.held_ns + max(0, elapsed_ns)
         now = replace(now, since_ns=before.since_ns, held_ns=held_ns)
     if now.held_ns < hold_ns:
         return now
@@ -80,10 +85,10 @@ def found(before: Alert | None, now: Alert, *, hold_ns: int, interval_ns: int) -
 
 
 def not_found(before: Alert, now_ns: int) -> Alert | None:
-    """Return an alert after an evaluation in which its expression did not hold."""
+    """Return the alert after an evaluation with a false condition, or None to drop it."""
     if before.state is State.FIRING:
         return replace(before, state=State.RESOLVED, since_ns=now_ns)
     is_shown = before.state is State.RESOLVED and (
-        now_ns - before.since_ns < RESOLVED_SHOWN_NS
+        now_ns - before.since_ns < RESOLVED_RETENTION_NS
     )
     return before if is_shown else None

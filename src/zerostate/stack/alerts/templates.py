@@ -1,6 +1,6 @@
-"""Texts of rules with ``{{ $value }}`` and ``{{ $labels.name }}`` in them.
+"""Label and annotation templates with ``{{ $value }}`` and ``{{ $labels.name }}``.
 
-Values are put in once, as they are: what a span says is never read as a template.
+Substitution is a single pass, so span data is never interpreted as a template.
 """
 
 import re
@@ -10,7 +10,7 @@ from typing import Final
 
 from zerostate.stack.alerts.expression import label_name, number_text
 
-_PLACE: Final = re.compile(r"\{\{-?\s*(.*?)\s*-?\}\}", re.DOTALL)
+_PLACEHOLDER: Final = re.compile(r"\{\{-?\s*(.*?)\s*-?\}\}", re.DOTALL)
 _VALUE: Final = re.compile(r"\$value(?:\s*\|\s*(\w+))?")
 _LABEL: Final = re.compile(r'\$labels\.(\S+)|index\s+\$labels\s+"([^"]+)"')
 
@@ -34,19 +34,19 @@ _FORMATS: Final[dict[str | None, Callable[[float], str]]] = {
     "humanizePercentage": _percentage,
     "humanizeDuration": _duration,
 }
-"""Prometheus' names, which people know."""
+"""Formatting functions, named as in Prometheus."""
 
 
 @dataclass(frozen=True, slots=True)
 class Template:
-    """A text with places for an alert's value and labels."""
+    """A string with placeholders for an alert's value and labels."""
 
     text: str
 
     def problem(self, label_names: frozenset[str]) -> str:
-        """Return what is wrong with it, given the labels there are; nothing if it is fine."""
-        for place in _PLACE.finditer(self.text):
-            inner = place[1]
+        """Validate against the available labels. Return an error message, or "" if valid."""
+        for placeholder in _PLACEHOLDER.finditer(self.text):
+            inner = placeholder[1]
             if value := _VALUE.fullmatch(inner):
                 if value[1] not in _FORMATS:
                     known = " or ".join(name for name in _FORMATS if name)
@@ -54,20 +54,20 @@ class Template:
             elif not (label := _LABEL.fullmatch(inner)):
                 return (
                     "expected {{ $value }} or {{ $labels.NAME }}, "
-                    f"found “{place[0][:80]}”"
+                    f"found “{placeholder[0][:80]}”"
                 )
             elif label_name(label[1] or label[2]) not in label_names:
-                names = ", ".join(sorted(label_names)) or "none: name them after by"
-                return f"no label is called “{label[1] or label[2]}”; there are {names}"
+                names = ", ".join(sorted(label_names)) or "none (add a by(…) clause)"
+                return f"unknown label “{label[1] or label[2]}”; available: {names}"
         return ""
 
     def filled(self, labels: Mapping[str, str], value: float) -> str:
-        """Return the text of one alert."""
+        """Render the template for one alert."""
 
-        def fill(place: re.Match[str]) -> str:
-            if shown := _VALUE.fullmatch(place[1]):
-                return _FORMATS[shown[1]](value)
-            label = _LABEL.fullmatch(place[1])
+        def substitute(placeholder: re.Match[str]) -> str:
+            if match := _VALUE.fullmatch(placeholder[1]):
+                return _FORMATS[match[1]](value)
+            label = _LABEL.fullmatch(placeholder[1])
             return labels.get(label_name(label[1] or label[2]), "") if label else ""
 
-        return _PLACE.sub(fill, self.text)
+        return _PLACEHOLDER.sub(substitute, self.text)

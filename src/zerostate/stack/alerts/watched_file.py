@@ -1,4 +1,4 @@
-"""The rules file of a running stack, which may change."""
+"""Hot reloading of the rules file."""
 
 import logging
 import os
@@ -15,19 +15,19 @@ _log: Final = logging.getLogger(__name__)
 
 @final
 class WatchedRules:
-    """The rules that are in force: those of the file when it was last right.
+    """The active rules: the last valid version of a rules file.
 
     Attributes:
-        path: The file.
-        rules: What it said.
-        problem: What is wrong with the file now; empty if nothing is.
+        path: The rules file.
+        rules: The active rules.
+        problem: The error from the last reload, or empty if it succeeded.
     """
 
     def __init__(self, path: Path) -> None:
-        """Read a file.
+        """Load the rules file.
 
         Raises:
-            ConfigError: Something is wrong with it.
+            ConfigError: The file is unreadable or invalid.
         """
         self.path: Final = path
         self._stamp = self._seen = _stamp(path)
@@ -35,10 +35,10 @@ class WatchedRules:
         self.problem = ""
 
     def look(self) -> bool:
-        """Read the file if it has changed since; return whether there are new rules.
+        """Reload the file if it has changed, and return whether new rules were loaded.
 
-        Blocks. A file that changes is read once it is the same at two looks: its writer may
-        not be done.
+        This method blocks. A changed file is read only once two consecutive calls see
+        the same version, because it may still be being written.
         """
         before, self._seen = self._seen, _stamp(self.path)
         if self._seen in (None, self._stamp) or self._seen != before:
@@ -48,16 +48,16 @@ class WatchedRules:
             self.rules = read_rules(self.path)
         except ConfigError as error:
             self.problem = str(error)
-            _log.error("alerts: the former rules stay in force: %s", error)
+            _log.error("alerts: reload failed, keeping the previous rules: %s", error)
             return False
         self.problem = ""
-        _log.warning("alerts: %s was read again", self.path)
+        _log.warning("alerts: reloaded %s", self.path)
         return True
 
 
 def _stamp(path: Path) -> _Stamp | None:
     try:
-        found = os.stat(path)  # noqa: PTH116  # one call, as for any path
+        stat = os.stat(path)  # noqa: PTH116  # a single system call
     except OSError:
         return None
-    return found.st_ino, found.st_mtime_ns, found.st_size
+    return stat.st_ino, stat.st_mtime_ns, stat.st_size

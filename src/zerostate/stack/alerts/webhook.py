@@ -1,4 +1,4 @@
-"""Tells a webhook about alerts, as Alertmanager does with a group for each alert."""
+"""Webhook client that uses Alertmanager's payload format, with one group per alert."""
 
 import asyncio
 import json
@@ -14,29 +14,29 @@ if TYPE_CHECKING:
     import httpx
 
 TIMEOUT_S: Final = 10.0
-"""Longest wait for a webhook to answer, in seconds."""
+"""Webhook request timeout."""
 
 _SERVER_ERROR: Final = 500
-_TOO_MANY: Final = 429
+_TOO_MANY_REQUESTS: Final = 429
 _RECEIVER: Final = "webhook"
-_NO_TIME: Final = "0001-01-01T00:00:00Z"
-"""What Alertmanager writes where there is no time yet."""
+_ZERO_TIME: Final = "0001-01-01T00:00:00Z"
+"""Alertmanager's value for an unset timestamp."""
 
 _FNV_OFFSET: Final = 0xCBF29CE484222325
 _FNV_PRIME: Final = 0x100000001B3
-"""Of the 64-bit hash FNV-1a."""
+"""Parameters of the 64-bit FNV-1a hash."""
 
 
 class UnconfirmedError(Exception):
-    """A webhook did not confirm a message."""
+    """The webhook did not acknowledge a notification."""
 
 
 class UnreachableError(UnconfirmedError):
-    """It cannot be expected to confirm others either."""
+    """The webhook is down or overloaded, so other notifications would also fail."""
 
 
 def message(notice: Notice, page_url: str) -> dict[str, object]:
-    """Return what a webhook is sent, in version 4 of Alertmanager's format."""
+    """Build the payload in version 4 of Alertmanager's webhook format."""
     labels = dict(sorted(notice.labels.items()))
     group = ", ".join(f"{name}={json.dumps(text)}" for name, text in labels.items())
     annotations = dict(notice.annotations)
@@ -56,7 +56,7 @@ def message(notice: Notice, page_url: str) -> dict[str, object]:
                 "labels": labels,
                 "annotations": annotations,
                 "startsAt": time_text(notice.starts_ns),
-                "endsAt": time_text(notice.ends_ns) if notice.ends_ns else _NO_TIME,
+                "endsAt": time_text(notice.ends_ns) if notice.ends_ns else _ZERO_TIME,
                 "generatorURL": page_url,
                 "fingerprint": fingerprint(labels),
             }
@@ -65,13 +65,13 @@ def message(notice: Notice, page_url: str) -> dict[str, object]:
 
 
 def time_text(time_ns: int) -> str:
-    """Return a time as in RFC 3339, in UTC and to the second."""
+    """Format a timestamp as RFC 3339, in UTC with second precision."""
     moment = datetime.fromtimestamp(time_ns // NS_PER_S, UTC)
     return moment.isoformat().replace("+00:00", "Z")
 
 
 def fingerprint(labels: Mapping[str, str]) -> str:
-    """Return what stands for an alert's labels, as Alertmanager computes it."""
+    """Return Alertmanager's fingerprint of a label set."""
     value = _FNV_OFFSET
     for pair in sorted(labels.items()):
         for text in pair:
@@ -82,46 +82,47 @@ def fingerprint(labels: Mapping[str, str]) -> str:
 
 @final
 class Webhook:
-    """Calls the addresses that it is given, and no others: no proxy, no redirection."""
+    """An HTTP client for webhooks that ignores proxy settings and redirects."""
 
     def __init__(self) -> None:
         self._client: httpx.AsyncClient | None = None
 
     async def post(self, url: str, content: object) -> None:
-        """Send a message and return once it is confirmed.
+        """Send `content` as JSON and wait for a 2xx response.
+
+        Error messages omit the parts of `url` that may be secret.
 
         Raises:
-            UnconfirmedError: It is not; says why, without what may be secret in `url`.
-            UnreachableError: There is no answer, or one that others would get as well.
+            UnreachableError: The request failed, or the status was 429 or 5xx.
+            UnconfirmedError: The response had any other non-2xx status.
         """
-        import httpx  # noqa: PLC0415  # a quarter of a second, only if there is a webhook
+        import httpx  # noqa: PLC0415  # takes 0.25 s to import
 
         if self._client is None:
             self._client = await asyncio.to_thread(
                 lambda: httpx.AsyncClient(timeout=TIMEOUT_S, trust_env=False)
             )
-        place = urlsplit(url)
-        port = f":{place.port}" if place.port else ""
-        told = f"{place.scheme}://{place.hostname}{port}"
+        parts = urlsplit(url)
+        port = f":{parts.port}" if parts.port else ""
+        origin = f"{parts.scheme}://{parts.hostname}{port}"
         try:
-            # What it answers is of no interest, and may be long.
+            # Stream, so that the unused and possibly large body is not read.
             async with self._client.stream(
                 "POST",
                 url,
-                # In ASCII, for the text of a span may hold what UTF-8 does not.
+                # ASCII-only JSON, because span data may contain unpaired surrogates.
                 content=json.dumps(content),
                 headers={"Content-Type": "application/json"},
             ) as response:
                 status = response.status_code
         except (httpx.HTTPError, httpx.InvalidURL, ValueError) as error:
-            cause = str(error).replace(url, told) or type(error).__name__
-            raise UnreachableError(f"{told} cannot be reached: {cause}") from error
-        if status >= _SERVER_ERROR or status == _TOO_MANY:
-            raise UnreachableError(f"{told} answered {status}")
+            cause = str(error).replace(url, origin) or type(error).__name__
+            raise UnreachableError(f"{origin} is unreachable: {cause}") from error
+        if status >= _SERVER_ERROR or status == _TOO_MANY_REQUESTS:
+            raise UnreachableError(f"{origin} returned HTTP {status}")
         if not response.is_success:
-            raise UnconfirmedError(f"{told} answered {status}")
+            raise UnconfirmedError(f"{origin} returned HTTP {status}")
 
     async def aclose(self) -> None:
-        """Close the connections."""
         if self._client is not None:
             await self._client.aclose()

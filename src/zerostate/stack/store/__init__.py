@@ -1,8 +1,8 @@
-"""Where spans are kept.
+"""Span and log storage.
 
-Receives decoded batches from the collector, hands traces to the query API.
-`contract` says what any backend must do; `DurableStore` is the one of this package,
-`MemoryStore` the one for those who need no disk.
+Stores receive decoded batches from the collector and serve traces to the query API.
+`contract` defines the backend interface. `DurableStore` is the built-in on-disk backend
+and `MemoryStore` the in-memory one.
 """
 
 from zerostate.stack.config.bounds import StoreBounds as StoreBounds

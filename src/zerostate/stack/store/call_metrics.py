@@ -1,4 +1,4 @@
-"""What calls between services add up to: the edges of a service graph."""
+"""Service graph metrics: calls between services, aggregated per edge."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
@@ -20,50 +20,49 @@ CALLERS: Final = (int(SpanKind.CLIENT), int(SpanKind.PRODUCER))
 RECEIVERS: Final = (int(SpanKind.SERVER), int(SpanKind.CONSUMER))
 
 DATABASE_KEYS: Final = ("db.namespace", "db.name", "db.system.name", "db.system")
-"""Attributes of a client span that name the database that it called, the best first."""
+"""Client span attributes that name the target database, in order of precedence."""
 
 EXTERNAL_KEY: Final = "peer.service"
-"""The attribute that names the service that was called."""
+"""The attribute that names the remote service."""
 
 TOPIC_KEYS: Final = ("messaging.destination.name", "messaging.destination")
-"""Attributes of producer and consumer spans that name the topic or queue, the best first."""
+"""Messaging span attributes that name the topic or queue, in order of precedence."""
 
 
 class Connection(IntEnum):
-    """How one service calls another."""
+    """The type of a service graph edge."""
 
     REQUEST = 0
-    """A client span, and the server span below it."""
+    """A client span with a child server span."""
 
     MESSAGING = 1
-    """A producer span, and a consumer span below it."""
+    """A producer span with a child consumer span."""
 
     DATABASE = 2
-    """A client span that names a database, which is not expected to send spans."""
+    """A client span that names a database. Databases are assumed not to emit spans."""
 
     EXTERNAL = 3
-    """A client span that names another service, and no server span."""
+    """A client span that names a remote service and has no server span."""
 
     PUBLISH = 4
-    """A producer span that names a topic, which is called."""
+    """An edge from a producer span's service to its topic."""
 
     CONSUME = 5
-    """A consumer span that names a topic, which calls."""
+    """An edge from a topic to a consumer span's service."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CallMetrics:
-    """What the calls from one service to another add up to at a point in time.
+    """Aggregated calls on one service graph edge in one time step.
 
     Attributes:
-        minute: The point's first minute, counted from 1970.
-        client: The service that calls.
-        server: The service that is called.
-        connection: How.
-        failed: Calls of which one end is an error.
-        client_durations: How long they took for the client.
-        server_durations: How long they took for the server; for the client, if only that
-            is known.
+        minute: The first minute of the step, since the Unix epoch.
+        client: The calling service.
+        server: The called service.
+        connection: The edge type.
+        failed: The number of calls in which either span has an error status.
+        client_durations: Client-side latencies.
+        server_durations: Server-side latencies, or client-side if there is no server span.
     """
 
     minute: int
@@ -76,72 +75,72 @@ class CallMetrics:
 
     @property
     def key(self) -> tuple[int, str, str, int]:
-        """What these calls have in common; metrics are sorted by it."""
+        """The grouping key, which is also the sort key."""
         return self.minute, self.client, self.server, self.connection
 
 
 def _peer_of(span: Span) -> tuple[str, Connection]:
-    """Return what a client span says that it called; an empty name if nothing."""
-    texts = {
+    """Return the name and type of a client span's peer; the name is empty if unknown."""
+    attributes = {
         key: value
         for key, value in span.attributes
         if isinstance(value, str) and span.kind == SpanKind.CLIENT
     }
     for key in DATABASE_KEYS:
-        if name := texts.get(key):
+        if name := attributes.get(key):
             return name, Connection.DATABASE
-    return texts.get(EXTERNAL_KEY, ""), Connection.EXTERNAL
+    return attributes.get(EXTERNAL_KEY, ""), Connection.EXTERNAL
 
 
 def _topic_of(span: Span) -> str:
-    """Return the topic or queue that a span says its message went through."""
+    """Return the span's topic or queue name, or an empty string."""
     attributes = dict(span.attributes)
-    found = (attributes.get(key) for key in TOPIC_KEYS)
-    return next((one for one in found if one and isinstance(one, str)), "")
+    values = (attributes.get(key) for key in TOPIC_KEYS)
+    return next((value for value in values if value and isinstance(value, str)), "")
 
 
 _Call: TypeAlias = tuple[str, str, Connection, StoredSpan, StoredSpan]
-"""Client, server, how it is called, and the spans of both ends."""
+"""Client name, server name, edge type, caller span and receiver span."""
 
 
 def _calls_of(spans: Sequence[StoredSpan]) -> Iterator[_Call]:
     """Yield the calls between services in a trace."""
-    callers = {one.span.span_id: one for one in spans if one.span.kind in CALLERS}
+    callers = {row.span.span_id: row for row in spans if row.span.kind in CALLERS}
     peers = {key: _peer_of(caller.span) for key, caller in callers.items()}
-    answered = set()
-    for one in spans:
-        parent = one.span.parent_span_id
-        if one.span.kind not in RECEIVERS or parent not in callers:
+    paired = set()
+    for row in spans:
+        parent = row.span.parent_span_id
+        if row.span.kind not in RECEIVERS or parent not in callers:
             continue
         caller = callers[parent]
         if peers[parent][1] != Connection.DATABASE:
-            answered.add(parent)
+            paired.add(parent)
             is_message = caller.span.kind == SpanKind.PRODUCER
             kind = Connection.MESSAGING if is_message else Connection.REQUEST
-            names = caller.origin.service_name, one.origin.service_name
-            yield *names, kind, caller, one
+            names = caller.origin.service_name, row.origin.service_name
+            yield *names, kind, caller, row
     for span_id, (name, connection) in peers.items():
-        if name and span_id not in answered:
+        if name and span_id not in paired:
             caller = callers[span_id]
             yield caller.origin.service_name, name, connection, caller, caller
 
 
 def _through_topics(spans: Iterable[StoredSpan]) -> Iterator[_Call]:
-    """Yield what was sent to topics, and what came from them."""
-    for one in spans:
-        service, topic = one.origin.service_name, _topic_of(one.span)
-        if topic and one.span.kind == SpanKind.PRODUCER:
-            yield service, topic, Connection.PUBLISH, one, one
-        elif topic and one.span.kind == SpanKind.CONSUMER:
-            yield topic, service, Connection.CONSUME, one, one
+    """Yield the edges to and from topics."""
+    for row in spans:
+        service, topic = row.origin.service_name, _topic_of(row.span)
+        if topic and row.span.kind == SpanKind.PRODUCER:
+            yield service, topic, Connection.PUBLISH, row, row
+        elif topic and row.span.kind == SpanKind.CONSUMER:
+            yield topic, service, Connection.CONSUME, row, row
 
 
 def call_metrics(
     traces: Iterable[Iterable[StoredSpan]], query: MetricsQuery
 ) -> tuple[CallMetrics, ...]:
-    """Return the answer to `query` over whole traces, one after the other."""
-    found: defaultdict[tuple[int, str, str, Connection], list[tuple[bool, int, int]]]
-    found = defaultdict(list)
+    """Aggregate the calls in complete `traces`. This is the reference implementation."""
+    groups: defaultdict[tuple[int, str, str, Connection], list[tuple[bool, int, int]]]
+    groups = defaultdict(list)
     for trace in traces:
         spans = separate_shared_ids(trace)
         for client, server, connection, caller, receiver in chain(
@@ -150,10 +149,10 @@ def call_metrics(
             minute = query.point_of(caller.span.start_ns)
             if minute is not None and query.service in (None, client, server):
                 ends = caller.span, receiver.span
-                failed = any(one.status.code == StatusCode.ERROR for one in ends)
-                lengths = [min(one.duration_ns, MAX_DURATION_NS) for one in ends]
+                failed = any(span.status.code == StatusCode.ERROR for span in ends)
+                durations = [min(span.duration_ns, MAX_DURATION_NS) for span in ends]
                 key = minute, client, server, connection
-                found[key].append((failed, lengths[0], lengths[1]))
+                groups[key].append((failed, durations[0], durations[1]))
     return tuple(
         CallMetrics(
             minute=minute,
@@ -161,8 +160,8 @@ def call_metrics(
             server=server,
             connection=connection,
             failed=sum(failed for failed, _, _ in calls),
-            client_durations=Durations.of(length_ns for _, length_ns, _ in calls),
-            server_durations=Durations.of(length_ns for _, _, length_ns in calls),
+            client_durations=Durations.of(duration_ns for _, duration_ns, _ in calls),
+            server_durations=Durations.of(duration_ns for _, _, duration_ns in calls),
         )
-        for (minute, client, server, connection), calls in sorted(found.items())
+        for (minute, client, server, connection), calls in sorted(groups.items())
     )

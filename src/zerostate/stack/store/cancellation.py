@@ -1,4 +1,4 @@
-"""Who waits for what a thread works on, and may stop waiting."""
+"""Cancellation tokens for queries that run in worker threads."""
 
 import asyncio
 from collections.abc import Callable, Iterator
@@ -7,58 +7,57 @@ from contextlib import contextmanager
 from threading import local
 from typing import Final, TypeVar, final
 
-_Answer = TypeVar("_Answer")
+_Result = TypeVar("_Result")
 
-_here: Final = local()
+_thread_state: Final = local()
 
 
 @final
 class Asker:
-    """Somebody who waits for an answer.
+    """A token that signals to a worker thread that its result is no longer needed.
 
     Attributes:
-        has_left: Whether nobody needs the answer any more.
-        on_leaving: Called when this becomes so; replaced by whoever can end the work.
+        has_left: Whether the caller has cancelled the query.
+        on_leaving: Called on cancellation. The worker sets it to interrupt its query.
     """
 
     def __init__(self) -> None:
-        """Wait."""
         self.has_left = False
         self.on_leaving: Callable[[], None] = lambda: None
 
     def leave(self) -> None:
-        """Stop waiting."""
+        """Mark the token as cancelled and run its callback."""
         self.has_left = True
         self.on_leaving()
 
     @contextmanager
     def waiting(self) -> Iterator[None]:
-        """Be the one for whom this thread works in the block."""
-        _here.asker = self
+        """Make this the current thread's token for the duration of the block."""
+        _thread_state.token = self
         try:
             yield
         finally:
-            del _here.asker
+            del _thread_state.token
 
 
 def present_asker() -> Asker:
-    """Return the one for whom this thread works; if nobody, one who never leaves."""
-    return getattr(_here, "asker", None) or Asker()
+    """Return the current thread's token, or a new one that is never cancelled."""
+    return getattr(_thread_state, "asker", None) or Asker()
 
 
-async def ask_aside(threads: Executor, question: Callable[[], _Answer]) -> _Answer:
-    """Return the answer to a question, from one of `threads`.
+async def ask_aside(threads: Executor, function: Callable[[], _Result]) -> _Result:
+    """Run `function` in one of `threads` and return its result.
 
-    Whoever is cancelled has left: see `TimeLimits`.
+    Cancelling the awaiting task cancels the thread's token; see `TimeLimits`.
     """
-    asker = Asker()
+    token = Asker()
 
-    def work() -> _Answer:
-        with asker.waiting():
-            return question()
+    def work() -> _Result:
+        with token.waiting():
+            return function()
 
     try:
         return await asyncio.get_running_loop().run_in_executor(threads, work)
     except asyncio.CancelledError:
-        asker.leave()
+        token.leave()
         raise

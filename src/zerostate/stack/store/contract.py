@@ -1,7 +1,7 @@
-"""What every store backend must do.
+"""The interface that every storage backend implements.
 
-`tests/contract/test_store_contract.py` holds each backend to this text. A backend that
-cannot do something opts out there by name; nothing is opted into.
+`tests/contract/test_store_contract.py` verifies each backend against these docstrings.
+Every test applies to every backend unless the backend explicitly opts out.
 """
 
 from collections.abc import Sequence
@@ -30,56 +30,55 @@ from zerostate.stack.traceql.syntax import Attribute, Expression
 
 
 class Writer(Protocol):
-    """Takes batches of spans."""
+    """The write interface of a span store."""
 
     async def write(self, batch: TraceBatch) -> None:
         """Store `batch`.
 
-        MUST return only when the batch is durable: it survives the death of this
-        process, and of the machine as far as its disk keeps promises. A backend that
-        acknowledges earlier MUST say so in its class docstring. When it has returned,
-        a reader of the same store MUST see the batch.
+        MUST return only once the batch is durable: it survives a process crash, and a
+        power failure if the disk honours fsync. A backend that acknowledges earlier
+        MUST document this in its class docstring. After this method returns, readers of
+        the same store MUST see the batch.
 
-        MUST accept the same batch more than once (a client that saw no answer sends
-        again); readers then show each span once. SHOULD store a batch that came a short
-        time ago no second time, for whoever counts. MUST accept a batch without spans.
-        MAY be called concurrently; batches are not ordered among each other. A batch
-        is stored as a whole or not at all, as far as the caller is told.
+        MUST accept duplicate batches, because clients retry after a lost response;
+        readers then return each span once. SHOULD skip a recently stored batch, so that
+        counts stay accurate. MUST accept an empty batch. MAY be called concurrently,
+        with no ordering between batches. The reported outcome applies to the entire
+        batch.
 
-        Cancellation: the batch may or may not have been stored.
+        If the call is cancelled, the batch may or may not have been stored.
 
         Raises:
-            StoreUnavailableError: The backend cannot write now, or is closed. Nothing
-                was acknowledged; the batch MAY turn up after a restart all the same.
+            StoreUnavailableError: The backend is closed or temporarily cannot write.
+                The batch is not acknowledged, but MAY still appear after a restart.
         """
 
 
 @runtime_checkable
 class ProtobufWriter(Writer, Protocol):
-    """A `Writer` that decodes by itself, into the form that it keeps."""
+    """A `Writer` that decodes OTLP protobuf directly into its storage format."""
 
     async def write_protobuf(self, body: bytes) -> Accepted:
         """Store the spans of an ``ExportTraceServiceRequest``, as `write` does.
 
-        Spans that cannot be stored are left out and counted in the answer.
+        Invalid spans are dropped and counted in the result.
 
         Raises:
-            OtlpDecodeError: `body` is no such request; nothing was stored.
+            OtlpDecodeError: `body` is malformed; nothing was stored.
             StoreUnavailableError: See `write`.
         """
 
 
 class Reader(Protocol):
-    """Answers questions about stored spans.
+    """The query interface of a span store.
 
-    Every method MAY run for long and MUST let other work of the event loop go on
-    meanwhile. What it returns is immutable and the caller's to keep. What is written
-    while a method runs MAY be missing from its answer. A question about what is not
-    there has an empty answer, not an error.
+    Every method MAY be slow and MUST NOT block the event loop. Results are immutable
+    and owned by the caller. Spans written during a query MAY be missing from its
+    result. A query for data that does not exist returns an empty result, not an error.
 
-    Two rows equal in trace id, span id, kind and start are one span: which of the two
-    is returned is not specified. Spans of one trace may have been written in any
-    number of batches, in any order.
+    Rows with the same trace id, span id, kind and start time are duplicates of one
+    span; which of them is returned is unspecified. The spans of a trace may have been
+    written in any number of batches, in any order.
     """
 
     async def services(self) -> tuple[str, ...]:
@@ -88,118 +87,119 @@ class Reader(Protocol):
     async def operations(
         self, service: str, kind: int | None = None
     ) -> tuple[Operation, ...]:
-        """Return the operations of `service`, sorted, of all kinds or of one.
+        """Return the operations of `service`, sorted, optionally filtered by span kind.
 
-        Where there are thousands, MAY leave out those that hardly recur.
+        MAY omit rare operations if there are thousands.
         """
 
     async def trace(self, trace_id: bytes) -> Trace | None:
         """Return all stored spans of a trace, or None when there are none.
 
-        MUST return a trace whose root or parents are missing as it is.
+        MUST also return a trace whose root or parent spans are missing.
         """
 
     async def outlined_traces(self, trace_ids: Sequence[bytes]) -> dict[bytes, Trace]:
-        """Return those of some traces that are stored, as with `TraceQuery.outlined`."""
+        """Return the stored traces among `trace_ids`; see `TraceQuery.outlined`."""
 
     async def outlines(
         self, trace_id: bytes, of: Expression | None = None
     ) -> tuple[SpanOutline, ...]:
-        """Return the spans of `trace`, in the same order, without their contents.
+        """Return outlines of a trace's spans, in the same order as `trace`.
 
-        Each has the value of `of`, an attribute or another field, or whether it meets it.
-        MAY refuse a trace of more than a million spans.
+        `SpanOutline.value` holds the result of `of`: the value of an attribute or
+        intrinsic, or whether the span matches a condition. MAY reject traces of more
+        than a million spans.
         """
 
     async def outline_table(self, trace_id: bytes) -> pa.Table:
-        """Return what `outlines` does by column, see `OUTLINE_COLUMNS`.
+        """Return the outlines of a trace as a table with the schema `OUTLINE_COLUMNS`.
 
-        The two ends of a call that share an id are told apart, as in `separate_outlines`.
+        Client and server spans that share an id are separated, as in `separate_outlines`.
         """
 
     async def spans(self, trace_id: bytes, span_id: bytes) -> tuple[StoredSpan, ...]:
-        """Return the spans of a trace that have an id: mostly one, or none."""
+        """Return the spans of a trace that have `span_id`, usually at most one."""
 
     async def trace_ids(self, prefix: str, limit: int) -> tuple[bytes, ...]:
-        """Return the ids of stored traces that begin with `prefix`, sorted.
+        """Return the ids of stored traces that start with `prefix`, sorted.
 
         Args:
             prefix: 1 to 32 lower-case hex digits.
-            limit: How many ids at most: the first ones.
+            limit: The maximum number of ids; the lowest are returned.
         """
 
     async def find_traces(self, query: TraceQuery) -> tuple[Trace, ...]:
-        """Return the traces that `query` describes, whole, newest first.
+        """Return up to `TraceQuery.limit` complete traces that match `query`.
 
-        One span MUST meet all conditions of the query; the trace's other spans come
-        with it. Newest is by the start of the trace's earliest span; among equals the
-        order is that of the trace ids. At most `TraceQuery.limit` traces.
+        A single span MUST match all conditions of the query. Traces are ordered newest
+        first by the start time of their earliest span, and ties by trace id.
         """
 
     async def find_page(self, query: TraceQuery) -> TracePage:
-        """Return what `find_traces` does, and whether `TraceQuery.timeout_s` ran out.
+        """Return the result of `find_traces`, and whether the query timed out.
 
-        With `TraceQuery.after`, the traces that come after that one. With
-        `TraceQuery.longest_first`, those with the longest spans that meet the query.
+        `TraceQuery.after` resumes after the given trace. `TraceQuery.longest_first`
+        orders traces by the duration of their longest matching span.
         """
 
     async def find_spans(self, query: TraceQuery) -> SpanPage:
-        """Return the spans that `query` describes, newest first.
+        """Return the spans that match `query`, newest or longest first.
 
-        Or the longest first. Among equals the order is that of the span ids.
+        Ties are ordered by span id.
         """
 
     async def series(self, query: SeriesQuery) -> SeriesPage:
-        """Return the series that `query` describes, sorted by their labels' texts.
+        """Evaluate a TraceQL metrics query and return its series, sorted by label.
 
-        What is computed of a span counts for the step that the span started in.
+        Each span contributes to the step that contains its start time.
         """
 
     async def attributes(self) -> tuple[Attribute, ...]:
-        """Return the attributes that stored spans have, sorted by their texts.
+        """Return the attribute names in use, sorted by their TraceQL spelling.
 
-        Where there are thousands, MAY leave some out.
+        MAY omit some if there are thousands.
         """
 
     async def operation_metrics(
         self, query: MetricsQuery
     ) -> tuple[OperationMetrics, ...]:
-        """Return what the spans that `query` describes add up to, sorted.
+        """Return aggregated metrics for the spans that match `query`, sorted.
 
-        Once for each point in time, service, operation, kind and status that has spans.
-        A span that came in two requests that differ MAY count twice. Where there are
-        thousands of operations, those that hardly recur MAY be one, `OTHER_OPERATIONS`.
+        There is one entry for each non-empty combination of time step, service,
+        operation, kind and status. A span received in two different requests MAY be
+        counted twice. If there are thousands of operations, rare ones MAY be merged
+        into `OTHER_OPERATIONS`.
         """
 
     async def call_metrics(self, query: MetricsQuery) -> tuple[CallMetrics, ...]:
-        """Return what the calls from service to service add up to, sorted.
+        """Return aggregated metrics for calls between services, sorted.
 
-        Once for each point in time, client, server and kind of connection. A call belongs
-        to the minute in which its client or producer span started, and to both services.
-        It has a server or consumer span, whose parent that is and which started within an
-        hour of it, or an attribute that names whom it called. Where several server spans
-        have one client span, all but one MAY be overlooked.
+        There is one entry per time step, client, server and connection type. A call is
+        attributed to both services, and to the minute in which its client or producer
+        span started. That span needs either a child server or consumer span that
+        started within an hour of it, or an attribute that names the peer. If a client
+        span has several server spans, all but one MAY be ignored.
 
-        Producer and consumer spans that name a topic also count as a call each, to it and
-        from it.
+        A producer or consumer span that names a topic also counts as a call to or from
+        that topic.
         """
 
     async def links(self, trace_id: bytes) -> tuple[TraceLink, ...]:
         """Return the links between this trace and others, in both directions, sorted.
 
-        Each once. A link to a trace that is not stored is returned too. Links within
-        the trace are not. Works for a trace that is not stored itself, but that others
-        link to. MAY be bounded; a bound MUST be at least 1,000 links.
+        The result has no duplicates. It includes links to traces that are not stored
+        and excludes links within the trace. The trace itself need not be stored. The
+        number of links MAY be limited, but the limit MUST be at least 1,000.
         """
 
     async def dependencies(
         self, start_min_ns: int, start_max_ns: int
     ) -> tuple[Dependency, ...]:
-        """Return the calls from service to service, sorted.
+        """Return call counts between services, sorted.
 
-        Counts each span that started in the range and whose parent is stored, also
-        when both belong to one service; the parent may have started outside of the
-        range, but one that did by more than an hour MAY be overlooked. A server span
-        that shares its client's id is the client span's child (`separate_shared_ids`).
-        Of more than a million spans, MAY count only what `call_metrics` does.
+        Counts each span that started in the range and whose parent is stored, even if
+        both belong to the same service. The parent may have started outside the range,
+        but MAY be ignored if it is more than an hour outside. A server span that shares
+        its client's id is that client span's child (`separate_shared_ids`). Above a
+        million spans, MAY count only the calls that `call_metrics` counts.
         """

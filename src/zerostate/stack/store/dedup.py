@@ -1,4 +1,4 @@
-"""Spans that were stored more than once."""
+"""Deduplication of spans that were stored more than once."""
 
 from collections.abc import Iterable, Sequence
 
@@ -7,24 +7,20 @@ from zerostate.units import NS_PER_US
 
 
 def each_once(spans: Iterable[StoredSpan]) -> list[StoredSpan]:
-    """Return each span of a trace once, as the copy whose start is the most precise.
+    """Deduplicate a trace's spans, preferring the copy with the most precise start time.
 
-    A trace that comes back in Jaeger's JSON has lost what is below a microsecond.
+    A trace re-imported from Jaeger JSON has its timestamps truncated to microseconds.
     """
-    given = list(spans)
-    keys = [(one.span.span_id, one.span.kind, one.span.start_ns) for one in given]
-    return [given[place] for place in places_once(keys)]
+    rows = list(spans)
+    keys = [(row.span.span_id, row.span.kind, row.span.start_ns) for row in rows]
+    return [rows[index] for index in places_once(keys)]
 
 
 def places_once(spans: Sequence[tuple[bytes, int, int]]) -> list[int]:
-    """Return where the spans are that `each_once` returns.
-
-    Args:
-        spans: The id of each, its kind and its start.
-    """
-    found: dict[tuple[bytes, int, int], int] = {}
-    for place, (span_id, kind, start_ns) in enumerate(spans):
+    """Return the indices that `each_once` selects, given (id, kind, start) tuples."""
+    indices: dict[tuple[bytes, int, int], int] = {}
+    for index, (span_id, kind, start_ns) in enumerate(spans):
         key = span_id, kind, start_ns // NS_PER_US
-        if start_ns > spans[found.setdefault(key, place)][2]:
-            found[key] = place
-    return list(found.values())
+        if start_ns > spans[indices.setdefault(key, index)][2]:
+            indices[key] = index
+    return list(indices.values())

@@ -1,4 +1,4 @@
-"""An index in memory over the spans of one generation."""
+"""In-memory index of the spans in one generation."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -30,7 +30,7 @@ class TraceRows:
 
 @dataclass(slots=True)
 class GenerationIndex:
-    """All that a reader asks of one generation. Not safe for threads."""
+    """Lookup tables for one generation of spans. Not thread-safe."""
 
     span_count: int = 0
     traces: dict[bytes, TraceRows] = field(default_factory=dict)
@@ -39,21 +39,20 @@ class GenerationIndex:
     links: dict[bytes, set[TraceLink]] = field(default_factory=dict)
 
     def add(self, resource_spans: tuple[ResourceSpans, ...]) -> None:
-        """Add the spans of a batch."""
         for row in _rows(resource_spans):
             self._add_row(row)
 
     def _add_row(self, row: StoredSpan) -> None:
         span, service = row.span, row.origin.service_name
-        found = self.traces.get(span.trace_id)
-        if found is None:
-            found = TraceRows(span.start_ns, span.start_ns)
-            self.traces[span.trace_id] = found
-        elif span.start_ns < found.first_start_ns:
-            found.first_start_ns = span.start_ns
-        elif span.start_ns > found.last_start_ns:
-            found.last_start_ns = span.start_ns
-        found.rows.append(row)
+        entry = self.traces.get(span.trace_id)
+        if entry is None:
+            entry = TraceRows(span.start_ns, span.start_ns)
+            self.traces[span.trace_id] = entry
+        elif span.start_ns < entry.first_start_ns:
+            entry.first_start_ns = span.start_ns
+        elif span.start_ns > entry.last_start_ns:
+            entry.last_start_ns = span.start_ns
+        entry.rows.append(row)
         self.span_count += 1
         self.traces_of_service.setdefault(service, set()).add(span.trace_id)
         self.operations.setdefault(service, set()).add(Operation(span.name, span.kind))
@@ -61,36 +60,40 @@ class GenerationIndex:
             self._add_links(row)
 
     def _add_links(self, row: StoredSpan) -> None:
-        own = row.span
-        for link in own.links:
-            if link.trace_id == own.trace_id:
+        span = row.span
+        for link in span.links:
+            if link.trace_id == span.trace_id:
                 continue
-            self.links.setdefault(own.trace_id, set()).add(
-                TraceLink("out", link.trace_id, link.span_id, own.span_id)
+            self.links.setdefault(span.trace_id, set()).add(
+                TraceLink("out", link.trace_id, link.span_id, span.span_id)
             )
             self.links.setdefault(link.trace_id, set()).add(
-                TraceLink("in", own.trace_id, own.span_id, link.span_id)
+                TraceLink("in", span.trace_id, span.span_id, link.span_id)
             )
 
 
 def traces_of(batch: TraceBatch) -> tuple[Trace, ...]:
-    """Return the traces of a batch that is not stored, by their first span in it.
+    """Group the spans of a batch into traces, in order of first appearance.
 
-    Spans keep the order of the batch, duplicates included.
+    Spans stay in batch order and are not deduplicated.
     """
     index = GenerationIndex()
     index.add(batch.resource_spans)
-    return tuple(Trace(key, tuple(one.rows)) for key, one in index.traces.items())
+    return tuple(Trace(key, tuple(entry.rows)) for key, entry in index.traces.items())
 
 
 def _rows(resource_spans: tuple[ResourceSpans, ...]) -> Iterator[StoredSpan]:
-    for of_resource in resource_spans:
-        resource: Resource = of_resource.resource
+    for resource_group in resource_spans:
+        resource: Resource = resource_group.resource
         service = service_name(resource)
-        for of_scope in of_resource.scope_spans:
-            scope: Scope = of_scope.scope
+        for scope_group in resource_group.scope_spans:
+            scope: Scope = scope_group.scope
             origin = SpanOrigin(
-                resource, scope, of_resource.schema_url, of_scope.schema_url, service
+                resource,
+                scope,
+                resource_group.schema_url,
+                scope_group.schema_url,
+                service,
             )
-            for span in of_scope.spans:
+            for span in scope_group.spans:
                 yield StoredSpan(span, origin)

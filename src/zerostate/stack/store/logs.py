@@ -1,4 +1,4 @@
-"""Log records as a store gives them out, and how they are asked for."""
+"""Query types and interfaces for log storage."""
 
 from dataclasses import dataclass
 from typing import Protocol, TypeAlias
@@ -16,7 +16,7 @@ from zerostate.stack.traceql.tags import TagCondition
 
 @dataclass(frozen=True, slots=True)
 class StoredLog:
-    """A log record and where it came from."""
+    """A log record with its resource and scope."""
 
     record: LogRecord
     origin: SpanOrigin
@@ -24,21 +24,21 @@ class StoredLog:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LogQuery:
-    """Which log records to find: those that meet every condition.
+    """A log search. A record must match every condition.
 
     Attributes:
-        service: Its resource's service name; None for any.
-        severity_min: The lowest severity; 0 for any, unknown ones included.
-        words: Texts that must be in its body, in any case.
-        tags: Conditions on attributes of it, its resource or its scope.
-        trace_id: The trace that it belongs to; empty for any, or none.
-        span_id: The span, likewise.
-        start_ns: The earliest time, inclusive.
-        end_ns: The latest, inclusive.
-        limit: The most records to return, at least 1.
-        after: Where the page before this one ended: see `LogPage.after`.
-        oldest_first: The order; else the newest come first.
-        timeout_s: Seconds after which what was found by then is returned.
+        service: The service name, or None for any.
+        severity_min: The minimum severity; 0 also matches unspecified severities.
+        words: Substrings that the body must contain, case-insensitive.
+        tags: Conditions on record, resource or scope attributes.
+        trace_id: The trace id; empty disables the filter.
+        span_id: The span id; empty disables the filter.
+        start_ns: The start of the time range, inclusive.
+        end_ns: The end of the time range, inclusive.
+        limit: The maximum number of records, at least 1.
+        after: The pagination cursor from `LogPage.after`.
+        oldest_first: Sort in ascending time order instead of newest first.
+        timeout_s: The timeout, after which a partial result is returned.
     """
 
     service: str | None = None
@@ -57,14 +57,14 @@ class LogQuery:
 
 @dataclass(frozen=True, slots=True)
 class LogPage:
-    """Some of the log records that a query describes.
+    """One page of log search results.
 
     Attributes:
-        logs: They, in the order asked for.
-        after: Where this page ended, if there may be more: the time of the last record,
-            and how many of that time came before the next page.
-        is_partial: The time for the query ran out, and there may be more, nearer ones
-            among them.
+        logs: The records, in the requested order.
+        after: The cursor for the next page, if there may be one: the last record's
+            timestamp and the number of records already returned with that timestamp.
+        is_partial: The query timed out. Records may be missing, including ones that
+            sort before those returned.
     """
 
     logs: tuple[StoredLog, ...]
@@ -73,35 +73,34 @@ class LogPage:
 
 
 LogVolume: TypeAlias = dict[int, dict[int, int]]
-"""Numbers of log records, by the place of their severity among `SEVERITIES`, from 1 on (0 for
-none), and by step."""
+"""Record counts by severity level (1-based index into `SEVERITIES`, or 0) and step."""
 
 
 class LogWriter(Protocol):
-    """Keeps log records."""
+    """The write interface of a log store."""
 
     async def write_protobuf(self, body: bytes) -> Accepted:
         """Store the records of an ``ExportLogsServiceRequest``, as `Writer.write` does.
 
         Raises:
-            OtlpDecodeError: `body` is no such request; nothing was stored.
-            StoreUnavailableError: They cannot be stored now.
+            OtlpDecodeError: `body` is malformed; nothing was stored.
+            StoreUnavailableError: The backend temporarily cannot write.
         """
 
 
 class LogReader(Protocol):
-    """Finds log records. Its methods raise StoreUnavailableError if it cannot now."""
+    """The query interface of a log store. Methods may raise `StoreUnavailableError`."""
 
     async def find(self, query: LogQuery) -> LogPage:
-        """Return the records that `query` describes."""
+        """Return one page of the records that match `query`."""
 
     async def volume(self, query: LogQuery, step_ns: int) -> LogVolume:
-        """Return how many records meet a query, in steps from `LogQuery.start_ns` on.
+        """Count the matching records per step, starting at `LogQuery.start_ns`.
 
-        Where many attributes are in use, MAY count a few that lack what is asked for.
+        With many distinct attributes, the counts MAY include a few false positives.
 
         Raises:
-            QueryDeadlineError: It took too long.
+            QueryDeadlineError: The query timed out.
         """
 
     async def services(self) -> tuple[str, ...]:

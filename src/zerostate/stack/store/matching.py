@@ -1,4 +1,4 @@
-"""Which spans match a `TraceQuery`, and in which order; shared by all stores."""
+"""Span matching and sort order for `TraceQuery`, shared by all stores."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from functools import reduce

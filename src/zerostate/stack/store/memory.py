@@ -1,4 +1,4 @@
-"""The reader over generations in memory, and the store that has nothing else."""
+"""The in-memory store and its reader."""
 
 import asyncio
 import itertools
@@ -55,157 +55,171 @@ from zerostate.stack.store.span_metrics import (
 )
 from zerostate.stack.traceql.syntax import Attribute, Expression, Scope
 
-_TRACES_A_TURN: Final = 256
-"""Traces looked at before others may run: about 1 ms of work."""
+_TRACES_PER_YIELD: Final = 256
+"""Traces to scan before yielding to the event loop: about 1 ms of work."""
 
 
 @final
 class MemoryReader:
-    """A `Reader` over generations that its owner adds and drops.
+    """A `Reader` over in-memory generations, which its owner adds and drops.
 
-    For one event loop: the owner changes `generations` on the loop's thread only.
+    Not thread-safe: modify `generations` only on the event loop's thread. Query
+    timeouts are ignored, because this reader is meant for small data sets.
     """
 
     def __init__(self) -> None:
         self.generations: dict[int, GenerationIndex] = {}
 
     async def services(self) -> tuple[str, ...]:
-        """See `Reader.services`."""
         return tuple(
-            sorted({name for one in self._newest_first() for name in one.operations})
+            sorted(
+                {
+                    name
+                    for generation in self._newest_first()
+                    for name in generation.operations
+                }
+            )
         )
 
     async def operations(
         self, service: str, kind: int | None = None
     ) -> tuple[Operation, ...]:
-        """See `Reader.operations`."""
-        found: set[Operation] = set()
+        operations: set[Operation] = set()
         for generation in self._newest_first():
-            found |= generation.operations.get(service, set())
-        return tuple(sorted(one for one in found if kind is None or one.kind == kind))
+            operations |= generation.operations.get(service, set())
+        return tuple(
+            sorted(
+                operation
+                for operation in operations
+                if kind is None or operation.kind == kind
+            )
+        )
 
     async def trace(self, trace_id: bytes) -> Trace | None:
-        """See `Reader.trace`."""
         return self._trace(trace_id)
 
     async def outlined_traces(self, trace_ids: Sequence[bytes]) -> dict[bytes, Trace]:
-        """See `Reader.outlined_traces`."""
-        return {one: trace for one in trace_ids if (trace := self._trace(one))}
+        return {
+            trace_id: trace
+            for trace_id in trace_ids
+            if (trace := self._trace(trace_id))
+        }
 
     async def outlines(
         self, trace_id: bytes, of: Expression | None = None
     ) -> tuple[SpanOutline, ...]:
-        """See `Reader.outlines`."""
         trace = self._trace(trace_id)
         if trace is None:
             return ()
         tree = TraceTree(trace)
         return tuple(
-            outline_of(one, None if of is None else label(values(of, one, tree)))
-            for one in trace.spans
+            outline_of(row, None if of is None else label(values(of, row, tree)))
+            for row in trace.spans
         )
 
     async def outline_table(self, trace_id: bytes) -> pa.Table:
-        """See `Reader.outline_table`."""
         return outline_table(separate_outlines(await self.outlines(trace_id)))
 
     async def spans(self, trace_id: bytes, span_id: bytes) -> tuple[StoredSpan, ...]:
-        """See `Reader.spans`."""
-        found = collapse(self._rows(trace_id))
-        return tuple(one for one in found if one.span.span_id == span_id)
+        rows = collapse(self._rows(trace_id))
+        return tuple(row for row in rows if row.span.span_id == span_id)
 
     async def trace_ids(self, prefix: str, limit: int) -> tuple[bytes, ...]:
-        """See `Reader.trace_ids`."""
         first, last = (bytes.fromhex(prefix.ljust(32, digit)) for digit in "0f")
-        found: set[bytes] = set()
+        ids: set[bytes] = set()
         for generation in self._newest_first():
-            found.update(one for one in generation.traces if first <= one <= last)
+            ids.update(
+                trace_id for trace_id in generation.traces if first <= trace_id <= last
+            )
             await asyncio.sleep(0)
-        return tuple(sorted(found)[:limit])
+        return tuple(sorted(ids)[:limit])
 
     async def find_traces(self, query: TraceQuery) -> tuple[Trace, ...]:
-        """See `Reader.find_traces`."""
         if query.longest_first:
             page = await self.find_spans(replace(query, limit=sys.maxsize))
             ids = dict.fromkeys(row.span.trace_id for row in page.spans)
             longest = map(self._trace, itertools.islice(ids, query.limit))
             return tuple(filter(None, longest))
         query = self._with_links(query)
-        found: list[Trace] = []
+        traces: list[Trace] = []
         after = None if query.after is None else (-query.after[0], query.after[1])
         for number, trace_id in enumerate(self._candidates(query)):
-            if number % _TRACES_A_TURN == _TRACES_A_TURN - 1:
+            if number % _TRACES_PER_YIELD == _TRACES_PER_YIELD - 1:
                 await asyncio.sleep(0)
             trace = self._trace(trace_id)
-            # Retention may have dropped it while we let others run.
+            # Retention may have dropped the trace while this task yielded.
             if trace is None or not any(matching_spans(query, trace)):
                 continue
             if after is None or (-trace.spans[0].span.start_ns, trace_id) > after:
-                found.append(trace)
-            if len(found) >= query.limit:
+                traces.append(trace)
+            if len(traces) >= query.limit:
                 break
-        return tuple(found)
+        return tuple(traces)
 
     async def find_page(self, query: TraceQuery) -> TracePage:
-        """See `Reader.find_page`. Has no deadline: it holds but a handful."""
         return TracePage(await self.find_traces(query))
 
     async def find_spans(self, query: TraceQuery) -> SpanPage:
-        """See `Reader.find_spans`. Has no deadline either."""
         query = self._with_links(query)
-        found = [
+        rows = [
             row
             for trace_id in self._candidates(query)
             if (trace := self._trace(trace_id)) is not None
             for row in matching_spans(query, trace)
         ]
-        found.sort(key=longest_first if query.longest_first else newest_first)
+        rows.sort(key=longest_first if query.longest_first else newest_first)
         if query.after is not None and not query.longest_first:
             start_ns, span_id = query.after
             last = (-start_ns, span_id)
-            found = [row for row in found if newest_first(row)[:2] > last]
-        return SpanPage(tuple(found[: query.limit]))
+            rows = [row for row in rows if newest_first(row)[:2] > last]
+        return SpanPage(tuple(rows[: query.limit]))
 
     async def series(self, query: SeriesQuery) -> SeriesPage:
-        """See `Reader.series`. Has no deadline either."""
         return SeriesPage(sorted_series(measured_series(query, self._traces())))
 
     async def attributes(self) -> tuple[Attribute, ...]:
-        """See `Reader.attributes`."""
-        found = {
+        attributes = {
             Attribute(scope, name)
-            for held in self._newest_first()
-            for rows in held.traces.values()
+            for generation in self._newest_first()
+            for rows in generation.traces.values()
             for row in rows.rows
             for scope, name in attribute_names(row)
         }
-        return tuple(sorted(found, key=str))
+        return tuple(sorted(attributes, key=str))
 
     async def operation_metrics(
         self, query: MetricsQuery
     ) -> tuple[OperationMetrics, ...]:
-        """See `Reader.operation_metrics`."""
-        trace_ids = {one for each in self._newest_first() for one in each.traces}
+        trace_ids = {
+            trace_id
+            for generation in self._newest_first()
+            for trace_id in generation.traces
+        }
         return operation_metrics(
-            (row for one in trace_ids for row in collapse(self._rows(one))), query
+            (row for trace_id in trace_ids for row in collapse(self._rows(trace_id))),
+            query,
         )
 
     async def call_metrics(self, query: MetricsQuery) -> tuple[CallMetrics, ...]:
-        """See `Reader.call_metrics`."""
-        trace_ids = {one for each in self._newest_first() for one in each.traces}
-        return call_metrics((collapse(self._rows(one)) for one in trace_ids), query)
+        trace_ids = {
+            trace_id
+            for generation in self._newest_first()
+            for trace_id in generation.traces
+        }
+        return call_metrics(
+            (collapse(self._rows(trace_id)) for trace_id in trace_ids), query
+        )
 
     async def links(self, trace_id: bytes) -> tuple[TraceLink, ...]:
-        """See `Reader.links`. At most `MAX_LINKS`."""
-        found: set[TraceLink] = set()
+        """Return at most `MAX_LINKS` links."""
+        links: set[TraceLink] = set()
         for generation in self._newest_first():
-            found |= generation.links.get(trace_id, set())
-        return tuple(sorted(found)[:MAX_LINKS])
+            links |= generation.links.get(trace_id, set())
+        return tuple(sorted(links)[:MAX_LINKS])
 
     async def dependencies(
         self, start_min_ns: int, start_max_ns: int
     ) -> tuple[Dependency, ...]:
-        """See `Reader.dependencies`."""
         calls: Counter[tuple[str, str]] = Counter()
         trace_ids = {
             trace_id
@@ -215,7 +229,7 @@ class MemoryReader:
             and rows.first_start_ns <= start_max_ns
         }
         for number, trace_id in enumerate(trace_ids):
-            if number % _TRACES_A_TURN == _TRACES_A_TURN - 1:
+            if number % _TRACES_PER_YIELD == _TRACES_PER_YIELD - 1:
                 await asyncio.sleep(0)
             rows = separate_shared_ids(collapse(self._rows(trace_id)))
             service_of = {row.span.span_id: row.origin.service_name for row in rows}
@@ -236,8 +250,12 @@ class MemoryReader:
         return replace(query, traceql=traceql)
 
     def _traces(self) -> Iterator[Trace]:
-        for one in {one for held in self._newest_first() for one in held.traces}:
-            if (trace := self._trace(one)) is not None:
+        for trace_id in {
+            trace_id
+            for generation in self._newest_first()
+            for trace_id in generation.traces
+        }:
+            if (trace := self._trace(trace_id)) is not None:
                 yield trace
 
     def _newest_first(self) -> list[GenerationIndex]:
@@ -245,9 +263,9 @@ class MemoryReader:
 
     def _rows(self, trace_id: bytes) -> list[StoredSpan]:
         parts = [
-            found.rows
-            for one in self.generations.values()
-            if (found := one.traces.get(trace_id)) is not None
+            entry.rows
+            for generation in self.generations.values()
+            if (entry := generation.traces.get(trace_id)) is not None
         ]
         return parts[0] if len(parts) == 1 else list(itertools.chain(*parts))
 
@@ -256,7 +274,7 @@ class MemoryReader:
         return Trace(trace_id, tuple(collapse(rows))) if rows else None
 
     def _candidates(self, query: TraceQuery) -> list[bytes]:
-        """Return ids of traces that may fit by service and time, newest first."""
+        """Return the ids of candidate traces by service and time range, newest first."""
         overlapping: set[bytes] = set()
         for generation in self.generations.values():
             for trace_id, rows in generation.traces.items():
@@ -271,19 +289,18 @@ class MemoryReader:
                 for generation in self.generations.values()
                 for trace_id in generation.traces_of_service.get(query.service, ())
             }
-        return sorted(overlapping, key=lambda one: (-self._start_ns(one), one))
+        return sorted(overlapping, key=lambda key: (-self._start_ns(key), key))
 
     def _start_ns(self, trace_id: bytes) -> int:
-        # Of the copy of each span that is kept: another may start earlier.
+        # Deduplicate first: a discarded copy of a span may start earlier.
         return collapse(self._rows(trace_id))[0].span.start_ns
 
 
 @final
 class MemoryStore:
-    """A store that keeps nothing: `write` acknowledges what is in memory only.
+    """An unbounded, non-durable store for tests and for inspecting a few traces.
 
-    Deviates from `Writer` in that alone. Unbounded; for tests and for looking at a
-    handful of traces.
+    It follows the `Writer` contract, except that acknowledged batches exist only in memory.
     """
 
     def __init__(self) -> None:
@@ -292,11 +309,9 @@ class MemoryStore:
         self.reader.generations[0] = self._index
 
     async def write(self, batch: TraceBatch) -> None:
-        """See `Writer.write`."""
         self._index.add(batch.resource_spans)
 
     async def write_protobuf(self, body: bytes) -> Accepted:
-        """See `ProtobufWriter.write_protobuf`."""
         request = decode_protobuf(body)
         await self.write(request.batch)
         return Accepted(
@@ -305,7 +320,7 @@ class MemoryStore:
 
 
 def attribute_names(row: StoredSpan) -> Iterator[tuple[Scope, str]]:
-    """Yield the attributes of a span, of what it belongs to and of what is in it."""
+    """Yield the scope and name of every attribute of a span, including nested ones."""
     span, origin = row.span, row.origin
     yield Scope.RESOURCE, "service.name"
     for scope, attributes in (

@@ -1,4 +1,4 @@
-"""Spans without their contents: what it takes to draw a trace of any size."""
+"""Span outlines: the minimum data needed to render a trace of any size."""
 
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
@@ -13,16 +13,16 @@ from zerostate.trace_analysis.clock_skew import TimedSpan, host_of
 
 
 class SpanOutline(NamedTuple):
-    """A span's place in its trace.
+    """A span's ids, timing and name, without attributes, events or links.
 
-    A plain tuple, because traces have tens of thousands of them.
+    This is a named tuple because a trace can have tens of thousands of spans.
     """
 
     stored_id: bytes
-    """The span's id as it was sent."""
+    """The span id as received."""
 
     span_id: bytes
-    """The same, unless the span shares it with its client: see `separate_outlines`."""
+    """Equal to `stored_id` unless the client span shares it; see `separate_outlines`."""
 
     parent_id: bytes
     """Empty for a root."""
@@ -34,23 +34,23 @@ class SpanOutline(NamedTuple):
     service: str
     name: str
     host: str
-    """What names the host that timed the span; empty if nothing does."""
+    """The identifier of the host that recorded the span, or empty if unknown."""
 
     resource: str
-    """A text that the spans of one resource share."""
+    """An opaque key that is equal for spans of the same resource."""
 
     value: Label = None
-    """Whatever else was asked for."""
+    """The value of the requested expression, if any."""
 
     @property
     def timed(self) -> TimedSpan:
-        """The span's times, and whose clock they are by."""
+        """The span's timing and clock identity, for clock skew adjustment."""
         return TimedSpan(
             self.span_id,
             self.parent_id,
             self.start_ns,
             self.start_ns + self.duration_ns,
-            # What describes itself alike is most likely one process.
+            # Identical resources most likely belong to the same process.
             self.host or self.resource,
             self.kind == SpanKind.CONSUMER,
         )
@@ -71,11 +71,11 @@ OUTLINE_COLUMNS: Final = pa.schema(
         "resource": pa.string(),
     }
 )
-"""The fields of `SpanOutline` but the last."""
+"""The fields of `SpanOutline`, except `value`."""
 
 
 def outline_table(spans: Sequence[SpanOutline]) -> pa.Table:
-    """Return `spans` by column, without their values."""
+    """Convert outlines to an Arrow table, dropping `SpanOutline.value`."""
     columns = zip(*spans, strict=True) if spans else [()] * len(SpanOutline._fields)
     return pa.table(
         [
@@ -87,13 +87,12 @@ def outline_table(spans: Sequence[SpanOutline]) -> pa.Table:
 
 
 def outlines_in(table: pa.Table) -> list[SpanOutline]:
-    """Return the spans of an `outline_table`."""
+    """Convert an `outline_table` back to outlines."""
     return list(map(SpanOutline, *(column.to_pylist() for column in table.columns)))
 
 
-def outline_of(one: StoredSpan, value: Label) -> SpanOutline:
-    """Return the outline of a span that is there as a whole."""
-    span, resource = one.span, one.origin.resource
+def outline_of(row: StoredSpan, value: Label) -> SpanOutline:
+    span, resource = row.span, row.origin.resource
     return SpanOutline(
         span.span_id,
         span.span_id,
@@ -102,7 +101,7 @@ def outline_of(one: StoredSpan, value: Label) -> SpanOutline:
         span.start_ns,
         span.duration_ns,
         span.status.code,
-        one.origin.service_name,
+        row.origin.service_name,
         span.name,
         host_of(dict(resource.attributes)) or "",
         repr(resource.attributes),
@@ -111,38 +110,37 @@ def outline_of(one: StoredSpan, value: Label) -> SpanOutline:
 
 
 def collapse_outlines(spans: Iterable[SpanOutline]) -> list[SpanOutline]:
-    """Return each span once, in the order in which `Trace` has them."""
-    return sorted(_each_once(spans), key=lambda one: (one[4], one[0], -one[3]))
+    """Deduplicate outlines and sort them in the order of `Trace.spans`."""
+    return sorted(_deduplicate(spans), key=lambda span: (span[4], span[0], -span[3]))
 
 
 def separate_outlines(spans: Sequence[SpanOutline]) -> list[SpanOutline]:
-    """Return the spans of one trace, with no server span under its client's id.
+    """Give server spans that share their client's id a unique id.
 
-    The rule is that of `separate_shared_ids`.
+    This is `separate_shared_ids` for the outlines of one trace.
     """
-    if _have_own_ids(spans):
+    if _have_unique_ids(spans):
         return list(spans)
     changed: Mapping[int, SpanIds] = separated_ids(
-        [(one.span_id, one.parent_id, one.kind, one.start_ns) for one in spans]
+        [(span.span_id, span.parent_id, span.kind, span.start_ns) for span in spans]
     )
     if not changed:
         return list(spans)
-    return _each_once(
-        one._replace(span_id=ids[0], parent_id=ids[1])
-        if (ids := changed.get(place))
-        else one
-        for place, one in enumerate(spans)
+    return _deduplicate(
+        span._replace(span_id=ids[0], parent_id=ids[1])
+        if (ids := changed.get(index))
+        else span
+        for index, span in enumerate(spans)
     )
 
 
-def _each_once(spans: Iterable[SpanOutline]) -> list[SpanOutline]:
-    given = list(spans)
-    if _have_own_ids(given):
-        return given
-    keys = [(one.span_id, one.kind, one.start_ns) for one in given]
-    return [given[place] for place in places_once(keys)]
+def _deduplicate(spans: Iterable[SpanOutline]) -> list[SpanOutline]:
+    outlines = list(spans)
+    if _have_unique_ids(outlines):
+        return outlines
+    keys = [(span.span_id, span.kind, span.start_ns) for span in outlines]
+    return [outlines[index] for index in places_once(keys)]
 
 
-def _have_own_ids(spans: Sequence[SpanOutline]) -> bool:
-    """Return whether there is nothing to tell apart, as in most traces."""
-    return len({one.span_id for one in spans}) == len(spans)
+def _have_unique_ids(spans: Sequence[SpanOutline]) -> bool:
+    return len({span.span_id for span in spans}) == len(spans)

@@ -1,4 +1,4 @@
-"""What goes into a reader and what comes out of it."""
+"""Query and result types of the span store."""
 
 from dataclasses import dataclass, field
 from typing import Final, Literal, TypeAlias
@@ -8,28 +8,28 @@ from zerostate.stack.traceql.syntax import Metrics, Spans
 from zerostate.stack.traceql.tags import TagCondition
 
 END_OF_TIME_NS: Final = 2**64 - 1
-"""The latest start that OTLP can express."""
+"""The largest timestamp that OTLP can represent."""
 
 MAX_LINKS: Final = 1_000
-"""Links returned for one trace: what a page can show."""
+"""Maximum number of links returned per trace; the web UI cannot usefully show more."""
 
 DEFAULT_SEARCH_TRACES: Final = 100
-"""Traces a search returns unless told otherwise: Jaeger's default."""
+"""Default search limit, the same as Jaeger's."""
 
 
 DEFAULT_TIMEOUT_S: Final = 30.0
-"""How long a search may take unless told otherwise."""
+"""Default search timeout."""
 
 
 @dataclass(frozen=True, slots=True)
 class Accepted:
-    """What became of the spans of one request.
+    """The outcome of one export request.
 
     Attributes:
-        span_count: Spans stored.
-        rejected_spans: Spans that cannot be stored.
-        rejected_because: Why, for the sender; empty when there are none.
-        is_repeated: Whether they had been stored before, when the same request came.
+        span_count: The number of spans stored.
+        rejected_spans: The number of spans rejected.
+        rejected_because: The error message for the client; empty if none were rejected.
+        is_repeated: Whether the request was a duplicate of one already stored.
     """
 
     span_count: int
@@ -40,7 +40,7 @@ class Accepted:
 
 @dataclass(frozen=True, slots=True)
 class SpanOrigin:
-    """What all spans of one scope of one resource have in common."""
+    """The resource and instrumentation scope shared by a group of spans."""
 
     resource: Resource
     scope: Scope
@@ -51,7 +51,7 @@ class SpanOrigin:
 
 @dataclass(frozen=True, slots=True)
 class StoredSpan:
-    """A span and where it came from."""
+    """A span with its resource and scope."""
 
     span: Span
     origin: SpanOrigin
@@ -59,7 +59,7 @@ class StoredSpan:
 
 @dataclass(frozen=True, slots=True)
 class ServiceSpans:
-    """How many spans of a trace are of one service, and how many of them failed."""
+    """Span and error counts of one service in a trace."""
 
     service: str
     span_count: int
@@ -68,16 +68,15 @@ class ServiceSpans:
 
 @dataclass(frozen=True, slots=True)
 class TraceSummary:
-    """A trace in a few numbers.
+    """Summary statistics of a trace.
 
     Attributes:
-        start_ns: When its first span began.
-        end_ns: When its last span ended.
-        services: Its spans by service, sorted.
-        orphan_count: Spans whose parent is not stored.
-        root: Service and name of the earliest span without a parent; None when there is
-            none.
-        root_duration_ns: How long that span took.
+        start_ns: The earliest span start time.
+        end_ns: The latest span end time.
+        services: Span counts per service, sorted by name.
+        orphan_count: The number of spans whose parent is not stored.
+        root: The service and name of the earliest root span, or None if there is none.
+        root_duration_ns: The duration of that root span.
     """
 
     start_ns: int
@@ -89,20 +88,20 @@ class TraceSummary:
 
     @property
     def span_count(self) -> int:
-        """How many spans the trace has."""
-        return sum(one.span_count for one in self.services)
+        """The total number of spans."""
+        return sum(service.span_count for service in self.services)
 
 
 @dataclass(frozen=True, slots=True)
 class Trace:
-    """The stored spans of one trace, without duplicates, by start and span id.
+    """The stored spans of one trace, deduplicated and sorted by start time and span id.
 
-    May be incomplete: a parent that was never exported is simply not there.
+    The trace may be incomplete, for example if a parent span was never exported.
 
     Attributes:
-        trace_id: Its id.
-        spans: They; none if there is a summary.
-        summary: What they add up to, where `TraceQuery.summarised` asked for no more.
+        trace_id: The trace id.
+        spans: The spans; empty if `summary` is set.
+        summary: Set instead of `spans` when `TraceQuery.summarised` allows it.
     """
 
     trace_id: bytes
@@ -111,13 +110,13 @@ class Trace:
 
     @property
     def start_ns(self) -> int:
-        """When the first span began."""
+        """The earliest span start time."""
         return self.summary.start_ns if self.summary else self.spans[0].span.start_ns
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class Operation:
-    """A span name of a service, with its kind (a number of `SpanKind`)."""
+    """A span name and its `SpanKind` value."""
 
     name: str
     kind: int
@@ -125,26 +124,26 @@ class Operation:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TraceQuery:
-    """Which traces to find: those with one span that meets every condition.
+    """A trace search. A trace matches if one of its spans matches every condition.
 
     Attributes:
-        traceql: What selects spans by TraceQL, looking at the whole trace; None for all.
-        service: Its resource's service name; None for any.
-        operation: The span's name; None for any.
-        tags: Conditions on its attributes, all of which must hold.
-        start_min_ns: The earliest start, inclusive.
-        start_max_ns: The latest start, inclusive.
-        duration_min_ns: The shortest duration, inclusive; None for any.
-        duration_max_ns: The longest duration, inclusive; None for any.
-        limit: The most traces to return, at least 1.
-        after: Where the page before this one ended: the first start and the id of its
-            last trace; of its last span, where spans are looked for.
-        longest_first: Whether the order is that of the longest spans that meet it, not
-            of the newest ones. `after` has no meaning then.
-        outlined: Whether the spans of traces MAY come without attributes, events and
-            links of their own, which lists of traces have no use for.
-        summarised: Whether traces MAY come as a `Trace.summary` without spans.
-        timeout_s: Seconds after which what was found by then is returned.
+        traceql: A TraceQL spanset expression, evaluated on the entire trace.
+        service: The service name, or None for any.
+        operation: The span name, or None for any.
+        tags: Attribute conditions, all of which must match.
+        start_min_ns: The earliest span start time, inclusive.
+        start_max_ns: The latest span start time, inclusive.
+        duration_min_ns: The minimum span duration, inclusive.
+        duration_max_ns: The maximum span duration, inclusive.
+        limit: The maximum number of results, at least 1.
+        after: The pagination cursor: the start time and id of the last trace on the
+            previous page, or of the last span in a span search.
+        longest_first: Order by the longest matching span instead of by start time.
+            `after` is then ignored.
+        outlined: The store MAY omit span attributes, events and links, which trace
+            lists do not need.
+        summarised: The store MAY return `Trace.summary` instead of spans.
+        timeout_s: The timeout, after which a partial result is returned.
     """
 
     traceql: Spans | None = None
@@ -165,12 +164,11 @@ class TraceQuery:
 
 @dataclass(frozen=True, slots=True)
 class TracePage:
-    """Some of the traces that a query describes.
+    """One page of trace search results.
 
     Attributes:
-        traces: They, newest first.
-        is_partial: The time for the query ran out, and there may be more, newer ones
-            among them.
+        traces: The matching traces, newest first.
+        is_partial: The query timed out. Matches may be missing, including newer ones.
     """
 
     traces: tuple[Trace, ...]
@@ -179,12 +177,11 @@ class TracePage:
 
 @dataclass(frozen=True, slots=True)
 class SpanPage:
-    """Some of the spans that a query describes.
+    """One page of span search results.
 
     Attributes:
-        spans: They, newest first.
-        is_partial: The time for the query ran out, and there may be more, newer ones
-            among them.
+        spans: The matching spans, newest first.
+        is_partial: The query timed out. Matches may be missing, including newer ones.
     """
 
     spans: tuple[StoredSpan, ...]
@@ -193,14 +190,14 @@ class SpanPage:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SeriesQuery:
-    """What to compute from the spans that started in a range, step by step.
+    """A TraceQL metrics range query over span start times.
 
     Attributes:
-        metrics: How, by TraceQL.
-        start_ns: Where the first step begins.
-        end_ns: Where the last one ends at the latest, exclusive.
-        step_ns: How long each takes, at least 1.
-        timeout_s: Seconds after which what was computed by then is returned.
+        metrics: The metrics expression.
+        start_ns: The start of the first step.
+        end_ns: The end of the range, exclusive.
+        step_ns: The step width, at least 1.
+        timeout_s: The timeout, after which a partial result is returned.
     """
 
     metrics: Metrics
@@ -211,24 +208,24 @@ class SeriesQuery:
 
     @property
     def step_count(self) -> int:
-        """How many steps there are; the last may be shorter."""
+        """The number of steps. The last step may be shorter than `step_ns`."""
         return max(0, -((self.start_ns - self.end_ns) // self.step_ns))
 
 
 Label: TypeAlias = str | float | None
-"""What spans of a group have in common; None if they lack it."""
+"""A label value, or None if the spans lack the grouping field."""
 
 Labels: TypeAlias = tuple[tuple[str, Label], ...]
-"""Labels by what they are of."""
+"""A label set, as (name, value) pairs."""
 
 
 @dataclass(frozen=True, slots=True)
 class MetricSeries:
-    """One number for each step.
+    """A time series with one value per step.
 
     Attributes:
-        labels: What the spans behind it have in common.
-        values: The numbers, where there are any. Durations are in seconds.
+        labels: The label set that identifies the series.
+        values: The samples, None for steps without data. Durations are in seconds.
     """
 
     labels: Labels
@@ -237,11 +234,11 @@ class MetricSeries:
 
 @dataclass(frozen=True, slots=True)
 class SeriesPage:
-    """What a `SeriesQuery` asks for.
+    """The result of a `SeriesQuery`.
 
     Attributes:
-        series: The series, by their labels.
-        is_partial: The time for the query ran out, and the first steps are missing.
+        series: The series, sorted by label.
+        is_partial: The query timed out, and the earliest steps are missing.
     """
 
     series: tuple[MetricSeries, ...]
@@ -250,14 +247,13 @@ class SeriesPage:
 
 @dataclass(frozen=True, slots=True, order=True)
 class TraceLink:
-    """A link between a span of the trace asked for and a span of another.
+    """A span link between the queried trace and another trace.
 
     Attributes:
-        direction: ``out`` when the trace asked for holds the link, ``in`` when the
-            other trace does.
-        trace_id: The other trace, which need not be stored.
-        span_id: The span at the other end, in the other trace.
-        own_span_id: The span at this end, in the trace asked for.
+        direction: ``out`` if the queried trace holds the link, ``in`` if the other does.
+        trace_id: The id of the other trace, which need not be stored.
+        span_id: The span in the other trace.
+        own_span_id: The span in the queried trace.
     """
 
     direction: Literal["in", "out"]
@@ -268,7 +264,7 @@ class TraceLink:
 
 @dataclass(frozen=True, slots=True, order=True)
 class Dependency:
-    """How often spans of service `child` had a parent of service `parent`."""
+    """The number of spans in service `child` whose parent is in service `parent`."""
 
     parent: str
     child: str

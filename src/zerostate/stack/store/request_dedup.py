@@ -1,34 +1,37 @@
-"""Requests that were stored a short time ago, so that none is stored twice."""
+"""Deduplication of retried export requests."""
 
 from collections import OrderedDict
 from typing import Final, final
 
 from zerostate.stack.store.records import Accepted
 
-MAX_KNOWN: Final = 100_000
-"""Requests remembered: of 1,000 senders that export every five seconds, those of eight
-minutes, in some 15 MB. Exporters give up sooner."""
+MAX_CACHED_REQUESTS: Final = 100_000
+"""Default cache size, about 15 MB.
+
+This covers eight minutes of 1,000 clients that export every five seconds, which is
+longer than exporters retry.
+"""
 
 
 @final
 class KnownRequests:
-    """Remembers the newest requests by a hash of 64 bits. Not safe for threads.
+    """A FIFO cache of recently stored requests, keyed by 64-bit hash. Not thread-safe.
 
-    A client that saw no answer sends the same bytes again. Other bytes count as the same
-    once in 10**14 requests: the hash is Python's own, with a secret of this process.
+    A client that receives no response resends the same bytes. The hash is Python's
+    built-in one, with a per-process secret; about one request in 10**14 collides.
     """
 
-    def __init__(self, most: int = MAX_KNOWN) -> None:
-        self._most = most
+    def __init__(self, max_size: int = MAX_CACHED_REQUESTS) -> None:
+        self._max_size = max_size
         self._accepted: OrderedDict[int, Accepted] = OrderedDict()
 
     def add(self, body: bytes, accepted: Accepted) -> None:
-        """Remember that `body` was stored; one without spans does not matter."""
+        """Record that `body` was stored. Requests without spans are ignored."""
         if accepted.span_count:
             self._accepted[hash(body)] = accepted
-            if len(self._accepted) > self._most:
+            if len(self._accepted) > self._max_size:
                 self._accepted.popitem(last=False)
 
     def find(self, body: bytes) -> Accepted | None:
-        """Return what was answered when `body` was stored."""
+        """Return the cached outcome for `body`, or None on a cache miss."""
         return self._accepted.get(hash(body))

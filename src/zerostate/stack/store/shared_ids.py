@@ -1,8 +1,7 @@
-"""Span ids that a client and a server share, told apart.
+"""Separation of client and server spans that share a span id.
 
-Zipkin's libraries and Envoy give both sides of a call one span id. A tree can hang
-children under one span of an id only, so whoever assembles a trace's tree asks here
-first.
+Zipkin libraries and Envoy give both sides of a call the same span id. A span tree needs
+unique ids, so code that builds one must separate them first.
 """
 
 import hashlib
@@ -17,37 +16,37 @@ from zerostate.stack.store.records import StoredSpan
 _TIME_BYTES: Final = 8
 
 SpanIds: TypeAlias = tuple[bytes, bytes]
-"""The id of a span, and its parent's."""
+"""A span id and its parent span id."""
 
 
 def separate_shared_ids(spans: Iterable[StoredSpan]) -> tuple[StoredSpan, ...]:
-    """Return the spans of one trace, with no server span under its client's id.
+    """Give each server span that shares its client's id a unique id.
 
-    Such a server span gets an id of its own and the client span as its parent; the
-    spans that name the shared id as their parent become its children, as in Jaeger.
-    Where several server spans share the id, they go to the one that comes last.
+    As in Jaeger, the server span becomes a child of the client span, and children of
+    the shared id become children of the server span. If several server spans share the
+    id, the last one gets the children.
 
-    The new id depends on the span alone. It stays the same while more of the trace
-    arrives, and a trace that was exported with it and sent back holds each span once.
+    The new id depends only on the span. It is therefore stable while the rest of the
+    trace arrives, and an exported trace can be re-imported without creating duplicates.
     """
-    given = tuple(spans)
+    rows = tuple(spans)
     changed = separated_ids(
         [
-            (one.span_id, one.parent_span_id, one.kind, one.start_ns)
-            for one in (stored.span for stored in given)
+            (span.span_id, span.parent_span_id, span.kind, span.start_ns)
+            for span in (stored.span for stored in rows)
         ]
     )
     if not changed:
-        return given
+        return rows
     return tuple(
         each_once(
             replace(
-                one,
-                span=replace(one.span, span_id=ids[0], parent_span_id=ids[1]),
+                row,
+                span=replace(row.span, span_id=ids[0], parent_span_id=ids[1]),
             )
             if (ids := changed.get(position))
-            else one
-            for position, one in enumerate(given)
+            else row
+            for position, row in enumerate(rows)
         )
     )
 
@@ -55,14 +54,14 @@ def separate_shared_ids(spans: Iterable[StoredSpan]) -> tuple[StoredSpan, ...]:
 def separated_ids(
     spans: Sequence[tuple[bytes, bytes, int, int]],
 ) -> dict[int, SpanIds]:
-    """Return the new ids of those spans of a trace that need some, by their position.
+    """Return the new ids of the spans that need them, keyed by index.
 
     Args:
-        spans: The id of each, its parent's, its kind and its start.
+        spans: The (id, parent id, kind, start time) of each span in one trace.
     """
     clients = {span_id for span_id, _, kind, _ in spans if kind == SpanKind.CLIENT}
     server_ids = {
-        span_id: _own_id(span_id, start_ns)
+        span_id: _derived_id(span_id, start_ns)
         for span_id, _, kind, start_ns in spans
         if kind == SpanKind.SERVER and span_id in clients
     }
@@ -71,13 +70,14 @@ def separated_ids(
     changed: dict[int, SpanIds] = {}
     for position, (span_id, parent_id, kind, start_ns) in enumerate(spans):
         if kind == SpanKind.SERVER and span_id in clients:
-            changed[position] = _own_id(span_id, start_ns), span_id
-        # A server span that was separated before it was stored is no child of its own.
+            changed[position] = _derived_id(span_id, start_ns), span_id
+        # A server span that was separated before ingestion must not become its own
+        # child.
         elif server_ids.get(parent_id, span_id) != span_id:
             changed[position] = span_id, server_ids[parent_id]
     return changed
 
 
-def _own_id(span_id: bytes, start_ns: int) -> bytes:
+def _derived_id(span_id: bytes, start_ns: int) -> bytes:
     start = start_ns.to_bytes(_TIME_BYTES, "big")
     return hashlib.blake2b(span_id + start, digest_size=len(span_id)).digest()

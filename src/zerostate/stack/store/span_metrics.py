@@ -1,4 +1,4 @@
-"""What many spans add up to: how many there were, how many failed, how long they took."""
+"""Span metrics: request counts, error counts and duration histograms."""
 
 from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict
@@ -11,21 +11,20 @@ from zerostate.stack.store.records import END_OF_TIME_NS, StoredSpan
 from zerostate.units import NS_PER_S
 
 MINUTE_NS: Final = 60 * NS_PER_S
-"""Spans are added up by the minute in which they started."""
+"""The aggregation interval. Spans are assigned to a minute by start time."""
 
 OTHER_OPERATIONS: Final = "(other operations)"
-"""Stands for operations that hardly recur, where there are thousands."""
+"""The name under which rare operations are merged if there are thousands."""
 
 BUCKETS_AN_OCTAVE: Final = 64
-"""Buckets between a duration and twice that. The middle of a bucket differs from each
-duration in it by less than 1 %."""
+"""Histogram buckets per power of two. Bucket midpoints have less than 1% error."""
 
 MAX_DURATION_NS: Final = 2**53 - 1
-"""What longer durations count as, 104 days: up to there, floats are exact."""
+"""Durations are clamped to this value (104 days), which floats represent exactly."""
 
 
 def bucket_of(duration_ns: int) -> int:
-    """Return the number of the bucket that holds a duration; longer ones have higher numbers."""
+    """Return the histogram bucket index of a duration. Indices increase with duration."""
     duration_ns = max(duration_ns, 1)
     octave = duration_ns.bit_length() - 1
     return (octave - 1) * BUCKETS_AN_OCTAVE + (
@@ -34,19 +33,19 @@ def bucket_of(duration_ns: int) -> int:
 
 
 def bucket_begin_ns(bucket: float) -> float:
-    """Return where a bucket begins; that of half a bucket more is its middle."""
-    octave, place = divmod(bucket, BUCKETS_AN_OCTAVE)
-    return float(2**octave * (1 + place / BUCKETS_AN_OCTAVE))
+    """Return the lower bound of `bucket`. Pass ``bucket + 0.5`` for the midpoint."""
+    octave, offset = divmod(bucket, BUCKETS_AN_OCTAVE)
+    return float(2**octave * (1 + offset / BUCKETS_AN_OCTAVE))
 
 
 @dataclass(frozen=True, slots=True)
 class Durations:
-    """How long some spans took, exact to 1 %.
+    """A sparse log-linear duration histogram with 1% relative error.
 
     Attributes:
-        total_ns: All durations together, exactly.
-        buckets: Numbers of buckets, see `bucket_of`, in ascending order.
-        counts: How many spans are in each of them.
+        total_ns: The exact sum of all durations.
+        buckets: The indices of non-empty buckets, ascending; see `bucket_of`.
+        counts: The number of spans in each bucket.
     """
 
     total_ns: int = 0
@@ -55,43 +54,45 @@ class Durations:
 
     @property
     def span_count(self) -> int:
-        """How many spans there were."""
+        """The total number of spans."""
         return sum(self.counts)
 
     @classmethod
     def of(cls, durations_ns: Iterable[int]) -> "Durations":
-        """Return what some durations add up to."""
-        given = list(durations_ns)
-        found = sorted(Counter(map(bucket_of, given)).items())
-        return cls(sum(given), tuple(b for b, _ in found), tuple(n for _, n in found))
+        """Build a histogram from durations."""
+        values = list(durations_ns)
+        counts = sorted(Counter(map(bucket_of, values)).items())
+        return cls(
+            sum(values), tuple(b for b, _ in counts), tuple(n for _, n in counts)
+        )
 
     @classmethod
     def union(cls, parts: Iterable["Durations"]) -> "Durations":
-        """Return the durations of all `parts` together."""
-        given = list(parts)
-        if len(given) == 1:
-            return given[0]
+        """Merge several histograms."""
+        histograms = list(parts)
+        if len(histograms) == 1:
+            return histograms[0]
         counts: Counter[int] = Counter()
-        for one in given:
-            for bucket, count in zip(one.buckets, one.counts, strict=True):
+        for histogram in histograms:
+            for bucket, count in zip(histogram.buckets, histogram.counts, strict=True):
                 counts[bucket] += count
         return cls(
-            sum(one.total_ns for one in given),
+            sum(histogram.total_ns for histogram in histograms),
             tuple(sorted(counts)),
             tuple(counts[bucket] for bucket in sorted(counts)),
         )
 
     def quantiles_ns(self, ratios: Iterable[float]) -> list[float]:
-        """Return what each part of the spans did not exceed; 0 without spans."""
+        """Estimate the quantiles `ratios`. An empty histogram yields zeros."""
         if not self.counts:
             return [0.0 for _ in ratios]
         ranks = list(accumulate(self.counts))
         last = len(ranks) - 1
-        places = (bisect_left(ranks, ratio * ranks[-1], hi=last) for ratio in ratios)
-        return [bucket_begin_ns(self.buckets[at] + 0.5) for at in places]
+        indices = (bisect_left(ranks, ratio * ranks[-1], hi=last) for ratio in ratios)
+        return [bucket_begin_ns(self.buckets[index] + 0.5) for index in indices]
 
     def up_to(self, bounds_ns: Iterable[int]) -> list[int]:
-        """Return how many spans took no longer than each bound, to the bucket."""
+        """Return the cumulative count for each upper bound, at bucket resolution."""
         ranks = [0, *accumulate(self.counts)]
         return [
             ranks[bisect_right(self.buckets, bucket_of(bound_ns))]
@@ -101,7 +102,7 @@ class Durations:
 
 @dataclass(frozen=True, slots=True, order=True)
 class Exemplar:
-    """One of the spans that were added up."""
+    """A reference to one of the aggregated spans."""
 
     duration_ns: int
     trace_id: bytes
@@ -110,15 +111,15 @@ class Exemplar:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MetricsQuery:
-    """Which spans to add up.
+    """A query for aggregated span or call metrics.
 
     Attributes:
-        service: Their service; None for all.
-        first_minute: The first minute, counted from 1970, in which they started.
-        last_minute: The last one.
-        step_minutes: How many minutes are one point in time; None for all of them.
-        apart_minutes: For calls between services: how long before or after these minutes
-            the other end may have started, at least.
+        service: The service name, or None for all services.
+        first_minute: The first minute of span start times, since the Unix epoch.
+        last_minute: The last minute, inclusive.
+        step_minutes: The step width, or None for a single step over the entire range.
+        apart_minutes: For call metrics, the minimum margin around the range in which to
+            search for the other span of a call.
     """
 
     service: str | None = None
@@ -128,7 +129,7 @@ class MetricsQuery:
     apart_minutes: int = 60
 
     def point_of(self, start_ns: int) -> int | None:
-        """Return the first minute of a span's point in time; None if it is not asked for."""
+        """Return the first minute of the step containing `start_ns`; None if out of range."""
         minute = start_ns // MINUTE_NS
         if not self.first_minute <= minute <= self.last_minute:
             return None
@@ -139,16 +140,16 @@ class MetricsQuery:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OperationMetrics:
-    """What the spans of one operation, kind and status add up to at a point in time.
+    """Aggregated spans of one operation, kind and status in one time step.
 
     Attributes:
-        minute: The point's first minute, counted from 1970.
-        service: The service.
-        operation: The name of the spans.
-        kind: Their kind, as in OTLP.
-        status: Their status, as in OTLP; 2 is an error.
-        durations: How many there were, and how long they took.
-        slowest: The one that took longest, or one of them.
+        minute: The first minute of the step, since the Unix epoch.
+        service: The service name.
+        operation: The span name.
+        kind: The OTLP span kind.
+        status: The OTLP status code; 2 is an error.
+        durations: The duration histogram, which includes the span count.
+        slowest: The longest span. Ties are broken arbitrarily.
     """
 
     minute: int
@@ -161,23 +162,23 @@ class OperationMetrics:
 
     @property
     def key(self) -> tuple[int, str, str, int, int]:
-        """What these spans have in common; metrics are sorted by it."""
+        """The grouping key, which is also the sort key."""
         return self.minute, self.service, self.operation, self.kind, self.status
 
 
 def operation_metrics(
     spans: Iterable[StoredSpan], query: MetricsQuery
 ) -> tuple[OperationMetrics, ...]:
-    """Return the answer to `query` over `spans`, one after the other."""
-    found: defaultdict[tuple[int, str, str, int, int], list[Exemplar]]
-    found = defaultdict(list)
+    """Aggregate `spans` for `query`. This is the reference implementation."""
+    groups: defaultdict[tuple[int, str, str, int, int], list[Exemplar]]
+    groups = defaultdict(list)
     for row in spans:
         span, service = row.span, row.origin.service_name
         minute = query.point_of(span.start_ns)
         if minute is not None and query.service in (None, service):
             key = minute, service, span.name, span.kind, span.status.code
-            length_ns = min(span.duration_ns, MAX_DURATION_NS)
-            found[key].append(Exemplar(length_ns, span.trace_id, span.span_id))
+            duration_ns = min(span.duration_ns, MAX_DURATION_NS)
+            groups[key].append(Exemplar(duration_ns, span.trace_id, span.span_id))
     return tuple(
         OperationMetrics(
             minute=minute,
@@ -185,8 +186,10 @@ def operation_metrics(
             operation=operation,
             kind=kind,
             status=status,
-            durations=Durations.of(one.duration_ns for one in some),
-            slowest=max(some),
+            durations=Durations.of(exemplar.duration_ns for exemplar in exemplars),
+            slowest=max(exemplars),
         )
-        for (minute, service, operation, kind, status), some in sorted(found.items())
+        for (minute, service, operation, kind, status), exemplars in sorted(
+            groups.items()
+        )
     )

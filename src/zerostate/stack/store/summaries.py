@@ -1,4 +1,4 @@
-"""What the spans of a trace add up to."""
+"""Trace summaries computed from spans in memory."""
 
 from collections import Counter
 
@@ -13,34 +13,34 @@ from zerostate.stack.store.shared_ids import separate_shared_ids
 
 
 def root_of(trace: Trace) -> StoredSpan | None:
-    """Return the earliest span without a parent, or None when it never arrived."""
-    return next((one for one in trace.spans if not one.span.parent_span_id), None)
+    """Return the earliest span without a parent, or None if the root span is missing."""
+    return next((row for row in trace.spans if not row.span.parent_span_id), None)
 
 
 def summary_of(trace: Trace) -> TraceSummary:
-    """Return the summary of a trace, computed unless it came with one."""
+    """Return `trace.summary` if it is set, or compute the summary from the spans."""
     if trace.summary is not None:
         return trace.summary
     stored = separate_shared_ids(trace.spans)
-    spans = [one.span for one in stored]
-    known = {span.span_id for span in spans}
-    counts = Counter(one.origin.service_name for one in stored)
+    spans = [row.span for row in stored]
+    span_ids = {span.span_id for span in spans}
+    counts = Counter(row.origin.service_name for row in stored)
     errors = Counter(
-        one.origin.service_name
-        for one in stored
-        if one.span.status.code == StatusCode.ERROR
+        row.origin.service_name
+        for row in stored
+        if row.span.status.code == StatusCode.ERROR
     )
     root = root_of(Trace(trace.trace_id, stored))
     return TraceSummary(
         start_ns=min(span.start_ns for span in spans),
-        # Not `end_ns`, which lies before the start where a clock was set back.
+        # Not `end_ns`, which precedes the start if the clock was set back.
         end_ns=max(span.start_ns + span.duration_ns for span in spans),
         services=tuple(
             ServiceSpans(service, count, errors[service])
             for service, count in sorted(counts.items())
         ),
         orphan_count=sum(
-            span.parent_span_id not in known for span in spans if span.parent_span_id
+            span.parent_span_id not in span_ids for span in spans if span.parent_span_id
         ),
         root=(root.origin.service_name, root.span.name) if root else None,
         root_duration_ns=root.span.duration_ns if root else 0,

@@ -1,6 +1,3 @@
-"""TraceQL, the query language: from text to a tree that engines evaluate.
-
-Knows nothing of how spans are stored.
-"""
+"""The TraceQL parser and syntax tree, independent of any storage backend."""
 
 from zerostate.stack.traceql.parser import parse as parse

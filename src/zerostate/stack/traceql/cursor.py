@@ -1,4 +1,4 @@
-"""Reads a query's tokens one after the other; both grammars share it."""
+"""Token cursor and precedence climbing, shared by the field and spanset parsers."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -8,7 +8,7 @@ from zerostate.errors import QuerySyntaxError
 from zerostate.stack.traceql.tokens import Token, at, tokens
 
 MAX_DEPTH: Final = 64
-"""Most parentheses, braces and signs around something."""
+"""Maximum nesting depth of parentheses, braces and unary operators."""
 
 LOGIC: Final = 1
 RELATION: Final = 2
@@ -16,7 +16,7 @@ SUM: Final = 3
 NOT: Final = 4
 PRODUCT: Final = 5
 POWER: Final = 6
-"""How strongly operators bind. ``&&`` and ``||`` do equally, which Tempo decided."""
+"""Operator precedence levels. As in Tempo, ``&&`` and ``||`` have equal precedence."""
 
 STRUCTURAL: Final = frozenset(
     [
@@ -36,7 +36,7 @@ STRUCTURAL: Final = frozenset(
         "&~",
     ]
 )
-"""Operators between sets of spans alone. ``>``, ``<`` and ``!~`` also compare values."""
+"""Spanset-only operators. ``>``, ``<`` and ``!~`` are omitted: they also compare values."""
 
 _LEVELS: Final = {
     **dict.fromkeys(("&&", "||"), LOGIC),
@@ -47,70 +47,61 @@ _LEVELS: Final = {
     "^": POWER,
 }
 
-_Part = TypeVar("_Part")
+_Node = TypeVar("_Node")
 
 
 @final
 class Cursor:
-    """A place in a query.
+    """A position in a query's token stream.
 
     Attributes:
-        token: What comes next.
+        token: The next token.
     """
 
     def __init__(self, query: str) -> None:
-        """Begin with the first token.
+        """Tokenise `query`.
 
         Raises:
-            QuerySyntaxError: Something in the query is no token.
+            QuerySyntaxError: The query contains an invalid token.
         """
         self._query = query
-        self._rest: Iterator[Token] = iter(list(tokens(query)))
+        self._tokens: Iterator[Token] = iter(list(tokens(query)))
         self._depth = 0
-        self.token = next(self._rest)
+        self.token = next(self._tokens)
 
     @property
     def is_at_end(self) -> bool:
-        """Whether nothing comes any more."""
         return self.token.kind == "end"
 
     def take(self) -> Token:
-        """Return the next token and go on; the end stays the end."""
+        """Consume and return the next token. The end token is returned repeatedly."""
         token = self.token
-        self.token = next(self._rest, token)
+        self.token = next(self._tokens, token)
         return token
 
     def accept(self, text: str) -> bool:
-        """Go on if `text` comes next, and return whether it does."""
+        """Consume the next token if it is `text`, and return whether it was."""
         if self.token.text != text or self.token.kind not in ("operator", "word"):
             return False
         self.take()
         return True
 
     def expect(self, text: str) -> None:
-        """Go on if `text` comes next.
-
-        Raises:
-            QuerySyntaxError: It does not.
-        """
+        """Consume the token `text`, or raise `QuerySyntaxError`."""
         if not self.accept(text):
             raise self.unexpected(f"“{text}”")
 
     def expect_end(self, instead: str) -> None:
-        """Return if nothing comes any more.
-
-        Raises:
-            QuerySyntaxError: Something does; `instead` could have.
-        """
+        """Raise `QuerySyntaxError` unless at the end. `instead` names the valid alternative."""
         if not self.is_at_end:
             raise self.unexpected(f"{instead} or the end of the query")
 
-    def unexpected(self, wanted: str) -> QuerySyntaxError:
-        """Return the error for something else than `wanted` at this place."""
-        return self.error(self.token, f"expected {wanted}, found {self.token}")
+    def unexpected(self, expected: str) -> QuerySyntaxError:
+        """Return an "expected …, found …" error for the next token."""
+        return self.error(self.token, f"expected {expected}, found {self.token}")
 
     def error(self, token: Token, problem: str) -> QuerySyntaxError:
-        """Return the error for a problem with `token`."""
+        """Return a syntax error located at `token`."""
         return at(self._query, token.start, problem)
 
     @contextmanager
@@ -118,7 +109,7 @@ class Cursor:
         """Count the block as one level of nesting.
 
         Raises:
-            QuerySyntaxError: There are more than `MAX_DEPTH`.
+            QuerySyntaxError: The depth exceeds `MAX_DEPTH`.
         """
         self._depth += 1
         if self._depth > MAX_DEPTH:
@@ -128,21 +119,21 @@ class Cursor:
 
     def binary(
         self,
-        operand: Callable[[], _Part],
-        combine: Callable[[Token, _Part, _Part], _Part],
-        at_least: int = LOGIC,
-    ) -> _Part:
-        """Return operands with operators between them, as `combine` makes one of two.
+        operand: Callable[[], _Node],
+        combine: Callable[[Token, _Node, _Node], _Node],
+        min_level: int = LOGIC,
+    ) -> _Node:
+        """Parse a chain of binary operators, building nodes with `combine`.
 
-        Operators that bind less than `at_least` are left for the caller.
+        Parsing stops at an operator with a precedence below `min_level`.
         """
         left = operand()
         while self.token.kind == "operator":
             level = _LEVELS.get(self.token.text, 0)
-            if level < at_least:
+            if level < min_level:
                 break
             operator = self.take()
-            # Only a power of a power begins on the right.
+            # Only exponentiation is right-associative.
             right = self.binary(operand, combine, level + (level != POWER))
             left = combine(operator, left, right)
         return left

@@ -1,4 +1,4 @@
-"""The grammar of expressions about one span: what stands in braces."""
+"""Parser and type checker for TraceQL field expressions, the contents of ``{ … }``."""
 
 import difflib
 import json
@@ -31,15 +31,15 @@ CONSTANTS: Final = {
     "false": Literal(value=False, type=Type.BOOLEAN),
     "minInt": Literal(MIN_INTEGER, Type.NUMBER),
     "maxInt": Literal(MAX_INTEGER, Type.NUMBER),
-    **{one.name.lower(): Literal(one, Type.STATUS) for one in StatusCode},
-    **{one.name.lower(): Literal(one, Type.KIND) for one in SpanKind},
+    **{member.name.lower(): Literal(member, Type.STATUS) for member in StatusCode},
+    **{member.name.lower(): Literal(member, Type.KIND) for member in SpanKind},
 }
 
 INTRINSICS: Final = {
-    **{str(one): one for one in Intrinsic},
+    **{str(member): member for member in Intrinsic},
     **{
-        str(one).removeprefix("span:"): one
-        for one in (
+        str(member).removeprefix("span:"): member
+        for member in (
             *(Intrinsic.CHILD_COUNT, Intrinsic.DURATION, Intrinsic.KIND),
             *(Intrinsic.NAME, Intrinsic.STATUS, Intrinsic.STATUS_MESSAGE),
         )
@@ -48,9 +48,9 @@ INTRINSICS: Final = {
     "rootServiceName": Intrinsic.TRACE_ROOT_SERVICE,
     "traceDuration": Intrinsic.TRACE_DURATION,
 }
-"""All intrinsics by each of their names."""
+"""Intrinsics by name, including the short aliases."""
 
-_SELECTED_ONLY: Final = (
+_SELECT_ONLY: Final = (
     Intrinsic.NESTED_SET_LEFT,
     Intrinsic.NESTED_SET_RIGHT,
 )
@@ -59,25 +59,17 @@ _ESCAPED: Final = re.compile(r'\\(["\\])')
 _QUOTED: Final = re.compile(r'"((?:[^"\\]|\\["\\])*)"')
 _SERVICE: Final = "resource.service.name"
 _SERVICE_NAMES: Final = ("service", "service.name", "serviceName", "service_name")
-"""What others call it: Jaeger, OpenTelemetry, Tempo's answers, Prometheus."""
-_SIZES: Final = (Type.ANY, Type.NUMBER, Type.DURATION)
+"""Names for the service field in Jaeger, OpenTelemetry, Tempo responses and Prometheus."""
+_NUMERIC_TYPES: Final = (Type.ANY, Type.NUMBER, Type.DURATION)
 
 
 def parse_expression(cursor: Cursor) -> Expression:
-    """Return the expression that comes next.
-
-    Raises:
-        QuerySyntaxError: None does, or its parts do not fit together.
-    """
-    return _tight(cursor, LOGIC)
+    """Parse a field expression. Raise `QuerySyntaxError` on a syntax or type error."""
+    return _parse_binary(cursor, LOGIC)
 
 
 def parse_condition(cursor: Cursor) -> Expression:
-    """Return the expression that comes next, which is true or false.
-
-    Raises:
-        QuerySyntaxError: It is not, or there is none.
-    """
+    """Parse a field expression. Raise `QuerySyntaxError` unless it is boolean."""
     start = cursor.token
     condition = as_condition(parse_expression(cursor))
     if condition.type is not Type.BOOLEAN:
@@ -86,53 +78,45 @@ def parse_condition(cursor: Cursor) -> Expression:
 
 
 def as_condition(operand: Expression) -> Expression:
-    """Return an attribute as the comparison that it stands for among conditions."""
+    """Rewrite a bare attribute in a boolean context as ``attribute = true``."""
     if not isinstance(operand, Attribute):
         return operand
     return Binary("=", operand, CONSTANTS["true"], Type.BOOLEAN)
 
 
 def parse_field(cursor: Cursor) -> Attribute | Field:
-    """Return the attribute or intrinsic that comes next.
-
-    Raises:
-        QuerySyntaxError: None does.
-    """
-    found = _operand(cursor) if cursor.token.kind in ("attribute", "word") else None
-    if not isinstance(found, (Attribute, Field)):
+    """Parse an attribute or intrinsic, or raise `QuerySyntaxError`."""
+    field = _operand(cursor) if cursor.token.kind in ("attribute", "word") else None
+    if not isinstance(field, (Attribute, Field)):
         raise cursor.unexpected("an attribute such as span.http.route")
-    return found
+    return field
 
 
 def parse_selected(cursor: Cursor) -> Attribute | Field:
-    """Return what `parse_field` does, or what can only be told of spans found.
-
-    Raises:
-        QuerySyntaxError: Neither comes next.
-    """
+    """Like `parse_field`, but also accept intrinsics that are only valid in ``select()``."""
     intrinsic = INTRINSICS.get(cursor.token.text)
-    if intrinsic is None or intrinsic not in _SELECTED_ONLY:
+    if intrinsic is None or intrinsic not in _SELECT_ONLY:
         return parse_field(cursor)
     cursor.take()
     return Field(intrinsic)
 
 
 def plain_name(name: str) -> str:
-    """Return an attribute's name without the quotes that parts of it may stand in."""
+    """Remove the quotes and escapes from an attribute name."""
     return _QUOTED.sub(lambda quoted: _ESCAPED.sub(r"\1", quoted[1]), name)
 
 
 def parse_literal(cursor: Cursor) -> Literal | None:
-    """Return the number, duration or text that comes next; None if none does.
+    """Parse a number, duration or string. Return None if the next token is none of these.
 
     Raises:
-        QuerySyntaxError: It is not one that can be compared with.
+        QuerySyntaxError: The literal is malformed or out of range.
     """
     token = cursor.token
     if token.kind == "number":
         value = _number(token.text)
         if not MIN_INTEGER <= value <= MAX_INTEGER and isinstance(value, int):
-            raise cursor.error(token, "an integer beyond 64 bits")
+            raise cursor.error(token, f"integer {token} does not fit in 64 bits")
         literal = Literal(value, Type.NUMBER)
     elif token.kind == "duration":
         try:
@@ -140,10 +124,10 @@ def parse_literal(cursor: Cursor) -> Literal | None:
         except ValueError as error:
             raise cursor.error(token, str(error)) from error
         if total_ns > MAX_INTEGER:
-            raise cursor.error(token, "longer than 292 years")
+            raise cursor.error(token, f"duration {token} exceeds 292 years")
         literal = Literal(total_ns, Type.DURATION)
     elif token.kind == "string":
-        literal = Literal(_text(cursor, token), Type.STRING)
+        literal = Literal(_decode_string(cursor, token), Type.STRING)
     else:
         return None
     cursor.take()
@@ -164,79 +148,84 @@ def _operand(cursor: Cursor) -> Expression:
             cursor.expect(")")
             return inner
         if cursor.accept("!"):
-            operand = as_condition(_tight(cursor, NOT))
-            return _checked(cursor, token, operand, (Type.BOOLEAN,), Type.BOOLEAN)
+            operand = as_condition(_parse_binary(cursor, NOT))
+            return _build_unary(cursor, token, operand, (Type.BOOLEAN,), Type.BOOLEAN)
         if cursor.accept("-"):
-            operand = _tight(cursor, SUM + 1)
+            operand = _parse_binary(cursor, SUM + 1)
             result = Type.NUMBER if operand.type is Type.ANY else operand.type
-            return _checked(cursor, token, operand, _SIZES, result)
+            return _build_unary(cursor, token, operand, _NUMERIC_TYPES, result)
         raise cursor.unexpected("a value")
 
 
-def _tight(cursor: Cursor, level: int) -> Expression:
+def _parse_binary(cursor: Cursor, level: int) -> Expression:
     return cursor.binary(
-        lambda: _operand(cursor), lambda *parts: _combined(cursor, *parts), level
+        lambda: _operand(cursor), lambda *parts: _build_binary(cursor, *parts), level
     )
 
 
-def _checked(
+def _build_unary(
     cursor: Cursor,
     sign: Token,
     operand: Expression,
-    wanted: tuple[Type, ...],
+    allowed: tuple[Type, ...],
     result: Type,
 ) -> Expression:
-    if operand.type not in wanted:
-        raise cursor.error(sign, f"{sign} cannot stand before {operand.type}")
+    if operand.type not in allowed:
+        raise cursor.error(sign, f"{sign} cannot be applied to {operand.type}")
     if isinstance(operand, Literal) and isinstance(operand.value, (int, float)):
         value = not operand.value if sign.text == "!" else -operand.value
         return Literal(value, operand.type)
     return Unary(sign.text, operand, result)
 
 
-def _combined(
+def _build_binary(
     cursor: Cursor, operator: Token, left: Expression, right: Expression
 ) -> Expression:
     sign = operator.text
     if sign in ("&&", "||"):
         left, right = as_condition(left), as_condition(right)
-        fits = left.type is right.type is Type.BOOLEAN
+        is_valid = left.type is right.type is Type.BOOLEAN
         result = Type.BOOLEAN
     elif sign in ("+", "-", "*", "/", "%", "^"):
-        fits = left.type in _SIZES and right.type in _SIZES
+        is_valid = left.type in _NUMERIC_TYPES and right.type in _NUMERIC_TYPES
         result = arithmetic_type(sign, left.type, right.type)
     elif sign in ("=~", "!~"):
-        fits = left.type in (Type.ANY, Type.STRING) and _is_text(right)
+        is_valid = left.type in (Type.ANY, Type.STRING) and _is_string_literal(right)
         result = Type.BOOLEAN
     elif sign in ("=", "!="):
-        fits = are_comparable(left.type, right.type) or Type.NIL in (
+        is_valid = are_comparable(left.type, right.type) or Type.NIL in (
             left.type,
             right.type,
         )
         result = Type.BOOLEAN
     elif sign in ("<", "<=", ">", ">="):
-        fits = are_comparable(left.type, right.type) and not {left.type, right.type} & {
-            *(Type.BOOLEAN, Type.KIND, Type.STATUS, Type.NIL)
-        }
+        is_valid = are_comparable(left.type, right.type) and not {
+            left.type,
+            right.type,
+        } & {*(Type.BOOLEAN, Type.KIND, Type.STATUS, Type.NIL)}
         result = Type.BOOLEAN
     else:
-        problem = f"{operator} relates sets of spans: {{ … }} {sign} {{ … }}"
+        problem = f"{operator} is a spanset operator; use {{ … }} {sign} {{ … }}"
         raise cursor.error(operator, problem)
-    if fits and sign in ("=~", "!~"):
+    if is_valid and sign in ("=~", "!~"):
         _check_pattern(cursor, operator, right)
-    if not fits:
-        problem = f"{operator} does not go with {left.type} and {right.type}"
+    if not is_valid:
+        problem = f"{operator} cannot be applied to {left.type} and {right.type}"
         raise cursor.error(operator, problem)
     return Binary(sign, left, right, result)
 
 
 def are_comparable(left: Type, right: Type) -> bool:
-    """Return whether values of two types can be equal."""
-    return left is right or Type.ANY in (left, right) or {left, right} <= set(_SIZES)
+    """Return whether values of the two types can be compared."""
+    return (
+        left is right
+        or Type.ANY in (left, right)
+        or {left, right} <= set(_NUMERIC_TYPES)
+    )
 
 
 def arithmetic_type(operator: str, left: Type, right: Type) -> Type:
-    """Return what a calculation with two types yields."""
+    """Return the result type of an arithmetic operation."""
     durations = (left, right).count(Type.DURATION)
     is_ratio = operator == "/" and right is Type.DURATION
     return (
@@ -244,7 +233,7 @@ def arithmetic_type(operator: str, left: Type, right: Type) -> Type:
     )
 
 
-def _is_text(operand: Expression) -> bool:
+def _is_string_literal(operand: Expression) -> bool:
     return isinstance(operand, Literal) and operand.type is Type.STRING
 
 
@@ -259,7 +248,7 @@ def _check_pattern(cursor: Cursor, operator: Token, right: Expression) -> None:
 def _attribute(cursor: Cursor, token: Token) -> Attribute:
     scope, _, name = token.text.partition(".")
     if scope == "parent":
-        raise cursor.error(token, "“parent.” is not supported; write { … } > { … }")
+        raise cursor.error(token, "“parent.” is not supported; use { … } > { … }")
     return Attribute(Scope(scope), plain_name(name))
 
 
@@ -267,39 +256,37 @@ def _word(cursor: Cursor, token: Token) -> Expression:
     if constant := CONSTANTS.get(token.text):
         return constant
     if intrinsic := INTRINSICS.get(token.text):
-        if intrinsic in _SELECTED_ONLY:
-            raise cursor.error(token, f"{token} can only stand in select(…)")
+        if intrinsic in _SELECT_ONLY:
+            raise cursor.error(token, f"{token} is only allowed in select(…)")
         return Field(intrinsic)
     following = cursor.token
     is_part = following.kind == "attribute" and following.start == token.start + len(
         token.text
     )
     name = (token.text + following.text if is_part else token.text)[:80]
-    meant = _SERVICE if name in _SERVICE_NAMES else f".{name}"
-    if not is_part and meant != _SERVICE:
+    suggestion = _SERVICE if name in _SERVICE_NAMES else f".{name}"
+    if not is_part and suggestion != _SERVICE:
         known = (*CONSTANTS, *INTRINSICS)
-        meant = next(iter(difflib.get_close_matches(name, known, n=1)), meant)
-    raise cursor.error(
-        token, f"“{name}” is no field of a span; did you mean “{meant}”?"
-    )
+        suggestion = next(iter(difflib.get_close_matches(name, known, n=1)), suggestion)
+    raise cursor.error(token, f"unknown field “{name}”; did you mean “{suggestion}”?")
 
 
 def _number(text: str) -> float:
     return int(text) if text.isdigit() else float(text)
 
 
-def _text(cursor: Cursor, token: Token) -> str:
-    """Return what a string stands for, with the escapes that JSON and Go share."""
+def _decode_string(cursor: Cursor, token: Token) -> str:
+    """Decode a string literal, with the escape sequences common to JSON and Go."""
     if token.text.startswith("`"):
         return token.text[1:-1]
     try:
-        # Line breaks and tabs may stand for themselves.
+        # Allow literal newlines and tabs.
         text = str(json.loads(token.text, strict=False))
     except ValueError:
         problem = (
-            'only \\" \\\\ \\n \\r \\t \\b \\f \\/ and \\u0000 can follow a backslash'
+            'invalid escape sequence; use \\" \\\\ \\n \\r \\t \\b \\f \\/ \\u0000'
         )
-        raise cursor.error(token, f"{problem}; or use `…`") from None
+        raise cursor.error(token, f"{problem} or a raw string in `…`") from None
     if invalid := surrogate_error(text):
         raise cursor.error(token, invalid)
     return text

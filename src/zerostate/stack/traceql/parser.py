@@ -1,4 +1,4 @@
-"""The grammar of TraceQL: sets of spans, what is done with them, and metrics."""
+"""Parser for TraceQL spanset expressions, pipelines and metrics queries."""
 
 from collections.abc import Callable
 from typing import Final, TypeAlias
@@ -49,27 +49,27 @@ from zerostate.stack.traceql.syntax import (
 )
 from zerostate.stack.traceql.tokens import Token
 
-DEFAULT_COMPARED: Final = 10
-"""Values of each attribute that ``compare`` returns unless told otherwise."""
+DEFAULT_COMPARE_LIMIT: Final = 10
+"""Default number of values per attribute that ``compare()`` returns."""
 
 _AGGREGATES: Final = ("count", "avg", "max", "min", "sum")
 _COUNTING: Final = ("rate", "count_over_time")
-_MEASURING: Final = (
+_AGGREGATING: Final = (
     *("avg_over_time", "max_over_time", "min_over_time", "sum_over_time"),
     *("histogram_over_time", "quantile_over_time"),
 )
 _COMPARISONS: Final = ("=", "!=", "<", "<=", ">", ">=")
-_SIZES: Final = (Type.ANY, Type.NUMBER, Type.DURATION)
+_NUMERIC_TYPES: Final = (Type.ANY, Type.NUMBER, Type.DURATION)
 
-_Part: TypeAlias = Spans | Scalar | Metrics | Having
+_Node: TypeAlias = Spans | Scalar | Metrics | Having
 
 
 def parse(query: str) -> Query:
-    """Return what a query asks for.
+    """Parse a TraceQL query into a syntax tree.
 
     Raises:
-        QuerySyntaxError: It is no TraceQL. The message names the place, and what was
-            expected there.
+        QuerySyntaxError: The query is invalid. The message gives the position and what
+            was expected.
     """
     cursor = Cursor(query)
     if cursor.is_at_end:
@@ -80,26 +80,26 @@ def parse(query: str) -> Query:
         root = Pipeline(Filter(None), (root,))
     if not isinstance(root, Spans | Series | Narrowed | Combined):
         raise cursor.error(
-            start, "a number selects no spans; compare it with something"
+            start, "a scalar is not a valid query; add a comparison such as > 1"
         )
     hints = _hints(cursor)
     cursor.expect_end("“|”")
     return Query(root, hints)
 
 
-def _pipeline(cursor: Cursor) -> _Part:
-    """Return what comes next, with all stages behind it."""
-    first = _combination(cursor)
+def _pipeline(cursor: Cursor) -> _Node:
+    """Parse an expression and any pipeline stages that follow it."""
+    first = _binary_expression(cursor)
     stages: list[Stage | Spans] = []
     while cursor.token.text == "|":
         bar = cursor.take()
         if isinstance(first, Having):
             stages, first = [first], Filter(None)
         if isinstance(first, Metrics):
-            first = _thresholds(cursor, Narrowed(first, _narrowing(cursor)))
+            first = _thresholds(cursor, Narrowed(first, _top_k(cursor)))
             continue
         if not isinstance(first, Spans):
-            raise cursor.error(bar, "a number has no stages behind it")
+            raise cursor.error(bar, "a scalar cannot be followed by a pipeline stage")
         stage = _stage(cursor)
         if isinstance(stage, (Measure, Compare)):
             spans = Pipeline(first, tuple(stages)) if stages else first
@@ -112,20 +112,20 @@ def _pipeline(cursor: Cursor) -> _Part:
 
 
 def _thresholds(cursor: Cursor, series: Metrics) -> Metrics:
-    """Return series with the comparisons that follow them directly."""
+    """Parse any comparisons that directly follow a metrics expression."""
     while cursor.token.text in _COMPARISONS:
         operator = cursor.take()
         series = _metrics(cursor, operator, series, _literal(cursor))
     return series
 
 
-def _combination(cursor: Cursor) -> _Part:
+def _binary_expression(cursor: Cursor) -> _Node:
     return cursor.binary(
-        lambda: _operand(cursor), lambda *parts: _combined(cursor, *parts)
+        lambda: _operand(cursor), lambda *parts: _build_binary(cursor, *parts)
     )
 
 
-def _operand(cursor: Cursor) -> _Part:
+def _operand(cursor: Cursor) -> _Node:
     with cursor.nested():
         if cursor.token.text == "{":
             return _filter(cursor)
@@ -161,28 +161,28 @@ def _filter(cursor: Cursor) -> Filter:
 
 def _aggregate(cursor: Cursor, name: Token) -> Aggregate:
     cursor.expect("(")
-    of = None if name.text == "count" else _size(cursor)
+    of = None if name.text == "count" else _numeric_expression(cursor)
     cursor.expect(")")
     is_duration = of is not None and of.type is Type.DURATION
     return Aggregate(name.text, of, Type.DURATION if is_duration else Type.NUMBER)
 
 
-def _size(cursor: Cursor) -> Expression:
+def _numeric_expression(cursor: Cursor) -> Expression:
     start = cursor.token
     expression = parse_expression(cursor)
-    if expression.type not in _SIZES:
+    if expression.type not in _NUMERIC_TYPES:
         raise cursor.error(start, f"expected a number, found {expression.type}")
     return expression
 
 
-def _combined(cursor: Cursor, operator: Token, left: _Part, right: _Part) -> _Part:
+def _build_binary(cursor: Cursor, operator: Token, left: _Node, right: _Node) -> _Node:
     if isinstance(left, Spans) and isinstance(right, Spans):
         return _spans(cursor, operator, left, right)
     if isinstance(left, Scalar) and isinstance(right, Scalar):
         return _scalar(cursor, operator, left, right)
     if isinstance(left, Metrics) and isinstance(right, Metrics):
         return _metrics(cursor, operator, left, right)
-    raise cursor.error(operator, f"{operator} cannot stand between these two")
+    raise cursor.error(operator, f"incompatible operand types for {operator}")
 
 
 def _spans(cursor: Cursor, operator: Token, left: Spans, right: Spans) -> Spans:
@@ -194,7 +194,7 @@ def _spans(cursor: Cursor, operator: Token, left: Spans, right: Spans) -> Spans:
     if sign in ("->>", "<<-"):
         return Linked(sign == "->>", left, right)
     if sign not in STRUCTURAL | {"<", ">", "!~"}:
-        raise cursor.error(operator, f"{operator} does not relate sets of spans")
+        raise cursor.error(operator, f"{operator} is not a spanset operator")
     keep = Keep(sign[0]) if sign[0] in "!&" else Keep.RIGHT
     return Related(Relation(sign.lstrip("!&")), keep, left, right)
 
@@ -205,14 +205,14 @@ def _scalar(
     sign = operator.text
     if sign in _COMPARISONS:
         if not are_comparable(left.type, right.type):
-            problem = f"{operator} does not go with {left.type} and {right.type}"
+            problem = f"{operator} cannot be applied to {left.type} and {right.type}"
             raise cursor.error(operator, problem)
         return Having(sign, left, right)
     if sign in ("+", "-", "*", "/", "%", "^"):
         result = arithmetic_type(sign, left.type, right.type)
         return Arithmetic(sign, left, right, result)
     raise cursor.error(
-        operator, f"{operator} does not go with numbers; put “|” between"
+        operator, f"{operator} cannot be applied to scalars; separate stages with “|”"
     )
 
 
@@ -224,15 +224,18 @@ def _metrics(
         return Combined(sign, left, right)
     match right:
         case Literal(value=int() | float() as value, type=kind) if sign in _COMPARISONS:
-            # In series, durations are measured in seconds.
+            # Series express durations in seconds.
             value = value / 1e9 if kind is Type.DURATION else value
             return Narrowed(left, Threshold(sign, value))
-    raise cursor.error(operator, f"{operator} does not go with metrics and this")
+    raise cursor.error(
+        operator,
+        f"invalid use of {operator}: metrics support + - * / and comparison with a number",
+    )
 
 
 def _stage(cursor: Cursor) -> Stage | Spans | Measure | Compare:
     name = cursor.token
-    if name.text in (*_COUNTING, *_MEASURING):
+    if name.text in (*_COUNTING, *_AGGREGATING):
         return _measure(cursor, cursor.take())
     if cursor.accept("compare"):
         return _compare(cursor)
@@ -248,20 +251,24 @@ def _stage(cursor: Cursor) -> Stage | Spans | Measure | Compare:
     if cursor.accept("select"):
         return Select(_fields(cursor, parse_selected))
     if name.text in ("topk", "bottomk"):
-        raise cursor.error(name, f"{name} needs metrics before it, such as rate()")
-    found = _combination(cursor)
-    if isinstance(found, Having | Spans):
-        return found
-    raise cursor.error(name, "a number is no stage; compare it with something")
+        raise cursor.error(
+            name, f"{name} must follow a metrics function such as rate()"
+        )
+    stage = _binary_expression(cursor)
+    if isinstance(stage, Having | Spans):
+        return stage
+    raise cursor.error(
+        name, "expected a pipeline stage; a scalar needs a comparison such as > 1"
+    )
 
 
 def _measure(cursor: Cursor, name: Token) -> Measure:
     of, quantiles = None, []
     cursor.expect("(")
-    if name.text in _MEASURING:
-        of = _size(cursor)
+    if name.text in _AGGREGATING:
+        of = _numeric_expression(cursor)
     while name.text == "quantile_over_time" and cursor.accept(","):
-        quantiles.append(_ratio(cursor))
+        quantiles.append(_quantile(cursor))
     if name.text == "quantile_over_time" and not quantiles:
         raise cursor.unexpected("“,” and a quantile such as .95")
     cursor.expect(")")
@@ -269,11 +276,11 @@ def _measure(cursor: Cursor, name: Token) -> Measure:
     return Measure(name.text, of, tuple(quantiles), by)
 
 
-def _ratio(cursor: Cursor) -> float:
+def _quantile(cursor: Cursor) -> float:
     start = cursor.token
     value = _literal(cursor).value
     if not isinstance(value, (int, float)) or not 0 <= value <= 1:
-        raise cursor.error(start, "a quantile is a number from 0 to 1")
+        raise cursor.error(start, f"quantile must be between 0 and 1, got {value}")
     return value
 
 
@@ -282,53 +289,52 @@ def _compare(cursor: Cursor) -> Compare:
     start = cursor.token
     selection, numbers = _filter(cursor), []
     if not is_of_one_span(selection.condition):
-        problem = (
-            "compare looks at single spans; put “trace:…” and childCount before it"
-        )
+        problem = "compare() does not support “trace:…” or childCount; filter on them before it"
         raise cursor.error(start, problem)
     start = cursor.token
     while cursor.accept(","):
-        numbers.append(_whole(cursor))
+        numbers.append(_non_negative_integer(cursor))
     cursor.expect(")")
     if len(numbers) not in (0, 1, 3):
         raise cursor.error(
-            start, "expected how many values, then start and end, or none"
+            start,
+            "expected compare({ … }), optionally with a limit, or a limit, start and end",
         )
     top, start_ns, end_ns = (
         *numbers,
-        *([DEFAULT_COMPARED][len(numbers) :]),
+        *([DEFAULT_COMPARE_LIMIT][len(numbers) :]),
         None,
         None,
     )[:3]
-    return Compare(selection, top or DEFAULT_COMPARED, start_ns, end_ns)
+    return Compare(selection, top or DEFAULT_COMPARE_LIMIT, start_ns, end_ns)
 
 
-def _whole(cursor: Cursor) -> int:
+def _non_negative_integer(cursor: Cursor) -> int:
     start = cursor.token
     value = _literal(cursor).value
     if not isinstance(value, int) or value < 0:
-        raise cursor.error(start, "expected a whole number")
+        raise cursor.error(start, f"expected a non-negative integer, got {value}")
     return value
 
 
 def _fields(
-    cursor: Cursor, parse_one: Callable[[Cursor], Attribute | Field]
+    cursor: Cursor, parse_item: Callable[[Cursor], Attribute | Field]
 ) -> tuple[Attribute | Field, ...]:
     cursor.expect("(")
-    fields = [parse_one(cursor)]
+    fields = [parse_item(cursor)]
     while cursor.accept(","):
-        fields.append(parse_one(cursor))
+        fields.append(parse_item(cursor))
     cursor.expect(")")
     return tuple(fields)
 
 
-def _narrowing(cursor: Cursor) -> Top | Threshold:
+def _top_k(cursor: Cursor) -> Top | Threshold:
     name = cursor.token
     if name.text not in ("topk", "bottomk"):
         raise cursor.unexpected("topk(…) or bottomk(…)")
     cursor.take()
     cursor.expect("(")
-    count = _whole(cursor)
+    count = _non_negative_integer(cursor)
     cursor.expect(")")
     return Top(count, is_bottom=name.text == "bottomk")
 
@@ -347,7 +353,7 @@ def _hints(cursor: Cursor) -> tuple[tuple[str, str | bool | float], ...]:
         elif literal is not None and isinstance(literal.value, (str, int, float)):
             hints.append((name.text, literal.value))
         else:
-            raise cursor.unexpected("true, false, a number or text")
+            raise cursor.unexpected("a boolean, a number or a string")
         if not cursor.accept(","):
             break
     cursor.expect(")")

@@ -1,4 +1,4 @@
-"""A TraceQL query as a tree of plain values, which the parser makes and engines read."""
+"""The TraceQL abstract syntax tree."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -13,10 +13,10 @@ from zerostate.stack.traceql.types import Type as Type  # noqa: PLC0414 - re-exp
 
 
 class Scope(StrEnum):
-    """What an attribute belongs to."""
+    """An attribute scope."""
 
     ANY = ""
-    """The span or, if that has none of the name, its resource."""
+    """Unscoped: the span attribute if present, otherwise the resource attribute."""
 
     EVENT = "event"
     INSTRUMENTATION = "instrumentation"
@@ -26,7 +26,7 @@ class Scope(StrEnum):
 
 
 class Intrinsic(StrEnum):
-    """What every span has, whoever made it."""
+    """A built-in field, as opposed to an attribute."""
 
     CHILD_COUNT = "span:childCount"
     DURATION = "span:duration"
@@ -40,11 +40,11 @@ class Intrinsic(StrEnum):
     LINK_TRACE_ID = "link:traceID"
     NAME = "span:name"
     NESTED_SET_LEFT = "nestedSetLeft"
-    """With the next, an interval that holds those of all spans below this one."""
+    """The left bound of the nested set interval, which encloses those of all descendants."""
 
     NESTED_SET_RIGHT = "nestedSetRight"
     NESTED_SET_PARENT = "nestedSetParent"
-    """Negative for a root span, which is all that it is asked for."""
+    """Negative for root spans. Only the sign is meaningful."""
 
     PARENT_ID = "span:parentID"
     STATUS = "span:status"
@@ -56,21 +56,21 @@ class Intrinsic(StrEnum):
 
 
 Value: TypeAlias = str | bool | float | SpanKind | StatusCode
-"""What a field of a span can be; a duration is a number, of nanoseconds."""
+"""The value of a span field. Durations are numbers in nanoseconds."""
 
 _LABELS = {
     Intrinsic.TRACE_DURATION: "traceDuration",
     Intrinsic.TRACE_ROOT_NAME: "rootName",
     Intrinsic.TRACE_ROOT_SERVICE: "rootServiceName",
     **{
-        one: one.removeprefix("span:")
-        for one in (
+        member: member.removeprefix("span:")
+        for member in (
             *(Intrinsic.CHILD_COUNT, Intrinsic.DURATION, Intrinsic.KIND),
             *(Intrinsic.NAME, Intrinsic.STATUS, Intrinsic.STATUS_MESSAGE),
         )
     },
 }
-"""The short names, which clients of Tempo look for among the labels of series."""
+"""Short names, which Tempo clients expect as series labels."""
 
 _TYPES = {
     Intrinsic.CHILD_COUNT: Type.NUMBER,
@@ -83,12 +83,12 @@ _TYPES = {
     Intrinsic.STATUS: Type.STATUS,
     Intrinsic.TRACE_DURATION: Type.DURATION,
 }
-"""Of the intrinsics that are not text."""
+"""The types of the non-string intrinsics."""
 
 
 @dataclass(frozen=True, slots=True)
 class Literal:
-    """A value that is written in the query; a duration is in nanoseconds."""
+    """A literal value. Durations are in nanoseconds."""
 
     value: Value | None
     type: Type
@@ -96,7 +96,7 @@ class Literal:
 
 @dataclass(frozen=True, slots=True)
 class Attribute:
-    """An attribute by its name."""
+    """A reference to an attribute."""
 
     scope: Scope
     name: str
@@ -108,30 +108,30 @@ class Attribute:
 
     @override
     def __str__(self) -> str:
-        """Return it as in a query, for labels."""
+        """Return the TraceQL spelling, which is also the label name."""
         return f"{self.scope}.{self.name}"
 
 
 @dataclass(frozen=True, slots=True)
 class Field:
-    """An intrinsic."""
+    """A reference to an intrinsic."""
 
     intrinsic: Intrinsic
 
     @property
     def type(self) -> Type:
-        """What the intrinsic is."""
+        """The intrinsic's static type."""
         return _TYPES.get(self.intrinsic, Type.STRING)
 
     @override
     def __str__(self) -> str:
-        """Return it as in a query, for labels."""
+        """Return the TraceQL spelling, which is also the label name."""
         return _LABELS.get(self.intrinsic, str(self.intrinsic))
 
 
 @dataclass(frozen=True, slots=True)
 class Unary:
-    """``-`` or ``!`` before an operand."""
+    """A unary ``-`` or ``!`` operation."""
 
     operator: str
     operand: "Expression"
@@ -140,7 +140,7 @@ class Unary:
 
 @dataclass(frozen=True, slots=True)
 class Binary:
-    """Two operands with an operator of arithmetic, comparison or logic between them."""
+    """An arithmetic, comparison or logical operation."""
 
     operator: str
     left: "Expression"
@@ -150,36 +150,34 @@ class Binary:
 
 @dataclass(frozen=True, slots=True)
 class Among:
-    """A field is one of some texts. No query says so: it stands for links once followed."""
+    """A set membership test. It has no syntax and is produced by link resolution."""
 
     field: Field
     texts: frozenset[str]
 
     @property
     def type(self) -> Type:
-        """It is a condition."""
         return Type.BOOLEAN
 
 
 @dataclass(frozen=True, slots=True)
 class Mention:
-    """A text is in a span's name, status message, attributes or events, in any case."""
+    """A case-insensitive search in a span's name, status message, attributes and events."""
 
     text: str
 
     @property
     def type(self) -> Type:
-        """It is a condition."""
         return Type.BOOLEAN
 
 
 Expression: TypeAlias = (
     Literal | Attribute | Field | Unary | Binary | Among | Mention | TagCondition
 )
-"""Something about one span."""
+"""A field expression, evaluated for each span."""
 
 
-_OF_TRACES = frozenset(
+_TRACE_LEVEL = frozenset(
     [
         Intrinsic.CHILD_COUNT,
         Intrinsic.NESTED_SET_LEFT,
@@ -192,13 +190,10 @@ _OF_TRACES = frozenset(
 
 
 def is_of_one_span(expression: Expression | None) -> bool:
-    """Return whether a span alone decides what an expression yields for it.
-
-    If not, other spans of its trace do too.
-    """
+    """Return whether `expression` depends only on the span, not on the rest of its trace."""
     match expression:
         case Field(intrinsic=intrinsic):
-            return intrinsic not in _OF_TRACES
+            return intrinsic not in _TRACE_LEVEL
         case Unary(operand=operand):
             return is_of_one_span(operand)
         case Binary(left=left, right=right):
@@ -217,13 +212,13 @@ def operands(expression: Expression | None, *operators: str) -> Iterator[Express
 
 @dataclass(frozen=True, slots=True)
 class Filter:
-    """``{ … }``: the spans that meet a condition; None stands for all."""
+    """A span filter, ``{ … }``. A condition of None matches every span."""
 
     condition: Expression | None
 
 
 class Relation(StrEnum):
-    """How a span of the right side relates to one of the left."""
+    """The structural relation of a right-hand span to a left-hand span."""
 
     CHILD = ">"
     DESCENDANT = ">>"
@@ -233,7 +228,7 @@ class Relation(StrEnum):
 
     @property
     def reverse(self) -> "Relation":
-        """The relation that the other span has to this one."""
+        """The inverse relation."""
         return _REVERSE.get(self, self)
 
 
@@ -249,18 +244,18 @@ class Keep(StrEnum):
     """Which spans a structural operator returns."""
 
     RIGHT = ""
-    """Those of the right side that have the relation to one of the left."""
+    """Right-hand spans that are related to a left-hand span."""
 
     NEITHER = "!"
-    """Those of the right side that have it to none."""
+    """Right-hand spans that are not related to any left-hand span."""
 
     BOTH = "&"
-    """Those of both sides that have it."""
+    """The related spans of both sides."""
 
 
 @dataclass(frozen=True, slots=True)
 class Related:
-    """Spans by their relation to others, such as ``{ … } >> { … }``."""
+    """A structural operation, such as ``{ … } >> { … }``."""
 
     relation: Relation
     keep: Keep
@@ -270,7 +265,7 @@ class Related:
 
 @dataclass(frozen=True, slots=True)
 class Both:
-    """``&&``: the spans of either side, in traces where each side has some."""
+    """``&&``: the union of both spansets, in traces where both are non-empty."""
 
     left: "Spans"
     right: "Spans"
@@ -278,7 +273,7 @@ class Both:
 
 @dataclass(frozen=True, slots=True)
 class Either:
-    """``||``: the spans of either side."""
+    """``||``: the union of both spansets."""
 
     left: "Spans"
     right: "Spans"
@@ -286,10 +281,10 @@ class Either:
 
 @dataclass(frozen=True, slots=True)
 class Linked:
-    """``->>`` and ``<<-``: spans of other traces, by links.
+    """``->>`` and ``<<-``: operators that follow span links across traces.
 
-    With ``->>`` the spans of the right side in traces that one of the left links to; with
-    ``<<-`` those that link to a trace of the left side.
+    ``->>`` selects right-hand spans in traces that a left-hand span links to. ``<<-``
+    selects right-hand spans that link to a trace with a left-hand span.
     """
 
     is_forward: bool
@@ -299,7 +294,7 @@ class Linked:
 
 @dataclass(frozen=True, slots=True)
 class Aggregate:
-    """A number about all spans of a set, such as ``avg(duration)``."""
+    """An aggregate over a spanset, such as ``avg(duration)``."""
 
     function: str
     of: Expression | None
@@ -310,7 +305,7 @@ class Aggregate:
 
 @dataclass(frozen=True, slots=True)
 class Arithmetic:
-    """Two scalars with an operator between them."""
+    """An arithmetic operation on two scalars."""
 
     operator: str
     left: "Scalar"
@@ -319,12 +314,12 @@ class Arithmetic:
 
 
 Scalar: TypeAlias = Literal | Aggregate | Arithmetic
-"""One number for a set of spans."""
+"""An expression that yields one number per spanset."""
 
 
 @dataclass(frozen=True, slots=True)
 class Having:
-    """Keeps the sets of spans for which a comparison of scalars holds."""
+    """A scalar filter, such as ``count() > 2``, which drops non-matching spansets."""
 
     operator: str
     left: Scalar
@@ -333,19 +328,19 @@ class Having:
 
 @dataclass(frozen=True, slots=True)
 class GroupBy:
-    """``by(…)``: splits each set of spans by a value."""
+    """``by(…)``: splits each spanset by the value of `key`."""
 
     key: Expression
 
 
 @dataclass(frozen=True, slots=True)
 class Coalesce:
-    """``coalesce()``: makes one set of a trace's sets again."""
+    """``coalesce()``: merges all spansets of a trace."""
 
 
 @dataclass(frozen=True, slots=True)
 class Select:
-    """``select(…)``: what is to be told of each span found."""
+    """``select(…)``: additional fields to return for each matching span."""
 
     fields: tuple[Attribute | Field, ...]
 
@@ -355,9 +350,9 @@ Stage: TypeAlias = Having | GroupBy | Coalesce | Select
 
 @dataclass(frozen=True, slots=True)
 class Pipeline:
-    """Sets of spans, and what is done with them one after the other.
+    """A spanset expression followed by pipeline stages.
 
-    A set of spans is a stage too: it keeps those of the sets before it that are in it.
+    A spanset expression can also be a stage, which filters the incoming spansets.
     """
 
     first: "Spans"
@@ -365,16 +360,16 @@ class Pipeline:
 
 
 Spans: TypeAlias = Filter | Related | Both | Either | Linked | Pipeline
-"""What selects spans of a trace."""
+"""A spanset expression."""
 
 
 @dataclass(frozen=True, slots=True)
 class Measure:
-    """A function of the spans of each step of time, such as ``rate()``."""
+    """A metrics function, such as ``rate()``, evaluated for each time step."""
 
     function: str
     of: Expression | None
-    """The value that is measured; None where spans are counted."""
+    """The expression to aggregate, or None for functions that count spans."""
 
     quantiles: tuple[float, ...]
     by: tuple[Attribute | Field, ...]
@@ -382,7 +377,7 @@ class Measure:
 
 @dataclass(frozen=True, slots=True)
 class Compare:
-    """``compare(…)``: how often values occur in a selection and in the other spans."""
+    """``compare(…)``: value frequencies in a selection and in the remaining spans."""
 
     selection: Filter
     top: int
@@ -400,7 +395,7 @@ class Top:
 
 @dataclass(frozen=True, slots=True)
 class Threshold:
-    """Keeps the points for which a comparison with a number holds."""
+    """A comparison with a constant, which drops non-matching samples."""
 
     operator: str
     value: float
@@ -408,7 +403,7 @@ class Threshold:
 
 @dataclass(frozen=True, slots=True)
 class Series:
-    """Points over time, computed from spans."""
+    """A metrics function applied to a spanset expression."""
 
     spans: Spans
     measure: Measure | Compare
@@ -416,7 +411,7 @@ class Series:
 
 @dataclass(frozen=True, slots=True)
 class Narrowed:
-    """Some of the points of other series."""
+    """A metrics expression filtered by top-k or a threshold."""
 
     metrics: "Metrics"
     to: Top | Threshold
@@ -424,7 +419,7 @@ class Narrowed:
 
 @dataclass(frozen=True, slots=True)
 class Combined:
-    """Two metrics with an operator of arithmetic between them, point by point."""
+    """Pointwise arithmetic on two metrics expressions."""
 
     operator: str
     left: "Metrics"
@@ -432,17 +427,17 @@ class Combined:
 
 
 Metrics: TypeAlias = Series | Narrowed | Combined | Literal
-"""Series of points; a number stands for one in each of them."""
+"""A metrics expression. A literal is a constant series."""
 
 
 @dataclass(frozen=True, slots=True)
 class Query:
-    """A whole query."""
+    """A parsed query with its ``with(…)`` hints."""
 
     root: Spans | Metrics
     hints: tuple[tuple[str, str | bool | float], ...] = ()
 
     @property
     def is_metrics(self) -> bool:
-        """Whether the answer is series of points, not spans."""
+        """Whether the query returns time series instead of spans."""
         return isinstance(self.root, Metrics)

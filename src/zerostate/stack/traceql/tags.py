@@ -1,8 +1,8 @@
-"""Conditions on attributes, matched by type.
+"""Type-aware attribute conditions for tag searches.
 
-Search pages send every value as text, while attributes have types. A condition
-therefore holds every typed value that the text can stand for: ``"42"`` is meant by
-the string ``42``, the integer 42 and the double 42.0, never by ``true``.
+Search forms send every value as a string, but attributes are typed. A condition
+therefore holds every typed interpretation of the string: ``"42"`` matches the string
+``42``, the integer 42 and the double 42.0, but never ``true``.
 """
 
 import base64
@@ -22,14 +22,14 @@ _DOUBLE: Final = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class TagCondition:
-    """``key`` has a value equal to one of `typed`, or one that reads as `text`.
+    """A condition that attribute `key` equals a value in `typed` or renders as `text`.
 
-    A number of the other type counts as equal (``5`` and ``5.0``), a truth value
-    never equals a number.
+    Integers and floats compare by value (``5`` equals ``5.0``). Booleans never equal
+    numbers.
 
-    As a node of an expression, it looks in the attributes of the span, its resource, its
-    scope, its events and its links. TraceQL has no syntax for it. Its SQL may return false
-    positives, so it must not be negated, and results are checked again in Python.
+    As an expression node, it searches span, resource, scope, event and link attributes.
+    TraceQL has no syntax for it. Its SQL may return false positives, so it must not be
+    negated, and results are rechecked in Python.
     """
 
     key: str
@@ -46,12 +46,12 @@ class TagCondition:
             values.append(int(text))
         elif _DOUBLE.fullmatch(text):
             values.append(float(text))
-        return cls(key, text, frozenset(map(_normal, values)))
+        return cls(key, text, frozenset(map(_normalise, values)))
 
     @classmethod
-    def from_value(cls, key: str, value: str | bool | float) -> "TagCondition":  # noqa: FBT001 - a truth value to search for, not a switch
+    def from_value(cls, key: str, value: str | bool | float) -> "TagCondition":  # noqa: FBT001 - data, not a flag
         """Return the condition for a value of known type."""
-        return cls(key, None, frozenset((_normal(value),)))
+        return cls(key, None, frozenset((_normalise(value),)))
 
     @property
     def type(self) -> Type:
@@ -64,44 +64,44 @@ class TagCondition:
         return sorted(value for _, value in self.typed if isinstance(value, str))
 
     def accepts(self, value: AnyValue) -> bool:
-        """Return whether an attribute with this value meets the condition."""
+        """Return whether an attribute value matches the condition."""
         if isinstance(value, (str, bool, int, float)):
-            return _normal(value) in self.typed
+            return _normalise(value) in self.typed
         return self.text is not None and value_text(value) == self.text
 
     def accepts_any(self, attributes: Attributes) -> bool:
-        """Return whether one of `attributes` has the key and a fitting value."""
+        """Return whether any of `attributes` has the key and a matching value."""
         key = self.key
         return any(name == key and self.accepts(value) for name, value in attributes)
 
 
-def _normal(value: str | bool | float) -> tuple[type, str | bool | float]:  # noqa: FBT001 - data, not a switch
-    # In Python True == 1 == 1.0: the type in front keeps truth values apart.
+def _normalise(value: str | bool | float) -> tuple[type, str | bool | float]:  # noqa: FBT001 - data, not a flag
+    # In Python, True == 1 == 1.0. The type tag distinguishes booleans from numbers.
     if isinstance(value, (bool, str)):
         return (type(value), value)
     return (float, value)
 
 
 def value_text(value: AnyValue) -> str:
-    """Return `value` as Jaeger writes it where only text fits.
+    """Render `value` as a string, as Jaeger does.
 
-    Bytes are base64, arrays and maps JSON without blanks.
+    Bytes are base64-encoded, and arrays and maps become compact JSON.
     """
     if isinstance(value, str):
         return value
-    plain = _plain(value)
+    plain = _to_json_value(value)
     if isinstance(plain, str):
         return plain
     return json.dumps(plain, separators=(",", ":"), ensure_ascii=False)
 
 
-def _plain(value: AnyValue) -> object:
+def _to_json_value(value: AnyValue) -> object:
     match value:
         case bytes():
             return base64.b64encode(value).decode()
         case tuple():
-            return [_plain(one) for one in value]
+            return [_to_json_value(item) for item in value]
         case ValueMap(entries):
-            return {key: _plain(one) for key, one in entries}
+            return {key: _to_json_value(item) for key, item in entries}
         case _:
             return value

@@ -1,4 +1,4 @@
-"""The words and signs that a TraceQL query consists of."""
+"""The TraceQL lexer."""
 
 import re
 from collections.abc import Iterator
@@ -10,15 +10,16 @@ from typing_extensions import override
 from zerostate.errors import QuerySyntaxError
 
 MAX_QUERY_CHARS: Final = 65_536
-"""Longest query, in characters."""
 
 Kind = Literal[
     "attribute", "duration", "end", "number", "operator", "string", "word", "wrong"
 ]
 
 _NAME: Final = r"""(?:[^\s{}()=~!<>&|^,"]|"(?:[^"\\]|\\["\\])*")+"""
-"""An attribute's name: only these characters end it, so signs of arithmetic after it need
-a blank before them. In quotes it may hold any character."""
+"""An attribute name. Quoted parts may contain any character.
+
+Arithmetic operators are valid in names, so they must be preceded by whitespace.
+"""
 
 _TOKEN: Final = re.compile(
     rf"""
@@ -40,12 +41,12 @@ _TOKEN: Final = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Token:
-    """One word or sign, with where it stands.
+    """A lexical token.
 
     Attributes:
-        kind: What it is; ``end`` comes after the last.
-        text: As written.
-        start: Its first character's place in the query, from 0.
+        kind: The token type. An ``end`` token terminates the stream.
+        text: The source text.
+        start: The zero-based character offset in the query.
     """
 
     kind: Kind
@@ -54,7 +55,7 @@ class Token:
 
     @override
     def __str__(self) -> str:
-        """Return it as error messages name it."""
+        """Describe the token for an error message."""
         return "the end of the query" if self.kind == "end" else f"“{self.text[:40]}”"
 
 
@@ -62,7 +63,7 @@ def tokens(query: str) -> Iterator[Token]:
     """Yield the tokens of a query.
 
     Raises:
-        QuerySyntaxError: The query is too long, or something is no token.
+        QuerySyntaxError: The query is too long or contains an invalid token.
     """
     if len(query) > MAX_QUERY_CHARS:
         raise QuerySyntaxError(
@@ -70,13 +71,13 @@ def tokens(query: str) -> Iterator[Token]:
         )
     if invalid := surrogate_error(query):
         raise QuerySyntaxError(invalid)
-    for found in _TOKEN.finditer(query):
-        kind: Kind = found.lastgroup  # type: ignore[assignment]  # the groups are the kinds
-        if found.lastgroup == "blank":
+    for match in _TOKEN.finditer(query):
+        kind: Kind = match.lastgroup  # type: ignore[assignment]  # the groups are the kinds
+        if match.lastgroup == "blank":
             continue
         if kind == "wrong":
-            raise at(query, found.start(), _why(found.group()))
-        yield Token(kind, found.group(), found.start())
+            raise at(query, match.start(), _invalid_token_message(match.group()))
+        yield Token(kind, match.group(), match.start())
     yield Token("end", "", len(query))
 
 
@@ -91,18 +92,20 @@ def surrogate_error(text: str) -> str | None:
 
 
 def at(query: str, start: int, problem: str) -> QuerySyntaxError:
-    """Return the error for a problem at a place in the query."""
+    """Return a syntax error for the character offset `start`, with line and column."""
     before = query[:start]
     line, column = before.count("\n") + 1, start - (before.rfind("\n") + 1) + 1
-    place = f"column {column}" if "\n" not in query else f"line {line}, column {column}"
-    return QuerySyntaxError(f"{place}: {problem}", start=start)
+    position = (
+        f"column {column}" if "\n" not in query else f"line {line}, column {column}"
+    )
+    return QuerySyntaxError(f"{position}: {problem}", start=start)
 
 
-def _why(text: str) -> str:
+def _invalid_token_message(text: str) -> str:
     if text in '"`':
-        return f"text that begins with {text} does not end"
+        return f"unterminated string; expected a closing {text}"
     if text in "“”„'":
-        return f"text is written in straight double quotes, not in {text}"
+        return f"strings must use straight double quotes, not {text}"
     if text in "0123456789":
-        return "not a number or a duration such as 1.5 or 100ms"
-    return f"“{text}” means nothing here"
+        return "invalid number or duration; expected a value such as 1.5 or 100ms"
+    return f"unexpected character “{text}”"

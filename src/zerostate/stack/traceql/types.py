@@ -4,15 +4,15 @@ from enum import StrEnum
 
 
 class Type(StrEnum):
-    """What an expression yields, as error messages call it."""
+    """The static type of an expression. Member values are used in error messages."""
 
     ANY = "an attribute"
-    """Known for each span only."""
+    """Dynamically typed: the type is only known for each span."""
 
-    BOOLEAN = "true or false"
+    BOOLEAN = "a boolean"
     DURATION = "a duration"
     KIND = "a kind"
     NIL = "nil"
     NUMBER = "a number"
     STATUS = "a status"
-    STRING = "text"
+    STRING = "a string"

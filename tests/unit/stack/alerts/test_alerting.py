@@ -1,4 +1,4 @@
-"""Rules over time: what is evaluated when, and what the API tells."""
+"""Rule scheduling, alert state transitions, notification delivery and the alerts API."""
 
 import asyncio
 import os
@@ -13,20 +13,20 @@ from kit.stack.stores import files_at_most
 from kit.stack.virtual_time import run_jumping
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
 from zerostate.stack.alerts import AlertsApi
-from zerostate.stack.alerts.alerting import LOOK_S
+from zerostate.stack.alerts.alerting import POLL_INTERVAL_S
 from zerostate.stack.alerts.sender import Sender
-from zerostate.stack.alerts.state_store import BOOK_NAME
+from zerostate.stack.alerts.state_store import STATE_FILE_NAME
 from zerostate.stack.alerts.webhook import UnreachableError
 
 
 @pytest.fixture
 def stack(tmp_path):
-    found = Stack(tmp_path)
-    yield found
-    found.close()
+    harness = Stack(tmp_path)
+    yield harness
+    harness.close()
 
 
-def _minute(stack, **values):
+def _next_minute(stack, **values):
     stack.clock.advance(60)
     stack.evaluate(**values)
 
@@ -36,14 +36,14 @@ def _api(stack):
     return AppClient(Starlette(routes=api.routes()))
 
 
-def test_an_alert_is_pending_then_fires_then_ends(stack):
-    told = []
+def test_alert_goes_from_pending_to_firing_to_resolved(stack):
+    history = []
     for values in ({}, *[{"a": 2.0}] * 4, {}, {}):
-        _minute(stack, **values)
-        stack.tell()
-        told.append((stack.states().get("a"), len(stack.webhook.told)))
+        _next_minute(stack, **values)
+        stack.deliver()
+        history.append((stack.states().get("a"), len(stack.webhook.received)))
 
-    assert told == [
+    assert history == [
         (None, 0),
         *[("pending", 0)] * 3,
         ("firing", 1),
@@ -52,11 +52,11 @@ def test_an_alert_is_pending_then_fires_then_ends(stack):
     ]
 
 
-def test_a_message_has_alertmanagers_form(stack):
+def test_payload_uses_alertmanager_format(stack):
     for _ in range(4):
-        _minute(stack, a=2.0)
-    _minute(stack)
-    stack.tell()
+        _next_minute(stack, a=2.0)
+    _next_minute(stack)
+    stack.deliver()
 
     firing, resolved = stack.webhook.messages
     labels = {"alertname": "Failures", "part": "a", "severity": "page"}
@@ -88,132 +88,132 @@ def test_a_message_has_alertmanagers_form(stack):
     assert ended["fingerprint"] == firing["alerts"][0]["fingerprint"]
 
 
-def test_the_api_tells_states_values_and_errors(stack):
-    _minute(stack, a=2.0, b=3.0)
+def test_api_reports_state_value_and_error(stack):
+    _next_minute(stack, a=2.0, b=3.0)
     [rule] = _api(stack).get("/api/zs/alerts").json()["rules"]
     assert (rule["state"], rule["value"], rule["lastError"]) == ("pending", 3.0, None)
     assert rule["since"] == rule["lastEvaluation"] == "2027-01-15T08:01:00Z"
-    assert [one["labels"]["part"] for one in rule["alerts"]] == ["a", "b"]
+    assert [alert["labels"]["part"] for alert in rule["alerts"]] == ["a", "b"]
 
-    _minute(stack, **{f"part{number}": 1.0 for number in range(1_001)})
+    _next_minute(stack, **{f"part{number}": 1.0 for number in range(1_001)})
     [rule] = _api(stack).get("/api/zs/alerts").json()["rules"]
     assert rule["state"] == "pending"
-    assert "1001 series; the limit is 1000" in rule["lastError"]
+    assert "1001 series, the limit is 1000" in rule["lastError"]
 
 
-def test_without_rules_the_api_has_none(stack):
+def test_api_is_empty_without_rules(stack):
     api = AlertsApi(None, stack.reader, lambda: 0)
-    found = AppClient(Starlette(routes=api.routes())).get("/api/zs/alerts").json()
+    response = AppClient(Starlette(routes=api.routes())).get("/api/zs/alerts").json()
 
-    assert found == {"file": None, "problem": None, "webhook": None, "rules": []}
+    assert response == {"file": None, "problem": None, "webhook": None, "rules": []}
 
 
-def test_between_two_evaluations_nothing_is_asked(stack):
-    _minute(stack)
+def test_store_is_not_queried_between_evaluations(stack):
+    _next_minute(stack)
     stack.reader.series = None
     stack.clock.advance(30)
 
-    assert stack.loop.run(stack.alerting.evaluate_due()) == LOOK_S
+    assert stack.loop.run(stack.alerting.evaluate_due()) == POLL_INTERVAL_S
     stack.clock.advance(27)
     assert stack.loop.run(stack.alerting.evaluate_due()) == 3.0
 
 
 def _write(stack, text):
     stack.file.write_text(text)
-    # Two files written at once may have the same time.
+    # Writes in quick succession may get the same modification time.
     os.utime(stack.file, (0, hash(text) % 10**9))
 
 
-def test_a_changed_file_is_taken_up_and_alerts_of_removed_rules_end(stack):
+def test_reload_resolves_alerts_of_removed_rules(stack):
     for _ in range(4):
-        _minute(stack, a=2.0)
+        _next_minute(stack, a=2.0)
     _write(stack, RULES.replace("Failures", "Others"))
-    _minute(stack, a=2.0)
+    _next_minute(stack, a=2.0)
     assert stack.states() == {"a": "firing"}
 
-    _minute(stack, a=2.0)
-    stack.tell()
+    _next_minute(stack, a=2.0)
+    stack.deliver()
     assert stack.states() == {"a": "pending"}
-    assert stack.webhook.told == [("firing", "a"), ("resolved", "a")]
+    assert stack.webhook.received == [("firing", "a"), ("resolved", "a")]
 
 
 @pytest.mark.parametrize("text", ["", "groups: 1", RULES.replace("> 0", "> ")])
-def test_a_wrong_file_leaves_the_former_rules_in_force(stack, text, caplog):
+def test_invalid_file_keeps_previous_rules(stack, text, caplog):
     for _ in range(3):
-        _minute(stack, a=2.0)
+        _next_minute(stack, a=2.0)
     _write(stack, text)
     for _ in range(2):
-        _minute(stack, a=2.0)
+        _next_minute(stack, a=2.0)
 
     assert stack.states() == {"a": "firing"}
-    assert "the former rules stay in force" in caplog.text
+    assert "keeping the previous rules" in caplog.text
     assert "alerts.yaml: " in _api(stack).get("/api/zs/alerts").json()["problem"]
 
 
-def test_a_file_that_is_gone_leaves_the_rules_in_force(stack):
+def test_deleted_file_keeps_previous_rules(stack):
     stack.file.unlink()
     for _ in range(4):
-        _minute(stack, a=2.0)
+        _next_minute(stack, a=2.0)
 
     assert stack.states() == {"a": "firing"}
 
 
-def test_alerts_go_on_while_the_disk_refuses(stack):
+def test_alerting_continues_while_disk_writes_fail(stack):
     with files_at_most(1):
         for _ in range(4):
-            _minute(stack, a=2.0)
-        stack.tell()
-    assert stack.webhook.told == [("firing", "a")]
+            _next_minute(stack, a=2.0)
+        stack.deliver()
+    assert stack.webhook.received == [("firing", "a")]
 
-    _minute(stack, a=2.0, b=1.0)
-    stack.die()
+    _next_minute(stack, a=2.0, b=1.0)
+    stack.crash()
     stack.start()
     assert stack.states() == {"a": "firing", "b": "pending"}
 
 
-def test_a_damaged_book_is_told(tmp_path):
-    (tmp_path / BOOK_NAME).write_bytes(b"no database" * 100)
+def test_corrupt_state_file_is_reported(tmp_path):
+    (tmp_path / STATE_FILE_NAME).write_bytes(b"no database" * 100)
 
-    with pytest.raises(StoreCorruptError, match="alerts begin anew"):
+    with pytest.raises(StoreCorruptError, match="delete it to reset the alert state"):
         Stack(tmp_path)
 
 
-def test_two_stacks_do_not_share_a_book(stack):
+def test_state_file_is_locked_against_second_stack(stack):
     stack.evaluate()
 
     with pytest.raises(StoreUnavailableError, match="locked"):
         Stack(stack.directory)
 
 
-def test_what_waits_is_sent_again_until_it_is_confirmed(stack):
+def test_notification_is_retried_until_acknowledged(stack):
     for _ in range(4):
-        _minute(stack, a=2.0)
+        _next_minute(stack, a=2.0)
     stack.webhook.is_up = False
-    stack.tell()
-    told = _api(stack).get("/api/zs/alerts").json()["webhook"]
-    assert told == {"waiting": 1, "problem": "is down"}
+    stack.deliver()
+    status = _api(stack).get("/api/zs/alerts").json()["webhook"]
+    assert status == {"waiting": 1, "problem": "is down"}
 
     stack.webhook.is_up = True
-    stack.tell()
-    stack.tell()
-    assert stack.webhook.told == [("firing", "a")]
-    told = _api(stack).get("/api/zs/alerts").json()["webhook"]
-    assert told == {"waiting": 0, "problem": None}
+    stack.deliver()
+    stack.deliver()
+    assert stack.webhook.received == [("firing", "a")]
+    status = _api(stack).get("/api/zs/alerts").json()["webhook"]
+    assert status == {"waiting": 0, "problem": None}
 
 
-def test_the_pause_grows_while_a_webhook_is_away(stack):
+def test_retries_back_off_exponentially_while_webhook_is_down(stack):
     for _ in range(4):
-        _minute(stack, a=2.0)
-    tried_s = []
+        _next_minute(stack, a=2.0)
+    attempts_s = []
 
-    async def refuse(_url, _content):
-        tried_s.append(round(asyncio.get_running_loop().time() - started_s))
+    async def fail(_url, _content):
+        attempts_s.append(round(asyncio.get_running_loop().time() - started_s))
         raise UnreachableError("is down")
 
     async def run_for_minutes():
         nonlocal started_s
         started_s = asyncio.get_running_loop().time()
-        sender = Sender(stack.alerting.book, "", stack.loop.run, refuse)
+        sender = Sender(stack.alerting.book, "", stack.loop.run, fail)
         sender.url = f"http://{NOBODY}"
         sender.wake()
         with pytest.raises(TimeoutError):
@@ -221,4 +221,4 @@ def test_the_pause_grows_while_a_webhook_is_away(stack):
 
     started_s = 0.0
     run_jumping(run_for_minutes())
-    assert tried_s == [0, 1, 3, 7, 15, 31, 63, 123, 183]
+    assert attempts_s == [0, 1, 3, 7, 15, 31, 63, 123, 183]

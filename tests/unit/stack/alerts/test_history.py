@@ -1,4 +1,4 @@
-"""When rules would have fired, from what is stored."""
+"""Backtesting of alerting rules against stored spans."""
 
 import asyncio
 
@@ -42,16 +42,17 @@ def _check(minutes_with_a_failure, *, now_minute, since="24h", rules=_RULES):
 
 def _minutes(fired):
     return [
-        tuple(one[end] and one[end][11:16] for end in ("startsAt", "endsAt"))
-        for one in fired
+        tuple(period[end] and period[end][11:16] for end in ("startsAt", "endsAt"))
+        for period in fired
     ]
 
 
-def test_it_tells_when_each_rule_would_have_fired():
-    answer = _check([*range(10, 16), 2_000], now_minute=2_010, since="48h").json()
+def test_check_reports_firing_periods_of_each_rule():
+    response = _check([*range(10, 16), 2_000], now_minute=2_010, since="48h").json()
 
-    failures, silence = answer["rules"]
-    # T0 is 08:00. Three failures are in the five minutes before 08:13 and until 08:18.
+    failures, silence = response["rules"]
+    # T0 is 08:00. The five-minute window has three or more failures from 08:13 to
+    # 08:18.
     assert _minutes(failures["fired"]) == [("08:15", "08:19")]
     assert _minutes(silence["fired"]) == [
         ("08:05", "08:11"),
@@ -60,16 +61,16 @@ def test_it_tells_when_each_rule_would_have_fired():
     ]
 
 
-def test_an_alert_goes_on_where_one_query_ends_and_the_next_begins():
+def test_firing_period_continues_across_query_chunks():
     around = range(1_490, 1_511)
-    answer = _check(around, now_minute=1_600, since="1000h").json()
+    response = _check(around, now_minute=1_600, since="1000h").json()
 
-    failures, silence = answer["rules"]
+    failures, silence = response["rules"]
     assert _minutes(failures["fired"]) == [("08:55", "09:14")]
     assert _minutes(silence["fired"]) == [("08:05", "08:51"), ("09:16", None)]
 
 
-def test_a_rule_fires_before_spans_of_a_whole_range_are_stored():
+def test_rule_fires_before_full_range_is_stored():
     failures, _ = _check(
         [0, 1, 2], now_minute=30, rules=_RULES.replace("5m", "10m")
     ).json()["rules"]
@@ -77,23 +78,23 @@ def test_a_rule_fires_before_spans_of_a_whole_range_are_stored():
     assert _minutes(failures["fired"]) == [("08:05", "08:11")]
 
 
-def test_mistakes_are_told():
-    answer = _check([1], now_minute=10, rules="groups: 1")
+def test_check_rejects_invalid_rules():
+    response = _check([1], now_minute=10, rules="groups: 1")
 
-    assert answer.status_code == 400
-    assert "line 1: groups: expected a list" in answer.json()["error"]["message"]
+    assert response.status_code == 400
+    assert "line 1: groups: expected a list" in response.json()["error"]["message"]
 
 
-def test_one_rule_that_fails_leaves_the_others():
+def test_failing_rule_does_not_affect_others():
     rules = _RULES.replace("count_over_time()) > 2", "rate() by (trace:id)) > 0")
-    answer = _check(range(1_001), now_minute=1_010, rules=rules).json()
+    response = _check(range(1_001), now_minute=1_010, rules=rules).json()
 
-    failures, silence = answer["rules"]
+    failures, silence = response["rules"]
     assert "the limit is 1000" in failures["error"]
     assert silence["error"] is None
 
 
-def test_the_history_of_a_rule_has_what_was_measured(tmp_path):
+def test_history_returns_values_and_firing_periods(tmp_path):
     store = MemoryStore()
     spans = [
         span(minute, 1, start_ms=minute * _MINUTE_MS + 1, error=True)
@@ -106,11 +107,11 @@ def test_the_history_of_a_rule_has_what_was_measured(tmp_path):
     api = AlertsApi(stack.alerting, store.reader, lambda: T0_NS, clock)
     client = AppClient(Starlette(routes=api.routes()))
     rule = client.get("/api/zs/alerts").json()["rules"][0]
-    told = client.get(f"/api/zs/alerts/history?since=1h&rule={rule['id']}").json()
+    history = client.get(f"/api/zs/alerts/history?since=1h&rule={rule['id']}").json()
     unknown = client.get("/api/zs/alerts/history?rule=x")
     stack.close()
 
     assert (rule["comparison"], rule["threshold"]) == (">", 2.0)
-    assert [value for _, value in told["points"]] == [4.0, 1.0, 0.0, 0.0]
-    assert _minutes(told["fired"]) == [("08:06", "08:09")]
+    assert [value for _, value in history["points"]] == [4.0, 1.0, 0.0, 0.0]
+    assert _minutes(history["fired"]) == [("08:06", "08:09")]
     assert unknown.status_code == 400

@@ -1,4 +1,4 @@
-"""Rules files: what they say, and what people are told about mistakes."""
+"""Parsing and validation of rules files."""
 
 import codecs
 
@@ -19,7 +19,7 @@ groups:
 """
 
 
-def test_a_rule_has_prometheus_fields_and_defaults():
+def test_rule_defaults():
     [(group, rule)] = rules(_RULE).rules()
 
     assert (group.name, group.interval_ns, group.offset_ns) == (
@@ -30,7 +30,7 @@ def test_a_rule_has_prometheus_fields_and_defaults():
     assert (rule.name, rule.range_ns, rule.hold_ns) == ("Failures", 300 * NS_PER_S, 0)
 
 
-def test_durations_are_written_as_prometheus_has_them():
+def test_durations_use_prometheus_syntax():
     text = _RULE + "        for: 1h30m\n        range: 1d\n"
     [(_, rule)] = rules(text).rules()
 
@@ -47,17 +47,17 @@ def test_durations_are_written_as_prometheus_has_them():
         b"---\n" + _RULE.encode() + b"...\n",
     ],
 )
-def test_files_are_read_as_editors_save_them(tmp_path, data):
+def test_bom_crlf_and_document_markers_are_accepted(tmp_path, data):
     path = tmp_path / "alerts.yaml"
     path.write_bytes(data)
 
     assert read_rules(path) == rules(_RULE)
 
 
-def test_the_example_is_right():
-    found = read_rules(ROOT / "examples" / "alerts.yaml")
+def test_example_rules_file_is_valid():
+    example = read_rules(ROOT / "examples" / "alerts.yaml")
 
-    assert {rule.name for _, rule in found.rules()} >= {"ManyErrors", "NoSpans"}
+    assert {rule.name for _, rule in example.rules()} >= {"ManyErrors", "NoSpans"}
 
 
 def _with(**fields: str) -> str:
@@ -71,7 +71,7 @@ _SECOND = """\
 
 
 @pytest.mark.parametrize(
-    ("text", "line", "told"),
+    ("text", "line", "message"),
     [
         ("", None, "is empty; expected groups:"),
         ("- a\n", 1, "expected names, found a list"),
@@ -82,35 +82,35 @@ _SECOND = """\
         (_RULE.replace("({", "{"), 5, "put the text after expr: in quotes"),
         (_RULE.replace("> 0.1", ""), 5, "a comparison, such as"),
         (_RULE.replace("rate()", "rat()"), 5, "expr: column 23: expected"),
-        (_RULE.replace("rate()", "compare({})"), 5, "compare(…) cannot"),
+        (_RULE.replace("rate()", "compare({})"), 5, "compare(…) is not supported"),
         (_with(record="a"), 6, "record is no setting"),
-        (_RULE + _SECOND, 6, "with the same labels is in line 4"),
+        (_RULE + _SECOND, 6, "line 4 has the same name and labels"),
         (_with(severity="page"), 6, "severity is no setting"),
         (_with(**{"for": "soon"}), 6, "for: 'soon' is not a duration"),
         (_with(range="0"), 6, "must be at least 1s"),
         (_with(annotations="text"), 6, "annotations: expected names"),
         (_RULE.replace("Failures", "a: b"), 4, "colon"),
         (_with(annotations="{a: [b]}"), 6, "annotations: a: expected text"),
-        (_with(annotations='{a: "{{ $labels.job }}"}'), 6, "no label is called “job”"),
+        (_with(annotations='{a: "{{ $labels.job }}"}'), 6, "unknown label “job”"),
         (_with(annotations='{a: "{{ .Labels }}"}'), 6, "expected {{ $value }}"),
         (_with(annotations='{a: "{{ $value | round }}"}'), 6, "humanizePercentage"),
         (_RULE + "groups: []\n", 6, "groups is given twice"),
-        (_RULE + "webhook: example.org\n", 6, "webhook: expected an address"),
+        (_RULE + "webhook: example.org\n", 6, "webhook: expected an HTTP URL"),
         ("[" * 5_000, None, "nested too deeply"),
         ("a: \x07", 1, "invisible character U+0007"),
     ],
 )
-def test_mistakes_are_told_with_file_line_and_what_was_expected(text, line, told):
+def test_errors_include_file_line_and_expectation(text, line, message):
     with pytest.raises(ConfigError) as caught:
         rules(text)
 
     [problem] = caught.value.problems
-    place = "alerts.yaml: " if line is None else f"alerts.yaml: line {line}: "
-    assert problem.startswith(place)
-    assert told in problem
+    location = "alerts.yaml: " if line is None else f"alerts.yaml: line {line}: "
+    assert problem.startswith(location)
+    assert message in problem
 
 
-def test_all_mistakes_are_told_at_once():
+def test_all_errors_are_reported_together():
     text = _RULE.replace("> 0.1", "") + _SECOND + "        for: 1.500s\nwebhook: x"
 
     with pytest.raises(ConfigError) as caught:
@@ -119,7 +119,7 @@ def test_all_mistakes_are_told_at_once():
     assert len(caught.value.problems) == 3
 
 
-def test_a_secret_in_a_wrong_address_is_not_told():
+def test_invalid_webhook_url_is_not_echoed():
     with pytest.raises(ConfigError) as caught:
         rules(_RULE + "webhook: htps://hooks.example/T0/secret\n")
 

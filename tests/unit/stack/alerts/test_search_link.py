@@ -31,6 +31,6 @@ from zerostate.stack.traceql import parse
         ),
     ],
 )
-def test_the_spans_behind_an_alert_can_be_searched_for(expression, labels, search):
+def test_search_query_selects_spans_of_alert(expression, labels, search):
     assert search_behind(Expression.parse(expression), labels) == search
     parse(search)

@@ -1,4 +1,4 @@
-"""The book shows of its notices only what a restart would show, too."""
+"""The in-memory notification queue changes only after the change is committed."""
 
 import sqlite3
 from contextlib import closing
@@ -12,40 +12,40 @@ NOTICE = Notice("firing", {"alertname": "Failures"}, {}, starts_ns=1)
 
 
 @pytest.fixture
-def watched(tmp_path, monkeypatch):
-    """Yield a book, and how many notices it shows while each commit is under way."""
+def traced_store(tmp_path, monkeypatch):
+    """Yield a state store and a list of its queue length at each commit."""
     connections = []
     connect = sqlite3.connect
 
-    def connect_and_keep(*arguments, **options):
+    def recording_connect(*arguments, **options):
         connections.append(connect(*arguments, **options))
         return connections[-1]
 
-    monkeypatch.setattr(sqlite3, "connect", connect_and_keep)
+    monkeypatch.setattr(sqlite3, "connect", recording_connect)
     with closing(Book(tmp_path)) as book:
-        shown = []
+        queue_lengths = []
 
-        def look(statement):
+        def on_statement(statement):
             if statement == "commit":
-                shown.append(len(book.notices))
+                queue_lengths.append(len(book.notices))
 
-        connections[0].set_trace_callback(look)
-        yield book, shown
+        connections[0].set_trace_callback(on_statement)
+        yield book, queue_lengths
 
 
-def test_a_notice_is_not_sent_before_it_is_on_disk(watched):
-    book, shown = watched
+def test_notification_is_queued_only_after_commit(traced_store):
+    book, queue_lengths = traced_store
 
     book.record("rule", {}, [NOTICE])
 
-    assert (shown, len(book.notices)) == ([0], 1)
+    assert (queue_lengths, len(book.notices)) == ([0], 1)
 
 
-def test_a_notice_waits_until_its_confirmation_is_on_disk(watched):
-    book, shown = watched
+def test_notification_is_dequeued_only_after_commit(traced_store):
+    book, queue_lengths = traced_store
     book.record("rule", {}, [NOTICE])
-    shown.clear()
+    queue_lengths.clear()
 
     book.confirm(*book.notices)
 
-    assert (shown, len(book.notices)) == ([1], 0)
+    assert (queue_lengths, len(book.notices)) == ([1], 0)

@@ -1,4 +1,4 @@
-"""Texts of alerts."""
+"""Label and annotation templates."""
 
 import pytest
 
@@ -8,7 +8,7 @@ _LABELS = {"resource.service.name": "shop", "code": "{{ $value }}"}
 
 
 @pytest.mark.parametrize(
-    ("text", "filled"),
+    ("text", "expected"),
     [
         ("{{ $labels.resource.service.name }}!", "shop!"),
         ('{{index $labels "resource.service.name"}}', "shop"),
@@ -18,14 +18,14 @@ _LABELS = {"resource.service.name": "shop", "code": "{{ $value }}"}
         ("100 % {x}", "100 % {x}"),
     ],
 )
-def test_values_and_labels_are_put_in(text, filled):
+def test_value_and_labels_are_substituted(text, expected):
     template = Template(text)
 
     assert template.problem(frozenset(_LABELS)) == ""
-    assert template.filled(_LABELS, 0.123456789) == filled
+    assert template.filled(_LABELS, 0.123456789) == expected
 
 
-def test_what_a_span_says_is_no_template():
+def test_label_values_are_not_expanded():
     assert Template("{{ $labels.code }}").filled(_LABELS, 5) == "{{ $value }}"
 
 
@@ -33,7 +33,7 @@ def test_what_a_span_says_is_no_template():
     ("value", "text"),
     [(5.0, "5"), (1234567.0, "1234567"), (0.5, "0.5"), (-2.0, "-2")],
 )
-def test_whole_numbers_have_all_their_digits(value, text):
+def test_integers_are_rendered_in_full(value, text):
     assert Template("{{ $value }}").filled({}, value) == text
 
 
@@ -41,5 +41,5 @@ def test_whole_numbers_have_all_their_digits(value, text):
     ("value", "text"),
     [(2.5, "2.5s"), (90.0, "1m 30s"), (3725.0, "1h 2m 5s"), (-0.25, "-250ms")],
 )
-def test_durations_are_for_people(value, text):
+def test_humanize_duration(value, text):
     assert Template("{{ $value | humanizeDuration }}").filled({}, value) == text

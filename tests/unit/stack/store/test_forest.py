@@ -1,4 +1,4 @@
-"""How spans relate is the same for many traces at once and for one after the other."""
+"""Differential tests of the vectorised `Forest` against `TraceTree`."""
 
 import random
 
@@ -17,14 +17,14 @@ TRACES = 40
 
 
 def traffic():
-    """Return spans of some traces, among them copies, circles and ids that ends share."""
+    """Return random spans, including duplicates, parent cycles and shared span ids."""
     draw = random.Random(3)
     spans = []
     for trace in range(1, TRACES + 1):
         size = draw.randint(1, 12)
         starts_ms = iter(draw.sample(range(99), 99))
         for number in range(1, size + 1):
-            # Of every fourth call both ends have one id, and some have two servers.
+            # Every fourth span shares its id with one or two server spans.
             ends = 1 if number % 4 else draw.randint(2, 3)
             parents = [0, number - 1, draw.randint(1, size), 99]
             spans += [
@@ -41,8 +41,8 @@ def traffic():
     return spans
 
 
-def key(one):
-    return one.trace_id, one.start_ns
+def key(span):
+    return span.trace_id, span.start_ns
 
 
 @pytest.fixture(scope="module")
@@ -50,21 +50,21 @@ def spans():
     return traffic()
 
 
-@pytest.fixture(scope="module", params=["whole", "in parts", "of fixed size"])
+@pytest.fixture(scope="module", params=["contiguous", "chunked", "fixed-size ids"])
 def forest(spans, request):
     columns = {
-        "trace_id": [one.trace_id for one in spans],
-        "span_id": [one.span_id for one in spans],
-        "parent_id": [one.parent_span_id or None for one in spans],
-        "start_ns": [one.start_ns for one in spans],
-        "kind": [one.kind for one in spans],
+        "trace_id": [span.trace_id for span in spans],
+        "span_id": [span.span_id for span in spans],
+        "parent_id": [span.parent_span_id or None for span in spans],
+        "start_ns": [span.start_ns for span in spans],
+        "kind": [span.kind for span in spans],
     }
     table = pa.table(columns)
-    if request.param == "of fixed size":
-        for at, size in enumerate((16, 8, 8)):
-            name = table.column_names[at]
-            table = table.set_column(at, name, table[name].cast(pa.binary(size)))
-    if request.param != "whole":
+    if request.param == "fixed-size ids":
+        for index, size in enumerate((16, 8, 8)):
+            name = table.column_names[index]
+            table = table.set_column(index, name, table[name].cast(pa.binary(size)))
+    if request.param != "contiguous":
         table = pa.concat_tables([table[:7], table[7:7], table[7:]])
     return Forest(table)
 
@@ -87,38 +87,38 @@ def keys_of(forest, rows):
 
 @pytest.mark.parametrize("relation", Relation)
 @pytest.mark.parametrize("share", [0.1, 0.5, 1])
-def test_spans_relate_as_in_the_tree_of_their_trace(forest, trees, relation, share):
+def test_related_matches_trace_tree(forest, trees, relation, share):
     draw = random.Random(share)
     left = np.array([draw.random() < share for _ in range(len(forest))])
     chosen = keys_of(forest, left)
     expected = set()
     for tree in trees:
-        ids = {one.span.span_id for one in tree.spans if key(one.span) in chosen}
+        ids = {row.span.span_id for row in tree.spans if key(row.span) in chosen}
         expected |= {
-            key(one.span) for one in tree.spans if tree.has(one, relation, ids)
+            key(row.span) for row in tree.spans if tree.has(row, relation, ids)
         }
-    found = forest.related(relation, left, forest.trace)
-    assert keys_of(forest, found) == expected
+    actual = forest.related(relation, left, forest.trace)
+    assert keys_of(forest, actual) == expected
 
 
-def test_spans_of_different_sets_do_not_relate(forest):
+def test_relations_do_not_cross_spansets(forest):
     everything = np.ones(len(forest), np.bool_)
     each_alone = np.arange(len(forest))
     for relation in (Relation.DESCENDANT, Relation.ANCESTOR, Relation.SIBLING):
         assert not forest.related(relation, everything, each_alone).any()
 
 
-def test_roots_and_children_are_those_of_the_trees(forest, trees):
-    spans = [(tree, one.span) for tree in trees for one in tree.spans]
+def test_roots_and_child_counts_match_trace_tree(forest, trees):
+    spans = [(tree, row.span) for tree in trees for row in tree.spans]
     assert keys_of(forest, forest.is_root) == {
-        key(one) for _, one in spans if not one.parent_span_id
+        key(span) for _, span in spans if not span.parent_span_id
     }
     assert keys_of(forest, forest.child_counts() > 1) == {
-        key(one) for tree, one in spans if tree.child_count(one) > 1
+        key(span) for tree, span in spans if tree.child_count(span) > 1
     }
 
 
-def test_ids_that_another_program_left_empty_or_short_are_taken_as_they_are():
+def test_empty_and_short_ids_are_tolerated():
     columns = {
         "trace_id": [b"", b"", b"short", b"short", bytes(range(16))],
         "span_id": [b"a", b"", b"a", b"b", bytes(range(8))],

@@ -1,4 +1,4 @@
-"""stack.store.grouped_writes: each request is answered, whoever else writes."""
+"""Group commit: every request gets its own outcome, regardless of concurrent writes."""
 
 import asyncio
 
@@ -12,8 +12,8 @@ from zerostate.stack.store.request_dedup import KnownRequests
 STORED = Accepted(1)
 
 
-class Groups:
-    """Stores nothing, and remembers what it was given."""
+class FakeStorage:
+    """A fake storage callback that records group sizes."""
 
     def __init__(self):
         self.sizes = []
@@ -31,7 +31,7 @@ class Groups:
 
 def run(test, *, at_once=1):
     async def with_writes():
-        groups = Groups()
+        groups = FakeStorage()
         writes = GroupedWrites(groups, group_bytes=10, at_once=at_once)
         try:
             await test(writes, groups)
@@ -42,7 +42,7 @@ def run(test, *, at_once=1):
 
 
 @pytest.mark.parametrize("at_once", [1, 2])
-def test_who_was_answered_may_write_again_at_once(at_once):
+def test_client_can_write_again_immediately_after_acknowledgement(at_once):
     async def test(writes, groups):
         for number in range(10):
             assert await writes.write(bytes([number])) == STORED
@@ -51,7 +51,7 @@ def test_who_was_answered_may_write_again_at_once(at_once):
     run(test, at_once=at_once)
 
 
-def test_each_request_of_a_group_has_its_own_outcome():
+def test_each_request_in_group_gets_own_outcome():
     async def test(writes, groups):
         outcomes = await asyncio.gather(
             *map(writes.write, [b"1", b"odd", b"2", b"too long for one"]),
@@ -68,7 +68,7 @@ def test_each_request_of_a_group_has_its_own_outcome():
 
 
 @pytest.mark.parametrize("error", [StoreUnavailableError("full"), ZeroDivisionError()])
-def test_a_group_that_fails_is_told_so_and_the_next_is_stored(error):
+def test_failed_group_does_not_affect_next_group(error):
     async def test(writes, groups):
         groups.error = error
         with pytest.raises(StoreUnavailableError):
@@ -80,7 +80,7 @@ def test_a_group_that_fails_is_told_so_and_the_next_is_stored(error):
     run(test)
 
 
-def test_what_is_too_much_or_too_late_is_refused():
+def test_write_is_rejected_when_overloaded_or_closed():
     async def test(writes, groups):
         with pytest.raises(StoreUnavailableError, match="does not keep up"):
             await writes.write(bytes(MAX_WAITING_BYTES + 1))
@@ -92,17 +92,17 @@ def test_what_is_too_much_or_too_late_is_refused():
     run(test)
 
 
-def test_a_request_that_comes_again_is_acknowledged_and_stored_once():
+def test_duplicate_request_is_acknowledged_and_stored_once():
     async def test(writes, groups):
-        at_once = [writes.write(b"same"), writes.write(b"same")]
-        assert await asyncio.gather(*at_once) == [STORED, STORED]
+        concurrent = [writes.write(b"same"), writes.write(b"same")]
+        assert await asyncio.gather(*concurrent) == [STORED, STORED]
         assert await writes.write(b"same") == STORED
         assert (groups.sizes, writes.repeated) == ([1], 2)
 
     run(test)
 
 
-def test_a_request_that_was_not_stored_is_tried_again():
+def test_retry_of_failed_request_is_stored():
     async def test(writes, groups):
         groups.error = StoreUnavailableError("full")
         with pytest.raises(StoreUnavailableError):
@@ -114,26 +114,26 @@ def test_a_request_that_was_not_stored_is_tried_again():
     run(test)
 
 
-def test_whoever_sends_again_is_answered_when_the_first_sender_has_gone():
+def test_duplicate_is_acknowledged_when_first_sender_is_cancelled():
     async def test(writes, groups):
         first = asyncio.create_task(writes.write(b"same"))
         await asyncio.sleep(0)
-        again = asyncio.create_task(writes.write(b"same"))
+        retry = asyncio.create_task(writes.write(b"same"))
         await asyncio.sleep(0)
         first.cancel()
-        assert await again == STORED
+        assert await retry == STORED
         assert groups.sizes == [1]
 
     run(test)
 
 
-def test_the_oldest_requests_are_forgotten_first():
-    known = KnownRequests(most=2)
+def test_request_cache_evicts_oldest_first():
+    cache = KnownRequests(max_size=2)
     for body in (b"1", b"2", b"3"):
-        known.add(body, STORED)
-    known.add(b"empty", Accepted(0))
+        cache.add(body, STORED)
+    cache.add(b"empty", Accepted(0))
 
-    assert [known.find(body) for body in (b"1", b"2", b"3", b"empty")] == [
+    assert [cache.find(body) for body in (b"1", b"2", b"3", b"empty")] == [
         None,
         STORED,
         STORED,

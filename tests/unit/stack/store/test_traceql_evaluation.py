@@ -1,4 +1,4 @@
-"""What TraceQL finds in one trace, a shop's order:
+"""The reference TraceQL evaluator, tested on this trace:
 
 order (web, 100 ms)
 ├─ check (web, 10 ms)
@@ -98,10 +98,10 @@ def trace():
     return store.reader._trace(bytes(15) + b"\1")
 
 
-def found(query, trace):
-    """Return the names of the spans of each set, and what it was split by."""
+def span_names(query, trace):
+    """Return the space-separated span names of each resulting spanset."""
     sets = span_sets(parse(query).root, trace)
-    return [" ".join(one.span.name for one in each.spans) for each in sets]
+    return [" ".join(row.span.name for row in span_set.spans) for span_set in sets]
 
 
 ALL = "order check query charge query send late"
@@ -144,7 +144,7 @@ ALL = "order check query charge query send late"
         ("{ nestedSetParent < 0 }", "order"),
         ("{ span:id = `0000000000000003` }", "query"),
         ("{ span:parentID = `0000000000000063` }", "late"),
-        # Sets of spans
+        # Spanset operators
         ("{ name = `late` } && { name = `order` }", "order late"),
         ("{ name = `late` } && { name = `none` }", ""),
         ("{ name = `late` } || { name = `none` }", "late"),
@@ -173,25 +173,25 @@ ALL = "order check query charge query send late"
         ("({ name = `query` } | count() = 3) && { name = `send` }", ""),
     ],
 )
-def test_spans_are_found(query, names, trace):
-    assert found(query, trace) == ([names] if names else [])
+def test_query_selects_expected_spans(query, names, trace):
+    assert span_names(query, trace) == ([names] if names else [])
 
 
-def test_sets_are_split_and_joined_again(trace):
+def test_by_splits_and_coalesce_merges_spansets(trace):
     by = "{ } | by(resource.service.name)"
 
-    assert found(by, trace) == ["order check late", "query", "charge query send"]
-    assert found(f"{by} | count() > 1", trace) == [
+    assert span_names(by, trace) == ["order check late", "query", "charge query send"]
+    assert span_names(f"{by} | count() > 1", trace) == [
         "order check late",
         "charge query send",
     ]
-    assert found(f"{by} | count() = 1 | coalesce()", trace) == ["query"]
-    assert found(f"{by} | coalesce()", trace) == [ALL]
+    assert span_names(f"{by} | count() = 1 | coalesce()", trace) == ["query"]
+    assert span_names(f"{by} | coalesce()", trace) == [ALL]
     sets = span_sets(parse(f"{by} | by(span.user)").root, trace)
-    assert [one.by for one in sets][:2] == [("web", "ann"), ("web", None)]
+    assert [span_set.by for span_set in sets][:2] == [("web", "ann"), ("web", None)]
 
 
-def test_spans_in_a_circle_have_intervals_too():
+def test_spans_in_parent_cycle_get_nested_set_intervals():
     store = MemoryStore()
     spans = (span(1, 1, parent=2), span(1, 2, parent=1), span(1, 3, parent=1))
     asyncio.run(store.write(batch(of_service("web", *spans))))

@@ -1,4 +1,4 @@
-"""TraceQL's text becomes the tree that it stands for, or an error that says where."""
+"""The TraceQL parser: syntax trees and error positions."""
 
 import json
 
@@ -57,7 +57,7 @@ def condition(text):
     return parse(f"{{ {text} }}").root.condition
 
 
-def test_nothing_selects_everything():
+def test_empty_query_selects_all_spans():
     assert parse("").root == parse(" { } // all").root == ALL
 
 
@@ -78,7 +78,7 @@ def test_nothing_selects_everything():
         ("nil", None, Type.NIL),
     ],
 )
-def test_values(text, value, kind):
+def test_literals(text, value, kind):
     assert condition(f"span.a = {text}").right == Literal(value, kind)
 
 
@@ -98,13 +98,13 @@ def test_fields(text, field):
     assert condition(f"{text} = nil").left == field
 
 
-def test_enumerations_are_words():
+def test_status_and_kind_constants():
     assert condition("status = error").right == Literal(StatusCode.ERROR, Type.STATUS)
     assert condition("kind = server").right == Literal(SpanKind.SERVER, Type.KIND)
 
 
-def test_operators_bind_as_in_arithmetic():
-    found = condition("span.a + 2 * 3 ^ 2 ^ 1 > 1 && !span.b")
+def test_operator_precedence():
+    parsed = condition("span.a + 2 * 3 ^ 2 ^ 1 > 1 && !span.b")
 
     power = Binary(
         "^",
@@ -116,10 +116,10 @@ def test_operators_bind_as_in_arithmetic():
     total = Binary("+", A, product, Type.NUMBER)
     large = Binary(">", total, number(1), Type.BOOLEAN)
     not_b = Unary("!", is_true(B), Type.BOOLEAN)
-    assert found == Binary("&&", large, not_b, Type.BOOLEAN)
+    assert parsed == Binary("&&", large, not_b, Type.BOOLEAN)
 
 
-def test_and_binds_as_strongly_as_or():
+def test_and_and_or_have_equal_precedence():
     left = Binary("||", is_true(A), is_true(B), Type.BOOLEAN)
     assert condition("span.a || span.b && span.c") == Binary(
         "&&", left, is_true(C), Type.BOOLEAN
@@ -128,23 +128,23 @@ def test_and_binds_as_strongly_as_or():
 
 @pytest.mark.parametrize("keep", Keep)
 @pytest.mark.parametrize("relation", Relation)
-def test_sets_of_spans_are_related(keep, relation):
-    found = parse(f"{{ }} {keep}{relation} {{ span.a }}").root
+def test_structural_operators(keep, relation):
+    parsed = parse(f"{{ }} {keep}{relation} {{ span.a }}").root
 
-    assert found == Related(relation, keep, ALL, Filter(is_true(A)))
+    assert parsed == Related(relation, keep, ALL, Filter(is_true(A)))
 
 
-def test_sets_of_spans_are_combined():
+def test_logical_spanset_operators():
     assert parse("{ } && { } || { }").root == Either(Both(ALL, ALL), ALL)
 
 
-def test_stages_follow_each_other():
-    found = parse(
+def test_pipeline_stages():
+    parsed = parse(
         "{ span.a } | by(span.b) | count() > 1 | select(duration, span.c) | coalesce()"
     )
 
     count = Aggregate("count", None, Type.NUMBER)
-    assert found.root == Pipeline(
+    assert parsed.root == Pipeline(
         Filter(is_true(A)),
         (
             GroupBy(B),
@@ -155,49 +155,49 @@ def test_stages_follow_each_other():
     )
 
 
-def test_a_comparison_of_totals_needs_no_braces():
+def test_scalar_filter_without_spanset():
     average = Aggregate("avg", DURATION, Type.DURATION)
     long = Having(">", average, Literal(20_000_000, Type.DURATION))
 
     assert parse("avg(duration) > 20ms").root == Pipeline(ALL, (long,))
 
 
-def test_pipelines_stand_in_parentheses():
-    found = parse("({ } | count() > 1) && { span.a }").root
+def test_parenthesised_pipeline_as_operand():
+    parsed = parse("({ } | count() > 1) && { span.a }").root
 
     many = Having(">", Aggregate("count", None, Type.NUMBER), number(1))
-    assert found == Both(Pipeline(ALL, (many,)), Filter(is_true(A)))
+    assert parsed == Both(Pipeline(ALL, (many,)), Filter(is_true(A)))
 
 
-def test_metrics():
-    found = parse(
+def test_metrics_query_with_threshold_topk_and_hints():
+    parsed = parse(
         "{ } | quantile_over_time(duration, .99, .5) by (resource.service.name)"
         " > 1s | topk(3) with (exemplars=true, name=`x`)"
     )
 
     measure = Measure("quantile_over_time", DURATION, (0.99, 0.5), (SERVICE,))
     slow = Narrowed(Series(ALL, measure), Threshold(">", 1.0))
-    assert found.root == Narrowed(slow, Top(3, is_bottom=False))
-    assert found.hints == (("exemplars", True), ("name", "x"))
-    assert found.is_metrics
+    assert parsed.root == Narrowed(slow, Top(3, is_bottom=False))
+    assert parsed.hints == (("exemplars", True), ("name", "x"))
+    assert parsed.is_metrics
 
 
-def test_metrics_are_divided_by_others():
-    found = parse("({ span.a } | rate()) / ({ } | rate()) * 100 > 10").root
+def test_metrics_arithmetic():
+    parsed = parse("({ span.a } | rate()) / ({ } | rate()) * 100 > 10").root
 
     rate = Measure("rate", None, (), ())
     ratio = Combined("/", Series(Filter(is_true(A)), rate), Series(ALL, rate))
-    assert found == Narrowed(Combined("*", ratio, number(100)), Threshold(">", 10))
+    assert parsed == Narrowed(Combined("*", ratio, number(100)), Threshold(">", 10))
 
 
 @pytest.mark.parametrize(
     ("arguments", "rest"),
     [("", (10, None, None)), (", 5", (5, None, None)), (", 5, 7, 9", (5, 7, 9))],
 )
-def test_comparisons_of_values(arguments, rest):
-    found = parse(f"{{ }} | compare({{ span.a }}{arguments})").root
+def test_compare_arguments(arguments, rest):
+    parsed = parse(f"{{ }} | compare({{ span.a }}{arguments})").root
 
-    assert found == Series(ALL, Compare(Filter(is_true(A)), *rest))
+    assert parsed == Series(ALL, Compare(Filter(is_true(A)), *rest))
 
 
 @pytest.mark.parametrize(
@@ -205,16 +205,16 @@ def test_comparisons_of_values(arguments, rest):
     [
         ("{ span.a = }", 11, "expected a value, found “}”"),
         ("{ span.a = 5", 12, "expected an operator or “}”, found the end of the query"),
-        ("{ status = 5 }", 9, "“=” does not go with a status and a number"),
+        ("{ status = 5 }", 9, "“=” cannot be applied to a status and a number"),
         ("{ duraton > 5s }", 2, "did you mean “duration”?"),
         ("{ foo = 5 }", 2, "did you mean “.foo”?"),
         ("{ http.route = 5 }", 2, "did you mean “.http.route”?"),
         ("{ service = `a` }", 2, "did you mean “resource.service.name”?"),
         ("{ service.name = `a` }", 2, "did you mean “resource.service.name”?"),
         ("{ } | rate() by (service)", 17, "did you mean “resource.service.name”?"),
-        ("{ name = “x” }", 9, "text is written in straight double quotes, not in “"),
-        ('{ name = "x }', 9, 'text that begins with " does not end'),
-        ("{ name =~ 5 }", 7, "“=~” does not go with text and a number"),
+        ("{ name = “x” }", 9, "strings must use straight double quotes, not “"),
+        ('{ name = "x }', 9, 'unterminated string; expected a closing "'),
+        ("{ name =~ 5 }", 7, "“=~” cannot be applied to a string and a number"),
         ("{ name =~ `(` }", 7, "invalid RE2 regular expression after “=~”: missing )"),
         ("{ name =~ `(?=a)` }", 7, "invalid perl operator: (?="),
         ("{ name !~ `a)|(b` }", 7, "unexpected )"),
@@ -224,29 +224,29 @@ def test_comparisons_of_values(arguments, rest):
         (r'{ name =~ "\ud800" }', 10, "unpaired surrogate U+D800"),
         (r'{ name = "\udc00" }', 9, "unpaired surrogate U+DC00"),
         ("{ span.\udcff = 1 }", 0, "unpaired surrogate U+DCFF"),
-        ('{ name = "a\\.b" }', 9, "or use `…`"),
-        ("{ span.a = 5xx }", 11, "not a number or a duration"),
-        ("{ span.a = 9223372036854775808 }", 11, "an integer beyond 64 bits"),
-        ("{ span.a = 99999w }", 11, "longer than 292 years"),
+        ('{ name = "a\\.b" }', 9, "or a raw string in `…`"),
+        ("{ span.a = 5xx }", 11, "invalid number or duration"),
+        ("{ span.a = 9223372036854775808 }", 11, "does not fit in 64 bits"),
+        ("{ span.a = 99999w }", 11, "“99999w” exceeds 292 years"),
         ("{ duration }", 2, "expected a condition, found a duration"),
-        ("{ status > ok }", 9, "does not go with a status and a status"),
-        ("{ name >> name }", 7, "“>>” relates sets of spans"),
+        ("{ status > ok }", 9, "cannot be applied to a status and a status"),
+        ("{ name >> name }", 7, "“>>” is a spanset operator"),
         ("{ parent.a = 5 }", 2, "“parent.” is not supported"),
         ("{ } extra", 4, "expected “|” or the end of the query"),
         ("{ } | foo()", 6, "found “foo”"),
         ("{ } | rate() | rate()", 15, "expected topk(…) or bottomk(…)"),
-        ("{ } | topk(5)", 6, "needs metrics before it"),
+        ("{ } | topk(5)", 6, "must follow a metrics function"),
         ("{ } | quantile_over_time(duration)", 33, "a quantile such as .95"),
-        ("{ } | quantile_over_time(duration, 95)", 35, "a number from 0 to 1"),
-        ("{ } | compare({ }, 5, 7)", 17, "then start and end, or none"),
-        ("{ } + { }", 4, "“+” does not relate sets of spans"),
-        ("{ } && count()", 4, "“&&” cannot stand between these two"),
-        ("count() + 1", 0, "a number selects no spans"),
+        ("{ } | quantile_over_time(duration, 95)", 35, "between 0 and 1, got 95"),
+        ("{ } | compare({ }, 5, 7)", 17, "or a limit, start and end"),
+        ("{ } + { }", 4, "“+” is not a spanset operator"),
+        ("{ } && count()", 4, "incompatible operand types for “&&”"),
+        ("count() + 1", 0, "a scalar is not a valid query"),
         ("(" * 100, 64, "nested more than 64 levels deep"),
         (" " * (MAX_QUERY_CHARS + 1), 0, "the limit is 65536"),
     ],
 )
-def test_errors_say_where_and_what_was_expected(query, start, problem):
+def test_errors_include_position_and_expectation(query, start, problem):
     with pytest.raises(QuerySyntaxError) as caught:
         parse(query)
 
@@ -254,13 +254,13 @@ def test_errors_say_where_and_what_was_expected(query, start, problem):
     assert problem in str(caught.value)
 
 
-def test_errors_in_long_queries_name_the_line():
+def test_error_in_multiline_query_includes_line():
     with pytest.raises(QuerySyntaxError, match=r"^line 2, column 3: "):
         parse("{ span.a = 5 &&\n  = 6 }")
 
 
 @given(st.text())
-def test_any_text_is_data_in_quotes(text):
+def test_any_string_round_trips_through_quoting(text):
     assert condition(f"span.a = {json.dumps(text)}").right.value == text
     name = text.replace("\\", "\\\\").replace('"', '\\"')
     assert condition(f'span."{name}" = 1').left == Attribute(Scope.SPAN, text)
@@ -273,7 +273,7 @@ PARTS = (
 
 
 @given(st.lists(st.sampled_from(PARTS.split(" ")) | st.characters(), max_size=12))
-def test_nothing_else_than_a_syntax_error_comes_of_nonsense(parts):
+def test_arbitrary_input_raises_only_syntax_errors(parts):
     for query in (" ".join(parts), "".join(parts)):
         start = 0
         try:

@@ -1,4 +1,4 @@
-"""Spans in the table that the OpenTelemetry Collector's ClickHouse exporter writes.
+"""ClickHouse backend, using the schema of the OpenTelemetry Collector's exporter.
 
-Any number of Collectors and of our instances may write and read it together.
+Any number of Collectors and ZeroState instances can share the same tables.
 """

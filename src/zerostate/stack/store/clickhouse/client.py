@@ -1,4 +1,4 @@
-"""ClickHouse over its HTTP interface. The only module that knows its client library."""
+"""ClickHouse HTTP client. This is the only module that imports the client library."""
 
 import logging
 import math
@@ -19,53 +19,55 @@ from zerostate.stack.store.queries.backend import ID_COLUMNS
 from zerostate.stack.store.records import DEFAULT_TIMEOUT_S
 
 _TIMEOUT_EXCEEDED: Final = 159
-"""ClickHouse's code for a query that its ``max_execution_time`` ended."""
+"""ClickHouse's error code for a query that exceeded ``max_execution_time``."""
 
 _CONNECT_TIMEOUT_S: Final = 5
-_SILENCE_S: Final = 60
-"""How long the server may say nothing before it counts as gone; queries take less."""
+_SOCKET_TIMEOUT_S: Final = 60
+"""Socket read and write timeout, longer than the query timeout."""
 
-_SERVER_SAYS: Final = "DB::Exception: "
-"""What comes before the server's own words."""
+_SERVER_ERROR_PREFIX: Final = "DB::Exception: "
+"""The prefix of the server's own message within a client error."""
 
-_IDS: Final[dict[str, str | dict[str, str]]] = dict.fromkeys(ID_COLUMNS, "bytes")
-"""What the library would take for text."""
+_COLUMN_FORMATS: Final[dict[str, str | dict[str, str]]] = dict.fromkeys(
+    ID_COLUMNS, "bytes"
+)
+"""Binary columns that the library would otherwise decode as strings."""
 
-_INSERT: Final = {
-    # The server puts the rows of many senders into one part, and answers when it is
-    # written: small parts by the dozen would keep it from merging.
+_INSERT_SETTINGS: Final = {
+    # The server batches inserts from many clients into one part and responds once it is
+    # written. Many small parts would overwhelm its merges.
     "async_insert": 1,
     "wait_for_async_insert": 1,
-    # Spans of more than 100 days in one request are unusual, but no reason to refuse it.
+    # A request that spans more than 100 daily partitions is unusual but valid.
     "throw_on_max_partitions_per_insert_block": 0,
 }
 
-# It warns of what it raises as well, with a traceback.
+# The library also logs every exception that it raises, with a traceback.
 logging.getLogger("clickhouse_connect").setLevel(logging.ERROR)
 
 
 @final
 class Client:
-    """A connection that is made anew whenever it was lost. Safe for threads."""
+    """A thread-safe ClickHouse client that reconnects automatically."""
 
     def __init__(
         self, address: StoreAddress, environ: Mapping[str, str] = os.environ
     ) -> None:
-        """Connect.
+        """Connect to the server.
 
         Args:
-            address: Where to. What it says of user and password counts before
+            address: The server address. Its credentials take precedence over
                 ``CLICKHOUSE_USER`` and ``CLICKHOUSE_PASSWORD``.
-            environ: Where these are looked up.
+            environ: The environment to read these variables from.
 
         Raises:
-            ConfigError: The file with certificates is not there.
-            StoreUnavailableError: The server cannot be reached, or refuses us.
+            ConfigError: The CA certificate file does not exist.
+            StoreUnavailableError: The server is unreachable or denies access.
         """
         if address.ca_cert and not Path(address.ca_cert).is_file():
-            raise ConfigError(f"--store: ca_cert: there is no file {address.ca_cert}")
+            raise ConfigError(f"--store: ca_cert: file not found: {address.ca_cert}")
         self._address = address
-        with self._mapped():
+        with self._translate_errors():
             self._client = clickhouse_connect.get_client(
                 host=address.host,
                 port=address.port,
@@ -74,63 +76,61 @@ class Client:
                 password=address.password or environ.get("CLICKHOUSE_PASSWORD", ""),
                 ca_cert=address.ca_cert,
                 connect_timeout=_CONNECT_TIMEOUT_S,
-                send_receive_timeout=_SILENCE_S,
-                # In a session of the server, one query would wait for the other.
+                send_receive_timeout=_SOCKET_TIMEOUT_S,
+                # Queries in the same server session cannot run concurrently.
                 autogenerate_session_id=False,
                 show_clickhouse_errors="scrub",
             )
 
     def rows(self, query: str, deadline_s: float = math.inf) -> list[tuple[Any, ...]]:
-        """Return the rows of `query`; those of `ID_COLUMNS` hold bytes.
+        """Run `query` and return its rows, with `ID_COLUMNS` as bytes.
 
         Raises:
-            QueryDeadlineError: It was not done by `deadline_s` on the monotonic clock;
-                without one, within `DEFAULT_TIMEOUT_S`.
-            StoreUnavailableError: The server cannot answer now.
+            QueryDeadlineError: The query exceeded `deadline_s` on the monotonic clock,
+                or `DEFAULT_TIMEOUT_S` if there is no deadline.
+            StoreUnavailableError: The server is unreachable or the query failed.
         """
         settings = _settings(deadline_s)
-        with self._mapped():
-            result = self._client.query(query, settings=settings, column_formats=_IDS)
+        with self._translate_errors():
+            result = self._client.query(
+                query, settings=settings, column_formats=_COLUMN_FORMATS
+            )
             return [tuple(row) for row in result.result_rows]
 
     def table(self, query: str, deadline_s: float = math.inf) -> pa.Table:
-        """Return the rows of `query` by column, texts as bytes.
-
-        Raises what `rows` does.
-        """
+        """Like `rows`, but return an Arrow table with strings as bytes."""
         settings = _settings(deadline_s)
-        with self._mapped():
+        with self._translate_errors():
             return self._client.query_arrow(query, settings=settings, use_strings=False)
 
     def run(self, statement: str) -> None:
-        """Run a statement that returns nothing.
+        """Execute a statement that returns no rows.
 
         Raises:
-            StoreUnavailableError: The server cannot do it, or not now.
+            StoreUnavailableError: The server is unreachable or the statement failed.
         """
-        with self._mapped():
+        with self._translate_errors():
             self._client.command(statement)
 
     def insert(self, table: str, rows: pa.Table) -> None:
-        """Add `rows` to a table. When it returns, they are stored.
+        """Insert `rows` into `table` and wait until they are stored.
 
         Raises:
-            StoreUnavailableError: The server cannot take them, or not now.
+            StoreUnavailableError: The server is unreachable or the insert failed.
         """
-        with self._mapped():
-            self._client.insert_arrow(table, rows, settings=_INSERT)
+        with self._translate_errors():
+            self._client.insert_arrow(table, rows, settings=_INSERT_SETTINGS)
 
     def close(self) -> None:
-        """Close the connection."""
         self._client.close()
 
     @contextmanager
-    def _mapped(self) -> Iterator[None]:
+    def _translate_errors(self) -> Iterator[None]:
         try:
             yield
         except (ClickHouseError, OSError) as error:
             if isinstance(error, Error) and error.code == _TIMEOUT_EXCEEDED:
-                raise QueryDeadlineError("the query took too long") from error
+                raise QueryDeadlineError("query timed out") from error
             raise StoreUnavailableError(
                 f"ClickHouse at {self._address}: {_reason(error)}"
             ) from error
@@ -140,20 +140,20 @@ def _settings(deadline_s: float) -> dict[str, float]:
     has_deadline = deadline_s < math.inf
     timeout_s = deadline_s - monotonic() if has_deadline else DEFAULT_TIMEOUT_S
     if timeout_s <= 0:
-        raise QueryDeadlineError("the query took too long")
+        raise QueryDeadlineError("query timed out")
     return {
         "max_execution_time": timeout_s,
-        # As in other engines, what an outer join does not find is null.
+        # Unmatched outer join columns are null, as in other engines.
         "join_use_nulls": 1,
     }
 
 
 def _reason(error: Exception) -> str:
-    """Return in one line what the server says, or why it says nothing."""
+    """Return the network error or the first line of the server's error message."""
     cause: BaseException | None = error
     while cause:
         if isinstance(cause, OSError):
             return cause.strerror or str(cause)
         cause = cause.__cause__ or cause.__context__
-    told = str(error)
-    return told.partition(_SERVER_SAYS)[2].partition("\n")[0] or told
+    message = str(error)
+    return message.partition(_SERVER_ERROR_PREFIX)[2].partition("\n")[0] or message

@@ -1,4 +1,4 @@
-"""A search condition as SQL over the exporter's table."""
+"""Translation of search conditions to ClickHouse WHERE clauses."""
 
 from collections.abc import Iterator
 from typing import Final
@@ -11,16 +11,17 @@ from zerostate.stack.traceql.syntax import Expression, operands
 from zerostate.stack.traceql.tags import TagCondition
 
 _LATEST_NS: Final = 2**63 - 1
-"""The latest time that the table can hold, in the year 2262."""
+"""The largest timestamp that the table can hold, in the year 2262."""
 
 
 def conditions(
     first_ns: int, last_ns: int, expression: Expression | None, columns: frozenset[str]
 ) -> Iterator[exp.Expr]:
-    """Yield conditions whose union has the spans of a time range that match `expression`.
+    """Yield conditions whose union selects the spans in range that match `expression`.
 
-    Without tags there is one. With tags, the first looks at the indexed attributes and
-    the second at events and links: combined with OR, they could not use the index.
+    Without tags there is one condition. With tags, the first checks the indexed
+    attributes and the second checks events and links, because combining them with OR
+    would prevent index use.
     """
     in_range = started_between(first_ns, last_ns)
     if expression is None:
@@ -46,12 +47,12 @@ def conditions(
 
 def started_between(first_ns: int, last_ns: int) -> exp.Expr:
     """Return the condition for spans that started in a range."""
-    first, last = (time(min(one, _LATEST_NS)) for one in (first_ns, last_ns))
+    first, last = (time(min(bound_ns, _LATEST_NS)) for bound_ns in (first_ns, last_ns))
     return exp.column("Timestamp").between(first, last)
 
 
 def time(at_ns: int) -> exp.Expr:
-    """Return a time as the table has it."""
+    """Convert a nanosecond timestamp to a ClickHouse ``DateTime64`` expression."""
     return exp.func("fromUnixTimestamp64Nano", exp.convert(at_ns), dialect="clickhouse")
 
 
@@ -63,24 +64,27 @@ def _indexed(tag: TagCondition, columns: frozenset[str]) -> Iterator[exp.Expr]:
 
 def _nested(tag: TagCondition) -> Iterator[exp.Expr]:
     for name in LISTS.values():
-        one = exp.Lambda(
+        predicate = exp.Lambda(
             this=in_map(exp.column("one"), tag), expressions=[exp.to_identifier("one")]
         )
         yield exp.func(
-            "arrayExists", one, exp.column("Attributes", name), dialect="clickhouse"
+            "arrayExists",
+            predicate,
+            exp.column("Attributes", name),
+            dialect="clickhouse",
         )
 
 
 def in_map(attributes: exp.Expr, tag: TagCondition) -> exp.Expr:
-    """Return the condition that attributes meet one on a tag."""
+    """Return the condition that the map `attributes` matches `tag`."""
     key = exp.convert(tag.key)
     value = exp.Bracket(this=attributes, expressions=[key])
-    texts = tag.strings
-    found = exp.or_(*(value.copy().eq(text) for text in texts))
-    if "" not in texts:
-        return found
-    # The value of a key that is not there is an empty text.
+    strings = tag.strings
+    matches = exp.or_(*(value.copy().eq(text) for text in strings))
+    if "" not in strings:
+        return matches
+    # A missing map key reads as an empty string.
     present = exp.func(
         "mapContains", attributes.copy(), key.copy(), dialect="clickhouse"
     )
-    return exp.and_(present, found)
+    return exp.and_(present, matches)

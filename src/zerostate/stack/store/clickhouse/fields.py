@@ -1,6 +1,6 @@
-"""Where a span's fields are in the exporter's table: see `queries.expressions.Fields`.
+"""Mapping of TraceQL fields to ClickHouse columns; see `queries.expressions.Fields`.
 
-Attributes are text there, whatever they were.
+The exporter's schema stores all attribute values as strings.
 """
 
 import re
@@ -30,19 +30,19 @@ MAPS: Final = {
     Scope.INSTRUMENTATION: "ScopeAttributes",
 }
 LISTS: Final = {Scope.EVENT: "Events", Scope.LINK: "Links"}
-_ONE: Final = exp.column("one")
+_ITEM: Final = exp.column("one")
 _START: Final = "toUnixTimestamp64Nano(Timestamp)"
 KIND: Final = f"transform(SpanKind, {list(KINDS)}, {list(KINDS.values())}, 0)"
 STATUS: Final = f"transform(StatusCode, {list(STATUSES)}, {list(STATUSES.values())}, 0)"
 _ID: Final = "cityHash64(TraceId, SpanId)"
 _CLIENT_IDS: Final = f"SELECT {_ID} FROM {CLIENTS}"  # noqa: S608  # our own names
 _SHARES_ID: Final = f"{KIND} = {int(SpanKind.SERVER)} AND {_ID} IN ({_CLIENT_IDS})"
-"""The condition for server spans under their client's id, which is its parent."""
+"""Matches server spans that share their client's id and are therefore its children."""
 
 _EXACT_DURATION: Final = f"if(Duration > bitNot(toUInt64({_START})), 0, Duration)"
 """The column wraps around for a span that ends before it starts."""
 
-_TEXTS: Final = {
+_STRING_COLUMNS: Final = {
     Intrinsic.ID: "SpanId",
     Intrinsic.INSTRUMENTATION_NAME: "ScopeName",
     Intrinsic.INSTRUMENTATION_VERSION: "ScopeVersion",
@@ -51,7 +51,7 @@ _TEXTS: Final = {
     Intrinsic.STATUS_MESSAGE: "StatusMessage",
     Intrinsic.TRACE_ID: "TraceId",
 }
-_OTHERS: Final = {
+_COMPUTED_COLUMNS: Final = {
     Intrinsic.DURATION: f"if(Duration >= {2**63}, 0, toInt64(Duration))",
     Intrinsic.KIND: KIND,
     Intrinsic.NESTED_SET_PARENT: (
@@ -67,13 +67,13 @@ _NESTED: Final = {
     Intrinsic.LINK_SPAN_ID: "Links.SpanId",
     Intrinsic.LINK_TRACE_ID: "Links.TraceId",
 }
-_SAID: Final = (
+_SEARCHABLE_STRINGS: Final = (
     "arrayConcat([SpanName, StatusMessage], Events.Name, "
     "mapKeys(SpanAttributes), mapValues(SpanAttributes), "
     "arrayFlatten(arrayMap(each -> arrayConcat(mapKeys(each), mapValues(each)), "
     "Events.Attributes)))"
 )
-"""All that a `Mention` may be in."""
+"""An array of all strings that `Mention` searches."""
 
 _SIMPLE_PATTERN: Final = re.compile(r"(?:[\w /:,=@.*+-]|\\\.)*", re.ASCII)
 r"""Patterns that may use ClickHouse's substring prefilter, which is many times faster.
@@ -85,40 +85,41 @@ matching rows. A leading ``(?-i)`` turns it off without changing the pattern's m
 
 @final
 class TableFields:
-    """The fields of the table's spans."""
+    """The `Fields` implementation for the exporter's span table."""
 
     def __init__(
         self,
         columns: frozenset[str],
         tags: Mapping[TagCondition, exp.Expr] | None = None,
     ) -> None:
-        """Use the existing `columns`, and for each tag its SQL in `tags`."""
+        """Take the table's column names, and precompiled SQL for each tag condition."""
         self._columns = columns
         self._tags = tags or {}
 
     def any(self, field: Attribute | Field, kind: Type, test: Test) -> exp.Expr:
-        """See `Fields.any`."""
         if isinstance(field, Attribute) and field.scope is Scope.ANY:
-            own, shared = _scoped(field)
-            found = self.any(shared, kind, test)
+            span_field, resource_field = _scoped(field)
+            fallback = self.any(resource_field, kind, test)
             return (
-                exp.case().when(self.has(own), self.any(own, kind, test)).else_(found)
+                exp.case()
+                .when(self.has(span_field), self.any(span_field, kind, test))
+                .else_(fallback)
             )
         if kind is not _kind(field):
             return exp.false()
         if (direct := _column_test(field, test)) is not None:
             return direct
         if (values := self._list(field)) is not None:
-            one = exp.Lambda(this=_true(test(_ONE)), expressions=[_ONE.this.copy()])
-            return _call("arrayExists", one, values)
-        return _true(test(self.single(field, kind)))
+            predicate = exp.Lambda(
+                this=_null_as_false(test(_ITEM)), expressions=[_ITEM.this.copy()]
+            )
+            return _call("arrayExists", predicate, values)
+        return _null_as_false(test(self.single(field, kind)))
 
     def has(self, field: Attribute | Field) -> exp.Expr:
-        """See `Fields.has`."""
         return self.any(field, _kind(field), not_null)
 
     def single(self, field: Attribute | Field, kind: Type) -> exp.Expr:
-        """See `Fields.single`."""
         if kind is not _kind(field):
             return exp.null()
         if (values := self._list(field)) is not None:
@@ -127,36 +128,35 @@ class TableFields:
         if isinstance(field, Field):
             return self._intrinsic(field.intrinsic)
         if field.scope is Scope.ANY:
-            own, shared = (self.single(one, kind) for one in _scoped(field))
-            return exp.func("coalesce", own, shared)
+            span_value, resource_value = (
+                self.single(scoped, kind) for scoped in _scoped(field)
+            )
+            return exp.func("coalesce", span_value, resource_value)
         if field == SERVICE_NAME:
             return _sql(f"if(ServiceName = '', '{UNKNOWN_SERVICE}', ServiceName)")
         column = MAPS[field.scope]
-        is_there = column in self._columns
-        return _in_map(exp.column(column), field.name) if is_there else exp.null()
+        exists = column in self._columns
+        return _in_map(exp.column(column), field.name) if exists else exp.null()
 
     def _intrinsic(self, intrinsic: Intrinsic) -> exp.Expr:
-        if text := _TEXTS.get(intrinsic):
+        if text := _STRING_COLUMNS.get(intrinsic):
             return _sql(text if text in self._columns else "''")
-        return _sql(_OTHERS[intrinsic])
+        return _sql(_COMPUTED_COLUMNS[intrinsic])
 
     def mentions(self, text: str) -> exp.Expr:
-        """See `Fields.mentions`."""
-        found = _call("positionCaseInsensitiveUTF8", _ONE, exp.convert(text))
-        one = exp.Lambda(this=found > 0, expressions=[_ONE.this.copy()])
-        return _call("arrayExists", one, _sql(_SAID))
+        position = _call("positionCaseInsensitiveUTF8", _ITEM, exp.convert(text))
+        predicate = exp.Lambda(this=position > 0, expressions=[_ITEM.this.copy()])
+        return _call("arrayExists", predicate, _sql(_SEARCHABLE_STRINGS))
 
     def has_tag(self, tag: TagCondition) -> exp.Expr:
-        """See `Fields.has_tag`."""
         return self._tags[tag].copy()
 
     def matches(self, text: exp.Expr, pattern: str) -> exp.Expr:
-        """See `Fields.matches`."""
         prefix = "" if _SIMPLE_PATTERN.fullmatch(pattern) else "(?-i)"
         return _call("match", text, exp.convert(prefix + anchored(pattern)))
 
     def _list(self, field: Attribute | Field) -> exp.Expr | None:
-        """Return the values of all events or links of a span, if it is about these."""
+        """Return the array of values of an event or link field, or None for other fields."""
         if isinstance(field, Field):
             nested = _NESTED.get(field.intrinsic)
             return None if nested is None else _sql(nested)
@@ -164,9 +164,11 @@ class TableFields:
             return None
         maps = exp.column("Attributes", LISTS[field.scope])
         name = exp.convert(field.name)
-        holds = _call("mapContains", _ONE, name)
-        value = exp.Bracket(this=_ONE.copy(), expressions=[name.copy()])
-        return _each("arrayMap", value, _each("arrayFilter", holds, maps))
+        has_key = _call("mapContains", _ITEM, name)
+        value = exp.Bracket(this=_ITEM.copy(), expressions=[name.copy()])
+        return _array_function(
+            "arrayMap", value, _array_function("arrayFilter", has_key, maps)
+        )
 
 
 def _column_test(field: Attribute | Field, test: Test) -> exp.Expr | None:
@@ -199,54 +201,56 @@ def _kind(field: Attribute | Field) -> Type:
 
 
 def _in_map(attributes: exp.Expr, name: str) -> exp.Expr:
-    """Return a value of a map, null if the key is not there: it would be an empty text."""
+    """Look up a map key, yielding null instead of an empty string if it is missing."""
     key = exp.convert(name)
     value = exp.Bracket(this=attributes, expressions=[key])
     return exp.case().when(_call("mapContains", attributes, key), value)
 
 
-def _each(function: str, value: exp.Expr, among: exp.Expr) -> exp.Expr:
-    one = exp.Lambda(this=value, expressions=[_ONE.this.copy()])
-    return _call(function, one, among)
+def _array_function(function: str, value: exp.Expr, array: exp.Expr) -> exp.Expr:
+    mapper = exp.Lambda(this=value, expressions=[_ITEM.this.copy()])
+    return _call(function, mapper, array)
 
 
-def _true(found: exp.Expr) -> exp.Expr:
-    return exp.func("coalesce", found, exp.false())
+def _null_as_false(predicate: exp.Expr) -> exp.Expr:
+    return exp.func("coalesce", predicate, exp.false())
 
 
 def _call(name: str, *arguments: exp.Expr) -> exp.Expr:
-    return exp.Anonymous(this=name, expressions=[one.copy() for one in arguments])
+    return exp.Anonymous(
+        this=name, expressions=[argument.copy() for argument in arguments]
+    )
 
 
 def _sql(text: str) -> exp.Expr:
-    """Return our own words as they are."""
+    """Parse a trusted SQL fragment. Never pass user input."""
     return exp.Paren(this=parse_one(text, dialect="clickhouse"))
 
 
 def in_clickhouse(tree: exp.Expr) -> str:
-    """Return SQL with what has other names here than where it was written for."""
-    return tree.transform(_renamed).sql("clickhouse")
+    """Render `tree` as ClickHouse SQL, replacing constructs that it lacks."""
+    return tree.transform(_rewrite_node).sql("clickhouse")
 
 
 def _quantile(values: exp.Expr, share: str) -> exp.Expr:
-    """Return what lies at a share of the way from the first value to the last.
+    """Return SQL for a linearly interpolated quantile.
 
-    The server's own functions take the nearest value instead.
+    ClickHouse's exact quantile functions return the nearest value instead.
     """
     place = f"{share} * (length(sorted) - 1)"
     below = f"toUInt64(floor({place}))"
     above = f"least({below} + 2, length(sorted))"
     between = f"(sorted[{above}] - sorted[{below} + 1]) * ({place} - {below})"
-    found = exp.Lambda(
+    interpolate = exp.Lambda(
         this=_sql(f"sorted[{below} + 1] + {between}"),
         expressions=[exp.to_identifier("sorted")],
     )
     ordered = _call("arraySort", _call("groupArray", values))
-    each = _call("arrayMap", found, exp.Array(expressions=[ordered]))
-    return _call("arrayElement", each, exp.convert(1))
+    results = _call("arrayMap", interpolate, exp.Array(expressions=[ordered]))
+    return _call("arrayElement", results, exp.convert(1))
 
 
-def _renamed(node: exp.Expr) -> exp.Expr:
+def _rewrite_node(node: exp.Expr) -> exp.Expr:
     match node:
         case exp.TryCast() if node.to.is_type("BOOLEAN"):
             return exp.EQ(this=node.this, expression=exp.convert("true"))

@@ -1,6 +1,6 @@
-"""Log records in the table that the Collector's exporter writes, too.
+"""Log storage in the Collector exporter's ClickHouse table.
 
-What it has no column for is gone, and attributes are text: see `rows`.
+Fields without a column are dropped, and attribute values become strings; see `rows`.
 """
 
 import asyncio
@@ -31,54 +31,50 @@ _COLUMNS: Final = (
     *("ServiceName", "Body", "ResourceAttributes", "ScopeName", "ScopeVersion"),
     *("ScopeAttributes", "LogAttributes"),
 )
-_SOMETIMES: Final = ("EventName",)
+_OPTIONAL_COLUMNS: Final = ("EventName",)
 """Columns that older tables lack."""
 
 _TIME: Final = "toUnixTimestamp64Nano(Timestamp)"
-"""A date and time of Python would lose the nanoseconds."""
+"""Selected as an integer, because `datetime` would lose the nanoseconds."""
 
-_TIE: Final = "cityHash64(TraceId, SpanId, Body)"
-"""What records of one time are ordered by."""
+_TIE_BREAKER: Final = "cityHash64(TraceId, SpanId, Body)"
+"""The tie-breaker for records with the same timestamp."""
 
 
 _GROUP_BYTES: Final = 8 * 1024 * 1024
-_INSERTS: Final = 2
-"""Groups under way at the same time; of spans there are more."""
+_MAX_CONCURRENT_INSERTS: Final = 2
+"""Maximum number of concurrent inserts, fewer than for spans."""
 
 
 @final
 class LogsTable:
-    """A `LogReader` and `LogWriter`. The table is made when the first record comes."""
+    """A `LogReader` and `LogWriter` that creates its table on the first write."""
 
     def __init__(self, client: Client, schema: Schema, keep_s: float) -> None:
-        """Use a table, or make one that keeps records for `keep_s`."""
+        """Wrap the logs table. `keep_s` is its TTL if it has to be created."""
         self._client = client
         self._table = schema.table(LOGS)
         self._database = schema.database
         self._keep_s = keep_s
         self._present: frozenset[str] = frozenset()
         self._writes = GroupedWrites(
-            self._insert, group_bytes=_GROUP_BYTES, at_once=_INSERTS
+            self._insert, group_bytes=_GROUP_BYTES, at_once=_MAX_CONCURRENT_INSERTS
         )
 
     async def write_protobuf(self, body: bytes) -> Accepted:
-        """See `LogWriter.write_protobuf`."""
         return await self._writes.write(body)
 
     async def aclose(self) -> None:
-        """Finish the writes under way. May be called again."""
+        """Wait for writes in flight. Idempotent."""
         await self._writes.aclose()
 
     async def find(self, query: LogQuery) -> LogPage:
-        """See `LogReader.find`."""
         return await asyncio.to_thread(self._find, query)
 
     async def volume(self, query: LogQuery, step_ns: int) -> LogVolume:
-        """See `LogReader.volume`."""
         return await asyncio.to_thread(self._volume, query, step_ns)
 
     async def services(self) -> tuple[str, ...]:
-        """See `LogReader.services`."""
         rows = await asyncio.to_thread(
             self._rows, f"DISTINCT ServiceName FROM {self._table}"
         )
@@ -92,11 +88,14 @@ class LogsTable:
             else:
                 query = replace(query, end_ns=time_ns)
         order = "ASC" if query.oldest_first else "DESC"
-        columns = (*_COLUMNS, *(one for one in _SOMETIMES if one in self._columns()))
+        columns = (
+            *_COLUMNS,
+            *(name for name in _OPTIONAL_COLUMNS if name in self._columns()),
+        )
         try:
             rows = self._rows(
                 f"{_TIME}, {', '.join(columns)} FROM {self._table} "
-                f"WHERE {_condition(query)} ORDER BY Timestamp {order}, {_TIE} "
+                f"WHERE {_condition(query)} ORDER BY Timestamp {order}, {_TIE_BREAKER} "
                 f"LIMIT {query.limit + 1} OFFSET {skip}",
                 query,
             )
@@ -133,7 +132,7 @@ class LogsTable:
         return self._client.rows(f"SELECT {selection}", deadline_s)
 
     def _columns(self) -> frozenset[str]:
-        """Return the columns of the table; none if it is missing."""
+        """Return the table's column names, or an empty set if it does not exist."""
         if not self._present:
             names = (
                 exp.select("name")
@@ -159,25 +158,25 @@ class LogsTable:
 
 
 def _condition(query: LogQuery) -> str:
-    found = [started_between(query.start_ns, query.end_ns)]
+    terms = [started_between(query.start_ns, query.end_ns)]
     if query.service is not None:
         names = {
             query.service,
             "" if query.service == UNKNOWN_SERVICE else query.service,
         }
-        found.append(exp.column("ServiceName").isin(*sorted(names)))
+        terms.append(exp.column("ServiceName").isin(*sorted(names)))
     if query.severity_min:
-        found.append(exp.column("SeverityNumber") >= query.severity_min)
+        terms.append(exp.column("SeverityNumber") >= query.severity_min)
     for name, value in (("TraceId", query.trace_id), ("SpanId", query.span_id)):
         if value:
-            found.append(exp.column(name).eq(value.hex()))
-    found += map(_body_contains, query.words)
+            terms.append(exp.column(name).eq(value.hex()))
+    terms += map(_body_contains, query.words)
     attributes = ("LogAttributes", "ResourceAttributes", "ScopeAttributes")
-    found += [
+    terms += [
         exp.or_(*(in_map(exp.column(name), tag) for name in attributes))
         for tag in text_conditions(query.tags)
     ]
-    return exp.and_(*found).sql("clickhouse")
+    return exp.and_(*terms).sql("clickhouse")
 
 
 def _body_contains(word: str) -> exp.Expr:

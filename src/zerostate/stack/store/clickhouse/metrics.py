@@ -1,4 +1,4 @@
-"""What spans add up to, added up by the server when somebody asks."""
+"""Span metrics, aggregated by ClickHouse at query time."""
 
 from typing import Any, Final
 
@@ -17,18 +17,20 @@ from zerostate.stack.store.span_metrics import (
     OperationMetrics,
 )
 
-_BACKWARDS: Final = 2**63
-"""Durations from here on are of spans that ended before they started."""
+_MIN_WRAPPED_DURATION: Final = 2**63
+"""Durations from this value up have wrapped around: the span ended before it started."""
 
 MINUTE: Final = f"intDiv(toUnixTimestamp64Nano(Timestamp), {MINUTE_NS})"
-LENGTH: Final = f"if(Duration >= {_BACKWARDS}, 0, least(Duration, {MAX_DURATION_NS}))"
-"""How long a span took, in nanoseconds."""
+LENGTH: Final = (
+    f"if(Duration >= {_MIN_WRAPPED_DURATION}, 0, least(Duration, {MAX_DURATION_NS}))"
+)
+"""The span duration in nanoseconds, clamped to the valid range."""
 
 _KEY: Final = "point, ServiceName, SpanName, SpanKind, StatusCode"
 
 
 def metrics_question(query: MetricsQuery, table: str, columns: frozenset[str]) -> str:
-    """Return the question for a table with some columns; its rows are for `metrics_of`."""
+    """Return the SQL for `query`. `metrics_of` parses the result."""
     [condition] = conditions(
         query.first_minute * MINUTE_NS,
         (query.last_minute + 1) * MINUTE_NS - 1,
@@ -51,13 +53,13 @@ GROUP BY {_KEY}
 
 
 def point_of(query: MetricsQuery) -> str:
-    """Return the point in time that ``minute`` belongs to."""
+    """Return SQL for the first minute of the step that contains ``minute``."""
     first, step = query.first_minute, query.step_minutes
     return f"toInt64({f'minute - (minute - {first}) % {step}' if step else first})"
 
 
 def bucket_of(length: str) -> str:
-    """Return what `span_metrics.bucket_of` does, of a number that SQL knows."""
+    """Return the SQL equivalent of `span_metrics.bucket_of` for the expression `length`."""
     positive = f"toFloat64(greatest({length}, 1))"
     octave = f"floor(log2({positive}))"
     return (
@@ -67,8 +69,8 @@ def bucket_of(length: str) -> str:
 
 
 def metrics_of(rows: list[tuple[Any, ...]]) -> tuple[OperationMetrics, ...]:
-    """Return what the rows of the answer say."""
-    found = [
+    """Parse the result rows of `metrics_question`."""
+    metrics = [
         OperationMetrics(
             minute=minute,
             service=service or UNKNOWN_SERVICE,
@@ -91,4 +93,4 @@ def metrics_of(rows: list[tuple[Any, ...]]) -> tuple[OperationMetrics, ...]:
             (slowest_ns, trace_id, span_id),
         ) in rows
     ]
-    return tuple(sorted(found, key=lambda one: one.key))
+    return tuple(sorted(metrics, key=lambda entry: entry.key))

@@ -1,7 +1,7 @@
-"""Rows of the exporter's table back to spans.
+"""Conversion of ClickHouse rows to spans.
 
-What the table has no column for is gone: flags, schemas, what was dropped, and the types
-of attributes, which are all text.
+The schema does not preserve flags, schema URLs, dropped counts or attribute types. All
+attribute values are strings.
 """
 
 from collections.abc import Iterator
@@ -26,9 +26,9 @@ _EXPRESSIONS: Final = {
     "Timestamp": "toUnixTimestamp64Nano(Timestamp)",
     "Events.Timestamp": "arrayMap(at -> toUnixTimestamp64Nano(at), Events.Timestamp)",
 }
-"""A date and time of Python would lose the nanoseconds."""
+"""Timestamps are selected as integers, because `datetime` would lose the nanoseconds."""
 
-_ALWAYS: Final = (
+_REQUIRED_COLUMNS: Final = (
     "Timestamp",
     "TraceId",
     "SpanId",
@@ -50,26 +50,29 @@ _ALWAYS: Final = (
     "Links.TraceState",
     "Links.Attributes",
 )
-_SOMETIMES: Final = ("ScopeName", "ScopeVersion", "ScopeAttributes")
+_OPTIONAL_COLUMNS: Final = ("ScopeName", "ScopeVersion", "ScopeAttributes")
 
 
 _OUTLINED: Final = {
     name: "map()" if name == "SpanAttributes" else "[]"
-    for name in _ALWAYS
+    for name in _REQUIRED_COLUMNS
     if name == "SpanAttributes" or name.startswith(("Events.", "Links."))
 }
-"""What stands for the columns that outlined spans lack."""
+"""Empty placeholders for the columns that outlined spans omit."""
 
 
 def span_columns(present: frozenset[str], *, outlined: bool = False) -> dict[str, str]:
-    """Return the columns that `stored_span` reads, and how each is written in a query."""
-    names = (*_ALWAYS, *(one for one in _SOMETIMES if one in present))
+    """Return the columns that `stored_span` reads, mapped to their SELECT expressions."""
+    names = (
+        *_REQUIRED_COLUMNS,
+        *(optional for optional in _OPTIONAL_COLUMNS if optional in present),
+    )
     expressions = _EXPRESSIONS | _OUTLINED if outlined else _EXPRESSIONS
     return {name: expressions.get(name, name) for name in names}
 
 
 def stored_span(row: dict[str, Any]) -> StoredSpan:
-    """Return the span of a row with `span_columns`."""
+    """Convert a row of `span_columns` to a span."""
     start_ns = row["Timestamp"] % _TIME_RANGE_NS
     resource = Resource(_attributes(row["ResourceAttributes"]))
     scope = Scope(
@@ -114,7 +117,7 @@ def stored_span(row: dict[str, Any]) -> StoredSpan:
 def _nested(
     row: dict[str, Any], column: str, *fields: str
 ) -> Iterator[tuple[Any, ...]]:
-    return zip(*(row[f"{column}.{one}"] for one in fields), strict=True)
+    return zip(*(row[f"{column}.{field}"] for field in fields), strict=True)
 
 
 def _attributes(values: dict[str, str]) -> Attributes:

@@ -1,7 +1,7 @@
-"""The exporter's tables: made where they are missing, never changed.
+"""The Collector exporter's ClickHouse schema. Tables are created but never altered.
 
-As version 0.165 of the exporter makes them. Older and newer ones differ in columns that
-nobody has to have, in indexes and in their order, which do not matter here.
+The definitions follow exporter version 0.165. Other versions differ only in optional
+columns, indexes and sort order, none of which this backend relies on.
 """
 
 from collections.abc import Iterator, Mapping
@@ -17,8 +17,11 @@ from zerostate.stack.store.clickhouse.rows import span_columns
 TRACES: Final = "otel_traces"
 LOGS: Final = "otel_logs"
 TIMES: Final = "otel_traces_trace_id_ts"
-"""When each trace begins and ends, to the second: by it, a trace is found in the other
-table, which is sorted by service, operation and time."""
+"""The lookup table with each trace's time range, in seconds.
+
+It makes lookups by trace id efficient, because the span table is sorted by service,
+operation and time.
+"""
 
 ATTRIBUTES: Final = "Map(LowCardinality(String), String)"
 _LABEL: Final = "LowCardinality(String)"
@@ -64,19 +67,18 @@ _LOG_COLUMNS: Final = {
 }
 _SETTINGS: Final = "SETTINGS index_granularity = 8192, ttl_only_drop_parts = 1"
 
-_LONGEST_TTL_S: Final = 30 * 365 * 24 * 3600
-"""Spans kept for longer are kept for ever: the server computes when they expire with times
-that end in 2106, then begin again."""
+_MAX_TTL_S: Final = 30 * 365 * 24 * 3600
+"""Longer retention periods disable the TTL, because expiry times overflow in 2106."""
 
 
 @dataclass(frozen=True, slots=True)
 class Schema:
-    """What there is in a database.
+    """The tables found in a database.
 
     Attributes:
-        database: Its name.
-        columns: Columns of `TRACES`.
-        has_times: Whether `TIMES` is there: some people make their tables themselves.
+        database: The database name.
+        columns: The columns of `TRACES`.
+        has_times: Whether `TIMES` exists. Custom schemas may omit it.
     """
 
     database: str
@@ -84,20 +86,17 @@ class Schema:
     has_times: bool
 
     def table(self, name: str) -> str:
-        """Return the name of a table in this database, for a query."""
+        """Return the qualified name of a table, for use in SQL."""
         return f"{_quoted(self.database)}.{name}"
 
 
 def prepare(client: Client, database: str, keep_s: float) -> Schema:
-    """Return what `database` has, after making the tables if they are missing.
+    """Create the span tables if they are missing, and validate their schema.
 
-    Args:
-        client: Where the database is.
-        database: Its name.
-        keep_s: How long tables that are made here keep spans, from their start.
+    `keep_s` is the TTL of newly created tables, measured from the span start time.
 
     Raises:
-        StoreUnavailableError: The server refuses, or the table is of another kind.
+        StoreUnavailableError: A statement failed, or the existing table is incompatible.
     """
     columns = _columns(client, database)
     if not columns[TRACES]:
@@ -106,24 +105,24 @@ def prepare(client: Client, database: str, keep_s: float) -> Schema:
         columns = _columns(client, database)
     if missing := span_columns(frozenset()).keys() - columns[TRACES].keys():
         raise StoreUnavailableError(
-            f"the table {TRACES} in {database} was not made by the Collector's exporter: "
-            f"it has no column {', '.join(sorted(missing))}"
+            f"table {TRACES} in {database} does not have the Collector exporter's schema: "
+            f"missing columns {', '.join(sorted(missing))}"
         )
     if columns[TRACES]["SpanAttributes"] != ATTRIBUTES:
         raise StoreUnavailableError(
-            f"the table {TRACES} in {database} does not keep attributes as {ATTRIBUTES}; "
-            "it cannot be read if the exporter's option 'json' was on"
+            f"table {TRACES} in {database} does not store attributes as {ATTRIBUTES}; "
+            "tables created with the exporter's 'json' option are not supported"
         )
     return Schema(database, frozenset(columns[TRACES]), bool(columns[TIMES]))
 
 
 def make_logs_table(client: Client, database: str, keep_s: float) -> None:
-    """Make the table for log records if it is missing; see `prepare`."""
+    """Create the logs table with a TTL of `keep_s`, unless it exists."""
     attributes = {"res": "Resource", "scope": "Scope", "log": "Log"}
     body = "idx_lower_body lower(Body) TYPE tokenbf_v1(32768, 3, 0)"
     client.run(
         f"CREATE TABLE IF NOT EXISTS {_quoted(database)}.{LOGS} ("
-        f"{_parts(_LOG_COLUMNS, attributes, body)}) "
+        f"{_definitions(_LOG_COLUMNS, attributes, body)}) "
         "ENGINE = MergeTree PARTITION BY toDate(Timestamp) "
         "ORDER BY (toStartOfFiveMinutes(Timestamp), ServiceName, Timestamp) "
         f"{_ttl('Timestamp', keep_s)}{_SETTINGS}"
@@ -135,7 +134,7 @@ def _quoted(name: str) -> str:
 
 
 def _columns(client: Client, database: str) -> dict[str, dict[str, str]]:
-    found: dict[str, dict[str, str]] = {TRACES: {}, TIMES: {}}
+    columns: dict[str, dict[str, str]] = {TRACES: {}, TIMES: {}}
     query = (
         select("table", "name", "type")
         .from_("system.columns")
@@ -144,14 +143,14 @@ def _columns(client: Client, database: str) -> dict[str, dict[str, str]]:
         )
     )
     for table, name, kind in client.rows(query.sql("clickhouse")):
-        found[table][name] = kind
-    return found
+        columns[table][name] = kind
+    return columns
 
 
-def _parts(
+def _definitions(
     columns: Mapping[str, str], attributes: Mapping[str, str], index: str
 ) -> str:
-    """Return the columns and indexes of a table, as a statement has them."""
+    """Return the column and index definitions for CREATE TABLE."""
     defined = [
         f"{name} {kind} CODEC({'Delta, ' if name == 'Timestamp' else ''}ZSTD(3))"
         for name, kind in columns.items()
@@ -166,28 +165,30 @@ def _parts(
         ),
         index,
     ]
-    return ", ".join([*defined, *(f"INDEX {one} GRANULARITY 1" for one in indexes)])
+    return ", ".join(
+        [*defined, *(f"INDEX {definition} GRANULARITY 1" for definition in indexes)]
+    )
 
 
 def _ttl(start: str, keep_s: float) -> str:
-    if keep_s > _LONGEST_TTL_S:
+    if keep_s > _MAX_TTL_S:
         return ""
     return f"TTL toDateTime({start}) + toIntervalSecond({int(keep_s)}) "
 
 
-def _statements(where: str, keep_s: float) -> Iterator[str]:
-    yield f"CREATE DATABASE IF NOT EXISTS {where}"
+def _statements(database: str, keep_s: float) -> Iterator[str]:
+    yield f"CREATE DATABASE IF NOT EXISTS {database}"
     attributes = {"res": "Resource", "span": "Span"}
     duration = "idx_duration Duration TYPE minmax"
     yield (
-        f"CREATE TABLE IF NOT EXISTS {where}.{TRACES} ("
-        f"{_parts(_COLUMNS, attributes, duration)}) "
+        f"CREATE TABLE IF NOT EXISTS {database}.{TRACES} ("
+        f"{_definitions(_COLUMNS, attributes, duration)}) "
         "ENGINE = MergeTree PARTITION BY toDate(Timestamp) "
         "ORDER BY (ServiceName, SpanName, toDateTime(Timestamp)) "
         f"{_ttl('Timestamp', keep_s)}{_SETTINGS}"
     )
     yield (
-        f"CREATE TABLE IF NOT EXISTS {where}.{TIMES} ("
+        f"CREATE TABLE IF NOT EXISTS {database}.{TIMES} ("
         "TraceId String CODEC(ZSTD(3)), "
         "Start DateTime CODEC(Delta, ZSTD(3)), End DateTime CODEC(Delta, ZSTD(3)), "
         "INDEX idx_trace_id TraceId TYPE bloom_filter(0.01) GRANULARITY 1) "
@@ -195,8 +196,8 @@ def _statements(where: str, keep_s: float) -> Iterator[str]:
         f"ORDER BY (TraceId, Start) {_ttl('Start', keep_s)}{_SETTINGS}"
     )
     yield (
-        f"CREATE MATERIALIZED VIEW IF NOT EXISTS {where}.{TIMES}_mv "  # noqa: S608  # names
-        f"TO {where}.{TIMES} AS SELECT TraceId, min(Timestamp) AS Start, "
-        f"max(Timestamp) AS End FROM {where}.{TRACES} WHERE TraceId != '' "
+        f"CREATE MATERIALIZED VIEW IF NOT EXISTS {database}.{TIMES}_mv "  # noqa: S608  # names
+        f"TO {database}.{TIMES} AS SELECT TraceId, min(Timestamp) AS Start, "
+        f"max(Timestamp) AS End FROM {database}.{TRACES} WHERE TraceId != '' "
         "GROUP BY TraceId"
     )

@@ -1,4 +1,4 @@
-"""Calls between services, put together and added up by the server when somebody asks."""
+"""Service graph metrics, paired and aggregated by ClickHouse at query time."""
 
 from typing import Any, Final
 
@@ -26,8 +26,8 @@ from zerostate.stack.store.clickhouse.stringify import KINDS, STATUSES
 from zerostate.stack.store.span_metrics import MINUTE_NS, Durations, MetricsQuery
 
 _SERVICE: Final = f"if(ServiceName = '', '{UNKNOWN_SERVICE}', ServiceName)"
-_DATABASES: Final = ", ".join(f"SpanAttributes['{one}']" for one in DATABASE_KEYS)
-_TOPICS: Final = ", ".join(f"SpanAttributes['{one}']" for one in TOPIC_KEYS)
+_DATABASES: Final = ", ".join(f"SpanAttributes['{key}']" for key in DATABASE_KEYS)
+_TOPICS: Final = ", ".join(f"SpanAttributes['{key}']" for key in TOPIC_KEYS)
 _ERRORS: Final = tuple(
     name for name, code in STATUSES.items() if code == StatusCode.ERROR
 )
@@ -45,8 +45,11 @@ SELECT TraceId AS trace, if(role = 'child', ParentSpanId, SpanId) AS call, role,
     arrayFirst(name -> name != '', [{_DATABASES}, '']) AS database,
     SpanAttributes['{EXTERNAL_KEY}'] AS external
 """
-"""Spans that call or are called. A server span is the child of its client span, or has the
-same id, see `separate_shared_ids`."""
+"""Selects the caller and receiver spans.
+
+A server span either is a child of its client span or shares its id; see
+`separate_shared_ids`.
+"""
 
 _ROLES: Final = f"""
 if(SpanKind IN {_names(*CALLERS)}, ['caller'],
@@ -65,13 +68,15 @@ SELECT {MINUTE} AS minute,
 
 
 def calls_question(query: MetricsQuery, table: str) -> str:
-    """Return the question for a table; its rows are for `calls_of`."""
+    """Return the SQL for `query`. `calls_of` parses the result."""
     within = started_between(
         max(0, query.first_minute - query.apart_minutes) * MINUTE_NS,
         (query.last_minute + query.apart_minutes + 1) * MINUTE_NS - 1,
     ).sql("clickhouse")
     service = exp.convert(query.service or "").sql("clickhouse")
-    asked = f"{service} IN (client, server)" if query.service is not None else "1"
+    service_filter = (
+        f"{service} IN (client, server)" if query.service is not None else "1"
+    )
     return f"""
 SELECT {point_of(query)} AS point, client, server, connection, side,
     {bucket_of("lengths[side]")} AS bucket, count(), sum(failed), sum(lengths[side])
@@ -108,14 +113,14 @@ FROM (
     WHERE minute BETWEEN {query.first_minute} AND {query.last_minute}
         AND server != '' AND NOT (is_alone AND is_producer)
 )
-ARRAY JOIN [1, 2] AS side WHERE {asked}
+ARRAY JOIN [1, 2] AS side WHERE {service_filter}
 GROUP BY point, client, server, connection, side, bucket
 ORDER BY point, client, server, connection, side, bucket
 """  # noqa: S608  # our own names, and conditions that sqlglot has written
 
 
 def calls_of(rows: list[tuple[Any, ...]]) -> tuple[CallMetrics, ...]:
-    """Return what the rows of the answer say."""
+    """Parse the result rows of `calls_question`."""
     ends: dict[tuple[int, str, str, int], dict[int, list[tuple[int, ...]]]] = {}
     for minute, client, server, connection, side, *sums in rows:
         key = minute, client, server, connection
@@ -126,11 +131,11 @@ def calls_of(rows: list[tuple[Any, ...]]) -> tuple[CallMetrics, ...]:
             client=client,
             server=server,
             connection=Connection(connection),
-            failed=sum(failed for _, _, failed, _ in of_end[1]),
-            client_durations=_durations(of_end[1]),
-            server_durations=_durations(of_end[2]),
+            failed=sum(failed for _, _, failed, _ in sides[1]),
+            client_durations=_durations(sides[1]),
+            server_durations=_durations(sides[2]),
         )
-        for (minute, client, server, connection), of_end in sorted(ends.items())
+        for (minute, client, server, connection), sides in sorted(ends.items())
     )
 
 

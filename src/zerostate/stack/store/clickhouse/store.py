@@ -1,4 +1,4 @@
-"""The store on a ClickHouse server, which any number of instances may share."""
+"""The ClickHouse store, which any number of instances can share."""
 
 import asyncio
 from collections.abc import Sequence
@@ -24,47 +24,45 @@ from zerostate.stack.store.records import Accepted
 from zerostate.stack.store.segments.write.counters import StoreCounters
 
 _GROUP_BYTES: Final = 8 * 1024 * 1024
-"""Requests inserted in one go: some 25,000 spans, enough for the server to work well."""
+"""Maximum size of an insert batch: about 25,000 spans, an efficient size for ClickHouse."""
 
-_INSERTS: Final = 4
-"""Groups under way at the same time. The server gathers the inserts of a fraction of a
-second, so that one alone would mostly wait."""
+_MAX_CONCURRENT_INSERTS: Final = 4
+"""Maximum number of concurrent inserts.
+
+The server buffers asynchronous inserts for a fraction of a second, so a single insert
+would spend most of its time waiting.
+"""
 
 
 @final
 class ClickHouseStore:
-    """A `Writer`, and the `Reader` of what anybody wrote into the same table.
+    """A span and log store on ClickHouse tables that other writers may share.
 
-    A request is acknowledged when the server has stored it. What it promises of its disk
-    and its replicas is its operator's choice; a reader of another replica may see the
-    batch later. How long spans are kept is the table's TTL.
+    A request is acknowledged once the server has stored it. Durability and replication
+    depend on the server's configuration, and other replicas may see the batch later.
+    Retention is controlled by the table's TTL.
 
-    For one event loop, after `open`.
+    Create instances with `open`, and use each from a single event loop.
     """
 
     def __init__(self, client: Client, schema: Schema, keep_s: float = inf) -> None:
-        """Wire a store; use `open`."""
         self._client = client
         self._schema = schema
         self.reader = StoredReader(SpansTable(client, schema))
         self.logs = LogsTable(client, schema, keep_s)
         self.log_writer = self.logs
         self._writes = GroupedWrites(
-            self._insert, group_bytes=_GROUP_BYTES, at_once=_INSERTS
+            self._insert, group_bytes=_GROUP_BYTES, at_once=_MAX_CONCURRENT_INSERTS
         )
 
     @classmethod
     def open(cls, address: StoreAddress, keep_s: float) -> "ClickHouseStore":
-        """Connect, and make the exporter's tables if they are missing.
+        """Connect and create any missing tables, with a TTL of `keep_s`.
 
-        Blocks; needs no event loop.
-
-        Args:
-            address: Where to.
-            keep_s: How long tables that are made here keep spans and log records.
+        This method blocks and does not need an event loop.
 
         Raises:
-            StoreUnavailableError: The server cannot be reached, or refuses.
+            StoreUnavailableError: The server is unreachable or rejects a statement.
         """
         client = Client(address)
         try:
@@ -76,25 +74,23 @@ class ClickHouseStore:
 
     @property
     def counters(self) -> StoreCounters:
-        """What happened here; what is held, the server knows."""
+        """Write counters of this instance. Storage statistics are left to the server."""
         return StoreCounters(
             failed_writes=self._writes.failed, repeated_requests=self._writes.repeated
         )
 
     async def write(self, batch: TraceBatch) -> None:
-        """See `Writer.write`."""
         if batch.span_count:
             await self.write_protobuf(batch.payload)
 
     async def write_protobuf(self, body: bytes) -> Accepted:
-        """See `ProtobufWriter.write_protobuf`."""
         return await self._writes.write(body)
 
     async def tend(self) -> None:
-        """Do nothing: the server expires and merges by itself."""
+        """Do nothing, because ClickHouse handles retention and compaction."""
 
     async def aclose(self) -> None:
-        """Finish the writes under way and close the connection. May be called again."""
+        """Wait for writes in flight, then close the connection. Idempotent."""
         await self._writes.aclose()
         await self.logs.aclose()
         await asyncio.to_thread(self.reader.close)

@@ -1,4 +1,4 @@
-"""Values as the Collector's exporter writes them: as text, whatever they were."""
+"""Conversion of values to strings, compatible with the Collector's exporter."""
 
 import json
 import re
@@ -10,26 +10,26 @@ from typing import Final
 from zerostate.stack.otlp import AnyValue, SpanKind, StatusCode, ValueMap
 from zerostate.stack.traceql.tags import TagCondition, value_text
 
-KIND_TEXTS: Final = {int(one): one.name.capitalize() for one in SpanKind}
-STATUS_TEXTS: Final = {int(one): one.name.capitalize() for one in StatusCode}
+KIND_TEXTS: Final = {int(member): member.name.capitalize() for member in SpanKind}
+STATUS_TEXTS: Final = {int(member): member.name.capitalize() for member in StatusCode}
 
-# Early exporters wrote the names that the protocol gives them.
+# Early exporter versions wrote the protobuf enum names.
 KINDS: Final = {text: kind for kind, text in KIND_TEXTS.items()} | {
-    f"SPAN_KIND_{one.name}": int(one) for one in SpanKind
+    f"SPAN_KIND_{member.name}": int(member) for member in SpanKind
 }
 STATUSES: Final = {text: code for code, text in STATUS_TEXTS.items()} | {
-    f"STATUS_CODE_{one.name}": int(one) for one in StatusCode
+    f"STATUS_CODE_{member.name}": int(member) for member in StatusCode
 }
 
 _SMALLEST_PLAIN: Final = 1e-6
 _SMALLEST_WITH_EXPONENT: Final = 1e21
-"""Between the two, numbers have no exponent: ECMAScript's rule, which Go's JSON follows."""
+"""Numbers in this range have no exponent, as in ECMAScript and Go's JSON encoder."""
 
 _PADDED_EXPONENT: Final = re.compile(r"e([-+])0")
 
 
 def attribute_text(value: AnyValue) -> str:
-    """Return an attribute's value as the table has it."""
+    """Return the string that the exporter stores for an attribute value."""
     match value:
         case None:
             return ""
@@ -42,7 +42,7 @@ def attribute_text(value: AnyValue) -> str:
 
 
 def _json(value: AnyValue) -> str:
-    """Return `value` as Go writes it: keys sorted, line separators escaped."""
+    """Encode `value` like Go's JSON encoder: sorted keys, escaped line separators."""
     match value:
         case None:
             return "null"
@@ -53,9 +53,8 @@ def _json(value: AnyValue) -> str:
             return f"[{','.join(map(_json, value))}]"
         case ValueMap(entries):
             members = sorted(dict(entries).items())
-            return (
-                f"{{{','.join(f'{_json(key)}:{_json(one)}' for key, one in members)}}}"
-            )
+            pairs = (f"{_json(key)}:{_json(item)}" for key, item in members)
+            return f"{{{','.join(pairs)}}}"
         case _:
             return attribute_text(value)
 
@@ -69,7 +68,7 @@ def _number_text(value: float) -> str:
 
 
 def text_conditions(tags: Iterable[TagCondition]) -> tuple[TagCondition, ...]:
-    """Return `tags` so that a text meets them if the value that it stands for did."""
+    """Extend `tags` to also match the stringified form of their typed values."""
     return tuple(
         TagCondition(
             tag.key,

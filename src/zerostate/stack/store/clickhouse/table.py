@@ -1,4 +1,4 @@
-"""The exporter's table, asked as any store is."""
+"""The `queries.backend` implementation for the ClickHouse span table."""
 
 import itertools
 import math
@@ -59,24 +59,25 @@ from zerostate.stack.store.span_metrics import MetricsQuery, OperationMetrics
 from zerostate.stack.traceql.syntax import Attribute, Expression, Scope, Type
 from zerostate.units import NS_PER_S
 
-_Answer = TypeVar("_Answer")
+_Result = TypeVar("_Result")
 
 _FIRST_WINDOW_NS: Final = 60 * NS_PER_S
 _GROWTH: Final = 8
-"""A search looks at the newest minute, then at the eight before it, and so on: all time
-is some ten looks."""
+"""Factor by which search windows grow, starting with the newest minute.
+
+About ten windows cover any time range.
+"""
 
 _IN_MEMORY_NS: Final = 3600 * NS_PER_S
-"""The longest time of which whole traces are looked at here."""
+"""The largest window for which complete traces are loaded into memory."""
 
-_LABELLED_NS: Final = 3600 * NS_PER_S
+_ATTRIBUTE_WINDOW_NS: Final = 3600 * NS_PER_S
 
 _MAX_INTERVALS: Final = 16
-"""Times in which some traces lie, as told to the server: each costs it a comparison with
-each block of rows."""
+"""Maximum number of time ranges in a trace lookup. Each is checked per row block."""
 
-_LINKED_LATER_NS: Final = 24 * 3600 * NS_PER_S
-"""How long before a trace a span may have started that links to it."""
+_LINK_LOOKBACK_NS: Final = 24 * 3600 * NS_PER_S
+"""How long before a trace's start to search for spans that link to it."""
 
 _SPANS: Final = f"""
 SELECT unhex(TraceId) AS trace_id, unhex(SpanId) AS span_id,
@@ -88,12 +89,12 @@ SELECT unhex(TraceId) AS trace_id, unhex(SpanId) AS span_id,
     arrayMap((trace, span) -> CAST((unhex(trace), unhex(span)),
         'Tuple(trace_id String, span_id String)'), Links.TraceId, Links.SpanId) AS links
 """
-"""The columns that questions are about: see `queries.stored.SPANS`."""
+"""Projects the table onto the columns of `queries.backend.SPANS`."""
 
 
 @dataclass(frozen=True, slots=True)
 class TableSpans:
-    """The spans of the table that meet a condition."""
+    """A selection of the spans that match a SQL condition."""
 
     client: Client
     deadline_s: float
@@ -103,69 +104,69 @@ class TableSpans:
     last_start_ns: int = END_OF_TIME_NS
 
     def rows(
-        self, question: exp.Query, columns: Columns = NONE
+        self, statement: exp.Query, columns: Columns = NONE
     ) -> list[tuple[Any, ...]]:
-        """See `Selection.rows`."""
-        columns = used(columns, question)
+        columns = used(columns, statement)
         tables = self._clients(columns)
         tables[SPANS] = self._spans(columns, self.condition)
         return self.client.rows(
-            sql_over(tables, in_clickhouse(question)), self.deadline_s
+            sql_over(tables, in_clickhouse(statement)), self.deadline_s
         )
 
     def having(self, attributes: Iterable[Attribute]) -> Iterable[Attribute]:
-        """See `Selection.having`: a map costs the same whatever is looked for in it."""
+        """Return `attributes` unfiltered, because every map lookup costs the same."""
         return attributes
 
     def narrowed(self, _attribute: Attribute, /) -> Self:
-        """See `Selection.narrowed`."""
         return self
 
     def table(
-        self, question: exp.Query, columns: Columns, schema: pa.Schema
+        self, statement: exp.Query, columns: Columns, schema: pa.Schema
     ) -> pa.Table:
-        """See `SelectionOfStored.table`."""
         tables = {SPANS: self._spans(columns, self.condition)}
         return self.client.table(
-            sql_over(tables, in_clickhouse(question)), self.deadline_s
+            sql_over(tables, in_clickhouse(statement)), self.deadline_s
         ).cast(schema)
 
     def whole_traces(self, columns: Columns) -> pa.Table:
-        """See `SelectionOfStored.whole_traces`."""
         condition = in_clickhouse(self.condition)
         table = self.schema.table(TRACES)
-        among = f"SELECT TraceId FROM {table} WHERE {condition}"  # noqa: S608  # our names
-        spans = self._spans(columns, self._about_then, f", {condition} AS {MATCHED}")
-        question = f"{spans} AND TraceId IN ({among}) LIMIT {MOST_OF_TRACES + 1}"
-        found = check_size(
+        trace_ids = f"SELECT TraceId FROM {table} WHERE {condition}"  # noqa: S608  # our names
+        spans = self._spans(columns, self._trace_window, f", {condition} AS {MATCHED}")
+        statement = f"{spans} AND TraceId IN ({trace_ids}) LIMIT {MOST_OF_TRACES + 1}"
+        result = check_size(
             self.client.table(
-                sql_over(self._clients(columns), question), self.deadline_s
+                sql_over(self._clients(columns), statement), self.deadline_s
             )
         )
-        types = {name: _ARROW_TYPES.get(one.type) for name, one in columns.items()}
+        types = {
+            name: _ARROW_TYPES.get(column.type) for name, column in columns.items()
+        }
         types[MATCHED] = pa.bool_()
-        return found.select([*LINKING, *types]).cast(
+        return result.select([*LINKING, *types]).cast(
             pa.schema(
                 [
-                    *((name, found.field(name).type) for name in LINKING),
-                    *((name, one or pa.float64()) for name, one in types.items()),
+                    *((name, result.field(name).type) for name in LINKING),
+                    *((name, type_ or pa.float64()) for name, type_ in types.items()),
                 ]
             )
         )
 
     @property
-    def _about_then(self) -> exp.Expr:
-        """The condition for what started when other spans of the same traces may have."""
+    def _trace_window(self) -> exp.Expr:
+        """The condition for the time range that may contain the rest of these traces."""
         return started_between(
             max(0, self.first_start_ns - CALLER_WITHIN_NS),
             self.last_start_ns + CALLER_WITHIN_NS,
         )
 
     def _clients(self, columns: Columns) -> dict[str, str]:
-        """Return `CLIENTS`, by its name, if the condition or a column is about it."""
+        """Return the `CLIENTS` table definition if the condition or a column needs it."""
         if not ask_clients([self.condition, *self._computed(columns).values()]):
             return {}
-        where = f"{KIND} = {int(SpanKind.CLIENT)} AND {in_clickhouse(self._about_then)}"
+        where = (
+            f"{KIND} = {int(SpanKind.CLIENT)} AND {in_clickhouse(self._trace_window)}"
+        )
         table = self.schema.table(TRACES)
         return {CLIENTS: f"SELECT TraceId, SpanId FROM {table} WHERE {where}"}  # noqa: S608  # our names
 
@@ -173,11 +174,11 @@ class TableSpans:
         fields = TableFields(self.schema.columns)
         return {name: computed(column, fields) for name, column in columns.items()}
 
-    def _spans(self, columns: Columns, condition: exp.Expr, more: str = "") -> str:
+    def _spans(self, columns: Columns, condition: exp.Expr, extra: str = "") -> str:
         for name, value in self._computed(columns).items():
-            more += f", {in_clickhouse(value)} AS {name}"
+            extra += f", {in_clickhouse(value)} AS {name}"
         where = in_clickhouse(condition)
-        return f"{_SPANS}{more} FROM {self.schema.table(TRACES)} WHERE {where}"
+        return f"{_SPANS}{extra} FROM {self.schema.table(TRACES)} WHERE {where}"
 
 
 _ARROW_TYPES: Final = {Type.BOOLEAN: pa.bool_(), Type.STRING: pa.string()}
@@ -185,39 +186,34 @@ _ARROW_TYPES: Final = {Type.BOOLEAN: pa.bool_(), Type.STRING: pa.string()}
 
 @dataclass(frozen=True, slots=True)
 class SpansTable:
-    """All spans of the table: see `Stored`."""
+    """The span table, which serves as both `Stored` and `Respondent`."""
 
     client: Client
     schema: Schema
     deadline_s: float = math.inf
 
     def until(self, deadline_s: float) -> Self:
-        """See `Stored.until`."""
         return replace(self, deadline_s=deadline_s)
 
-    def answer(self, question: Callable[[Self], _Answer]) -> _Answer:
-        """See `Respondent.answer`."""
-        return question(self)
+    def answer(self, query: Callable[[Self], _Result]) -> _Result:
+        return query(self)
 
     def operations(self) -> frozenset[tuple[str, Operation]]:
-        """See `Stored.operations`."""
         names = ("ServiceName", "SpanName", "SpanKind")
-        found = self._rows(select(*names).distinct(), TRACES)
+        rows = self._rows(select(*names).distinct(), TRACES)
         return frozenset(
             (service or UNKNOWN_SERVICE, Operation(name, KINDS.get(kind, 0)))
-            for service, name, kind in found
+            for service, name, kind in rows
         )
 
     def operation_metrics(self, query: MetricsQuery) -> tuple[OperationMetrics, ...]:
-        """See `Stored.operation_metrics`."""
         table, columns = self.schema.table(TRACES), self.schema.columns
-        question = metrics_question(query, table, columns)
-        return metrics_of(self.client.rows(question, self.deadline_s))
+        statement = metrics_question(query, table, columns)
+        return metrics_of(self.client.rows(statement, self.deadline_s))
 
     def call_metrics(self, query: MetricsQuery) -> tuple[CallMetrics, ...]:
-        """See `Stored.call_metrics`."""
-        question = calls_question(query, self.schema.table(TRACES))
-        return calls_of(self.client.rows(question, self.deadline_s))
+        statement = calls_question(query, self.schema.table(TRACES))
+        return calls_of(self.client.rows(statement, self.deadline_s))
 
     def traces(
         self,
@@ -226,19 +222,18 @@ class SpansTable:
         *,
         outlined: bool = False,
     ) -> dict[bytes, Trace]:
-        """See `Stored.traces`."""
         if not trace_ids:
             return {}
         condition = self._of_traces(trace_ids)
         if span_id is not None:
             condition = exp.and_(condition, exp.column("SpanId").eq(span_id.hex()))
         columns = span_columns(self.schema.columns, outlined=outlined)
-        found = self._rows(
+        result = self._rows(
             select(*columns.values(), dialect="clickhouse").where(condition),
             TRACES,
         )
         rows: dict[bytes, list[StoredSpan]] = {}
-        for values in found:
+        for values in result:
             row = stored_span(dict(zip(columns, values, strict=True)))
             rows.setdefault(row.span.trace_id, []).append(row)
         return {key: Trace(key, tuple(collapse(spans))) for key, spans in rows.items()}
@@ -246,14 +241,13 @@ class SpansTable:
     def summaries(
         self, trace_ids: Sequence[bytes], summarise: Summarise
     ) -> dict[bytes, Trace]:
-        """See `Stored.summaries`: others may have added to a trace at any time."""
+        """Summarise without caching, because other writers may extend a trace at any time."""
         return summarise(trace_ids)
 
     def trace_ids(self, prefix: str, limit: int) -> tuple[bytes, ...]:
-        """See `Stored.trace_ids`."""
         first, last = (prefix.ljust(32, digit) for digit in "0f")
         trace_id = exp.column("TraceId")
-        found = self._rows(
+        rows = self._rows(
             select(trace_id)
             .distinct()
             .where(trace_id.between(first, last))
@@ -261,33 +255,34 @@ class SpansTable:
             .limit(limit),
             TIMES if self.schema.has_times else TRACES,
         )
-        return tuple(bytes.fromhex(one) for (one,) in found)
+        return tuple(bytes.fromhex(hex_id) for (hex_id,) in rows)
 
     def adapted(self, query: TraceQuery) -> TraceQuery:
-        """See `Stored.adapted`."""
         return replace(query, tags=text_conditions(query.tags))
 
     def attributes(self) -> frozenset[Attribute]:
-        """See `Stored.attributes`: those of the newest hour."""
-        _, newest_ns = self._times_held()
+        """Return the attribute names used in the most recent hour of data."""
+        _, newest_ns = self._time_range()
         keys = {
             scope: f"mapKeys({column})"
             for scope, column in MAPS.items()
             if column in self.schema.columns
         }
         for scope, column in LISTS.items():
-            each = f"arrayMap(one -> mapKeys(one), {column}.Attributes)"
-            keys[scope] = f"arrayFlatten({each})"
-        names = [f"groupUniqArrayArray({one})" for one in keys.values()]
-        since = exp.column("Timestamp") >= time(max(0, newest_ns - _LABELLED_NS))
-        [found] = self._rows(select(*names, dialect="clickhouse").where(since), TRACES)
+            key_arrays = f"arrayMap(one -> mapKeys(one), {column}.Attributes)"
+            keys[scope] = f"arrayFlatten({key_arrays})"
+        names = [f"groupUniqArrayArray({expression})" for expression in keys.values()]
+        since = exp.column("Timestamp") >= time(
+            max(0, newest_ns - _ATTRIBUTE_WINDOW_NS)
+        )
+        [row] = self._rows(select(*names, dialect="clickhouse").where(since), TRACES)
         return frozenset(
             (
                 Attribute(Scope.RESOURCE, "service.name"),
                 *(
                     Attribute(scope, name)
-                    for scope, listed in zip(keys, found, strict=True)
-                    for name in listed
+                    for scope, scope_names in zip(keys, row, strict=True)
+                    for name in scope_names
                 ),
             )
         )
@@ -299,28 +294,26 @@ class SpansTable:
         *,
         in_memory: bool = False,
     ) -> Iterator[TableSpans]:
-        """See `Stored.matching`."""
-        oldest_ns, newest_ns = self._times_held()
+        oldest_ns, newest_ns = self._time_range()
         first_ns = max(query.start_min_ns, oldest_ns)
         last_ns = min(query.start_max_ns, newest_ns)
         window_ns = _FIRST_WINDOW_NS
         while last_ns >= first_ns:
-            begin_ns = max(first_ns, last_ns - window_ns)
-            for where in conditions(begin_ns, last_ns, condition, self.schema.columns):
-                yield self._spans(where, begin_ns, last_ns)
-            last_ns = begin_ns - 1
+            start_ns = max(first_ns, last_ns - window_ns)
+            for where in conditions(start_ns, last_ns, condition, self.schema.columns):
+                yield self._spans(where, start_ns, last_ns)
+            last_ns = start_ns - 1
             if not in_memory or window_ns * _GROWTH <= _IN_MEMORY_NS:
                 window_ns *= _GROWTH
 
     def started(
         self, first_ns: int, last_ns: int, condition: Expression | None
     ) -> TableSpans:
-        """See `Stored.started`."""
         [where] = conditions(first_ns, last_ns, condition, self.schema.columns)
         return self._spans(where, first_ns, last_ns)
 
-    def _times_held(self) -> tuple[int, int]:
-        # The server knows these two without looking at the rows.
+    def _time_range(self) -> tuple[int, int]:
+        # ClickHouse resolves these from part metadata without scanning rows.
         [(oldest_ns, newest_ns)] = self._rows(
             select(
                 "toUnixTimestamp64Nano(min(Timestamp))",
@@ -332,22 +325,19 @@ class SpansTable:
         return oldest_ns, newest_ns
 
     def of_traces(self, trace_ids: Iterable[bytes]) -> TableSpans:
-        """See `Stored.of_traces`."""
         return self._spans(self._of_traces(trace_ids))
 
     def linking_to(self, trace_id: bytes) -> TableSpans:
-        """See `Stored.linking_to`."""
         linked = exp.column("TraceId", "Links")
         condition: exp.Expr = exp.func(
             "has", linked, exp.convert(trace_id.hex()), dialect="clickhouse"
         )
-        if times := self._times([trace_id]):
-            begin_ns = times[0][0] * NS_PER_S - _LINKED_LATER_NS
-            condition = exp.and_(exp.column("Timestamp") >= time(begin_ns), condition)
+        if times := self._trace_times([trace_id]):
+            start_ns = times[0][0] * NS_PER_S - _LINK_LOOKBACK_NS
+            condition = exp.and_(exp.column("Timestamp") >= time(start_ns), condition)
         return self._spans(condition)
 
     def started_between(self, first_ns: int, last_ns: int) -> TableSpans:
-        """See `Stored.started_between`."""
         return self._spans(
             started_between(
                 max(0, first_ns - CALLER_WITHIN_NS), last_ns + CALLER_WITHIN_NS
@@ -371,17 +361,17 @@ class SpansTable:
 
     def _of_traces(self, trace_ids: Iterable[bytes]) -> exp.Expr:
         ids = list(trace_ids)
-        among = exp.column("TraceId").isin(*(one.hex() for one in ids))
+        id_filter = exp.column("TraceId").isin(*(trace_id.hex() for trace_id in ids))
         if not self.schema.has_times:
-            return among
+            return id_filter
         within = [
             started_between(first_s * NS_PER_S, (last_s + 1) * NS_PER_S - 1)
-            for first_s, last_s in joined(self._times(ids), _MAX_INTERVALS)
+            for first_s, last_s in joined(self._trace_times(ids), _MAX_INTERVALS)
         ]
-        return exp.and_(among, exp.or_(*within)) if within else exp.false()
+        return exp.and_(id_filter, exp.or_(*within)) if within else exp.false()
 
-    def _times(self, trace_ids: Iterable[bytes]) -> list[tuple[int, int]]:
-        """Return when some traces begin and when their last spans do, in seconds."""
+    def _trace_times(self, trace_ids: Iterable[bytes]) -> list[tuple[int, int]]:
+        """Return the first and last span start time of each trace, in seconds."""
         if not self.schema.has_times:
             return []
         return self._rows(
@@ -390,7 +380,9 @@ class SpansTable:
                 "toUnixTimestamp(max(End))",
                 dialect="clickhouse",
             )
-            .where(exp.column("TraceId").isin(*(one.hex() for one in trace_ids)))
+            .where(
+                exp.column("TraceId").isin(*(trace_id.hex() for trace_id in trace_ids))
+            )
             .group_by("TraceId"),
             TIMES,
         )
@@ -400,16 +392,16 @@ class SpansTable:
         return self.client.rows(named.sql("clickhouse"), self.deadline_s)
 
 
-def joined(intervals: Iterable[tuple[int, int]], most: int) -> list[tuple[int, int]]:
-    """Return at most `most` intervals that cover all given, joined where they are closest."""
+def joined(intervals: Iterable[tuple[int, int]], limit: int) -> list[tuple[int, int]]:
+    """Merge `intervals` into at most `limit` intervals, closing the smallest gaps first."""
     ordered: list[tuple[int, int]] = []
     for first, last in sorted(intervals):
         if ordered and first <= ordered[-1][1] + 1:
             ordered[-1] = (ordered[-1][0], max(last, ordered[-1][1]))
         else:
             ordered.append((first, last))
-    while len(ordered) > most:
-        gaps = [after[0] - one[1] for one, after in itertools.pairwise(ordered)]
-        at = gaps.index(min(gaps))
-        ordered[at : at + 2] = [(ordered[at][0], ordered[at + 1][1])]
+    while len(ordered) > limit:
+        gaps = [after[0] - before[1] for before, after in itertools.pairwise(ordered)]
+        index = gaps.index(min(gaps))
+        ordered[index : index + 2] = [(ordered[index][0], ordered[index + 1][1])]
     return ordered

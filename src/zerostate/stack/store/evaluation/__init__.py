@@ -1,6 +1,6 @@
-"""TraceQL over spans in memory, one at a time: slow, and what it returns is right.
+"""Reference implementation of TraceQL, which evaluates one span at a time in memory.
 
-Engines that know SQL are held to it by tests.
+It favours correctness over speed. The SQL backends are tested against it.
 """
 
 from zerostate.stack.store.evaluation.metrics import sorted_series as sorted_series

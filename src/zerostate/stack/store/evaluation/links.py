@@ -1,4 +1,4 @@
-"""Links from trace to trace, which a query follows before it is evaluated."""
+"""Resolution of the link operators to trace ids, before a query is evaluated."""
 
 from collections.abc import Callable, Iterable
 from dataclasses import replace
@@ -23,7 +23,7 @@ from zerostate.stack.traceql.syntax import (
 )
 
 MOST_LINKED: Final = 1_000
-"""Traces that links are followed to, or from: those of the newest spans."""
+"""Maximum number of traces per link operator. The newest spans take precedence."""
 
 _LINKS_TO: Final = Field(Intrinsic.LINK_TRACE_ID)
 HAS_LINKS: Final = Filter(
@@ -32,43 +32,41 @@ HAS_LINKS: Final = Filter(
 
 
 class Links(Protocol):
-    """Finds what spans link to, whatever trace they are in."""
+    """Cross-trace lookups needed to resolve link operators."""
 
     def linked_from(self, spans: Spans) -> frozenset[str]:
-        """Return the ids of traces that selected spans link to, `MOST_LINKED` at most."""
+        """Return up to `MOST_LINKED` ids of the traces that the matching spans link to."""
 
     def traces_of(self, spans: Spans) -> frozenset[str]:
-        """Return the ids of traces with selected spans, `MOST_LINKED` at most."""
+        """Return up to `MOST_LINKED` ids of the traces that contain a matching span."""
 
 
 @final
 class TraceLinks:
-    """The links of traces in memory."""
+    """A `Links` implementation for traces in memory."""
 
     def __init__(self, traces: Iterable[Trace]) -> None:
         self._traces = list(traces)
 
     def linked_from(self, spans: Spans) -> frozenset[str]:
-        """See `Links.linked_from`."""
         return frozenset(
             link.trace_id.hex()
             for trace in self._traces
-            for one in selected(spans, trace)
-            for link in one.span.links
+            for row in selected(spans, trace)
+            for link in row.span.links
             if link.trace_id != trace.trace_id
         )
 
     def traces_of(self, spans: Spans) -> frozenset[str]:
-        """See `Links.traces_of`."""
         return frozenset(
-            one.trace_id.hex() for one in self._traces if selected(spans, one)
+            trace.trace_id.hex() for trace in self._traces if selected(spans, trace)
         )
 
 
 def followed(query: Spans, links: Links) -> Spans:
-    """Return `query` with the traces that links lead to in their place."""
+    """Rewrite the link operators in `query` as filters on trace ids."""
 
-    def inside(spans: Spans) -> Spans:
+    def resolve(spans: Spans) -> Spans:
         return followed(spans, links)
 
     match query:
@@ -76,11 +74,13 @@ def followed(query: Spans, links: Links) -> Spans:
             find: Callable[[Spans], frozenset[str]]
             find = links.linked_from if is_forward else links.traces_of
             field = Field(Intrinsic.TRACE_ID) if is_forward else _LINKS_TO
-            among = Filter(Among(field, find(inside(left))))
-            return Pipeline(inside(right), (among,))
+            id_filter = Filter(Among(field, find(resolve(left))))
+            return Pipeline(resolve(right), (id_filter,))
         case Related() | Both() | Either():
-            return replace(query, left=inside(query.left), right=inside(query.right))
+            return replace(query, left=resolve(query.left), right=resolve(query.right))
         case Pipeline(first=first, then=then):
-            stages = (inside(one) if isinstance(one, Spans) else one for one in then)
-            return Pipeline(inside(first), tuple(stages))
+            stages = (
+                resolve(stage) if isinstance(stage, Spans) else stage for stage in then
+            )
+            return Pipeline(resolve(first), tuple(stages))
     return query

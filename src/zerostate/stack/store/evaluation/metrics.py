@@ -1,4 +1,4 @@
-"""Series that are made of others: narrowed, and combined point by point."""
+"""Operators on time series: thresholds, top-k and pointwise arithmetic."""
 
 from collections.abc import Callable, Iterable, Mapping
 from math import isfinite
@@ -20,73 +20,78 @@ Points: TypeAlias = tuple[float | None, ...]
 """The values of one series."""
 
 Measured: TypeAlias = Mapping[Labels, Points]
-"""Series by their labels."""
+"""Series keyed by label set."""
 
 
-def sorted_series(found: Measured) -> tuple[MetricSeries, ...]:
-    """Return series in the order of an answer; those without any value are left out."""
+def sorted_series(results: Measured) -> tuple[MetricSeries, ...]:
+    """Return the series sorted by label, omitting those without samples."""
     series = (
         MetricSeries(labels, points)
-        for labels, points in found.items()
-        if any(one is not None for one in points)
+        for labels, points in results.items()
+        if any(point is not None for point in points)
     )
-    return tuple(sorted(series, key=lambda one: label_text(one.labels)))
+    return tuple(sorted(series, key=lambda item: label_text(item.labels)))
 
 
 def label_text(labels: Labels) -> tuple[tuple[str, str], ...]:
-    """Return what series are sorted by."""
+    """Return the sort key for a label set."""
     return tuple((name, str(value)) for name, value in labels)
 
 
 def computed(
     metrics: Metrics, query: SeriesQuery, measure: Callable[[Series], Measured]
 ) -> Measured:
-    """Return what `metrics` stands for, given what is measured of spans."""
+    """Evaluate `metrics`, calling `measure` for each metrics function in it."""
     match metrics:
         case Series():
             return measure(metrics)
         case Literal(value=value):
             number = float(value) if isinstance(value, (int, float)) else None
             return {(): (number,) * query.step_count}
-        case Narrowed(metrics=inner, to=to):
-            found = computed(inner, query, measure)
-            return _top(found, to) if isinstance(to, Top) else _within(found, to)
+        case Narrowed(metrics=inner, to=selector):
+            series = computed(inner, query, measure)
+            return (
+                _top(series, selector)
+                if isinstance(selector, Top)
+                else _apply_threshold(series, selector)
+            )
         case Combined(operator=sign, left=left, right=right):
-            return _combined(
+            return _apply_operator(
                 sign, computed(left, query, measure), computed(right, query, measure)
             )
 
 
-def _within(found: Measured, to: Threshold) -> Measured:
-    keeps = COMPARISONS[to.operator]
+def _apply_threshold(series: Measured, threshold: Threshold) -> Measured:
+    compare = COMPARISONS[threshold.operator]
     return {
         labels: tuple(
-            one if one is not None and keeps(one, to.value) else None for one in points
+            point if point is not None and compare(point, threshold.value) else None
+            for point in points
         )
-        for labels, points in found.items()
+        for labels, points in series.items()
     }
 
 
-def _top(found: Measured, top: Top) -> Measured:
-    """Keep the points that are among the first of their step."""
+def _top(series: Measured, top: Top) -> Measured:
+    """Apply ``topk`` or ``bottomk`` to each step."""
     sign = 1 if top.is_bottom else -1
-    ordered = sorted(found, key=label_text)
-    kept: dict[Labels, list[float | None]] = {
-        labels: [None] * len(found[labels]) for labels in ordered
+    ordered = sorted(series, key=label_text)
+    result: dict[Labels, list[float | None]] = {
+        labels: [None] * len(series[labels]) for labels in ordered
     }
-    for step, values in enumerate(zip(*(found[one] for one in ordered), strict=True)):
+    for step, values in enumerate(zip(*(series[key] for key in ordered), strict=True)):
         present = [
             (sign * value, number)
             for number, value in enumerate(values)
             if value is not None
         ]
         for _, number in sorted(present)[: top.count]:
-            kept[ordered[number]][step] = values[number]
-    return {labels: tuple(points) for labels, points in kept.items()}
+            result[ordered[number]][step] = values[number]
+    return {labels: tuple(points) for labels, points in result.items()}
 
 
-def _combined(sign: str, left: Measured, right: Measured) -> Measured:
-    """Combine series of equal labels; one without labels goes with each other one."""
+def _apply_operator(sign: str, left: Measured, right: Measured) -> Measured:
+    """Apply an operator to series with equal labels, broadcasting an unlabelled one."""
     return {
         labels: _pointwise(sign, left[a], right[b])
         for labels, a, b in _pairs(left, right)
@@ -102,8 +107,10 @@ def _pairs(left: Measured, right: Measured) -> Iterable[tuple[Labels, Labels, La
 
 
 def _pointwise(sign: str, left: Points, right: Points) -> Points:
-    found = (
+    results = (
         None if a is None or b is None else calculated(sign, a, b)
         for a, b in zip(left, right, strict=True)
     )
-    return tuple(None if one is None or not isfinite(one) else one for one in found)
+    return tuple(
+        None if value is None or not isfinite(value) else value for value in results
+    )

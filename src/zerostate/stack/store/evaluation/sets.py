@@ -1,4 +1,4 @@
-"""The sets of spans that a query finds in one trace."""
+"""Evaluation of TraceQL spanset expressions and pipelines on one trace."""
 
 import math
 from collections.abc import Callable, Iterable, Sequence
@@ -36,8 +36,8 @@ from zerostate.stack.traceql.syntax import (
     Stage,
 )
 
-_REDUCED: Final[dict[str, Callable[[Sequence[float]], float]]] = {
-    "avg": lambda found: math.fsum(found) / len(found),
+_REDUCERS: Final[dict[str, Callable[[Sequence[float]], float]]] = {
+    "avg": lambda samples: math.fsum(samples) / len(samples),
     "max": max,
     "min": min,
     "sum": math.fsum,
@@ -46,11 +46,11 @@ _REDUCED: Final[dict[str, Callable[[Sequence[float]], float]]] = {
 
 @dataclass(frozen=True, slots=True)
 class SpanSet:
-    """Spans of one trace that belong together.
+    """A non-empty group of spans from one trace.
 
     Attributes:
-        spans: At least one, in the order of the trace.
-        by: The values that ``by(…)`` has split it by; None where a span has none.
+        spans: The spans, in trace order.
+        by: The group's ``by(…)`` values, with None for a missing value.
     """
 
     spans: tuple[StoredSpan, ...]
@@ -58,48 +58,50 @@ class SpanSet:
 
 
 def span_sets(query: Spans, trace: Trace) -> tuple[SpanSet, ...]:
-    """Return what `query` finds in a trace, which has at least one span."""
+    """Evaluate `query` on a non-empty trace and return the resulting spansets."""
     tree = TraceTree(trace)
-    return _evaluated(query, tree, SpanSet(tree.spans))
+    return _evaluate(query, tree, SpanSet(tree.spans))
 
 
 def selected(query: Spans, trace: Trace) -> tuple[StoredSpan, ...]:
-    """Return the spans of a trace that are in any set of `query`, as they are stored."""
+    """Return the spans that `query` selects, with their original span ids."""
     tree = TraceTree(trace)
-    sets = _evaluated(query, tree, SpanSet(tree.spans))
-    ids = {one.span.span_id for found in sets for one in found.spans}
-    # Where spans share an id, the tree has them under others, in the same order.
+    sets = _evaluate(query, tree, SpanSet(tree.spans))
+    ids = {row.span.span_id for span_set in sets for row in span_set.spans}
+    # The tree has rewritten shared span ids, but preserves the order of the spans.
     stored = trace.spans if len(trace.spans) == len(tree.spans) else tree.spans
     return tuple(
-        one
-        for one, known in zip(stored, tree.spans, strict=True)
-        if known.span.span_id in ids
+        row
+        for row, separated in zip(stored, tree.spans, strict=True)
+        if separated.span.span_id in ids
     )
 
 
-def _evaluated(query: Spans, tree: TraceTree, among: SpanSet) -> tuple[SpanSet, ...]:
+def _evaluate(query: Spans, tree: TraceTree, input_set: SpanSet) -> tuple[SpanSet, ...]:
     if isinstance(query, Pipeline):
-        sets = _evaluated(query.first, tree, among)
+        sets = _evaluate(query.first, tree, input_set)
         for stage in query.then:
-            sets = _after(stage, tree, sets)
+            sets = _apply_stage(stage, tree, sets)
         return sets
     if isinstance(query, Linked):
-        # That links lead to this trace, or from it, is not for the trace to tell.
-        return _evaluated(query.right, tree, among)
-    found = _selected(query, tree, among)
-    return (replace(among, spans=found),) if found else ()
+        # The link condition cannot be checked within a single trace.
+        return _evaluate(query.right, tree, input_set)
+    spans = _select(query, tree, input_set)
+    return (replace(input_set, spans=spans),) if spans else ()
 
 
-def _selected(
-    query: Filter | Related | Both | Either, tree: TraceTree, among: SpanSet
+def _select(
+    query: Filter | Related | Both | Either, tree: TraceTree, input_set: SpanSet
 ) -> tuple[StoredSpan, ...]:
     if isinstance(query, Filter):
-        return tuple(one for one in among.spans if meets(query.condition, one, tree))
+        return tuple(
+            row for row in input_set.spans if meets(query.condition, row, tree)
+        )
     left, right = (
         {
-            one.span.span_id: one
-            for found in _evaluated(side, tree, among)
-            for one in found.spans
+            row.span.span_id: row
+            for span_set in _evaluate(side, tree, input_set)
+            for row in span_set.spans
         }
         for side in (query.left, query.right)
     )
@@ -108,72 +110,78 @@ def _selected(
             return ()
         case Related(relation=relation, keep=keep):
             related = {
-                id_: one
-                for id_, one in right.items()
-                if tree.has(one, relation, set(left)) != (keep is Keep.NEITHER)
+                id_: row
+                for id_, row in right.items()
+                if tree.has(row, relation, set(left)) != (keep is Keep.NEITHER)
             }
             wanted = set(related)
             if keep is Keep.BOTH:
-                back = relation.reverse
+                reverse = relation.reverse
                 wanted |= {
                     id_
-                    for id_, one in left.items()
-                    if tree.has(one, back, set(related))
+                    for id_, row in left.items()
+                    if tree.has(row, reverse, set(related))
                 }
         case _:
             wanted = {*left, *right}
-    return tuple(one for one in among.spans if one.span.span_id in wanted)
+    return tuple(row for row in input_set.spans if row.span.span_id in wanted)
 
 
-def _after(
+def _apply_stage(
     stage: Stage | Spans, tree: TraceTree, sets: tuple[SpanSet, ...]
 ) -> tuple[SpanSet, ...]:
     match stage:
         case Having():
-            return tuple(one for one in sets if _holds(stage, one, tree))
+            return tuple(
+                span_set for span_set in sets if _passes(stage, span_set, tree)
+            )
         case GroupBy(key=key):
-            return tuple(group for one in sets for group in _groups(key, one, tree))
+            return tuple(
+                group for span_set in sets for group in _groups(key, span_set, tree)
+            )
         case Coalesce():
-            ids = {one.span.span_id for found in sets for one in found.spans}
-            together = tuple(one for one in tree.spans if one.span.span_id in ids)
+            ids = {row.span.span_id for span_set in sets for row in span_set.spans}
+            together = tuple(row for row in tree.spans if row.span.span_id in ids)
             return (SpanSet(together),) if together else ()
         case Select():
             return sets
         case _:
             return tuple(
-                found for one in sets for found in _evaluated(stage, tree, one)
+                result
+                for span_set in sets
+                for result in _evaluate(stage, tree, span_set)
             )
 
 
-def _groups(key: Expression, among: SpanSet, tree: TraceTree) -> Iterable[SpanSet]:
+def _groups(key: Expression, input_set: SpanSet, tree: TraceTree) -> Iterable[SpanSet]:
     groups: dict[Label, list[StoredSpan]] = {}
-    for one in among.spans:
-        groups.setdefault(label(values(key, one, tree)), []).append(one)
+    for row in input_set.spans:
+        groups.setdefault(label(values(key, row, tree)), []).append(row)
     for value, spans in groups.items():
-        yield SpanSet(tuple(spans), (*among.by, value))
+        yield SpanSet(tuple(spans), (*input_set.by, value))
 
 
-def _holds(stage: Having, among: SpanSet, tree: TraceTree) -> bool:
-    left, right = (_scalar(side, among, tree) for side in (stage.left, stage.right))
+def _passes(stage: Having, input_set: SpanSet, tree: TraceTree) -> bool:
+    left, right = (_scalar(side, input_set, tree) for side in (stage.left, stage.right))
     if left is None or right is None or not math.isfinite(left + right):
         return False
     return COMPARISONS[stage.operator](left, right)
 
 
-def _scalar(scalar: Scalar, among: SpanSet, tree: TraceTree) -> float | None:
+def _scalar(scalar: Scalar, input_set: SpanSet, tree: TraceTree) -> float | None:
     match scalar:
         case Literal(value=int() | float() as value):
             return value
         case Aggregate(function="count"):
-            return len(among.spans)
+            return len(input_set.spans)
         case Aggregate(function=function, of=of) if of is not None:
-            found = [
+            samples = [
                 value
-                for one in among.spans
-                for value in numbers(values(of, one, tree)[:1])
+                for row in input_set.spans
+                for value in numbers(values(of, row, tree)[:1])
             ]
-            return _REDUCED[function](found) if found else None
+            return _REDUCERS[function](samples) if samples else None
         case Arithmetic(operator=sign, left=left, right=right):
-            a, b = _scalar(left, among, tree), _scalar(right, among, tree)
+            a, b = _scalar(left, input_set, tree), _scalar(right, input_set, tree)
             return None if a is None or b is None else calculated(sign, a, b)
     return None

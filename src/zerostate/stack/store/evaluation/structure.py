@@ -1,4 +1,4 @@
-"""How the spans of a trace relate to each other."""
+"""Structural relations between the spans of one trace."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
@@ -13,64 +13,71 @@ from zerostate.stack.traceql.syntax import Relation
 
 @final
 class TraceTree:
-    """The spans of a trace by their place in it.
+    """The span tree of one trace.
 
-    A parent that was never exported is unknown, and so is whatever stands above it. In a
-    circle of parents, which no sender should make, each span is above the others once.
+    A span whose parent is missing has no known ancestors beyond that parent id. In a
+    malformed trace with a parent cycle, each span in the cycle is an ancestor of the
+    others.
 
     Attributes:
-        spans: All spans, where no two share an id.
-        root: The first span without a parent; None if there is none.
-        duration_ns: From the first start to the last end.
+        spans: All spans, with shared ids separated.
+        root: The earliest span without a parent, or None.
+        duration_ns: The time from the earliest start to the latest end.
     """
 
     def __init__(self, trace: Trace) -> None:
-        """Look at a trace with at least one span."""
+        """Index a trace, which must have at least one span."""
         self.spans: Final = separate_shared_ids(trace.spans)
-        self._by_id: Final = {one.span.span_id: one for one in reversed(self.spans)}
+        self._by_id: Final = {row.span.span_id: row for row in reversed(self.spans)}
         self._children: Final[defaultdict[bytes, list[StoredSpan]]] = defaultdict(list)
-        for one in self.spans:
-            if one.span.parent_span_id:
-                self._children[one.span.parent_span_id].append(one)
-        roots = (one for one in self.spans if not one.span.parent_span_id)
+        for row in self.spans:
+            if row.span.parent_span_id:
+                self._children[row.span.parent_span_id].append(row)
+        roots = (row for row in self.spans if not row.span.parent_span_id)
         self.root: Final = min(roots, key=_start, default=None)
-        first_ns = min(one.span.start_ns for one in self.spans)
+        first_ns = min(row.span.start_ns for row in self.spans)
         self.duration_ns: Final = (
-            max(max(one.span.end_ns, one.span.start_ns) for one in self.spans)
+            max(max(row.span.end_ns, row.span.start_ns) for row in self.spans)
             - first_ns
         )
 
     @cached_property
     def intervals(self) -> dict[bytes, tuple[int, int]]:
-        """An interval for each span id, which holds those of the spans below it.
+        """The nested set interval of each span id, which encloses those of its descendants.
 
-        Spans without a known parent come one after the other.
+        Roots and orphans get consecutive, disjoint intervals.
         """
-        found: dict[bytes, tuple[int, int]] = {}
-        begun: dict[bytes, int] = {}
-        place = 0
-        tops = (one for one in self.spans if one.span.parent_span_id not in self._by_id)
-        # Those in a circle of parents are below none of these.
-        for top in (*tops, *self.spans):
-            rest = [] if top.span.span_id in begun else [top.span.span_id]
-            while rest:
-                id_ = rest[-1]
-                if id_ not in begun:
-                    place += 1
-                    begun[id_] = place
+        intervals: dict[bytes, tuple[int, int]] = {}
+        left_bounds: dict[bytes, int] = {}
+        counter = 0
+        roots = (
+            row for row in self.spans if row.span.parent_span_id not in self._by_id
+        )
+        # Spans in a parent cycle are not reachable from any root.
+        for root in (*roots, *self.spans):
+            stack = [] if root.span.span_id in left_bounds else [root.span.span_id]
+            while stack:
+                id_ = stack[-1]
+                if id_ not in left_bounds:
+                    counter += 1
+                    left_bounds[id_] = counter
                     children = list(_ids(self._children.get(id_, ())))
-                    rest += [one for one in reversed(children) if one not in begun]
-                elif rest.pop() not in found:
-                    place += 1
-                    found[id_] = begun[id_], place
-        return found
+                    stack += [
+                        child
+                        for child in reversed(children)
+                        if child not in left_bounds
+                    ]
+                elif stack.pop() not in intervals:
+                    counter += 1
+                    intervals[id_] = left_bounds[id_], counter
+        return intervals
 
     def child_count(self, span: Span) -> int:
-        """Return how many spans name this one as their parent."""
+        """Return the number of direct children of `span`."""
         return len(self._children.get(span.span_id, ()))
 
     def has(self, one: StoredSpan, relation: Relation, others: set[bytes]) -> bool:
-        """Return whether a span has `relation` to one of `others`, given by their ids."""
+        """Return whether a span has `relation` to any span whose id is in `others`."""
         return any(id_ in others for id_ in self._related(one.span, relation))
 
     def _related(self, span: Span, relation: Relation) -> Iterator[bytes]:
@@ -78,37 +85,37 @@ class TraceTree:
             case Relation.CHILD:
                 yield span.parent_span_id
             case Relation.DESCENDANT:
-                yield from self._above(span)
+                yield from self._ancestors(span)
             case Relation.PARENT:
                 yield from _ids(self._children.get(span.span_id, ()))
             case Relation.ANCESTOR:
-                yield from self._below(span)
+                yield from self._descendants(span)
             case Relation.SIBLING if span.parent_span_id:
                 siblings = self._children[span.parent_span_id]
-                yield from (one for one in _ids(siblings) if one != span.span_id)
+                yield from (id_ for id_ in _ids(siblings) if id_ != span.span_id)
 
-    def _above(self, span: Span) -> Iterator[bytes]:
+    def _ancestors(self, span: Span) -> Iterator[bytes]:
         seen = {span.span_id}
-        above = span.parent_span_id
-        while above and above not in seen:
-            seen.add(above)
-            yield above
-            parent = self._by_id.get(above)
-            above = parent.span.parent_span_id if parent else b""
+        parent_id = span.parent_span_id
+        while parent_id and parent_id not in seen:
+            seen.add(parent_id)
+            yield parent_id
+            parent = self._by_id.get(parent_id)
+            parent_id = parent.span.parent_span_id if parent else b""
 
-    def _below(self, span: Span) -> Iterator[bytes]:
-        seen, rest = {span.span_id}, [span.span_id]
-        while rest:
-            for id_ in _ids(self._children.get(rest.pop(), ())):
+    def _descendants(self, span: Span) -> Iterator[bytes]:
+        seen, stack = {span.span_id}, [span.span_id]
+        while stack:
+            for id_ in _ids(self._children.get(stack.pop(), ())):
                 if id_ not in seen:
                     seen.add(id_)
-                    rest.append(id_)
+                    stack.append(id_)
                     yield id_
 
 
 def _ids(spans: Iterable[StoredSpan]) -> Iterator[bytes]:
-    return (one.span.span_id for one in spans)
+    return (row.span.span_id for row in spans)
 
 
-def _start(one: StoredSpan) -> int:
-    return one.span.start_ns
+def _start(row: StoredSpan) -> int:
+    return row.span.start_ns

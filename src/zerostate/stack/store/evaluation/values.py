@@ -1,8 +1,9 @@
-"""What an expression of TraceQL yields for one span.
+"""Evaluation of TraceQL field expressions on one span.
 
-Where a span has several values, such as those of its events or of an array, a comparison
-with a value in the query holds if it does for one of them; with ``!=`` and ``!~``, for all.
-Elsewhere the first counts. What a span lacks meets no condition but ``= nil``.
+A field can have several values, for example an array or an event attribute. A
+comparison with a literal is true if any value matches; ``!=`` and ``!~`` must hold for
+all values. Other operations use the first value. A missing field matches only ``=
+nil``.
 """
 
 import itertools
@@ -34,7 +35,7 @@ from zerostate.stack.traceql.syntax import (
 from zerostate.stack.traceql.tags import TagCondition
 
 Values: TypeAlias = tuple[Value, ...]
-"""All that a span has of something."""
+"""All values of an expression for one span."""
 
 COMPARISONS: Final[dict[str, Callable[[Value, Value], bool]]] = {
     "=": operator.eq,
@@ -54,58 +55,66 @@ ARITHMETIC: Final[dict[str, Callable[..., np.float64]]] = {
 }
 
 NUMBER: Final = re.compile(r"-?[0-9]{1,200}(\.[0-9]+)?([eE][-+]?[0-9]{1,2})?")
-"""A text that spells a number, which it counts as where one is asked for: some programs
-send numbers so, and some stores keep all attributes so."""
+"""Strings that are coerced to numbers in numeric contexts.
 
-_SPELLED: Final = ("true", "false")
+Some clients send numbers as strings, and some stores convert all attributes to strings.
+"""
+
+_BOOLEAN_STRINGS: Final = ("true", "false")
 _KINDS: Final[tuple[type, ...]] = (float, bool, SpanKind, StatusCode, str)
-"""As what two fields are compared: the first of these that both are."""
+"""Two fields are compared as the first of these types that both have."""
 
 
-def meets(condition: Expression | None, one: StoredSpan, tree: TraceTree) -> bool:
-    """Return whether a span of a trace meets a condition; all meet None."""
-    return condition is None or values(condition, one, tree) == (True,)
+def meets(condition: Expression | None, row: StoredSpan, tree: TraceTree) -> bool:
+    """Return whether a span matches `condition`. None matches every span."""
+    return condition is None or values(condition, row, tree) == (True,)
 
 
 def values(  # noqa: C901, PLR0911  # a table
-    expression: Expression, one: StoredSpan, tree: TraceTree
+    expression: Expression, row: StoredSpan, tree: TraceTree
 ) -> Values:
-    """Return what `expression` yields for a span; nothing if it lacks what that takes."""
+    """Evaluate `expression` for a span. The result is empty if a field is missing."""
     match expression:
         case Literal(value=value):
             return () if value is None else (value,)
         case Attribute(scope=Scope.ANY, name=name):
-            own = tuple(_attribute(Scope.SPAN, name, one))
-            return own or tuple(_attribute(Scope.RESOURCE, name, one))
+            span_values = tuple(_attribute(Scope.SPAN, name, row))
+            return span_values or tuple(_attribute(Scope.RESOURCE, name, row))
         case Attribute(scope=scope, name=name):
-            return tuple(_attribute(scope, name, one))
+            return tuple(_attribute(scope, name, row))
         case Field(intrinsic=intrinsic):
-            return tuple(_intrinsic(intrinsic, one, tree))
+            return tuple(_intrinsic(intrinsic, row, tree))
         case Among(field=field, texts=texts):
-            return (any(one in texts for one in values(field, one, tree)),)
+            return (any(value in texts for value in values(field, row, tree)),)
         case Mention(text=text):
-            return (any(text.lower() in one.lower() for one in _said(one)),)
+            return (
+                any(text.lower() in part.lower() for part in _searchable_strings(row)),
+            )
         case TagCondition() as tag:
-            places = (place for scope in Scope for place in _places(scope, one))
-            return (any(map(tag.accepts_any, places)),)
+            attribute_lists = (
+                attributes
+                for scope in Scope
+                for attributes in _attribute_lists(scope, row)
+            )
+            return (any(map(tag.accepts_any, attribute_lists)),)
         case Unary(operator="!", operand=operand):
-            return (not meets(operand, one, tree),)
+            return (not meets(operand, row, tree),)
         case Unary(operand=operand):
-            sizes = _of_kind(float, values(operand, one, tree)[:1])
-            return tuple(-float(value) for value in sizes)
+            operands = _of_kind(float, values(operand, row, tree)[:1])
+            return tuple(-float(value) for value in operands)
         case Binary(operator="&&", left=left, right=right):
-            return (meets(left, one, tree) and meets(right, one, tree),)
+            return (meets(left, row, tree) and meets(right, row, tree),)
         case Binary(operator="||", left=left, right=right):
-            return (meets(left, one, tree) or meets(right, one, tree),)
+            return (meets(left, row, tree) or meets(right, row, tree),)
         case Binary(operator=sign, left=left, right=right):
-            return _combined(
-                sign, values(left, one, tree), values(right, one, tree), (left, right)
+            return _apply_binary(
+                sign, values(left, row, tree), values(right, row, tree), (left, right)
             )
 
 
-def _said(one: StoredSpan) -> Iterator[str]:
-    """Yield what a span says of itself: see `Mention`."""
-    span = one.span
+def _searchable_strings(row: StoredSpan) -> Iterator[str]:
+    """Yield the strings of a span that `Mention` searches."""
+    span = row.span
     yield span.name
     yield span.status.message
     for event in span.events:
@@ -113,18 +122,20 @@ def _said(one: StoredSpan) -> Iterator[str]:
     for attributes in (span.attributes, *(event.attributes for event in span.events)):
         for key, value in attributes:
             yield key
-            yield from map(str, _plain(value))
+            yield from map(str, _scalars(value))
 
 
-def _combined(
+def _apply_binary(
     sign: str, left: Values, right: Values, operands: tuple[Expression, Expression]
 ) -> Values:
-    literals = [one.value for one in operands if isinstance(one, Literal)]
+    literals = [operand.value for operand in operands if isinstance(operand, Literal)]
     if None in literals:
         return ((not left and not right) == (sign == "="),)
     if sign in ARITHMETIC:
-        sizes = itertools.product(*(_of_kind(float, one[:1]) for one in (left, right)))
-        return tuple(calculated(sign, a, b) for a, b in sizes)
+        operand_pairs = itertools.product(
+            *(_of_kind(float, side[:1]) for side in (left, right))
+        )
+        return tuple(calculated(sign, a, b) for a, b in operand_pairs)
     kinds = _KINDS
     if literals:
         kinds = (kind_of(literals[0]),)
@@ -132,57 +143,57 @@ def _combined(
         left, right = left[:1], right[:1]
     for kind in kinds:
         pairs = itertools.product(
-            *(filter(_is_usable, _of_kind(kind, one)) for one in (left, right))
+            *(filter(_is_finite, _of_kind(kind, side)) for side in (left, right))
         )
-        if found := [_is_true(sign, a, b) for a, b in pairs]:
-            return (all(found) if sign in ("!=", "!~") else any(found),)
+        if results := [_compare(sign, a, b) for a, b in pairs]:
+            return (all(results) if sign in ("!=", "!~") else any(results),)
     return (False,)
 
 
-def _is_true(sign: str, left: Value, right: Value) -> bool:
+def _compare(sign: str, left: Value, right: Value) -> bool:
     if sign in ("=~", "!~"):
         return full_match(str(right), str(left)) == (sign == "=~")
     return COMPARISONS[sign](left, right)
 
 
 def calculated(sign: str, left: Value, right: Value) -> float:
-    """Return the result of a calculation, as machines do it: maybe an infinite one."""
+    """Apply an arithmetic operator with IEEE 754 semantics; the result may be non-finite."""
     with np.errstate(all="ignore"):
         return float(ARITHMETIC[sign](np.float64(left), np.float64(right)))
 
 
 def kind_of(value: Value | None) -> type:
-    """Return the type by which values are comparable: all numbers are of one."""
+    """Return the type used to compare `value`. All numbers compare as `float`."""
     if isinstance(value, (bool, SpanKind, StatusCode)):
         return type(value)
     return float if isinstance(value, (int, float)) else str
 
 
-def _of_kind(kind: type, found: Iterable[Value]) -> Iterator[Value]:
-    """Yield those of some values that are of a kind, or are texts that spell one."""
-    for value in found:
+def _of_kind(kind: type, candidates: Iterable[Value]) -> Iterator[Value]:
+    """Yield the values of type `kind`, coercing strings where possible."""
+    for value in candidates:
         if kind_of(value) is kind:
             yield value
         elif kind is float and isinstance(value, str) and NUMBER.fullmatch(value):
             yield float(value)
-        elif kind is bool and value in _SPELLED:
+        elif kind is bool and value in _BOOLEAN_STRINGS:
             yield value == "true"
 
 
-def numbers(found: Iterable[Value]) -> Iterator[float]:
-    """Yield those of some values that are numbers, or spell one."""
-    for value in filter(_is_usable, _of_kind(float, found)):
+def numbers(candidates: Iterable[Value]) -> Iterator[float]:
+    """Yield the finite numbers among `candidates`, coercing numeric strings."""
+    for value in filter(_is_finite, _of_kind(float, candidates)):
         yield float(value)
 
 
 def plain(number: float) -> float:
-    """Return a number as groups are named: a whole one without a point."""
+    """Normalise a number for use as a label: integral floats become integers."""
     return int(number) if number == int(number) else number
 
 
-def label(found: Values) -> Label:
-    """Return the first of some values as groups are named: what is no number, as text."""
-    match next(iter(found), None):
+def label(results: Values) -> Label:
+    """Convert the first value to a label. Non-numeric values become strings."""
+    match next(iter(results), None):
         case bool() as value:
             return str(value).lower()
         case SpanKind() | StatusCode() as value:
@@ -193,21 +204,21 @@ def label(found: Values) -> Label:
             return value
 
 
-def _is_usable(value: Value) -> bool:
+def _is_finite(value: Value) -> bool:
     return not isinstance(value, float) or math.isfinite(value)
 
 
-def _attribute(scope: Scope, name: str, one: StoredSpan) -> Iterator[Value]:
+def _attribute(scope: Scope, name: str, row: StoredSpan) -> Iterator[Value]:
     if scope is Scope.RESOURCE and name == "service.name":
-        # As the services are listed: also those that have no name.
-        yield one.origin.service_name
+        # Match the service list, which has a placeholder for unnamed services.
+        yield row.origin.service_name
         return
-    for attributes in _places(scope, one):
-        yield from _plain(next((v for key, v in attributes if key == name), None))
+    for attributes in _attribute_lists(scope, row):
+        yield from _scalars(next((v for key, v in attributes if key == name), None))
 
 
-def _places(scope: Scope, one: StoredSpan) -> Iterable[Attributes]:
-    span, origin = one.span, one.origin
+def _attribute_lists(scope: Scope, row: StoredSpan) -> Iterable[Attributes]:
+    span, origin = row.span, row.origin
     match scope:
         case Scope.SPAN:
             return (span.attributes,)
@@ -223,19 +234,19 @@ def _places(scope: Scope, one: StoredSpan) -> Iterable[Attributes]:
             return ()
 
 
-def _plain(value: AnyValue) -> Iterator[Value]:
-    for one in value if isinstance(value, tuple) else (value,):
-        match one:
-            case float() if not math.isfinite(one):
+def _scalars(value: AnyValue) -> Iterator[Value]:
+    for item in value if isinstance(value, tuple) else (value,):
+        match item:
+            case float() if not math.isfinite(item):
                 pass
             case str() | bool() | int() | float():
-                yield one
+                yield item
 
 
 def _intrinsic(  # noqa: C901, PLR0912  # a table
-    intrinsic: Intrinsic, one: StoredSpan, tree: TraceTree
+    intrinsic: Intrinsic, row: StoredSpan, tree: TraceTree
 ) -> Iterator[Value]:
-    span, root = one.span, tree.root
+    span, root = row.span, tree.root
     match intrinsic:
         case Intrinsic.CHILD_COUNT:
             yield tree.child_count(span)
@@ -248,9 +259,9 @@ def _intrinsic(  # noqa: C901, PLR0912  # a table
         case Intrinsic.ID:
             yield span.span_id.hex()
         case Intrinsic.INSTRUMENTATION_NAME:
-            yield one.origin.scope.name
+            yield row.origin.scope.name
         case Intrinsic.INSTRUMENTATION_VERSION:
-            yield one.origin.scope.version
+            yield row.origin.scope.version
         case Intrinsic.KIND:
             yield SpanKind(span.kind if span.kind in tuple(SpanKind) else 0)
         case Intrinsic.LINK_SPAN_ID:

@@ -1,1 +1,1 @@
-"""Questions about stored spans, asked the same way of every engine that knows SQL."""
+"""Engine-independent query layer for SQL storage backends."""

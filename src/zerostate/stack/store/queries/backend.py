@@ -1,4 +1,4 @@
-"""What an engine provides, so that the questions of this package can be put to it."""
+"""The interface that a SQL backend implements for this package."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from types import MappingProxyType
@@ -15,18 +15,25 @@ from zerostate.stack.store.span_metrics import MetricsQuery, OperationMetrics
 from zerostate.stack.traceql.syntax import Attribute, Expression, Type
 
 CALLER_WITHIN_NS: Final = 3600 * 10**9
-"""How long before its child, or by the clock of another machine after it, a parent may
-have started to be counted as its caller."""
+"""Maximum gap between the start times of a parent and its child that are joined.
+
+It applies in both directions, because of clock skew.
+"""
 
 SPANS: Final = "spans"
-"""The table that questions are about. Its columns: ``trace_id``, ``span_id``,
-``parent_id`` (null for none), ``start_ns``, ``duration_ns``, ``kind``, ``status``,
-``operation``, ``service``, ``resource`` (a text that the spans of one share) and ``links``, a
-list of ``(trace_id, span_id)``. Ids are bytes. A span may be in it more than once."""
+"""The virtual table that queries select from. It may contain duplicate spans.
+
+Columns: ``trace_id``, ``span_id``, ``parent_id`` (null for a root), ``start_ns``,
+``duration_ns``, ``kind``, ``status``, ``operation``, ``service``, ``resource`` (an
+opaque key per resource) and ``links``, a list of ``(trace_id, span_id)``. Ids are
+bytes.
+"""
 
 CLIENTS: Final = "clients"
-"""A table that conditions and columns may ask: the ids of client spans, as the engine
-names them. A server may share its client's."""
+"""A virtual table of client span ids, in the backend's own format.
+
+Conditions and columns use it to detect server spans that share their client's id.
+"""
 
 ID_COLUMNS: Final = (
     "trace_id",
@@ -36,29 +43,29 @@ ID_COLUMNS: Final = (
     "other_span_id",
     "stored_id",
 )
-"""Columns that hold ids, in `SPANS` and in answers."""
+"""Columns that hold binary ids, in `SPANS` and in query results."""
 
 
 LINKING: Final = ("trace_id", "span_id", "parent_id", "start_ns", "duration_ns", "kind")
-"""The columns that tell how the spans of a trace relate."""
+"""The columns needed to reconstruct the structure of a trace."""
 
 MATCHED: Final = "matched"
-"""The column that tells, of whole traces, which spans are in a selection."""
+"""The column of `SelectionOfStored.whole_traces` that flags the selected spans."""
 
 Columns: TypeAlias = Mapping[str, Column]
-"""What is to be computed of each span, by the name of its column."""
+"""Computed columns by name."""
 
 Summarise: TypeAlias = Callable[[Sequence[bytes]], dict[bytes, Trace]]
-"""Returns those of some traces that are stored, each as its summary alone."""
+"""A function that returns summary-only traces for those ids that are stored."""
 
 MOST_OF_TRACES: Final = 4_000_000
-"""Spans of whole traces that are looked at together: some 300 MB."""
+"""Maximum number of spans loaded for trace-level evaluation: about 300 MB."""
 
 NONE: Final[Columns] = MappingProxyType({})
 
 
 class TooManySpansError(StoreUnavailableError):
-    """A question about each of so many spans would take minutes, if there is room for it."""
+    """The query covers too many spans to run in reasonable time and memory."""
 
 
 _IDS: Final = pa.array([], pa.binary())
@@ -66,7 +73,7 @@ _TYPES: Final = {Type.BOOLEAN: pa.bool_(), Type.STRING: pa.string()}
 
 
 def no_spans(columns: Columns) -> pa.Table:
-    """Return whole traces where there are none: see `SelectionOfStored.whole_traces`."""
+    """Return an empty table with the schema of `SelectionOfStored.whole_traces`."""
     linking = dict.fromkeys(LINKING, pa.array([], pa.int64()))
     linking |= dict.fromkeys(LINKING[:3], _IDS)
     values = {
@@ -77,88 +84,85 @@ def no_spans(columns: Columns) -> pa.Table:
 
 
 def check_size(spans: pa.Table) -> pa.Table:
-    """Return whole traces if they are few enough to be looked at in memory.
+    """Return `spans` if the table is small enough to evaluate in memory.
 
     Raises:
-        TooManySpansError: They have more than `MOST_OF_TRACES` spans.
+        TooManySpansError: It has more than `MOST_OF_TRACES` rows.
     """
     if len(spans) > MOST_OF_TRACES:
         raise TooManySpansError(
-            f"this question is about traces with more than {MOST_OF_TRACES:,} spans: ask "
-            "for a shorter time, or for fewer spans"
+            f"query matches traces with more than {MOST_OF_TRACES:,} spans; "
+            "narrow the time range or add filters"
         )
     return spans
 
 
-def used(columns: Columns, question: exp.Query) -> Columns:
-    """Return those columns that a question is about."""
-    names = {column.name for column in question.find_all(exp.Column)}
+def used(columns: Columns, statement: exp.Query) -> Columns:
+    """Return the subset of `columns` that `statement` references."""
+    names = {column.name for column in statement.find_all(exp.Column)}
     return {name: column for name, column in columns.items() if name in names}
 
 
 class Selection(Protocol):
-    """Some of the stored spans."""
+    """A lazily evaluated subset of the stored spans."""
 
     @property
     def last_start_ns(self) -> int:
-        """No span of the selection starts later."""
+        """An upper bound on the start times of the selected spans."""
 
     def rows(
-        self, question: exp.Query, columns: Columns = NONE
+        self, statement: exp.Query, columns: Columns = NONE
     ) -> list[tuple[Any, ...]]:
-        """Return the answer to a question about `SPANS`, with this selection in it.
-
-        `columns` are in `SPANS` too.
-        """
+        """Run `statement` with `SPANS` bound to this selection plus `columns`."""
 
     def having(self, attributes: Iterable[Attribute]) -> Iterable[Attribute]:
-        """Return those of some attributes that spans of the selection may have."""
+        """Filter `attributes` to those that the selected spans may have."""
 
     def narrowed(self, attribute: Attribute, /) -> "Selection":
-        """Return a part of the selection with all its spans that have an attribute."""
+        """Return a subset that still contains every selected span with `attribute`."""
 
 
 class SelectionOfStored(Selection, Protocol):
-    """Some of the stored spans, whose traces can be looked at as a whole."""
+    """A selection that the backend evaluates and can expand to complete traces."""
 
     def table(
-        self, question: exp.Query, columns: Columns, schema: pa.Schema
+        self, statement: exp.Query, columns: Columns, schema: pa.Schema
     ) -> pa.Table:
-        """Return what `rows` does, by column, for answers with very many rows.
+        """Like `rows`, but return an Arrow table, for large results.
 
-        `columns` cannot ask `CLIENTS`.
+        `columns` must not reference `CLIENTS`.
         """
 
     def whole_traces(self, columns: Columns) -> pa.Table:
-        """Return all spans of the traces that have a span in the selection.
+        """Return all spans of the traces that have a selected span.
 
-        Those that started more than `CALLER_WITHIN_NS` earlier or later may be missing, and
-        traces without such a span may be among them.
-        Besides `columns` the table has those of `LINKING`, and `MATCHED`.
+        Spans that started more than `CALLER_WITHIN_NS` earlier or later may be missing,
+        and traces without a selected span may be included. The table has the columns
+        `LINKING`, `MATCHED` and `columns`.
         """
 
 
 class Stored(Protocol):
-    """What is stored at one moment.
+    """A point-in-time view of a backend's spans.
 
-    Its methods, and those of its selections, block. They raise QueryDeadlineError when
-    time is up, and StoreUnavailableError when the engine cannot answer.
+    Its methods and those of its selections block. They raise `QueryDeadlineError` on
+    timeout and `StoreUnavailableError` if the engine fails.
     """
 
     def until(self, deadline_s: float) -> Self:
-        """Return the same, to be asked until `deadline_s` on the monotonic clock."""
+        """Return this snapshot with a query deadline on the monotonic clock."""
 
     def operations(self) -> frozenset[tuple[str, Operation]]:
-        """Return what was done, by service."""
+        """Return all (service, operation) pairs."""
 
     def operation_metrics(self, query: MetricsQuery) -> tuple[OperationMetrics, ...]:
-        """Return what spans add up to, see `Reader.operation_metrics`."""
+        """Return aggregated span metrics; see `Reader.operation_metrics`."""
 
     def attributes(self) -> frozenset[Attribute]:
-        """Return the attributes that spans have, as far as they are known."""
+        """Return the known attribute names, which may be incomplete."""
 
     def call_metrics(self, query: MetricsQuery) -> tuple[CallMetrics, ...]:
-        """Return what calls add up to, see `Reader.call_metrics`."""
+        """Return aggregated call metrics; see `Reader.call_metrics`."""
 
     def traces(
         self,
@@ -167,21 +171,21 @@ class Stored(Protocol):
         *,
         outlined: bool = False,
     ) -> dict[bytes, Trace]:
-        """Return those of some traces that are stored: whole, or the spans with one id.
+        """Load the stored traces among `trace_ids`, or only their spans with `span_id`.
 
-        See `TraceQuery.outlined`.
+        For `outlined`, see `TraceQuery.outlined`.
         """
 
     def summaries(
         self, trace_ids: Sequence[bytes], summarise: Summarise
     ) -> dict[bytes, Trace]:
-        """Return what `summarise` does; it is not asked what is known already."""
+        """Return trace summaries, calling `summarise` for those that are not cached."""
 
     def trace_ids(self, prefix: str, limit: int) -> tuple[bytes, ...]:
-        """Return the first ids that begin with some hex digits."""
+        """Return the lowest `limit` trace ids that start with the hex digits `prefix`."""
 
     def adapted(self, query: TraceQuery) -> TraceQuery:
-        """Return `query` in the terms that spans are stored in."""
+        """Rewrite `query` for the backend's representation of attribute values."""
 
     def matching(
         self,
@@ -190,9 +194,9 @@ class Stored(Protocol):
         *,
         in_memory: bool = False,
     ) -> Iterator[SelectionOfStored]:
-        """Yield the matching spans, the newest first, in growing portions.
+        """Yield the matching spans in chunks of increasing size, newest first.
 
-        They grow no larger than `whole_traces` can take if they are to be `in_memory`.
+        With `in_memory`, chunks stay small enough for `whole_traces`.
 
         Only the time range of `query` applies; `condition` holds everything else. The
         result is exact unless `condition` contains a `TagCondition`.
@@ -201,31 +205,31 @@ class Stored(Protocol):
     def started(
         self, first_ns: int, last_ns: int, condition: Expression | None
     ) -> SelectionOfStored:
-        """Return the spans that started in a range and meet a condition, exactly."""
+        """Select exactly the spans that started in the range and match `condition`."""
 
     def of_traces(self, trace_ids: Iterable[bytes]) -> SelectionOfStored:
-        """Return the spans of some traces."""
+        """Select all spans of the given traces."""
 
     def linking_to(self, trace_id: bytes) -> Selection:
-        """Return the spans with a link to a trace, and maybe others."""
+        """Select the spans that link to a trace. May include false positives."""
 
     def started_between(self, first_ns: int, last_ns: int) -> Selection:
-        """Return the spans that started in a range, and those that may have called them.
+        """Select the spans that started in the range, and their potential parents.
 
         Raises:
-            TooManySpansError: They are more than can be asked about.
+            TooManySpansError: The range contains too many spans.
         """
 
 
 def ask_clients(parts: Iterable[exp.Expr]) -> bool:
-    """Return whether some part of a query is about `CLIENTS`."""
-    tables = (table for one in parts for table in one.find_all(exp.Table))
+    """Return whether any of `parts` references the `CLIENTS` table."""
+    tables = (table for part in parts for table in part.find_all(exp.Table))
     return any(table.name == CLIENTS for table in tables)
 
 
 def sql_over(tables: Mapping[str, str], text: str) -> str:
-    """Return a question with the rows of queries in its tables, by their names."""
-    given = ", ".join(f"{name} AS ({rows})" for name, rows in tables.items())
-    # A question may begin with tables of its own.
+    """Prepend `tables`, SQL queries keyed by name, to `text` as common table expressions."""
+    ctes = ", ".join(f"{name} AS ({rows})" for name, rows in tables.items())
+    # Merge with the statement's own WITH clause, if any.
     rest = f", {text[5:]}" if text.startswith("WITH ") else f" {text}"
-    return f"WITH {given}{rest}" if given else text
+    return f"WITH {ctes}{rest}" if ctes else text

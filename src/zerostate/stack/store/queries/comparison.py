@@ -1,4 +1,4 @@
-"""How often values occur in a selection of spans, and in the others."""
+"""SQL for TraceQL's ``compare()``: value frequencies in a selection and its baseline."""
 
 from collections.abc import Iterator, Sequence
 from typing import Final
@@ -28,20 +28,22 @@ def compared(
     fields: Sequence[Attribute | Field],
     query: SeriesQuery,
 ) -> Iterator[Point]:
-    """Yield how many spans of each group have which value of each field.
+    """Yield span counts per group, field and value.
 
-    Only the most frequent values leave the engine.
+    The top values are selected in SQL, so that the rest are never transferred.
     """
-    of_fields = [label_columns(field, number) for number, field in enumerate(fields)]
-    # The same columns for all questions: some selections compute them once.
+    field_columns = [
+        label_columns(field, number) for number, field in enumerate(fields)
+    ]
+    # Use the same columns in every statement, so that selections can cache them.
     columns = {_SELECTED.name: Column(compare.selection.condition, Type.BOOLEAN)}
-    for one in of_fields:
-        columns |= one
-    for field, names in zip(fields, of_fields, strict=True):
-        question = _question(compare, query, list(map(exp.column, names)))
-        having = spans.narrowed(field) if isinstance(field, Attribute) else spans
-        for start_ns, is_selected, total, count, *values in having.rows(
-            question, columns
+    for group in field_columns:
+        columns |= group
+    for field, names in zip(fields, field_columns, strict=True):
+        statement = _statement(compare, query, list(map(exp.column, names)))
+        candidates = spans.narrowed(field) if isinstance(field, Attribute) else spans
+        for start_ns, is_selected, total, count, *values in candidates.rows(
+            statement, columns
         ):
             step = (start_ns - query.start_ns) // query.step_ns
             name = SELECTION if is_selected else BASELINE
@@ -50,7 +52,7 @@ def compared(
             yield step, ((META, name + TOTAL), (str(field), None)), float(total)
 
 
-def _question(
+def _statement(
     compare: Compare, query: SeriesQuery, values: list[exp.Column]
 ) -> exp.Query:
     start = exp.column("start_ns")
@@ -71,7 +73,7 @@ def _question(
         .group_by(*places(2 + len(values)))
     )
     step, group, size = map(exp.column, ("step", "chosen", "spans"))
-    # Over all steps; the sum is not needed where there is one.
+    # Rank by the count over all steps. A single step needs no window sum.
     weight = size if query.step_count == 1 else _sum_over(size, group, *values)
     weighed = select(
         "*",
@@ -79,7 +81,7 @@ def _question(
         exp.alias_(weight, "weight"),
     ).from_("counted")
     heaviest = exp.Ordered(this=exp.column("weight"), desc=True)
-    place = exp.Window(
+    rank = exp.Window(
         this=exp.DenseRank(),
         partition_by=[group],
         order=exp.Order(expressions=[heaviest, *values]),
@@ -87,8 +89,8 @@ def _question(
     return (
         select("step", "chosen", "total", "spans", *values)
         .from_(weighed.subquery("weighed"))
-        .qualify(place <= compare.top)
-        # Each sum would count again.
+        .qualify(rank <= compare.top)
+        # Otherwise each window sum would recompute the counts.
         .with_("counted", as_=counted, materialized=True)
     )
 

@@ -1,6 +1,6 @@
-"""TraceQL's expressions about one span as SQL, for any engine.
+"""Engine-independent compiler from TraceQL field expressions to SQL.
 
-What they mean, `evaluation.values` says.
+`evaluation.values` defines the semantics.
 """
 
 from collections.abc import Callable
@@ -25,7 +25,7 @@ from zerostate.stack.traceql.tags import TagCondition
 
 Test = Callable[[exp.Expr], exp.Expr]
 
-_LARGEST: Final = 1.7976931348623157e308
+_MAX_DOUBLE: Final = 1.7976931348623157e308
 _OPERATORS: Final[dict[str, type[exp.Binary]]] = {
     "=": exp.EQ,
     "!=": exp.NEQ,
@@ -42,24 +42,24 @@ _OPERATORS: Final[dict[str, type[exp.Binary]]] = {
 }
 _MIRRORED: Final = {"<": ">", "<=": ">=", ">": "<", ">=": "<="}
 _KINDS: Final = (Type.NUMBER, Type.BOOLEAN, Type.KIND, Type.STATUS, Type.STRING)
-"""As what two fields are compared: the first of these that both are."""
+"""Two fields are compared as the first of these types that both have."""
 
 
-_SPELLED: Final = {Type.NUMBER: NUMBER.pattern, Type.BOOLEAN: "true|false"}
-"""Types that a text may spell, and how it does."""
+_COERCIBLE: Final = {Type.NUMBER: NUMBER.pattern, Type.BOOLEAN: "true|false"}
+"""Types that strings are coerced to, and the pattern that such a string must match."""
 
 _SQL_TYPES: Final = {Type.NUMBER: "DOUBLE", Type.BOOLEAN: "BOOLEAN"}
 
 
 @dataclass(frozen=True, slots=True)
 class Column:
-    """What is to be computed of each span.
+    """A column computed from a TraceQL expression for each span.
 
     Attributes:
-        expression: Of TraceQL; None stands for the condition that all meet.
-        type: As what. Where a span has no such value, the column holds null; a condition
-            is true or false.
-        is_label: Whether it names groups: a text that spells a number stays a text.
+        expression: The expression. None is a condition that is always true.
+        type: The result type. The column is null for spans without a value of this
+            type, except that conditions are never null.
+        is_label: Whether it is a grouping label. Numeric strings are then not coerced.
     """
 
     expression: Expression | None
@@ -68,57 +68,57 @@ class Column:
 
 
 class Fields(Protocol):
-    """How an engine gets at what a span has.
+    """Engine-specific SQL for accessing span fields.
 
-    `Type.NUMBER` stands for durations too. What other spans of the trace decide, such as
-    `Intrinsic.TRACE_DURATION`, no engine can tell by one row.
+    `Type.NUMBER` includes durations. Trace-level fields such as
+    `Intrinsic.TRACE_DURATION` are not supported, because they depend on other rows.
     """
 
     def any(self, field: Attribute | Field, kind: Type, test: Test) -> exp.Expr:
-        """Return the condition that a value of a type passes `test`; never null."""
+        """Return a non-null condition: any value of type `kind` passes `test`."""
 
     def has(self, field: Attribute | Field) -> exp.Expr:
-        """Return the condition that there is a value at all; never null."""
+        """Return a non-null condition: the field has a value."""
 
     def single(self, field: Attribute | Field, kind: Type) -> exp.Expr:
-        """Return the first value if it is of a type; else null."""
+        """Return the field's first value if it has type `kind`, otherwise null."""
 
     def mentions(self, text: str) -> exp.Expr:
-        """Return the condition of `Mention`; never null."""
+        """Return a non-null condition that implements `Mention`."""
 
     def has_tag(self, tag: TagCondition) -> exp.Expr:
-        """Return the condition for `tag`; never null, but it may have false positives."""
+        """Return a non-null condition for `tag`, which may have false positives."""
 
     def matches(self, text: exp.Expr, pattern: str) -> exp.Expr:
         """Return the condition that `text` matches; see `patterns.anchored`."""
 
 
 def computed(column: Column, fields: Fields) -> exp.Expr:
-    """Return what `column` stands for."""
+    """Compile `column` to a SQL expression."""
     expression = column.expression
     if expression is None or column.type is Type.BOOLEAN:
         return condition(expression, fields)
     if column.is_label and isinstance(expression, (Attribute, Field)):
         return _label(expression, column.type, fields)
-    value = _usable(expression, column.type, fields)
+    value = _finite_value(expression, column.type, fields)
     return _double(value) if column.type is Type.NUMBER else value
 
 
 def _label(field: Attribute | Field, kind: Type, fields: Fields) -> exp.Expr:
     value = fields.single(field, kind)
-    truth = fields.single(field, Type.BOOLEAN)
-    if kind is not Type.STRING or truth == exp.null():
+    boolean = fields.single(field, Type.BOOLEAN)
+    if kind is not Type.STRING or boolean == exp.null():
         return value
     # Much cheaper than a cast.
-    text = exp.case().when(truth, exp.convert("true"))
-    text = text.when(exp.not_(truth), exp.convert("false"))
+    text = exp.case().when(boolean, exp.convert("true"))
+    text = text.when(exp.not_(boolean), exp.convert("false"))
     return text if value == exp.null() else exp.func("coalesce", value, text)
 
 
 def condition(  # noqa: C901, PLR0911  # a table
     expression: Expression | None, fields: Fields
 ) -> exp.Expr:
-    """Return the condition for rows of which `expression` is true; never null."""
+    """Compile a boolean `expression` to a SQL condition that is never null."""
     match expression:
         case None:
             return exp.true()
@@ -147,31 +147,31 @@ def condition(  # noqa: C901, PLR0911  # a table
         case Binary(operator=sign, left=Literal() as left, right=right) if (
             not isinstance(right, Literal)
         ):
-            return _compared(_MIRRORED.get(sign, sign), right, left, fields)
+            return _compare_with_literal(_MIRRORED.get(sign, sign), right, left, fields)
         case Binary(operator=sign, left=left, right=Literal() as right):
-            return _compared(sign, left, right, fields)
+            return _compare_with_literal(sign, left, right, fields)
         case Binary(operator=sign, left=left, right=right):
             return exp.func(
                 "coalesce",
                 *(
-                    _test(
-                        sign, *(_usable(side, kind, fields) for side in (left, right))
+                    _comparison(
+                        sign,
+                        *(_finite_value(side, kind, fields) for side in (left, right)),
                     )
                     for kind in _KINDS
                 ),
                 exp.false(),
             )
-    raise TypeError(f"{expression} is no condition")
+    raise TypeError(f"{expression} is not a boolean expression")
 
 
-def _test(sign: str, left: exp.Expr, right: exp.Expr) -> exp.Expr:
+def _comparison(sign: str, left: exp.Expr, right: exp.Expr) -> exp.Expr:
     if exp.null() in (left, right):
         return exp.null()
     return _OPERATORS[sign](this=left, expression=right)
 
 
 def not_null(value: exp.Expr) -> exp.Expr:
-    """Return the condition that there is a value."""
     return value.copy().is_(exp.null()).not_()
 
 
@@ -183,7 +183,7 @@ def indexable(column: exp.Expr, test: Test) -> exp.Expr:
     """
     result = test(column)
     is_plain = isinstance(result, exp.Predicate) and result.this == column
-    return result if is_plain else _true(result)
+    return result if is_plain else _null_as_false(result)
 
 
 def indexable_unless(
@@ -195,55 +195,63 @@ def indexable_unless(
     """
     candidate = exp.or_(indexable(column, test), is_special.copy(), copy=False)
     exact = exp.Case(
-        ifs=[exp.If(this=is_special, true=_true(test(special)))], default=exp.true()
+        ifs=[exp.If(this=is_special, true=_null_as_false(test(special)))],
+        default=exp.true(),
     )
     return exp.and_(candidate, exact, copy=False)
 
 
-def _single(expression: Expression, kind: Type, fields: Fields) -> exp.Expr:
-    """Return the first value that `expression` yields for a row, null if of another type."""
+def _first_value(expression: Expression, kind: Type, fields: Fields) -> exp.Expr:
+    """Compile the first value of `expression`, or null if its type is not `kind`."""
     match expression:
-        case Literal(value=literal, type=own) if kind is _plain(own):
+        case Literal(value=literal, type=own) if kind is _storage_type(own):
             return _constant(literal)
         case Attribute() | Field():
             return _field(expression, kind, fields)
         case Unary(operand=operand) if kind is Type.NUMBER:
-            return exp.Neg(this=exp.paren(_double(_single(operand, kind, fields))))
+            return exp.Neg(this=exp.paren(_double(_first_value(operand, kind, fields))))
         case Binary(operator=sign, left=left, right=right) if kind is Type.NUMBER:
-            a, b = (_double(_single(side, kind, fields)) for side in (left, right))
+            a, b = (_double(_first_value(side, kind, fields)) for side in (left, right))
             return exp.paren(_OPERATORS[sign](this=a, expression=b))
     return exp.null()
 
 
 def _field(field: Attribute | Field, kind: Type, fields: Fields) -> exp.Expr:
-    """Return the first value of a field if it is of a type, or a text that spells it."""
+    """Compile the first value of `field` as type `kind`, coercing strings if possible."""
     value = fields.single(field, kind)
-    if kind not in _SPELLED:
+    if kind not in _COERCIBLE:
         return value
     text = fields.single(field, Type.STRING)
-    found = [value, exp.null() if text == exp.null() else _spelled(text, kind, fields)]
+    candidates = [
+        value,
+        exp.null() if text == exp.null() else _coerce(text, kind, fields),
+    ]
     return exp.func(
-        "coalesce", *(one for one in found if one != exp.null()), exp.null()
+        "coalesce",
+        *(candidate for candidate in candidates if candidate != exp.null()),
+        exp.null(),
     )
 
 
-def _usable(expression: Expression, kind: Type, fields: Fields) -> exp.Expr:
-    """Return what `_single` does, without what no calculation should yield."""
-    value = _single(expression, kind, fields)
+def _finite_value(expression: Expression, kind: Type, fields: Fields) -> exp.Expr:
+    """Like `_first_value`, but map infinite and NaN results of arithmetic to null."""
+    value = _first_value(expression, kind, fields)
     if kind is not Type.NUMBER or isinstance(expression, (Attribute, Field)):
         return value
     return exp.case().when(_is_finite(value), value.copy())
 
 
-def _compared(sign: str, left: Expression, right: Literal, fields: Fields) -> exp.Expr:
+def _compare_with_literal(
+    sign: str, left: Expression, right: Literal, fields: Fields
+) -> exp.Expr:
     if right.value is None:
-        is_there = (
+        exists = (
             fields.has(left)
             if isinstance(left, (Attribute, Field))
-            else not_null(_single(left, Type.NUMBER, fields))
+            else not_null(_first_value(left, Type.NUMBER, fields))
         )
-        return is_there if sign == "!=" else exp.not_(is_there)
-    kind = _plain(right.type)
+        return exists if sign == "!=" else exp.not_(exists)
+    kind = _storage_type(right.type)
     positive = {"!=": "=", "!~": "=~"}.get(sign, sign)
 
     def test(value: exp.Expr) -> exp.Expr:
@@ -255,36 +263,40 @@ def _compared(sign: str, left: Expression, right: Literal, fields: Fields) -> ex
 
     def any_value(test: Test) -> exp.Expr:
         if not isinstance(left, (Attribute, Field)):
-            value = _single(left, kind, fields)
+            value = _first_value(left, kind, fields)
             if kind is not Type.NUMBER:
-                return _true(test(value))
-            return _true(exp.and_(_is_finite(value), test(value)))
-        found = fields.any(left, kind, test)
-        if kind not in _SPELLED:
-            return found
-        spelled = fields.any(
-            left, Type.STRING, lambda text: test(_spelled(text, kind, fields))
+                return _null_as_false(test(value))
+            return _null_as_false(exp.and_(_is_finite(value), test(value)))
+        matches = fields.any(left, kind, test)
+        if kind not in _COERCIBLE:
+            return matches
+        coerced = fields.any(
+            left, Type.STRING, lambda text: test(_coerce(text, kind, fields))
         )
-        return exp.or_(found, spelled, copy=False)
+        return exp.or_(matches, coerced, copy=False)
 
-    found = any_value(test)
-    return found if sign == positive else exp.and_(any_value(not_null), exp.not_(found))
+    matches = any_value(test)
+    return (
+        matches
+        if sign == positive
+        else exp.and_(any_value(not_null), exp.not_(matches))
+    )
 
 
-def _spelled(text: exp.Expr, kind: Type, fields: Fields) -> exp.Expr:
+def _coerce(text: exp.Expr, kind: Type, fields: Fields) -> exp.Expr:
     value = exp.TryCast(this=text.copy(), to=exp.DataType.build(_SQL_TYPES[kind]))
-    return exp.case().when(fields.matches(text, _SPELLED[kind]), value)
+    return exp.case().when(fields.matches(text, _COERCIBLE[kind]), value)
 
 
 def _constant(value: object) -> exp.Expr:
     if isinstance(value, float):
         return exp.cast(exp.convert(repr(value)), "DOUBLE")
     if isinstance(value, int) and not isinstance(value, bool):
-        value = int(value)  # enumerations have other texts
+        value = int(value)  # enum members would be rendered by name
     return exp.convert(value)
 
 
-def _plain(kind: Type) -> Type:
+def _storage_type(kind: Type) -> Type:
     return Type.NUMBER if kind is Type.DURATION else kind
 
 
@@ -293,9 +305,9 @@ def _double(value: exp.Expr) -> exp.Expr:
 
 
 def _is_finite(value: exp.Expr) -> exp.Expr:
-    largest = exp.cast(exp.convert(repr(_LARGEST)), "DOUBLE")
+    largest = exp.cast(exp.convert(repr(_MAX_DOUBLE)), "DOUBLE")
     return exp.Between(this=value.copy(), low=exp.Neg(this=largest), high=largest)
 
 
-def _true(found: exp.Expr) -> exp.Expr:
-    return exp.func("coalesce", found, exp.false())
+def _null_as_false(predicate: exp.Expr) -> exp.Expr:
+    return exp.func("coalesce", predicate, exp.false())

@@ -1,4 +1,4 @@
-"""How the spans of many traces relate, by the numbers of their rows."""
+"""Vectorised parent-child relations of many traces, by row index."""
 
 from collections.abc import Iterator
 from functools import cached_property
@@ -25,131 +25,143 @@ from zerostate.stack.traceql.syntax import Relation
 
 @final
 class Forest:
-    """The trees of whole traces.
+    """The span trees of a set of complete traces.
 
-    What `evaluation.structure.TraceTree` is for one trace, this is for any number: it
-    treats missing parents, circles of them and shared span ids alike.
+    This is the vectorised equivalent of `evaluation.structure.TraceTree`, and handles
+    missing parents, parent cycles and shared span ids in the same way.
 
     Attributes:
-        table: The spans, each once.
-        trace: The number of each span's trace.
-        is_root: Which spans name no parent.
+        table: The deduplicated spans.
+        trace: The trace index of each span.
+        is_root: A mask of the spans that have no parent id.
     """
 
     def __init__(self, table: pa.Table) -> None:
-        """Look at whole traces with the columns `stored.LINKING`."""
-        # Spans of a trace mostly come together, so far fewer ids have to be looked up.
+        """Index `table`, which must have the `backend.LINKING` columns."""
+        # Spans of a trace are usually adjacent, so encoding runs saves most lookups.
         trace_ids, lengths = trace_runs(table["trace_id"])
-        trace, own = codes(trace_ids).repeat(lengths), span_ids(table["span_id"])
-        alike = repeated(trace, own)
-        if len(alike):
+        trace, ids = codes(trace_ids).repeat(lengths), span_ids(table["span_id"])
+        collisions = repeated(trace, ids)
+        if len(collisions):
             is_kept = np.ones(len(trace), np.bool_)
-            is_kept[copies(alike, trace, own, table)] = False
+            is_kept[copies(collisions, trace, ids, table)] = False
             table = table.filter(pa.array(is_kept))
-            trace, own = trace[is_kept], own[is_kept]
-            alike = repeated(trace, own)
+            trace, ids = trace[is_kept], ids[is_kept]
+            collisions = repeated(trace, ids)
         self.table: Final = table
         self.trace: Final = trace
         self.is_root: Final[Mask] = _mask(table["parent_id"].is_null())
-        self._own = own
-        self._above = span_ids(table["parent_id"])
-        self._shared = SharedIds.of(alike, trace, own, table)
+        self._ids = ids
+        self._parent_ids = span_ids(table["parent_id"])
+        self._shared = SharedIds.of(collisions, trace, ids, table)
         self.is_root[self._shared.servers] = False
 
     @cached_property
     def _parent(self) -> Numbers:
         """The row of each span's parent."""
-        named = np.delete(np.arange(len(self)), self._shared.unnamed)
-        below = np.flatnonzero(~self.is_root)
-        found = rows_by_id(self.trace, self._own, named, self._above, below)
-        found[self._shared.servers] = self._shared.clients
-        return found
+        candidates = np.delete(np.arange(len(self)), self._shared.unnamed)
+        children = np.flatnonzero(~self.is_root)
+        parents = rows_by_id(
+            self.trace, self._ids, candidates, self._parent_ids, children
+        )
+        parents[self._shared.servers] = self._shared.clients
+        return parents
 
     @cached_property
-    def _family(self) -> Numbers:
-        """A number for each span, the same for those of one parent, known or not."""
-        found = groups_by_id(self.trace, self._above, np.flatnonzero(~self.is_root))
-        # Their id is their client's, who is their parent.
-        found[self._shared.servers] = len(self) + self._shared.clients
-        return found
+    def _sibling_group(self) -> Numbers:
+        """A sibling group id for each span, whether or not the parent is stored."""
+        groups = groups_by_id(
+            self.trace, self._parent_ids, np.flatnonzero(~self.is_root)
+        )
+        # A server span that shares its client's id is a child of that client span.
+        groups[self._shared.servers] = len(self) + self._shared.clients
+        return groups
 
     def __len__(self) -> int:
-        """Return how many spans there are."""
         return len(self.trace)
 
     def child_counts(self) -> Numbers:
-        """Return for each span how many others name it as their parent."""
-        known = self._parent[self._parent != NONE]
-        return np.bincount(known, minlength=len(self)).astype(np.int64)
+        """Return the number of children of each span."""
+        parents = self._parent[self._parent != NONE]
+        return np.bincount(parents, minlength=len(self)).astype(np.int64)
 
     def related(self, relation: Relation, left: Mask, sets: Numbers) -> Mask:
-        """Return which spans have `relation` to one of `left` in the same set."""
-        found = np.zeros(len(self), np.bool_)
+        """Return a mask of the spans with `relation` to a `left` span in their spanset."""
+        matches = np.zeros(len(self), np.bool_)
         match relation:
             case Relation.CHILD | Relation.DESCENDANT:
-                rows, is_repeated = (
+                rows, is_transitive = (
                     np.arange(len(self)),
                     relation is Relation.DESCENDANT,
                 )
-                for here, above in self._upwards(rows, found, is_repeated=is_repeated):
-                    found[here] |= left[above] & (sets[here] == sets[above])
+                for current, ancestors in self._walk_up(
+                    rows, matches, is_transitive=is_transitive
+                ):
+                    matches[current] |= left[ancestors] & (
+                        sets[current] == sets[ancestors]
+                    )
             case Relation.PARENT | Relation.ANCESTOR:
-                rows, is_repeated = np.flatnonzero(left), relation is Relation.ANCESTOR
+                rows, is_transitive = (
+                    np.flatnonzero(left),
+                    relation is Relation.ANCESTOR,
+                )
                 never = np.zeros(len(self), np.bool_)
-                for here, above in self._upwards(rows, never, is_repeated=is_repeated):
-                    found[above[sets[here] == sets[above]]] = True
+                for current, ancestors in self._walk_up(
+                    rows, never, is_transitive=is_transitive
+                ):
+                    matches[ancestors[sets[current] == sets[ancestors]]] = True
             case Relation.SIBLING:
-                found[self._with_siblings(left, sets)] = True
-        return found
+                matches[self._with_siblings(left, sets)] = True
+        return matches
 
     def _with_siblings(self, left: Mask, sets: Numbers) -> Numbers:
-        """Return the rows of spans with another one of `left` in the same family and set."""
+        """Return the rows that have a sibling in `left` within the same spanset."""
         rows = np.flatnonzero(~self.is_root & (sets != NONE))
-        family = self._family[rows]
+        groups = self._sibling_group[rows]
         if (sets[rows] != self.trace[rows]).any():
-            family = pairs(family, sets[rows])
+            groups = pairs(groups, sets[rows])
         is_left = left[rows]
-        # Without the span itself.
-        return rows[np.bincount(family, weights=is_left)[family] > is_left]
+        # A span is not its own sibling.
+        return rows[np.bincount(groups, weights=is_left)[groups] > is_left]
 
-    def _upwards(
-        self, rows: Numbers, done: Mask, *, is_repeated: bool
+    def _walk_up(
+        self, rows: Numbers, done: Mask, *, is_transitive: bool
     ) -> Iterator[tuple[Numbers, Numbers]]:
-        """Yield rows and their parents, then the parents of these, if it is repeated.
+        """Yield (rows, ancestors) one level at a time; only parents unless transitive.
 
-        Rows that are `done` meanwhile go no further.
+        Rows that the caller marks as `done` between levels are dropped.
         """
-        above = self._parent[rows]
-        longest = int(np.bincount(self.trace).max(initial=0)) if is_repeated else 1
-        for _ in range(longest):
-            is_known = (above != NONE) & ~done[rows]
-            if is_repeated:
-                # In a circle, a span is not above itself.
-                is_known &= above != rows
-            rows, above = rows[is_known], above[is_known]
+        ancestors = self._parent[rows]
+        max_depth = int(np.bincount(self.trace).max(initial=0)) if is_transitive else 1
+        for _ in range(max_depth):
+            is_known = (ancestors != NONE) & ~done[rows]
+            if is_transitive:
+                # In a cycle, a span is not its own ancestor.
+                is_known &= ancestors != rows
+            rows, ancestors = rows[is_known], ancestors[is_known]
             if not len(rows):
                 break
-            yield rows, above
-            above = self._parent[above]
+            yield rows, ancestors
+            ancestors = self._parent[ancestors]
 
 
 def codes(values: pa.ChunkedArray | pa.Array) -> Numbers:
-    """Return a number for each value, the same for equal ones; `NONE` for null."""
+    """Dictionary-encode `values` as integers, with `NONE` for null."""
     if isinstance(values, pa.ChunkedArray):
         values = values.combine_chunks()
     if not pa.types.is_dictionary(values.type):
         values = values.dictionary_encode()
-    found = values.indices.fill_null(NONE)
-    return _int64(found.to_numpy(zero_copy_only=False))
+    indices = values.indices.fill_null(NONE)
+    return _int64(indices.to_numpy(zero_copy_only=False))
 
 
 def pairs(first: Numbers, second: Numbers) -> Numbers:
-    """Return a number from 0 on for each pair of numbers, the same for equal ones."""
-    _, place = np.unique(first, return_inverse=True)
-    _, found = np.unique(
-        place * (second.max(initial=0) + 2) + second, return_inverse=True
+    """Dictionary-encode the pairs of `first` and `second` as integers from 0."""
+    _, first_codes = np.unique(first, return_inverse=True)
+    _, pair_codes = np.unique(
+        first_codes * (second.max(initial=0) + 2) + second, return_inverse=True
     )
-    return found
+    return pair_codes
 
 
 def _mask(values: pa.ChunkedArray) -> Mask:

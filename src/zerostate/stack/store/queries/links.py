@@ -1,4 +1,4 @@
-"""Links from trace to trace, as engines have them."""
+"""Resolution of cross-trace span links in SQL backends."""
 
 from dataclasses import replace
 from typing import Final, final
@@ -25,49 +25,49 @@ LINKS: Final = parse_one(
     dialect="duckdb",
     into=exp.Select,
 )
-"""All links of a selection."""
+"""Selects the distinct cross-trace links of a selection."""
 
 
 @final
 class StoredLinks:
-    """See `evaluation.links.Links`."""
+    """An `evaluation.links.Links` implementation backed by SQL."""
 
     def __init__(self, stored: Stored) -> None:
         self._stored = stored
 
     def linked_from(self, spans: Spans) -> frozenset[str]:
-        """See `Links.linked_from`."""
-        found = self._newest(Pipeline(spans, (HAS_LINKS,)), "trace_id", "span_id")
-        traces = {trace_id for trace_id, _ in found}
+        sources = self._newest(Pipeline(spans, (HAS_LINKS,)), "trace_id", "span_id")
+        traces = {trace_id for trace_id, _ in sources}
         if not traces:
             return frozenset()
         rows = self._stored.of_traces(traces).rows(LINKS)
-        linked = (other for trace, own, other, _ in rows if (trace, own) in found)
-        return frozenset(one.hex() for one in linked)
+        linked = (other for trace, own, other, _ in rows if (trace, own) in sources)
+        return frozenset(linked_id.hex() for linked_id in linked)
 
     def traces_of(self, spans: Spans) -> frozenset[str]:
-        """See `Links.traces_of`."""
-        return frozenset(one.hex() for (one,) in self._newest(spans, "trace_id"))
+        return frozenset(
+            trace_id.hex() for (trace_id,) in self._newest(spans, "trace_id")
+        )
 
     def _newest(self, spans: Spans, *columns: str) -> set[tuple[bytes, ...]]:
         latest = exp.alias_(exp.Max(this=exp.column("start_ns")), "latest")
-        question = (
+        statement = (
             select(*columns, latest)
             .from_(SPANS)
             .group_by(*columns)
             .order_by("latest DESC")
             .limit(MOST_LINKED)
         )
-        found: set[tuple[bytes, ...]] = set()
+        keys: set[tuple[bytes, ...]] = set()
         for selection in selections(self._stored, TraceQuery(traceql=spans)):
-            found.update(row[:-1] for row in selection.rows(question))
-            if len(found) >= MOST_LINKED:
+            keys.update(row[:-1] for row in selection.rows(statement))
+            if len(keys) >= MOST_LINKED:
                 break
-        return found
+        return keys
 
 
 def with_links(stored: Stored, query: TraceQuery) -> TraceQuery:
-    """Return `query` with the links in it followed."""
+    """Return `query` with its link operators resolved to trace ids."""
     if query.traceql is None:
         return query
     return replace(query, traceql=followed(query.traceql, StoredLinks(stored)))

@@ -1,4 +1,4 @@
-"""Questions about spans that are one query each."""
+"""Queries for the links of a trace and for service dependencies."""
 
 from collections import Counter
 from typing import Final
@@ -40,48 +40,53 @@ _CALLS: Final = parse_one(
     dialect="duckdb",
     into=exp.Select,
 )
-"""A server span under its client's id is the client's child; the children of the two
-are the server's (see `separate_shared_ids`). Copies of a span count once, as in `each_once`."""
+"""Counts calls per pair of services.
+
+Shared span ids are resolved as in `separate_shared_ids`, and duplicates are removed as
+in `each_once`.
+"""
 
 
 def links(stored: Stored, trace_id: bytes) -> tuple[TraceLink, ...]:
-    """Return the links between a trace and others, `MAX_LINKS` at most."""
+    """Return up to `MAX_LINKS` links between a trace and other traces."""
     id_text = exp.func("unhex", exp.convert(trace_id.hex()), dialect="duckdb")
-    going_out = LINKS.limit(MAX_LINKS)
-    coming_in = going_out.where(exp.column("trace_id", "link").eq(id_text))
-    found = {
-        TraceLink("out", other, at, own)
-        for _, own, other, at in stored.of_traces([trace_id]).rows(going_out)
+    outgoing = LINKS.limit(MAX_LINKS)
+    incoming = outgoing.where(exp.column("trace_id", "link").eq(id_text))
+    results = {
+        TraceLink("out", other, other_span, own_span)
+        for _, own_span, other, other_span in stored.of_traces([trace_id]).rows(
+            outgoing
+        )
     }
-    found.update(
-        TraceLink("in", other, at, own)
-        for other, at, _, own in stored.linking_to(trace_id).rows(coming_in)
+    results.update(
+        TraceLink("in", other, other_span, own_span)
+        for other, other_span, _, own_span in stored.linking_to(trace_id).rows(incoming)
     )
-    return tuple(sorted(found)[:MAX_LINKS])
+    return tuple(sorted(results)[:MAX_LINKS])
 
 
 def dependencies(
     stored: Stored, start_min_ns: int, start_max_ns: int
 ) -> tuple[Dependency, ...]:
-    """Return the calls between services of the spans that started in a range."""
+    """Count the calls between services for the spans that started in the range."""
     within = exp.column("start_ns", "span").between(start_min_ns, start_max_ns)
     try:
         spans = stored.started_between(start_min_ns, start_max_ns)
     except TooManySpansError:
-        return _added_up(stored, start_min_ns, start_max_ns)
+        return _from_call_metrics(stored, start_min_ns, start_max_ns)
     calls = spans.rows(_CALLS.where(within))
     return tuple(sorted(Dependency(*call) for call in calls))
 
 
-def _added_up(
+def _from_call_metrics(
     stored: Stored, start_min_ns: int, start_max_ns: int
 ) -> tuple[Dependency, ...]:
-    """Return the calls that have both a client and a server span, by the minute."""
+    """Count only paired client and server spans, from the per-minute call metrics."""
     query = MetricsQuery(
         first_minute=start_min_ns // MINUTE_NS, last_minute=start_max_ns // MINUTE_NS
     )
     counts: Counter[tuple[str, str]] = Counter()
-    for one in stored.call_metrics(query):
-        if one.connection in (Connection.REQUEST, Connection.MESSAGING):
-            counts[one.client, one.server] += one.client_durations.span_count
+    for edge in stored.call_metrics(query):
+        if edge.connection in (Connection.REQUEST, Connection.MESSAGING):
+            counts[edge.client, edge.server] += edge.client_durations.span_count
     return tuple(sorted(Dependency(*pair, count) for pair, count in counts.items()))

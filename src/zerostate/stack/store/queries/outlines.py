@@ -1,4 +1,4 @@
-"""The spans of one trace without their contents: one query, and no objects but tuples."""
+"""Span outlines of one trace, fetched with a single query as plain tuples."""
 
 from collections.abc import Sized
 from typing import Final
@@ -29,10 +29,10 @@ from zerostate.stack.traceql.syntax import (
 )
 
 MAX_OUTLINES: Final = 1_000_000
-"""Spans of a trace that are told of: some 500 MB."""
+"""Maximum number of outlines per trace: about 500 MB."""
 
 _HOST_KEYS: Final = ("host.id", "host.ip", "host.name")
-"""As in `clock_skew.host_of`."""
+"""The same keys as in `clock_skew.host_of`."""
 
 _HOSTS: Final = {
     key.replace(".", "_"): Column(
@@ -50,38 +50,39 @@ _OUTLINE: Final = parse_one(
     dialect="duckdb",
     into=exp.Select,
 )
-"""The fields of `SpanOutline` in their order."""
+"""Selects the fields of `SpanOutline`, in order."""
 
 
 def find_outline_table(stored: Stored, trace_id: bytes) -> pa.Table:
-    """Return what `Reader.outline_table` does.
+    """Implement `Reader.outline_table`.
 
-    Raises what `find_outlines` does.
+    Raises:
+        TooManySpansError: The trace has more than `MAX_OUTLINES` spans.
     """
-    question = _OUTLINE.order_by("start_ns", "stored_id", "kind DESC")
-    found = stored.of_traces([trace_id]).table(question, _HOSTS, OUTLINE_COLUMNS)
-    _check_size(found)
-    if pc.count_distinct(found["span_id"]).as_py() == len(found):
-        return found
+    statement = _OUTLINE.order_by("start_ns", "stored_id", "kind DESC")
+    table = stored.of_traces([trace_id]).table(statement, _HOSTS, OUTLINE_COLUMNS)
+    _check_size(table)
+    if pc.count_distinct(table["span_id"]).as_py() == len(table):
+        return table
     with LONG_WORK:
-        return outline_table(separate_outlines(collapse_outlines(outlines_in(found))))
+        return outline_table(separate_outlines(collapse_outlines(outlines_in(table))))
 
 
 def find_outlines(
     stored: Stored, trace_id: bytes, of: Expression | None
 ) -> tuple[SpanOutline, ...]:
-    """Return what `Reader.outlines` does.
+    """Implement `Reader.outlines`.
 
     Raises:
-        TooManySpansError: There are more than `MAX_OUTLINES`.
+        TooManySpansError: The trace has more than `MAX_OUTLINES` spans.
     """
-    more: dict[str, Column] = {}
+    extra: dict[str, Column] = {}
     if isinstance(of, (Attribute, Field)):
-        more = label_columns(of, 0)
+        extra = label_columns(of, 0)
     elif of is not None:
-        more = {"is_met": Column(of, Type.BOOLEAN)}
+        extra = {"is_met": Column(of, Type.BOOLEAN)}
     rows = stored.of_traces([trace_id]).rows(
-        _OUTLINE.select(*more or ("NULL",)), _HOSTS | more
+        _OUTLINE.select(*extra or ("NULL",)), _HOSTS | extra
     )
     _check_size(rows)
 
@@ -91,14 +92,14 @@ def find_outlines(
         return str(bool(values[0])).lower()
 
     with LONG_WORK:
-        if more:
-            length = -len(more)
-            rows = [(*one[:length], value(list(one[length:]))) for one in rows]
+        if extra:
+            length = -len(extra)
+            rows = [(*row[:length], value(list(row[length:]))) for row in rows]
         return tuple(collapse_outlines(map(SpanOutline._make, rows)))
 
 
-def _check_size(found: Sized) -> None:
-    if len(found) > MAX_OUTLINES:
+def _check_size(rows: Sized) -> None:
+    if len(rows) > MAX_OUTLINES:
         raise TooManySpansError(
-            f"this trace has more than {MAX_OUTLINES:,} spans: search for some of them"
+            f"trace has more than {MAX_OUTLINES:,} spans; use a span search instead"
         )

@@ -1,4 +1,4 @@
-"""The spans that TraceQL selects, as any engine finds them."""
+"""Query planner that splits TraceQL into SQL filters and in-memory evaluation."""
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
@@ -43,24 +43,24 @@ from zerostate.stack.traceql.syntax import (
 
 
 def selections(stored: Stored, query: TraceQuery) -> Iterator[Selection]:
-    """Yield the spans that meet a query, the newest first, in growing portions.
+    """Yield the spans that match `query` in chunks of increasing size, newest first.
 
     Only tags can cause false positives.
     """
     traceql, condition = query.traceql, span_condition(query)
     if traceql is not None:
         condition = all_of(condition, necessary_condition(traceql))
-    if traceql is None or is_of_one_span_each(traceql):
+    if traceql is None or is_span_level_query(traceql):
         yield from stored.matching(query, condition)
         return
-    for portion in stored.matching(query, condition, in_memory=True):
-        yield SpansOfTraces(portion, traceql)
+    for chunk in stored.matching(query, condition, in_memory=True):
+        yield TraceLevelSelection(chunk, traceql)
 
 
 def fitting(
     stored: Stored, query: TraceQuery, trace_ids: Sequence[bytes]
 ) -> dict[bytes, Trace]:
-    """Return those traces that meet a query, of some that `selections` found for it."""
+    """Load the candidate traces from `selections` and drop false positives."""
     is_exact = not query.tags
     if query.summarised and is_exact:
         return summarised(stored, trace_ids)
@@ -76,93 +76,93 @@ def fitting(
 def started(
     stored: Stored, spans: Spans, first_ns: int, last_ns: int, *, of_traces: bool
 ) -> Selection:
-    """Return the spans that `spans` selects among those that started in a range.
+    """Select the spans that match `spans` and started in the range.
 
-    Whoever asks for columns that take whole traces says so with `of_traces`.
+    Set `of_traces` if trace-level columns will be requested from the result.
     """
-    found = stored.started(first_ns, last_ns, necessary_condition(spans))
-    if is_of_one_span_each(spans) and not of_traces:
-        return found
-    return SpansOfTraces(found, spans)
+    candidates = stored.started(first_ns, last_ns, necessary_condition(spans))
+    if is_span_level_query(spans) and not of_traces:
+        return candidates
+    return TraceLevelSelection(candidates, spans)
 
 
-def is_of_one_span_each(query: Spans) -> bool:
-    """Return whether a span alone decides if it is selected."""
+def is_span_level_query(query: Spans) -> bool:
+    """Return whether `query` can be evaluated on each span independently."""
     match query:
         case Filter(condition=condition):
             return is_of_one_span(condition)
         case Either(left=left, right=right):
-            return is_of_one_span_each(left) and is_of_one_span_each(right)
+            return is_span_level_query(left) and is_span_level_query(right)
         case Pipeline(first=first, then=then):
-            return is_of_one_span_each(first) and all(
+            return is_span_level_query(first) and all(
                 isinstance(stage, Select)
-                or (isinstance(stage, Spans) and is_of_one_span_each(stage))
+                or (isinstance(stage, Spans) and is_span_level_query(stage))
                 for stage in then
             )
     return False
 
 
 def necessary_condition(query: Spans) -> Expression | None:
-    """Return what each selected span meets; None if nothing is known of them all.
+    """Return a span-level condition that every match satisfies, or None if there is none.
 
-    It is sufficient, too, if a span alone decides.
+    For span-level queries, the condition is also sufficient.
     """
     match query:
         case Filter(condition=condition):
-            return _of_one_span(condition)
+            return _span_level_part(condition)
         case Pipeline(first=first, then=then):
-            found = necessary_condition(first)
+            required = necessary_condition(first)
             for stage in then:
                 if isinstance(stage, Spans):
-                    found = all_of(found, necessary_condition(stage))
-            return found
+                    required = all_of(required, necessary_condition(stage))
+            return required
         case Related(right=right, keep=Keep.RIGHT | Keep.NEITHER):
             return necessary_condition(right)
         case Related(left=left, right=right) | Both(left, right) | Either(left, right):
-            either, other = necessary_condition(left), necessary_condition(right)
-            if either is not None and other is not None:
-                return Binary("||", either, other, Type.BOOLEAN)
+            left_condition, right_condition = (
+                necessary_condition(left),
+                necessary_condition(right),
+            )
+            if left_condition is not None and right_condition is not None:
+                return Binary("||", left_condition, right_condition, Type.BOOLEAN)
     return None
 
 
-def _of_one_span(condition: Expression | None) -> Expression | None:
-    """Return the part of a condition that a span alone decides."""
+def _span_level_part(condition: Expression | None) -> Expression | None:
+    """Return the conjuncts of `condition` that depend only on the span itself."""
     if is_of_one_span(condition):
         return condition
     match condition:
         case Binary(operator="&&", left=left, right=right):
-            return all_of(_of_one_span(left), _of_one_span(right))
+            return all_of(_span_level_part(left), _span_level_part(right))
     return None
 
 
 @dataclass(frozen=True, slots=True)
-class SpansOfTraces:
-    """The spans of a selection that a query selects by looking at whole traces."""
+class TraceLevelSelection:
+    """A selection that applies a trace-level query, in memory, to candidate spans."""
 
-    among: SelectionOfStored
+    candidates: SelectionOfStored
     query: Spans
-    _found: dict[tuple[tuple[str, Column], ...], pa.Table] = field(default_factory=dict)
+    _cache: dict[tuple[tuple[str, Column], ...], pa.Table] = field(default_factory=dict)
 
     @property
     def last_start_ns(self) -> int:
-        """See `Selection.last_start_ns`."""
-        return self.among.last_start_ns
+        return self.candidates.last_start_ns
 
     def rows(
-        self, question: exp.Query, columns: Columns = NONE
+        self, statement: exp.Query, columns: Columns = NONE
     ) -> list[tuple[Any, ...]]:
-        """See `Selection.rows`."""
         key = tuple(columns.items())
-        if key not in self._found:
-            self._found[key] = self._select(columns)
-        return table_rows(self._found[key], question)
+        if key not in self._cache:
+            self._cache[key] = self._select(columns)
+        return table_rows(self._cache[key], statement)
 
     def having(self, attributes: Iterable[Attribute]) -> Iterable[Attribute]:
-        """See `Selection.having`."""
-        return self.among.having(attributes)
+        return self.candidates.having(attributes)
 
     def narrowed(self, _attribute: Attribute, /) -> Self:
-        """See `Selection.narrowed`: all questions share the spans that were selected."""
+        """Return `self`, so that all statements share the cached result."""
         return self
 
     def _select(self, columns: Columns) -> pa.Table:
@@ -172,25 +172,25 @@ class SpansOfTraces:
             needed.setdefault(column, f"needed{len(needed)}")
             return no_spans({"value": column})["value"].combine_chunks()
 
-        # Without any spans, this tells which columns it takes.
-        self._evaluated(Selecting(Forest(no_spans({})), plan), columns)
+        # A dry run on an empty table collects the required columns.
+        self._evaluate(Selecting(Forest(no_spans({})), plan), columns)
         named = {name: column for column, name in needed.items()}
-        forest = Forest(self.among.whole_traces(named))
+        forest = Forest(self.candidates.whole_traces(named))
         table = forest.table
 
         def column_of(column: Column) -> pa.Array:
             return table[needed[column]].combine_chunks()
 
-        found, values = self._evaluated(Selecting(forest, column_of), columns)
-        found &= table[MATCHED].to_numpy()
+        mask, values = self._evaluate(Selecting(forest, column_of), columns)
+        mask &= table[MATCHED].to_numpy()
         table = table.select(LINKING)
         for name, value in values.items():
             table = table.append_column(name, value)
-        return table.filter(pa.array(found))
+        return table.filter(pa.array(mask))
 
-    def _evaluated(
-        self, selecting: Selecting, columns: Columns
+    def _evaluate(
+        self, evaluator: Selecting, columns: Columns
     ) -> tuple[Mask, dict[str, pa.Array]]:
-        return selecting.selected(self.query), {
-            name: selecting.values(column) for name, column in columns.items()
+        return evaluator.selected(self.query), {
+            name: evaluator.values(column) for name, column in columns.items()
         }

@@ -1,4 +1,4 @@
-"""What questions about series have in common: steps, and labels."""
+"""Step and label helpers shared by metrics queries."""
 
 from typing import Any, Final, TypeAlias
 
@@ -11,13 +11,13 @@ from zerostate.stack.store.records import Label, Labels, SeriesQuery
 from zerostate.stack.traceql.syntax import Attribute, Field, Type
 
 Point: TypeAlias = tuple[int, Labels, float]
-"""The number of a step, and what the series with these labels has there."""
+"""A sample: step index, series labels and value."""
 
 _CODES: Final = {Type.KIND: SpanKind, Type.STATUS: StatusCode}
 
 
 def label_columns(field: Attribute | Field, number: int) -> dict[str, Column]:
-    """Return the columns that tell what spans have as a field, for the number of it."""
+    """Return the columns that hold `field` as a label, with `number` as their suffix."""
     if field.type in _CODES:
         return {f"code{number}": Column(field, field.type)}
     return {
@@ -27,7 +27,7 @@ def label_columns(field: Attribute | Field, number: int) -> dict[str, Column]:
 
 
 def take_label(field: Attribute | Field, values: list[Any]) -> Label:
-    """Take the values of `label_columns` from the front, and return what they say."""
+    """Pop the values of `label_columns` from the front of `values` and return the label."""
     if codes := _CODES.get(field.type):
         return codes(values.pop(0)).name.lower()
     text, number = values.pop(0), values.pop(0)
@@ -35,12 +35,12 @@ def take_label(field: Attribute | Field, values: list[Any]) -> Label:
 
 
 def places(count: int) -> list[exp.Expr]:
-    """Return what groups by the first columns of an answer."""
+    """Return the ordinals 1 to `count`, for use in GROUP BY."""
     return [exp.convert(number) for number in range(1, count + 1)]
 
 
 def step_start(query: SeriesQuery) -> exp.Expr:
-    """Return the start of the step that a span started in."""
+    """Return SQL for the start time of the step that contains a span's start."""
     if query.step_count == 1:
         return exp.cast(exp.convert(query.start_ns), "BIGINT")
     start = exp.cast(exp.column("start_ns"), "BIGINT")

@@ -1,4 +1,4 @@
-"""Series of points over time, as any engine computes them."""
+"""TraceQL metrics queries for SQL backends."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
@@ -44,11 +44,13 @@ from zerostate.stack.traceql.syntax import (
 )
 
 _GROWTH: Final = 4
-"""How many times as many steps each further, earlier window takes in: the newest are there
-first, should the time run out."""
+"""Factor by which each successive window grows.
+
+Windows are evaluated newest first, so a query that times out still has the latest steps.
+"""
 
 _COUNTING: Final = ("rate", "count_over_time", "histogram_over_time")
-"""Functions that yield 0 where there are no spans."""
+"""Functions that yield 0 for steps without spans."""
 
 _AGGREGATES: Final[dict[str, type[exp.AggFunc]]] = {
     "avg_over_time": exp.Avg,
@@ -60,107 +62,112 @@ _VALUE: Final = exp.column("value")
 
 
 def find_series(stored: Stored, query: SeriesQuery) -> SeriesPage:
-    """Return the series that `query` describes."""
-    measuring = _Measuring(stored.until(monotonic() + query.timeout_s), query)
-    found = computed(query.metrics, query, measuring.measured)
-    return SeriesPage(sorted_series(found), measuring.is_partial)
+    """Implement `Reader.series`."""
+    evaluator = _SeriesEvaluator(stored.until(monotonic() + query.timeout_s), query)
+    series = computed(query.metrics, query, evaluator.evaluate)
+    return SeriesPage(sorted_series(series), evaluator.is_partial)
 
 
 @final
-class _Measuring:
-    """Measures spans for one query."""
+class _SeriesEvaluator:
+    """Evaluates the metrics functions of one query."""
 
     def __init__(self, stored: Stored, query: SeriesQuery) -> None:
         self._stored = stored
         self._query = query
         self.is_partial = False
 
-    def measured(self, series: Series) -> Measured:
-        """Return what is known of some series when the time is over."""
+    def evaluate(self, series: Series) -> Measured:
+        """Evaluate `series`. On timeout, return the steps completed so far."""
         query, measure = self._query, series.measure
         points: dict[Labels, dict[int, float]] = defaultdict(dict)
-        begun = query.step_count
+        first_complete = query.step_count
         try:
             spans = followed(series.spans, StoredLinks(self._stored))
             series = Series(spans, measure)
             for first, end in _windows(query.step_count, measure):
                 for step, labels, value in self._points(series, first, end):
                     points[labels][step] = value
-                begun = first
+                first_complete = first
         except QueryDeadlineError:
             self.is_partial = True
             if isinstance(measure, Compare):
-                begun = 0  # The fields that were reached are complete.
+                first_complete = 0  # Fields processed before the timeout are complete.
         is_counted = isinstance(measure, Compare) or measure.function in _COUNTING
         absent = 0.0 if is_counted else None
         return {
             labels: (
-                *(None for _ in range(begun)),
-                *(found.get(step, absent) for step in range(begun, query.step_count)),
+                *(None for _ in range(first_complete)),
+                *(
+                    samples.get(step, absent)
+                    for step in range(first_complete, query.step_count)
+                ),
             )
-            for labels, found in points.items()
+            for labels, samples in points.items()
         }
 
     def _points(self, series: Series, first: int, end: int) -> Iterator[Point]:
-        """Yield what there is in a range of steps."""
+        """Yield the samples for steps `first` to `end`, exclusive."""
         query = self._query
         first_ns = query.start_ns + first * query.step_ns
         end_ns = min(query.end_ns, query.start_ns + end * query.step_ns)
         measure = series.measure
-        told = () if isinstance(measure, Compare) else (measure.of, *measure.by)
-        of_traces = not all(map(is_of_one_span, told))
+        expressions = () if isinstance(measure, Compare) else (measure.of, *measure.by)
+        of_traces = not all(map(is_of_one_span, expressions))
         spans = started(
             self._stored, series.spans, first_ns, end_ns - 1, of_traces=of_traces
         )
         if isinstance(measure, Compare):
             fields: list[Attribute | Field] = [*map(Field, COMPARED_INTRINSICS)]
-            fields += self._compared(spans)
+            fields += self._comparable_attributes(spans)
             yield from compared(spans, measure, fields, query)
         else:
-            yield from _measured(spans, measure, query)
+            yield from _function_points(spans, measure, query)
 
-    def _compared(self, spans: Selection) -> Iterable[Attribute]:
+    def _comparable_attributes(self, spans: Selection) -> Iterable[Attribute]:
         known = self._stored.attributes()
         return spans.having(
-            one for one in known if one.scope in (Scope.RESOURCE, Scope.SPAN)
+            attribute
+            for attribute in known
+            if attribute.scope in (Scope.RESOURCE, Scope.SPAN)
         )
 
 
 def _windows(steps: int, measure: Measure | Compare) -> Iterator[tuple[int, int]]:
-    """Yield ranges of steps, the last first; one for what needs all to compare."""
+    """Yield step ranges, newest first. ``compare()`` needs a single range."""
     size = steps if isinstance(measure, Compare) else max(1, steps // _GROWTH**2)
     while steps:
         yield max(0, steps - size), steps
         steps, size = max(0, steps - size), size * _GROWTH
 
 
-def _measured(
+def _function_points(
     spans: Selection, measure: Measure, query: SeriesQuery
 ) -> Iterator[Point]:
-    """Yield what a function makes of spans."""
+    """Evaluate a metrics function in SQL and yield its samples."""
     columns: dict[str, Column] = {}
     for number, field in enumerate(measure.by):
         columns |= label_columns(field, number)
     groups = [step_start(query), *map(exp.column, columns)]
     if measure.function == "histogram_over_time":
         groups.append(_bucket())
-    question = select(*groups, *_aggregates(measure)).from_(SPANS)
-    question = question.group_by(*places(len(groups)))
+    statement = select(*groups, *_aggregates(measure)).from_(SPANS)
+    statement = statement.group_by(*places(len(groups)))
     if measure.of is not None:
         columns[_VALUE.name] = Column(measure.of, Type.NUMBER)
-        question = question.where(not_null(_VALUE))
-    for start_ns, *values in spans.rows(question, columns):
+        statement = statement.where(not_null(_VALUE))
+    for start_ns, *values in spans.rows(statement, columns):
         step = (start_ns - query.start_ns) // query.step_ns
         labels = tuple((str(field), take_label(field, values)) for field in measure.by)
-        for more, value in _values(measure, values, length_s(query, step)):
-            yield step, labels + more, value
+        for extra_labels, value in _values(measure, values, length_s(query, step)):
+            yield step, labels + extra_labels, value
 
 
 def _aggregates(measure: Measure) -> list[exp.Expr]:
     if measure.function == "quantile_over_time":
         return [
-            exp.PercentileCont(this=_VALUE, expression=exp.convert(share))
-            for share in measure.quantiles
+            exp.PercentileCont(this=_VALUE, expression=exp.convert(quantile))
+            for quantile in measure.quantiles
         ]
     if aggregate := _AGGREGATES.get(measure.function):
         return [aggregate(this=_VALUE)]
@@ -170,7 +177,7 @@ def _aggregates(measure: Measure) -> list[exp.Expr]:
 def _values(
     measure: Measure, values: list[Any], length_s: float
 ) -> Iterator[tuple[Labels, float]]:
-    """Yield the values of one step, with the labels that a function adds."""
+    """Yield the values of one step, each with the labels that the function adds."""
     match measure.function:
         case "rate":
             yield (), values[0] / length_s
@@ -179,14 +186,14 @@ def _values(
         case "histogram_over_time":
             yield ((BUCKET, plain(scaled(measure, values[0]))),), float(values[1])
         case "quantile_over_time":
-            for share, value in zip(measure.quantiles, values, strict=True):
-                yield ((QUANTILE, share),), scaled(measure, value)
+            for quantile, value in zip(measure.quantiles, values, strict=True):
+                yield ((QUANTILE, quantile),), scaled(measure, value)
         case _:
             yield (), float(scaled(measure, values[0]))
 
 
 def _bucket() -> exp.Expr:
-    """Return the power of two that a value is counted under: see `series.bucket`."""
+    """Return SQL for a value's histogram bucket; see `evaluation.series.bucket`."""
     log = exp.Ceil(this=exp.Anonymous(this="log2", expressions=[_VALUE]))
     power = exp.Pow(this=exp.cast(exp.convert(2), "DOUBLE"), expression=log)
     return exp.case().when(_VALUE > 0, power).else_(exp.convert(0))

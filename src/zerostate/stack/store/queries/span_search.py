@@ -1,4 +1,4 @@
-"""The search for the newest or the longest spans that meet a query."""
+"""Top-N search for the newest or longest spans that match a query."""
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -23,32 +23,32 @@ from zerostate.stack.store.records import (
 from zerostate.stack.traceql.syntax import Field, Intrinsic, Type
 
 _GROWTH: Final = 4
-"""How many times as many spans are asked for when too few of them fitted."""
+"""Factor by which the limit grows when too few candidates match."""
 
 _Key: TypeAlias = tuple[float, bytes, bytes]
-"""Minus what spans are ordered by, a span's id and that of its trace."""
+"""A sort key: negated sort value, span id and trace id."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Order:
-    """What comes first.
+    """A sort order for spans.
 
     Attributes:
-        size: The column of which the largest values come first.
-        key: The place of a span.
-        columns: What `size` is, if no column of `SPANS`.
+        size: The column to sort by, descending.
+        key: The equivalent sort key in Python.
+        columns: The definition of `column`, if it is not a column of `SPANS`.
     """
 
-    size: exp.Column
+    column: exp.Column
     key: Callable[[StoredSpan], tuple[float | bytes, ...]]
     columns: Columns = field(default_factory=dict)
 
-    def question(self, limit: int) -> exp.Select:
-        """Return what asks for the first spans."""
+    def statement(self, limit: int) -> exp.Select:
+        """Return a statement that selects the first `limit` spans in this order."""
         ids = exp.column("span_id"), exp.column("trace_id")
-        # Not distinct ones, which takes several times as long: copies are rare.
-        question = select(self.size, *ids).from_(SPANS).limit(limit)
-        return question.order_by(exp.Ordered(this=self.size, desc=True), *ids)
+        # DISTINCT would be several times slower, and duplicates are rare.
+        statement = select(self.column, *ids).from_(SPANS).limit(limit)
+        return statement.order_by(exp.Ordered(this=self.column, desc=True), *ids)
 
 
 _NEWEST: Final = _Order(exp.column("start_ns"), newest_first)
@@ -60,7 +60,7 @@ _LONGEST: Final = _Order(
 
 
 def find_spans(stored: Stored, query: TraceQuery) -> SpanPage:
-    """Return the page that `query` describes."""
+    """Implement `Reader.find_spans`."""
     timed = stored.until(monotonic() + query.timeout_s)
     query = stored.adapted(query)
     try:
@@ -70,70 +70,70 @@ def find_spans(stored: Stored, query: TraceQuery) -> SpanPage:
     order = _LONGEST if query.longest_first else _NEWEST
     limit = query.limit
     while True:
-        keys, are_all, is_partial = _first(timed, query, limit, order)
+        keys, is_exhaustive, is_partial = _top_keys(timed, query, limit, order)
         spans = _load(stored, query, keys, order)
-        # The SQL may let through what does not fit.
-        if is_partial or are_all or len(spans) >= query.limit:
+        # The SQL filter may return false positives.
+        if is_partial or is_exhaustive or len(spans) >= query.limit:
             return SpanPage(tuple(spans[: query.limit]), is_partial)
         limit *= _GROWTH
 
 
 def find_longest(stored: Stored, query: TraceQuery) -> TracePage:
-    """Return the traces with the longest spans that meet `query`."""
+    """Return the traces with the longest spans that match `query`."""
     timed = stored.until(monotonic() + query.timeout_s)
     query = stored.adapted(query)
     try:
         query = with_links(timed, query)
     except QueryDeadlineError:
         return TracePage((), is_partial=True)
-    # Several of them may be of one trace.
+    # Several spans may belong to the same trace.
     limit = query.limit * _GROWTH
     while True:
-        keys, are_all, is_partial = _first(timed, query, limit, _LONGEST)
+        keys, is_exhaustive, is_partial = _top_keys(timed, query, limit, _LONGEST)
         ids = list(dict.fromkeys(trace_id for _, _, trace_id in keys))
-        found: list[Trace] = []
-        while ids and len(found) < query.limit:
-            some, ids = ids[: query.limit], ids[query.limit :]
-            traces = fitting(stored, query, some)
-            found += (traces[one] for one in some if one in traces)
-        if is_partial or are_all or len(found) >= query.limit:
-            return TracePage(tuple(found[: query.limit]), is_partial)
+        results: list[Trace] = []
+        while ids and len(results) < query.limit:
+            batch, ids = ids[: query.limit], ids[query.limit :]
+            traces = fitting(stored, query, batch)
+            results += (traces[trace_id] for trace_id in batch if trace_id in traces)
+        if is_partial or is_exhaustive or len(results) >= query.limit:
+            return TracePage(tuple(results[: query.limit]), is_partial)
         limit *= _GROWTH
 
 
-def _first(
+def _top_keys(
     stored: Stored, query: TraceQuery, limit: int, order: _Order
 ) -> tuple[list[_Key], bool, bool]:
-    """Return the first spans, whether there are no others, and whether time ran out."""
-    are_all = True
-    question = order.question(limit)
+    """Return the top keys, whether they are exhaustive, and whether the query timed out."""
+    is_exhaustive = True
+    statement = order.statement(limit)
     if query.after is not None and order is _NEWEST:
-        question = question.where(_comes_after(*query.after))
-    found: list[_Key] = []
-    # Behind the last that a full answer had, there may be others: some rows are copies.
-    known_to: _Key | None = None
+        statement = statement.where(_comes_after(*query.after))
+    keys: list[_Key] = []
+    # A full result may contain duplicates, so keys past its last row may be missing.
+    complete_to: _Key | None = None
     try:
         for selection in selections(stored, query):
-            better = question
-            if len(found) == limit:
-                least = -found[-1][0]
-                are_all = False
-                if order is _NEWEST and least > selection.last_start_ns:
+            pruned = statement
+            if len(keys) == limit:
+                cutoff = -keys[-1][0]
+                is_exhaustive = False
+                if order is _NEWEST and cutoff > selection.last_start_ns:
                     break
-                better = question.where(order.size >= least)
-            rows = selection.rows(better, order.columns)
-            are_all = are_all and len(rows) < limit
-            new = [(-size, span_id, trace_id) for size, span_id, trace_id in rows]
+                pruned = statement.where(order.column >= cutoff)
+            rows = selection.rows(pruned, order.columns)
+            is_exhaustive = is_exhaustive and len(rows) < limit
+            new = [(-column, span_id, trace_id) for column, span_id, trace_id in rows]
             if len(rows) == limit:
-                known_to = min(known_to or new[-1], new[-1])
-            found = sorted({*new, *found})
-            are_all = are_all and len(found) <= limit
-            found = found[:limit]
+                complete_to = min(complete_to or new[-1], new[-1])
+            keys = sorted({*new, *keys})
+            is_exhaustive = is_exhaustive and len(keys) <= limit
+            keys = keys[:limit]
     except QueryDeadlineError:
-        return found, False, True
-    if known_to is not None:
-        found = [one for one in found if one <= known_to]
-    return found, are_all, False
+        return keys, False, True
+    if complete_to is not None:
+        keys = [key for key in keys if key <= complete_to]
+    return keys, is_exhaustive, False
 
 
 def _load(
@@ -141,13 +141,13 @@ def _load(
 ) -> list[StoredSpan]:
     wanted = set(keys)
     traces = stored.traces(list({trace_id for _, _, trace_id in keys}))
-    found = (
+    rows = (
         row
         for trace in traces.values()
         for row in matching_spans(query, trace)
         if order.key(row)[:3] in wanted
     )
-    return sorted(found, key=order.key)
+    return sorted(rows, key=order.key)
 
 
 def _comes_after(start_ns: int, span_id: bytes) -> exp.Expr:

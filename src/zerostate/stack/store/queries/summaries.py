@@ -1,4 +1,4 @@
-"""The summaries of some traces in one query, however many spans they have."""
+"""Trace summaries computed with a single SQL query, regardless of trace size."""
 
 from collections.abc import Iterable, Sequence
 from functools import partial
@@ -45,38 +45,49 @@ _BY_SERVICE: Final = parse_one(
 
 
 def summarised(stored: Stored, trace_ids: Sequence[bytes]) -> dict[bytes, Trace]:
-    """Return those of some traces that are stored, each as its summary alone."""
-    return stored.summaries(trace_ids, partial(_summarised, stored))
+    """Return summary-only traces for the stored traces among `trace_ids`."""
+    return stored.summaries(trace_ids, partial(_query_summaries, stored))
 
 
-def _summarised(stored: Stored, trace_ids: Sequence[bytes]) -> dict[bytes, Trace]:
+def _query_summaries(stored: Stored, trace_ids: Sequence[bytes]) -> dict[bytes, Trace]:
     if not trace_ids:
         return {}
     rows = stored.of_traces(trace_ids).rows(_BY_SERVICE)
-    found: dict[bytes, Trace] = {}
-    unclear: list[bytes] = []
+    summaries: dict[bytes, Trace] = {}
+    ambiguous: list[bytes] = []
     for trace_id, services in groupby(rows, key=lambda row: row[0]):
         parts = list(services)
         if parts[0][1] > 1:
-            unclear.append(trace_id)
+            ambiguous.append(trace_id)
         else:
-            found[trace_id] = Trace(trace_id, (), _added_up(parts))
-    # What spans of one id are to each other, no sum tells: copies, or a call's two ends.
-    for trace_id, trace in stored.traces(unclear, outlined=True).items():
-        found[trace_id] = Trace(trace_id, (), summary_of(trace))
-    return found
+            summaries[trace_id] = Trace(trace_id, (), _merge_services(parts))
+    # SQL aggregates cannot distinguish duplicate spans from a client and a server span
+    # that share an id, so these traces are summarised in Python.
+    for trace_id, trace in stored.traces(ambiguous, outlined=True).items():
+        summaries[trace_id] = Trace(trace_id, (), summary_of(trace))
+    return summaries
 
 
-def _added_up(services: Iterable[tuple[Any, ...]]) -> TraceSummary:
-    _, _, names, counts, errors, starts, ends, orphans, places, operations, lasted = (
-        zip(*services, strict=True)
-    )
+def _merge_services(services: Iterable[tuple[Any, ...]]) -> TraceSummary:
+    (
+        _,
+        _,
+        names,
+        counts,
+        errors,
+        starts,
+        ends,
+        orphans,
+        root_keys,
+        operations,
+        durations,
+    ) = zip(*services, strict=True)
     roots = [
-        (place, service, operation or "", int(duration_ns))
-        for place, service, operation, duration_ns in zip(
-            places, names, operations, lasted, strict=True
+        (root_key, service, operation or "", int(duration_ns))
+        for root_key, service, operation, duration_ns in zip(
+            root_keys, names, operations, durations, strict=True
         )
-        if place
+        if root_key
     ]
     _, *root, root_duration_ns = min(roots, default=("", "", "", 0))
     return TraceSummary(

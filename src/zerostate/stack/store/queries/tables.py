@@ -1,4 +1,4 @@
-"""Questions about spans that an engine has already handed over."""
+"""SQL queries over in-memory Arrow tables of spans."""
 
 from threading import Lock
 from typing import Any, Final
@@ -11,16 +11,16 @@ from zerostate.stack.store.queries.backend import SPANS
 
 _database: Final = duckdb.connect(config={"threads": 1})
 _database.execute("SET enable_external_access=false")
-_turn: Final = Lock()
+_lock: Final = Lock()
 
 
-def table_rows(spans: pa.Table, question: exp.Query) -> list[tuple[Any, ...]]:
-    """Return the answer to a question about `SPANS`, with the rows of a table in it."""
-    if not len(spans) and question.args.get("group"):
+def table_rows(spans: pa.Table, statement: exp.Query) -> list[tuple[Any, ...]]:
+    """Run `statement` with `SPANS` bound to the table `spans`."""
+    if not len(spans) and statement.args.get("group"):
         return []
-    with _turn:
+    with _lock:
         _database.register(SPANS, spans)
         try:
-            return _database.execute(question.sql("duckdb")).fetchall()
+            return _database.execute(statement.sql("duckdb")).fetchall()
         finally:
             _database.unregister(SPANS)

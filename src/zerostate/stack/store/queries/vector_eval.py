@@ -1,4 +1,4 @@
-"""What a TraceQL query selects from whole traces: the same as `evaluation`, by columns."""
+"""Vectorised TraceQL evaluation over complete traces, equivalent to `evaluation`."""
 
 from collections.abc import Callable
 from typing import Final, final
@@ -42,14 +42,14 @@ from zerostate.stack.traceql.syntax import (
     is_of_one_span,
 )
 
-Sizes = npt.NDArray[np.float64]
-"""Numbers, with NaN where there is none."""
+Floats = npt.NDArray[np.float64]
+"""Numeric values, with NaN for missing ones."""
 
-_NAMES: Final[dict[Intrinsic, Attribute | Field]] = {
+_ROOT_FIELDS: Final[dict[Intrinsic, Attribute | Field]] = {
     Intrinsic.TRACE_ROOT_NAME: Field(Intrinsic.NAME),
     Intrinsic.TRACE_ROOT_SERVICE: Attribute(Scope.RESOURCE, "service.name"),
 }
-_COMPARED: Final[dict[str, Callable[..., Mask]]] = {
+_COMPARISONS: Final[dict[str, Callable[..., Mask]]] = {
     "=": np.equal,
     "!=": np.not_equal,
     "<": np.less,
@@ -57,7 +57,7 @@ _COMPARED: Final[dict[str, Callable[..., Mask]]] = {
     ">": np.greater,
     ">=": np.greater_equal,
 }
-_TEXTS: Final = {
+_STRING_COMPARISONS: Final = {
     "=": pc.equal,
     "!=": pc.not_equal,
     "<": pc.less,
@@ -69,74 +69,79 @@ _TEXTS: Final = {
 
 @final
 class Selecting:
-    """Evaluates a query over all traces of a forest at once.
+    """Evaluates a query over all traces of a `Forest` in one pass.
 
-    A set of spans is a number that its spans have in an array; `NONE` is in no set.
+    Spansets are represented as an array that holds each span's set id, or `NONE`.
     """
 
     def __init__(self, forest: Forest, column: Callable[[Column], pa.Array]) -> None:
-        """Take what one span decides from `column`."""
+        """Use the `column` callback to evaluate span-level expressions."""
         self._forest = forest
         self._column = column
 
     def selected(self, query: Spans) -> Mask:
-        """Return which spans are in a set that `query` finds."""
+        """Return a mask of the spans that `query` selects."""
         return _mask(self._sets(query, self._forest.trace) != NONE)
 
     def values(self, column: Column) -> pa.Array:
-        """Return what a column holds, also if it takes whole traces."""
+        """Evaluate a span-level or trace-level column."""
         if column.expression is None or is_of_one_span(column.expression):
             return self._column(column)
         if column.type is Type.STRING:
-            return self._texts(column.expression)
-        sizes = self._sizes(column.expression)
-        return pa.array(sizes, mask=~np.isfinite(sizes))
+            return self._strings(column.expression)
+        numbers = self._numbers(column.expression)
+        return pa.array(numbers, mask=~np.isfinite(numbers))
 
-    # -- Sets of spans
+    # -- Spansets
 
-    def _sets(self, query: Spans, among: Numbers) -> Numbers:
-        """Return the sets that `query` finds in each of the given ones."""
+    def _sets(self, query: Spans, input_sets: Numbers) -> Numbers:
+        """Evaluate `query` within each of the input spansets."""
         if isinstance(query, Pipeline):
-            found = self._sets(query.first, among)
+            sets = self._sets(query.first, input_sets)
             for stage in query.then:
-                found = self._after(stage, found)
-            return found
+                sets = self._apply_stage(stage, sets)
+            return sets
         if isinstance(query, Linked):
-            return self._sets(query.right, among)
-        return np.where(self._spans(query, among), among, NONE)
+            return self._sets(query.right, input_sets)
+        return np.where(self._spans(query, input_sets), input_sets, NONE)
 
-    def _spans(self, query: Filter | Related | Both | Either, among: Numbers) -> Mask:
+    def _spans(
+        self, query: Filter | Related | Both | Either, input_sets: Numbers
+    ) -> Mask:
         if isinstance(query, Filter):
-            return _mask(among != NONE) & self.condition(query.condition)
+            return _mask(input_sets != NONE) & self.condition(query.condition)
         left, right = (
-            _mask(self._sets(side, among) != NONE) for side in (query.left, query.right)
+            _mask(self._sets(side, input_sets) != NONE)
+            for side in (query.left, query.right)
         )
         if isinstance(query, Related):
-            return self._related(query, left, right, among)
-        found = left | right
+            return self._related(query, left, right, input_sets)
+        mask = left | right
         if isinstance(query, Both):
-            has_both = np.ones(among.max(initial=0) + 1, np.bool_)
+            has_both = np.ones(input_sets.max(initial=0) + 1, np.bool_)
             for side in (left, right):
-                has_both &= np.bincount(among[side], minlength=len(has_both)) > 0
-            found[found] = has_both[among[found]]
-        return found
+                has_both &= np.bincount(input_sets[side], minlength=len(has_both)) > 0
+            mask[mask] = has_both[input_sets[mask]]
+        return mask
 
-    def _related(self, query: Related, left: Mask, right: Mask, among: Numbers) -> Mask:
-        found = self._forest.related(query.relation, left, among)
+    def _related(
+        self, query: Related, left: Mask, right: Mask, input_sets: Numbers
+    ) -> Mask:
+        mask = self._forest.related(query.relation, left, input_sets)
         if query.keep is Keep.NEITHER:
-            return right & ~found
-        found &= right
+            return right & ~mask
+        mask &= right
         if query.keep is Keep.BOTH:
-            back = self._forest.related(query.relation.reverse, found, among)
-            found = found | (left & back)
-        return found
+            reverse = self._forest.related(query.relation.reverse, mask, input_sets)
+            mask = mask | (left & reverse)
+        return mask
 
-    def _after(self, stage: Stage | Spans, sets: Numbers) -> Numbers:
+    def _apply_stage(self, stage: Stage | Spans, sets: Numbers) -> Numbers:
         match stage:
             case Having(operator=sign, left=left, right=right):
                 a, b = self._scalar(left, sets), self._scalar(right, sets)
-                holds = _COMPARED[sign](a, b) & np.isfinite(a) & np.isfinite(b)
-                return np.where((sets != NONE) & holds[sets], sets, NONE)
+                passes = _COMPARISONS[sign](a, b) & np.isfinite(a) & np.isfinite(b)
+                return np.where((sets != NONE) & passes[sets], sets, NONE)
             case GroupBy(key=key):
                 return np.where(sets == NONE, NONE, pairs(self._groups(key), sets))
             case Coalesce():
@@ -149,8 +154,8 @@ class Selecting:
     def _groups(self, key: Expression) -> Numbers:
         if not is_of_one_span(key):
             if key.type is Type.STRING:
-                return codes(self._texts(key))
-            return codes(pa.array(self._sizes(key)))
+                return codes(self._strings(key))
+            return codes(pa.array(self._numbers(key)))
         if key.type in (Type.KIND, Type.STATUS):
             return codes(self._column(Column(key, key.type)))
         text, number = (
@@ -159,8 +164,8 @@ class Selecting:
         )
         return pairs(text, number)
 
-    def _scalar(self, scalar: Scalar, sets: Numbers) -> Sizes:
-        """Return a number for each set, at its place."""
+    def _scalar(self, scalar: Scalar, sets: Numbers) -> Floats:
+        """Evaluate `scalar` for each spanset, indexed by set id."""
         size = int(sets.max(initial=0)) + 1
         rows = np.flatnonzero(sets != NONE)
         match scalar:
@@ -174,18 +179,18 @@ class Selecting:
                         )
                     )
             case Aggregate(function=function, of=of) if of is not None:
-                sizes = self._sizes(of)
-                rows = rows[np.isfinite(sizes[rows])]
-                return _reduced(function, sets[rows], sizes[rows], size)
+                numbers = self._numbers(of)
+                rows = rows[np.isfinite(numbers[rows])]
+                return _aggregate(function, sets[rows], numbers[rows], size)
         return np.bincount(sets[rows], minlength=size).astype(np.float64)
 
     # -- Expressions
 
     def condition(self, expression: Expression | None) -> Mask:
-        """Return for which spans an expression is true."""
+        """Return a mask of the spans for which `expression` is true."""
         if is_of_one_span(expression):
-            found = self._column(Column(expression, Type.BOOLEAN))
-            return _mask(found.to_numpy(zero_copy_only=False))
+            mask = self._column(Column(expression, Type.BOOLEAN))
+            return _mask(mask.to_numpy(zero_copy_only=False))
         match expression:
             case Unary(operand=operand):
                 return ~self.condition(operand)
@@ -195,53 +200,53 @@ class Selecting:
                 return self.condition(left) | self.condition(right)
             case Binary(operator=sign, left=left, right=right):
                 if Type.STRING in (left.type, right.type):
-                    return self._compared_texts(sign, left, right)
-                a, b = self._sizes(left), self._sizes(right)
-                return _COMPARED[sign](a, b) & np.isfinite(a) & np.isfinite(b)
-        raise TypeError(f"{expression} is no condition")
+                    return self._compare_strings(sign, left, right)
+                a, b = self._numbers(left), self._numbers(right)
+                return _COMPARISONS[sign](a, b) & np.isfinite(a) & np.isfinite(b)
+        raise TypeError(f"{expression} is not a boolean expression")
 
-    def _compared_texts(self, sign: str, left: Expression, right: Expression) -> Mask:
+    def _compare_strings(self, sign: str, left: Expression, right: Expression) -> Mask:
         if isinstance(right, Literal) and isinstance(right.value, str | None):
-            texts, wanted = self._texts(left), right.value
-            if wanted is None:
-                found = texts.is_null() if sign == "=" else texts.is_valid()
+            strings, operand = self._strings(left), right.value
+            if operand is None:
+                mask = strings.is_null() if sign == "=" else strings.is_valid()
             elif sign in ("=~", "!~"):
-                found = pc.match_substring_regex(texts, anchored(wanted))
-                found = pc.invert(found) if sign == "!~" else found
+                mask = pc.match_substring_regex(strings, anchored(operand))
+                mask = pc.invert(mask) if sign == "!~" else mask
             else:
-                found = _TEXTS[sign](texts, wanted)
+                mask = _STRING_COMPARISONS[sign](strings, operand)
         else:
-            found = _TEXTS[sign](self._texts(left), self._texts(right))
+            mask = _STRING_COMPARISONS[sign](self._strings(left), self._strings(right))
         return np.asarray(
-            found.fill_null(False).to_numpy(zero_copy_only=False), np.bool_
+            mask.fill_null(False).to_numpy(zero_copy_only=False), np.bool_
         )
 
-    def _texts(self, expression: Expression) -> pa.Array:
+    def _strings(self, expression: Expression) -> pa.Array:
         match expression:
             case Literal(value=value):
                 return pa.array([value] * len(self._forest), pa.string())
-            case Field(intrinsic=intrinsic) if intrinsic in _NAMES:
-                names = self._column(Column(_NAMES[intrinsic], Type.STRING))
+            case Field(intrinsic=intrinsic) if intrinsic in _ROOT_FIELDS:
+                names = self._column(Column(_ROOT_FIELDS[intrinsic], Type.STRING))
                 return names.take(pa.array(self._roots(), mask=self._roots() == NONE))
         return self._column(Column(expression, Type.STRING))
 
     def _roots(self) -> Numbers:
-        """Return the row of the root of each span's trace: the first without a parent."""
+        """Return the row of each span's trace root: the earliest span without a parent."""
         forest = self._forest
         rows = np.flatnonzero(forest.is_root)
         starts = forest.table["start_ns"].to_numpy()[rows]
         ids = np.array(forest.table["span_id"].take(rows).to_pylist(), "S8")
         rows = rows[np.lexsort((ids, starts))]
         root = np.full(int(forest.trace.max(initial=0)) + 1, NONE)
-        # Of several, the last that is written stays.
+        # Assign in reverse order, so that the earliest root is written last.
         root[forest.trace[rows[::-1]]] = rows[::-1]
         return root[forest.trace]
 
-    def _sizes(self, expression: Expression) -> Sizes:
+    def _numbers(self, expression: Expression) -> Floats:
         forest = self._forest
         if is_of_one_span(expression):
-            found = self._column(Column(expression, Type.NUMBER))
-            return np.asarray(found.to_numpy(zero_copy_only=False), np.float64)
+            values = self._column(Column(expression, Type.NUMBER))
+            return np.asarray(values.to_numpy(zero_copy_only=False), np.float64)
         match expression:
             case Field(intrinsic=Intrinsic.CHILD_COUNT):
                 return forest.child_counts().astype(np.float64)
@@ -254,11 +259,11 @@ class Selecting:
                 np.maximum.at(last, forest.trace, starts + durations)
                 return np.asarray((last - first)[forest.trace], np.float64)
             case Unary(operand=operand):
-                return -self._sizes(operand)
+                return -self._numbers(operand)
             case Binary(operator=sign, left=left, right=right):
                 with np.errstate(all="ignore"):
                     return np.asarray(
-                        ARITHMETIC[sign](self._sizes(left), self._sizes(right))
+                        ARITHMETIC[sign](self._numbers(left), self._numbers(right))
                     )
         return np.full(len(forest), np.nan)
 
@@ -267,14 +272,14 @@ def _mask(values: npt.ArrayLike) -> Mask:
     return np.asarray(values, np.bool_)
 
 
-def _reduced(function: str, sets: Numbers, sizes: Sizes, count: int) -> Sizes:
-    """Return one number for each set, NaN for those without any."""
+def _aggregate(function: str, sets: Numbers, values: Floats, count: int) -> Floats:
+    """Aggregate `values` per spanset, with NaN for sets that have no values."""
     present = np.bincount(sets, minlength=count)
     if function in ("sum", "avg"):
-        total = np.bincount(sets, weights=sizes, minlength=count)
+        total = np.bincount(sets, weights=values, minlength=count)
         with np.errstate(all="ignore"):
-            found = total / present if function == "avg" else total
+            result = total / present if function == "avg" else total
     else:
-        found = np.full(count, np.inf if function == "min" else -np.inf)
-        (np.minimum if function == "min" else np.maximum).at(found, sets, sizes)
-    return np.where(present > 0, found, np.nan)
+        result = np.full(count, np.inf if function == "min" else -np.inf)
+        (np.minimum if function == "min" else np.maximum).at(result, sets, values)
+    return np.where(present > 0, result, np.nan)

@@ -15,8 +15,8 @@ COLUMNS = dict.fromkeys(span_columns(frozenset()), "String") | {
 }
 
 
-class Server:
-    """Has a table with some columns, or makes it when told to."""
+class FakeClient:
+    """A fake client with one table, which any DDL statement creates."""
 
     def __init__(self, columns):
         self.columns = columns
@@ -30,43 +30,45 @@ class Server:
         self.columns = COLUMNS
 
 
-def test_a_table_that_is_there_is_left_as_it_is():
-    server = Server(COLUMNS)
+def test_existing_table_is_not_altered():
+    client = FakeClient(COLUMNS)
 
-    schema = prepare(server, "traces", 7 * DAY_S)
+    schema = prepare(client, "traces", 7 * DAY_S)
 
     assert schema.columns == frozenset(COLUMNS)
     assert not schema.has_times
-    assert server.statements == []
+    assert client.statements == []
 
 
 @pytest.mark.parametrize(
     ("keep_s", "ttl"),
     [(7 * DAY_S, "+ toIntervalSecond(604800) SETTINGS"), (50 * 365 * DAY_S, None)],
 )
-def test_tables_are_made_that_keep_spans_as_long_as_asked(keep_s, ttl):
-    server = Server({})
+def test_new_tables_use_retention_as_ttl(keep_s, ttl):
+    client = FakeClient({})
 
-    prepare(server, "traces", keep_s)
+    prepare(client, "traces", keep_s)
 
-    make_logs_table(server, "traces", keep_s)
+    make_logs_table(client, "traces", keep_s)
 
-    _database, *tables, _view, logs = server.statements
+    _database, *tables, _view, logs = client.statements
     tables.append(logs)
     assert len(tables) == 3
-    assert all((ttl in one) if ttl else ("TTL" not in one) for one in tables)
+    assert all(
+        (ttl in statement) if ttl else ("TTL" not in statement) for statement in tables
+    )
 
 
 @pytest.mark.parametrize(
-    ("columns", "told"),
+    ("columns", "message"),
     [
         (
             {name: kind for name, kind in COLUMNS.items() if name != "Duration"},
-            "has no column Duration",
+            "missing columns Duration",
         ),
         (COLUMNS | {"SpanAttributes": "JSON"}, "'json'"),
     ],
 )
-def test_a_table_of_another_kind_is_refused(columns, told):
-    with pytest.raises(StoreUnavailableError, match=told):
-        prepare(Server(columns), "traces", DAY_S)
+def test_incompatible_table_is_rejected(columns, message):
+    with pytest.raises(StoreUnavailableError, match=message):
+        prepare(FakeClient(columns), "traces", DAY_S)

@@ -30,12 +30,12 @@ from zerostate.stack.traceql.tags import TagCondition
     ],
     ids=repr,
 )
-def test_values_are_written_as_the_collector_writes_them(value, text):
+def test_attribute_text_matches_collector_format(value, text):
     assert attribute_text(value) == text
 
 
 @pytest.mark.parametrize("value", ["x", True, 42, 2.5])
-def test_a_condition_is_met_by_the_text_of_what_met_it(value):
+def test_condition_matches_stringified_value(value):
     [condition] = text_conditions([TagCondition.from_value("k", value)])
 
     assert condition.accepts(attribute_text(value))
